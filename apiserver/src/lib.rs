@@ -41,39 +41,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
-pub mod auth;
-pub mod binding;
-pub mod cache;
-pub mod cluster_keys;
-pub mod controllers;
-pub mod entry;
-pub mod error;
-pub mod events;
-pub mod extensions;
-pub mod keyring;
-pub mod keys;
-pub mod kubernetes;
-pub mod ledger;
-pub mod loops;
-pub mod members;
-#[cfg(test)]
-mod module_order;
-pub mod nodes;
-mod notes;
-pub mod pki;
-pub mod plain_door;
-mod planted;
-pub mod pod_security;
+pub mod controller_manager;
 pub mod program;
-pub mod registry;
-pub mod rest;
-pub mod rules;
 pub mod serve;
-pub mod services;
-pub mod settings;
-pub mod space;
-pub mod storage;
-#[cfg(test)]
-mod test_rng;
-pub mod tunnels;
-mod wire;
+pub mod tasks;

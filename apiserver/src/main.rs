@@ -2,7 +2,7 @@
 #![forbid(unsafe_code)]
 
 #[global_allocator]
-static ALLOCATOR: minipod_daemon::memory::Allocator = minipod_daemon::memory::Allocator;
+static ALLOCATOR: minipod_component_base::memory::Allocator = minipod_component_base::memory::Allocator;
 
 fn main() -> std::process::ExitCode {
     minipod_apiserver::program::main(std::env::args_os().collect())

@@ -6,12 +6,10 @@ mod support;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use minipod_apiserver::{
-    cache::{Cache, Limits, feed},
-    registry::Registry,
-    storage::{Storage, StoreError, Write},
-};
-use minipod_daemon::{metrics::Registry as Metrics, shutdown::Shutdown};
+use minipod_apiserver_cache::{Cache, Limits, feed};
+use minipod_apiserver_storage::{Storage, StoreError, Write};
+use minipod_apiserver_write::registry::Registry;
+use minipod_component_base::{metrics::Registry as Metrics, shutdown::Shutdown};
 use minipod_proto::v1::{
     BindBatchRequest, ConfigMap, CreateManyRequest, Namespace, Object, PatchRequest, Pod, PodSchedulingGate,
     PriorityClass, ReportUnschedulableRequest, UpdateRequest, WatchEvent, bind_batch_request::Item, bind_result::Code,
@@ -648,7 +646,7 @@ async fn watches_are_resumed_by_another_server_until_the_past_is_compacted() {
     create_pod(&second, pod("d", "1m", "1Mi")).await;
     assert_eq!(objects.list(list("Pod")).await.expect("listed").into_inner().items.len(), 4, "lists are linearizable");
 
-    let storage = minipod_apiserver::storage::Storage::connect(&[cluster.etcd.address()], &Default::default(), 128)
+    let storage = minipod_apiserver_storage::Storage::connect(&[cluster.etcd.address()], &Default::default(), 128)
         .expect("the store");
     let now = storage.revision().await.expect("its revision");
     storage.compact(now).await.expect("compacted");
@@ -717,7 +715,7 @@ async fn an_upgrade_ends_no_pod_whose_owner_is_missing() {
     create_pod(&server, exported("old")).await;
     server.stop().await;
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
-    storage.put(vec![Write::Delete(minipod_apiserver::keys::old_dependents())]).await.expect("deleted");
+    storage.put(vec![Write::Delete(minipod_apiserver_storage::keys::old_dependents())]).await.expect("deleted");
     // The first start makes the list, and the second one reads it.
     for name in ["new", "newer"] {
         let server = Server::start(config(&etcd)).await;
@@ -736,7 +734,8 @@ async fn ranges_for(server: &Server, name: &str) -> String {
 
 #[tokio::test]
 async fn all_servers_work_with_the_settings_in_the_store() {
-    use minipod_apiserver::{pod_security::Level, serve::Config, settings::Setting};
+    use minipod_apiserver::serve::Config;
+    use minipod_apiserver_write::{pod_security::Level, settings::Setting};
     let name_ranges = |config: &mut Config| {
         config.cluster_cidr = "10.99.0.0/20".parse().expect("a range");
         config.service_range = "10.96.0.0/16".parse().expect("a range");
@@ -771,7 +770,7 @@ async fn all_servers_work_with_the_settings_in_the_store() {
 
     // Without the record, this is a store of version 0.1.1. Its nodes and Services show the ranges.
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
-    storage.put(vec![Write::Delete(minipod_apiserver::keys::SETTINGS.into())]).await.expect("deleted");
+    storage.put(vec![Write::Delete(minipod_apiserver_storage::keys::SETTINGS.into())]).await.expect("deleted");
     let upgraded = Server::start(without_flags()).await;
     assert_eq!(ranges_for(&upgraded, "d").await, "10.99.3.0/24 10.99.0.0/16 10.96.0.1");
     let mut with_flags = config(&etcd);
@@ -796,7 +795,7 @@ async fn all_servers_work_with_the_settings_in_the_store() {
 
 #[tokio::test]
 async fn two_servers_give_each_address_to_one_service() {
-    use minipod_apiserver::registry::addresses::ServiceRange;
+    use minipod_apiserver_write::registry::addresses::ServiceRange;
     // 13 addresses remain beside that of the API.
     let small = |config: &mut minipod_apiserver::serve::Config| {
         config.service_range = ServiceRange { bits: 28, ..Default::default() }

@@ -6,10 +6,10 @@ mod support;
 
 use std::collections::{BTreeMap, HashMap};
 
-use minipod_apiserver::{
+use minipod_apiserver_storage::{
+    RawEvent,
     keys::{self, Parsed},
     ledger::{self, Ledger},
-    storage::RawEvent,
 };
 use minipod_proto::{
     Kind,

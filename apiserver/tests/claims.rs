@@ -6,7 +6,7 @@ mod support;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use minipod_apiserver::keys::{self, Parsed};
+use minipod_apiserver_storage::keys::{self, Parsed};
 use minipod_proto::{
     Kind, Resource, claim_class, claims,
     v1::{

@@ -6,7 +6,7 @@ mod support;
 
 use std::path::Path;
 
-use minipod_apiserver::storage::{self, Guard, Outcome, Part, Storage, StoreError, Write};
+use minipod_apiserver_storage::{self as storage, Guard, Outcome, Part, Storage, StoreError, Write};
 use minipod_store::service::{Config, Store};
 use support::TestRng;
 

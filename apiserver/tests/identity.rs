@@ -9,10 +9,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use minipod_apiserver::{
-    pki::Settings,
-    serve::{Config, SecureListen},
-};
+use minipod_apiserver::serve::{Config, SecureListen};
+use minipod_apiserver_pki::Settings;
 use minipod_identity::{
     KeyAndCertificate, NODE_REMOVED,
     authority::{Authority, MONTH, Subject, signing_request},

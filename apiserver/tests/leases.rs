@@ -8,10 +8,7 @@ mod support;
 
 use std::time::Duration;
 
-use minipod_apiserver::{
-    keys,
-    storage::{Storage, Write},
-};
+use minipod_apiserver_storage::{Storage, Write, keys};
 use minipod_proto::{
     Kind, Resource, node_loss,
     v1::{

@@ -13,10 +13,10 @@ use std::{
     time::Duration,
 };
 
-use minipod_apiserver::{
+use minipod_apiserver::serve::StoreAt;
+use minipod_apiserver_storage::{
+    RawEvent, Storage,
     keys::{self, Parsed},
-    serve::StoreAt,
-    storage::{RawEvent, Storage},
 };
 use minipod_proto::{
     Kind, Resource,
@@ -412,7 +412,7 @@ async fn announcements_come_and_go_and_no_rule_is_forgotten() {
     let storage = Storage::connect(&[pair.cluster.etcd.address()], &Default::default(), 128).expect("the store");
     let (item, _) = storage.get(keys::registered_rules()).await.expect("read");
     let registered_rules =
-        minipod_apiserver::rules::registered_rules::RegisteredRules::decode(&item.expect("announcements").value);
+        minipod_apiserver_cache::rules::registered_rules::RegisteredRules::decode(&item.expect("announcements").value);
     let left = registered_rules.expect("readable").len();
     assert!((1..=70).contains(&left), "{left} announcements, but one rule is left");
     let victim = pair.create(labelled("victim", "victim")).await;

@@ -199,10 +199,10 @@ async fn until_event(server: &Server, name: &str, reason: &str) -> String {
 }
 
 async fn used_pods(cluster: &Cluster, node: &str) -> i64 {
-    let storage = minipod_apiserver::storage::Storage::connect(&[cluster.etcd.address()], &Default::default(), 128)
+    let storage = minipod_apiserver_storage::Storage::connect(&[cluster.etcd.address()], &Default::default(), 128)
         .expect("the store");
-    let (item, _) = storage.get(minipod_apiserver::keys::ledger(node)).await.expect("the ledger");
-    let ledger: minipod_apiserver::ledger::Ledger =
+    let (item, _) = storage.get(minipod_apiserver_storage::keys::ledger(node)).await.expect("the ledger");
+    let ledger: minipod_apiserver_storage::ledger::Ledger =
         prost::Message::decode(item.expect("a ledger").value.as_slice()).expect("decodes");
     ledger.pods()
 }

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use minipod_daemon::backoff::Backoff;
+use minipod_component_base::backoff::Backoff;
 use minipod_proto::Resource;
 use minipod_proto::v1::{Object, WatchRequest};
 use tokio::sync::{mpsc, watch};

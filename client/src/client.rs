@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use minipod_daemon::backoff::Backoff;
+use minipod_component_base::backoff::Backoff;
 use minipod_identity::{OPEN_PORT, USE_TLS, WARNING};
 use minipod_proto::Kind;
 use minipod_proto::v1::GetRequest;

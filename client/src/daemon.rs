@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use minipod_daemon::backoff::Backoff;
+use minipod_component_base::backoff::Backoff;
 use minipod_identity::authority::signing_request;
 use minipod_identity::credentials::Credentials;
 use minipod_identity::join::{BootstrapToken, JoinToken};

@@ -9,7 +9,7 @@ use std::hash::Hash;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use minipod_daemon::backoff::Backoff;
+use minipod_component_base::backoff::Backoff;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! The connection to one API server: plain, or with TLS and a login.
 
-use minipod_daemon::window::CONNECTION_WINDOW_BYTES;
+use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::{
     IMPERSONATE_GROUP, IMPERSONATE_USER, connect,
     credentials::Credentials,
@@ -77,7 +77,7 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
         groups.iter().try_for_each(|group| headers.add(IMPERSONATE_GROUP, group)).map_err(bad)?;
     }
     if let Some(traceparent) = &options.traceparent {
-        headers.add(minipod_daemon::trace::HEADER, traceparent).map_err(bad)?;
+        headers.add(minipod_component_base::trace::HEADER, traceparent).map_err(bad)?;
     }
     if !is_secure {
         if proxy.is_some() {

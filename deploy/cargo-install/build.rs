@@ -1,6 +1,6 @@
 //! Does the work of the build scripts of `program` and of `nodeagent/pause`.
 
-#[path = "../../program/build.rs"]
+#[path = "../../multicall/build.rs"]
 mod program;
 
 fn main() {

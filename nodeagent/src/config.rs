@@ -21,7 +21,7 @@ use crate::security::users::Span;
 
 /// The node agent of minipod: runs the pods of one machine.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "minipod-nodeagent", version = minipod_daemon::version::full())]
+#[command(name = "minipod-nodeagent", version = minipod_component_base::version::full())]
 pub struct Config {
     /// Addresses of API servers, https://HOST:PORT or http://HOST:PORT, separated by commas. The agent connects to one of
     /// them, and to another one when that one is gone. If the node has a login, its addresses are the default.

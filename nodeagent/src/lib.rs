@@ -58,7 +58,7 @@ pub mod streams;
 pub mod volumes;
 
 // Modules of other crates, under the names that the agent's own modules use.
-pub use minipod_daemon::{clock, report};
+pub use minipod_component_base::{clock, report};
 pub use minipod_nodeagent_image as image;
 pub use minipod_nodeagent_logs as logs;
 pub use minipod_nodeagent_network as net;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minipod_daemon::metrics::{Gauge, Histogram, Registry};
+use minipod_component_base::metrics::{Gauge, Histogram, Registry};
 
 /// The agent's metrics.
 #[derive(Debug)]

@@ -15,8 +15,8 @@ use crate::pod::failpoints;
 use crate::{report, reset};
 use minipod_client::Servers;
 use minipod_client::daemon::{DaemonLogin, at_servers};
-use minipod_daemon::shutdown::Shutdown;
-use minipod_daemon::{http, telemetry};
+use minipod_component_base::shutdown::Shutdown;
+use minipod_component_base::{http, telemetry};
 use minipod_podshim::cgroup::Cgroups;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -33,7 +33,7 @@ pub fn command() -> clap::Command {
 /// Runs the agent with this command line, until a signal ends it.
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
-    minipod_daemon::memory::limit_arenas();
+    minipod_component_base::memory::limit_arenas();
     if words.get(1).is_some_and(|first| first == dns::FLAG) {
         return end(dns::serve(&words[2..]));
     }
@@ -70,7 +70,7 @@ fn end(outcome: Result<(), String>) -> ExitCode {
 }
 
 async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
-    minipod_daemon::panics::end_process();
+    minipod_component_base::panics::end_process();
     telemetry::init().map_err(|error| report::chain(&error))?;
     if !nix::unistd::geteuid().is_root() {
         return Err("this needs root: it makes namespaces, mounts and cgroups".to_owned());
@@ -103,7 +103,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
     tracing::info!(node = agent.node.name, adopted, "the agent is up");
-    tokio::spawn(minipod_daemon::memory::release_code_after_start());
+    tokio::spawn(minipod_component_base::memory::release_code_after_start());
     let mut is_shut_down = false;
     let until_end = async {
         tokio::select! {

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use minipod_client::Client;
-use minipod_daemon::shutdown::Shutdown;
+use minipod_component_base::shutdown::Shutdown;
 use minipod_proto::v1::node_verdict::Short;
 use minipod_proto::v1::remedy::Pod as VictimPod;
 use minipod_proto::v1::scheduler_message::{Failure, Hello, Message};

@@ -12,16 +12,16 @@ use crate::sim::{self, cli::Sim};
 use clap::Parser;
 use minipod_client::daemon::{DaemonLogin, at_servers};
 use minipod_client::{Client, Options, Servers};
-use minipod_daemon::metrics::Registry;
-use minipod_daemon::shutdown::Shutdown;
-use minipod_daemon::{http, telemetry};
+use minipod_component_base::metrics::Registry;
+use minipod_component_base::shutdown::Shutdown;
+use minipod_component_base::{http, telemetry};
 use minipod_identity::join::JoinToken;
 
 /// Assigns pods to nodes. Several schedulers may run at the same time: the API server checks every binding in a
 /// transaction. RUST_LOG filters the log (for example info, or warn,minipod_scheduler=debug). MINIPOD_LOG_FORMAT=json
 /// writes it as JSON.
 #[derive(Debug, Parser)]
-#[command(name = "minipod-scheduler", version = minipod_daemon::version::full(), about, args_conflicts_with_subcommands = true)]
+#[command(name = "minipod-scheduler", version = minipod_component_base::version::full(), about, args_conflicts_with_subcommands = true)]
 struct Flags {
     #[command(subcommand)]
     command: Option<Command>,
@@ -114,7 +114,7 @@ async fn log_in(flags: &Flags) -> Result<Options, String> {
 }
 
 async fn serve(flags: Flags) -> Result<(), String> {
-    minipod_daemon::panics::end_process();
+    minipod_component_base::panics::end_process();
     telemetry::init().map_err(|error| error.to_string())?;
     let shutdown = Shutdown::on_signals().map_err(|error| format!("listen to signals: {error}"))?;
     let options = tokio::select! {

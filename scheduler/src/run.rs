@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use minipod_client::cache::{Delta, Deltas, Reflector};
 use minipod_client::{Client, ClientError, Query};
-use minipod_daemon::metrics::{Counter, Gauge, Histogram, Registry};
-use minipod_daemon::shutdown::Shutdown;
+use minipod_component_base::metrics::{Counter, Gauge, Histogram, Registry};
+use minipod_component_base::shutdown::Shutdown;
 use minipod_proto::v1::bind_batch_request::{Item, Mode};
 use minipod_proto::v1::bind_result::Code;
 use minipod_proto::v1::{
@@ -223,13 +223,13 @@ pub async fn run(
         "the cluster is known"
     );
     scheduler.loop_health.synced.store(true, Ordering::Relaxed);
-    tokio::spawn(minipod_daemon::memory::release_code_after_start());
+    tokio::spawn(minipod_component_base::memory::release_code_after_start());
     let mut woke_at = Instant::now();
     let mut answering: VecDeque<Answering> = VecDeque::new();
     loop {
         scheduler.turn();
         scheduler.record_stall(woke_at);
-        minipod_daemon::memory::choose_allocator(scheduler.planner.core().pod_count());
+        minipod_component_base::memory::choose_allocator(scheduler.planner.core().pod_count());
         let due = scheduler.time_to_next_turn();
         let has_questions = !answering.is_empty();
         // Every arm is cancel safe: receiving from a channel, joining from a set and sleeping lose nothing.

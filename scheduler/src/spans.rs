@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use minipod_client::cache::Delta;
-use minipod_daemon::trace::{self, PodName, Span};
+use minipod_component_base::trace::{self, PodName, Span};
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 

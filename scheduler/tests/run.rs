@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use minipod_client::{Client, Options};
-use minipod_daemon::metrics::Registry;
-use minipod_daemon::shutdown::{Shutdown, Trigger};
+use minipod_component_base::metrics::Registry;
+use minipod_component_base::shutdown::{Shutdown, Trigger};
 use minipod_proto::resources::{Resources, node_allocatable, pod_requests};
 use minipod_proto::v1::bind_batch_request::{Item, Mode};
 use minipod_proto::v1::bind_result::Code;

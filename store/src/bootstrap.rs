@@ -16,7 +16,7 @@ use crate::replica::run::{id_from, with_causes};
 use crate::replica::{Boot, ReplicaError, wal_dir};
 use crate::service::{Cluster, Config, StoreError, random};
 use crate::wal::{self, Identity, Wal};
-use minipod_daemon::backoff::Backoff;
+use minipod_component_base::backoff::Backoff;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -7,7 +7,7 @@ use crate::service::Store;
 use crate::space::NO_SPACE;
 use crate::state::Shared;
 use crate::watch::Watches;
-use minipod_daemon::metrics::{Counter, Gauge, Histogram, Registry};
+use minipod_component_base::metrics::{Counter, Gauge, Histogram, Registry};
 use std::sync::Arc;
 
 /// Metrics that are updated while the store works.

@@ -12,8 +12,8 @@ use crate::replica::run::{Ended, Pace, with_causes};
 use crate::service::{Cluster, Config, Store};
 use crate::watch::WatchConfig;
 use clap::{Args, Parser, Subcommand};
-use minipod_daemon::metrics::Registry;
-use minipod_daemon::shutdown::Shutdown;
+use minipod_component_base::metrics::Registry;
+use minipod_component_base::shutdown::Shutdown;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ use tokio::net::TcpListener;
 
 /// An etcd v3 server on raft, alone or as one of several replicas.
 #[derive(Debug, Parser)]
-#[command(name = "minipod-store", version = minipod_daemon::version::full(), args_conflicts_with_subcommands = true)]
+#[command(name = "minipod-store", version = minipod_component_base::version::full(), args_conflicts_with_subcommands = true)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -338,9 +338,9 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
 
 #[tokio::main]
 async fn serve(args: &Serve) -> Result<(), String> {
-    minipod_daemon::panics::end_process();
-    minipod_daemon::telemetry::init().map_err(|error| with_causes(&error))?;
-    minipod_daemon::open_file_limit::raise_open_files();
+    minipod_component_base::panics::end_process();
+    minipod_component_base::telemetry::init().map_err(|error| with_causes(&error))?;
+    minipod_component_base::open_file_limit::raise_open_files();
     let metrics = Arc::new(Registry::default());
     let config = Config { timed: Timed::of(&metrics), ..args.config()? };
     let client_tls = args.client_tls()?;
@@ -365,7 +365,7 @@ async fn serve(args: &Serve) -> Result<(), String> {
             let status = crate::machine::Replicator::status(&replica);
             if status.leader_id == 0 { Err("there is no leader".to_owned()) } else { Ok(()) }
         });
-        minipod_daemon::http::serve(address, metrics, health, shutdown.clone())
+        minipod_component_base::http::serve(address, metrics, health, shutdown.clone())
             .await
             .map_err(|error| format!("--listen-metrics {address}: {error}"))?;
     }

@@ -13,12 +13,12 @@ use std::process::Command;
 /// the agent, its other parts and the tests may use them.
 const FLOORS: &[(&str, u32)] = &[
     ("minipod-proto", 0),
-    ("minipod-daemon", 0),
+    ("minipod-component-base", 0),
     ("minipod-spdy", 0),
     ("minipod-columns", 1),
     ("minipod-kube-schema", 1),
     ("minipod-identity", 1),
-    ("minipod-kube-custom", 2),
+    ("minipod-apiserver-custom", 2),
     ("minipod-controllers", 2),
     ("minipod-nodeagent-dns", 1),
     ("minipod-store", 2),
@@ -34,7 +34,7 @@ const FLOORS: &[(&str, u32)] = &[
     ("minipod-scheduler", 3),
     ("minipod-nodeagent", 3),
     ("minictl", 3),
-    ("minipod-program", 4),
+    ("minipod-multicall", 4),
     ("minipod-tests", 4),
     ("xtask", 4),
     ("minipod-test-operator", 5),
@@ -43,7 +43,7 @@ const FLOORS: &[(&str, u32)] = &[
 /// Crates that only the listed crates may depend on, whatever their floors.
 const RESERVED: &[(&str, &[&str])] = &[
     ("etcd-client", &["minipod-apiserver", "minipod-store"]),
-    ("minipod-store", &["minipod-apiserver", "minictl", "minipod-program", "minipod-tests"]),
+    ("minipod-store", &["minipod-apiserver", "minictl", "minipod-multicall", "minipod-tests"]),
     ("minipod-nodeagent-dns", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-image", &["minipod-nodeagent", "minipod-tests"]),
     ("minipod-nodeagent-logs", &["minipod-nodeagent", "minipod-tests"]),
@@ -66,14 +66,18 @@ const RESERVED: &[(&str, &[&str])] = &[
 const STD_ONLY: &[&str] = &["xtask"];
 
 /// Paths where `unsafe` is allowed.
-const UNSAFE_ALLOWED: &[&str] =
-    &["nodeagent/podshim/", "nodeagent/pause/", "nodeagent/src/security/identity.rs", "daemon/src/memory/"];
+const UNSAFE_ALLOWED: &[&str] = &[
+    "nodeagent/podshim/",
+    "nodeagent/pause/",
+    "nodeagent/src/security/identity.rs",
+    "libs/component-base/src/memory/",
+];
 
 /// Modules whose child modules must not depend on each other in a circle. Each entry is a directory and its module
 /// path.
 const WITHOUT_CIRCLES: &[(&str, &str)] = &[
     ("client/src", "crate"),
-    ("daemon/src", "crate"),
+    ("libs/component-base/src", "crate"),
     ("minictl/src", "crate"),
     ("nodeagent/image/src", "crate"),
     ("nodeagent/logs/src", "crate"),
@@ -85,7 +89,7 @@ const WITHOUT_CIRCLES: &[(&str, &str)] = &[
     ("nodeagent/src/pod", "crate::pod"),
     ("nodeagent/src/volumes", "crate::volumes"),
     ("scheduler/src", "crate"),
-    ("transfer/src", "crate"),
+    ("libs/transfer/src", "crate"),
 ];
 
 /// The project uses ring for TLS. These alternatives need a C toolchain and are hard to link statically.
@@ -109,7 +113,7 @@ fn every_crate_depends_only_on_lower_floors() {
 fn the_rules_refuse_what_they_should() {
     for (name, dependency) in [
         ("minipod-scheduler", "minipod-apiserver"),
-        ("minipod-daemon", "minipod-proto"),
+        ("minipod-component-base", "minipod-proto"),
         ("minipod-client", "minipod-nodeagent"),
         ("minictl", "minipod-podshim"),
         ("minipod-scheduler", "etcd-client"),
@@ -119,9 +123,11 @@ fn the_rules_refuse_what_they_should() {
     ] {
         assert!(offence(name, dependency).is_some(), "{name} -> {dependency} must be refused");
     }
-    for (name, dependency) in
-        [("minipod-client", "minipod-proto"), ("minipod-nodeagent", "minipod-podshim"), ("minipod-daemon", "tokio")]
-    {
+    for (name, dependency) in [
+        ("minipod-client", "minipod-proto"),
+        ("minipod-nodeagent", "minipod-podshim"),
+        ("minipod-component-base", "tokio"),
+    ] {
         assert_eq!(offence(name, dependency), None, "{name} -> {dependency}");
     }
 }

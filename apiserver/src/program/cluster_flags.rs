@@ -1,8 +1,8 @@
-//! The flags for the settings of the whole cluster, see [`crate::settings`].
+//! The flags for the settings of the whole cluster, see `minipod_apiserver_write::settings`.
 
 use std::collections::BTreeSet;
 
-use crate::{
+use minipod_apiserver_write::{
     pod_security::Level,
     settings::{ClusterCidr, NODE_BITS, ServiceRange, Setting, Settings},
 };

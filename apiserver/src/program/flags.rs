@@ -7,6 +7,10 @@ use std::{
 };
 
 use clap::Parser;
+use minipod_apiserver_auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs};
+use minipod_apiserver_cache::Limits;
+use minipod_apiserver_pki as pki;
+use minipod_apiserver_storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS};
 use minipod_proto::quantity::Quantity;
 use minipod_store::{
     members::{Members, host_and_port, parse_members},
@@ -15,17 +19,13 @@ use minipod_store::{
 
 use super::cluster_flags::ClusterFlags;
 use crate::{
-    auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs},
-    cache::Limits,
-    loops::snapshots::Schedule,
-    pki,
     serve::{Config, EtcdFlags, JoinFlags, MemberSettings, Replica, SecureListen, StoreAt, StoreListen},
-    storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS},
+    tasks::snapshots::Schedule,
 };
 
 /// The API server of a minipod cluster. It keeps the cluster's objects in an etcd or in an embedded store.
 #[derive(Debug, Parser)]
-#[command(name = "minipod-apiserver", version = minipod_daemon::version::full())]
+#[command(name = "minipod-apiserver", version = minipod_component_base::version::full())]
 pub struct Args {
     /// The store of the cluster's objects: etcd://HOST:PORT[,HOST:PORT…] for an etcd, or embedded for a store inside
     /// this process, which keeps its data in --data-dir.

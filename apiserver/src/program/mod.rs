@@ -11,7 +11,7 @@ use std::{
 
 use clap::Parser;
 use flags::{Args, FlagsError};
-use minipod_daemon::{
+use minipod_component_base::{
     shutdown::Shutdown,
     telemetry::{self, TelemetryError},
 };
@@ -55,11 +55,11 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
 }
 
 fn run(args: Args) -> Result<(), MainError> {
-    minipod_daemon::panics::end_process();
+    minipod_component_base::panics::end_process();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     // The connection to a collector of traces needs the runtime.
     runtime.block_on(async { telemetry::init() })?;
-    minipod_daemon::open_file_limit::raise_open_files();
+    minipod_component_base::open_file_limit::raise_open_files();
     runtime.block_on(serve(args))
 }
 

@@ -3,10 +3,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
+use minipod_apiserver_auth::door::PlainRule;
+use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_store::peer::tls::{PeerTls, check_urls};
 
 use super::{Config, StartError, StoreAt};
-use crate::{auth::door::PlainRule, nodes::Identity};
 
 /// The identity of this server, and its certificates for other API servers. A server with a replicated embedded store
 /// receives relayed requests at the store's peer address, and any other server at the address of the API.

@@ -2,18 +2,18 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, time::Duration};
 
+use minipod_apiserver_auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs};
+use minipod_apiserver_cache::Limits;
+use minipod_apiserver_pki as pki;
+use minipod_apiserver_storage::EtcdAccess;
+use minipod_apiserver_write::{
+    pod_security::Level,
+    settings::{Chosen, ClusterCidr, ServiceRange, Setting, Settings, SettingsSlot},
+};
 use minipod_store::{members::Members, peer::tls::TlsFiles};
 
 use super::StartError;
-use crate::{
-    auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs},
-    cache::Limits,
-    loops::snapshots::Schedule,
-    pki,
-    pod_security::Level,
-    settings::{Chosen, ClusterCidr, ServiceRange, Setting, Settings, SettingsSlot},
-    storage::EtcdAccess,
-};
+use crate::tasks::snapshots::Schedule;
 
 /// The store of the cluster's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -208,7 +208,7 @@ impl Config {
         move || {
             let mut names = names.clone();
             names.push(settings.get().services.api_address().to_string());
-            crate::pki::hosts(listen, &advertise, &names)
+            minipod_apiserver_pki::hosts(listen, &advertise, &names)
         }
     }
 }

@@ -5,6 +5,10 @@
 
 use std::{io, time::Duration};
 
+use minipod_apiserver_auth::door::{Connection, Door, Doors};
+use minipod_apiserver_members::growth::MemberRecord;
+use minipod_apiserver_pki::{Pki, tls_certificates};
+use minipod_apiserver_write::settings::SettingsSlot;
 use minipod_identity::authority::Authority;
 use tokio::{
     net::TcpListener,
@@ -13,12 +17,6 @@ use tokio::{
 };
 
 use super::{Config, StoreAt};
-use crate::{
-    auth::door::{Connection, Door, Doors},
-    members::growth::MemberRecord,
-    pki::{Pki, tls_certificates},
-    settings::SettingsSlot,
-};
 
 /// The door accepts connections for so long. A server that never gets the cluster's CA must not collect them for ever.
 const OPEN_FOR: Duration = Duration::from_secs(30);
@@ -92,7 +90,7 @@ mod tests {
     use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
     use super::*;
-    use crate::pki::create;
+    use minipod_apiserver_pki::create;
 
     fn new_pki() -> Pki {
         Pki::new(create(SystemTime::now()).expect("files"), vec!["localhost".to_owned()]).expect("a PKI")

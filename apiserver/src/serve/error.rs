@@ -2,9 +2,8 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
+use minipod_apiserver_storage::StoreError;
 use minipod_store::peer::tls::TlsError;
-
-use crate::storage::StoreError;
 
 /// Why a server could not be started.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +18,7 @@ pub enum StartError {
     },
     /// A flag for the audit log or for OpenID Connect is wrong.
     #[error(transparent)]
-    Flag(#[from] crate::auth::FlagError),
+    Flag(#[from] minipod_apiserver_auth::FlagError),
     /// Both ports are off.
     #[error("--listen and --secure-listen are both off, so nobody could reach this server")]
     NoPort,
@@ -36,7 +35,7 @@ pub enum StartError {
     },
     /// The server cannot start as a joined member of the embedded store.
     #[error(transparent)]
-    Member(#[from] crate::members::growth::GrowthError),
+    Member(#[from] minipod_apiserver_members::growth::GrowthError),
     /// The TLS configuration for the members of the store is invalid.
     #[error("--peers: {}", minipod_store::replica::run::with_causes(.0))]
     Tls(#[from] TlsError),

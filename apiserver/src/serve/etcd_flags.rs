@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use minipod_apiserver_storage::EtcdAccess;
 use minipod_identity::credentials::Secret;
 
 use super::StoreAt;
-use crate::storage::EtcdAccess;
 
 /// The flags `--etcd-…`.
 #[derive(Debug, clap::Args)]

@@ -2,7 +2,29 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use minipod_daemon::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
+use minipod_apiserver_auth::{door::Connection, guard::GuardLayer};
+use minipod_apiserver_grpc::{
+    REQUEST_LIMIT_BYTES,
+    cluster_keys::ClusterKeysApi,
+    encoded,
+    explaining::ExplainingApi,
+    identities::IdentitiesApi,
+    images::ImagesApi,
+    inspections::InspectionsApi,
+    nodes::{NodeAccessApi, NodesApi},
+    objects::ObjectsApi,
+    pod_access::PodAccessApi,
+    scheduling::SchedulingApi,
+    stores::StoresApi,
+    timelines::TimelinesApi,
+    usage::UsageApi,
+    versions::VersionsApi,
+};
+use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer};
+use minipod_apiserver_nodes::{register::Registrar, session};
+use minipod_apiserver_tunnels::relay::RelayApi;
+use minipod_apiserver_write::chain::Writes;
+use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
 use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
@@ -24,30 +46,6 @@ use tonic_health::{
 use tower::Layer;
 
 use super::{Config, NodeTables, Parts, StartError, StoreAt, upgrades};
-use crate::{
-    auth::{door::Connection, guard::GuardLayer},
-    kubernetes::{KubernetesApi, KubernetesLayer},
-    nodes::{register::Registrar, session},
-    services::{
-        REQUEST_LIMIT_BYTES,
-        cluster_keys::ClusterKeysApi,
-        encoded,
-        explaining::ExplainingApi,
-        identities::IdentitiesApi,
-        images::ImagesApi,
-        inspections::InspectionsApi,
-        nodes::{NodeAccessApi, NodesApi},
-        objects::ObjectsApi,
-        pod_access::PodAccessApi,
-        scheduling::SchedulingApi,
-        stores::StoresApi,
-        timelines::TimelinesApi,
-        usage::UsageApi,
-        versions::VersionsApi,
-        writes::Writes,
-    },
-    tunnels::relay::RelayApi,
-};
 
 /// Interval of the pings to each client. If a client does not answer within [`PING_PATIENCE`], its connection is
 /// closed, which ends its sessions and watches. The timer wakes up even a connection that needs no ping. With this

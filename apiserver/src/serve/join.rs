@@ -2,14 +2,12 @@
 
 use std::path::Path;
 
+use minipod_apiserver_members::growth::{MemberRecord, has_log};
+use minipod_apiserver_pki::Directory;
 use minipod_client::{Servers, daemon};
 use minipod_identity::{join::JoinToken, tls::fingerprint};
 
 use super::{Config, StoreAt};
-use crate::{
-    members::growth::{MemberRecord, has_log},
-    pki::Directory,
-};
 
 /// The flags with which an API server joins a cluster.
 #[derive(Debug, clap::Args)]

@@ -27,7 +27,32 @@ mod upgrades;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use minipod_daemon::{http, metrics::Registry as Metrics, shutdown::Shutdown};
+use minipod_apiserver_auth::{
+    Access,
+    audit::AuditLog,
+    door::{Connection, PlainRule},
+    guard::GuardLayer,
+    oidc::Provider,
+};
+use minipod_apiserver_cache::{Cache, feed};
+use minipod_apiserver_grpc::usage::UsageApi;
+use minipod_apiserver_members::{Members, cluster_keys::Keeper};
+use minipod_apiserver_nodes::{RouteTable, network::RuleTables, policies::PolicyTables};
+use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_tunnels::{
+    Tunnels,
+    relay::Dialer,
+    sessions::{Identity, Sessions},
+};
+use minipod_apiserver_write::{
+    binding::Binder,
+    chain::Writes,
+    events::{Queue, Recorder},
+    extensions::Extensions,
+    registry::Registry,
+    settings::SettingsSlot,
+};
+use minipod_component_base::{http, metrics::Registry as Metrics, shutdown::Shutdown};
 use minipod_store::service::Store;
 use ports::Ports;
 use tokio::{
@@ -42,30 +67,11 @@ pub use etcd_flags::EtcdFlags;
 pub use join::JoinFlags;
 
 use crate::{
-    auth::{
-        Access,
-        audit::AuditLog,
-        door::{Connection, PlainRule},
-        guard::GuardLayer,
-        oidc::Provider,
-    },
-    binding::Binder,
-    cache::{Cache, feed},
-    cluster_keys::Keeper,
-    controllers::Controllers,
-    events::{Queue, Recorder},
-    extensions::Extensions,
-    loops::{
+    controller_manager::Controllers,
+    tasks::{
         self, accounts, budgets, claims, compaction, contact, events, health, memory, namespaces, network, pki, roles,
         routes, snapshots, space,
     },
-    members::Members,
-    nodes::{Identity, RouteTable, Sessions, network::RuleTables, policies::PolicyTables},
-    pki::PkiSlot,
-    registry::Registry,
-    services::{usage::UsageApi, writes::Writes},
-    settings::SettingsSlot,
-    tunnels::{Tunnels, relay::Dialer},
 };
 
 /// After the shutdown has begun, connections have this long to end by themselves.
@@ -122,7 +128,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let store = ports.prepare_during(store::open(&config, dialer.clone(), (&tunnels, &slot), &metrics)).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
-    loops::spawn(moved::watch(&config, sessions.identity()), &shutdown);
+    tasks::spawn(moved::watch(&config, sessions.identity()), &shutdown);
     let access = Access::new(Arc::clone(&cache), slot.clone(), provider);
     let storage = store.storage.with_keys(slot.keys.clone());
     let keeper = Arc::new(Keeper {
@@ -157,7 +163,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let (tables, writes) = (parts.start_loops(&config, queue, reporter.clone(), &shutdown), parts.writes());
     parts.start_controllers(&config, &writes, &shutdown);
     let extensions = Arc::clone(&writes.extensions);
-    loops::spawn(loops::api_services::run(Arc::clone(&parts.registry), extensions, parts.pki.clone()), &shutdown);
+    tasks::spawn(tasks::api_services::run(Arc::clone(&parts.registry), extensions, parts.pki.clone()), &shutdown);
     let services = grpc::services(&parts, &config, (tables, writes), reporter)?;
     let (plain, secure) = (ports.plain_address, ports.secure_address);
     parts.start_pki(&config, &shutdown);
@@ -235,12 +241,12 @@ impl Parts {
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
         let settings = self.registry.settings.clone();
-        loops::spawn(pki::run(Arc::clone(&self.keeper), settings.clone(), config.hosts(settings), url), shutdown);
+        tasks::spawn(pki::run(Arc::clone(&self.keeper), settings.clone(), config.hosts(settings), url), shutdown);
         if config.secure.is_some() {
-            loops::spawn(loops::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
+            tasks::spawn(tasks::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
         }
-        loops::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
-        loops::spawn(accounts::run(Arc::clone(&self.registry), self.pki.clone()), shutdown);
+        tasks::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
+        tasks::spawn(accounts::run(Arc::clone(&self.registry), self.pki.clone()), shutdown);
     }
 
     /// The server is healthy while the cache follows the store. It is ready if the store also has space for new
@@ -263,31 +269,31 @@ impl Parts {
 
         tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
         let settings =
-            loops::settings::run(registry(), Arc::clone(&self.sessions), self.recorder.clone(), config.settings());
-        loops::spawn(settings, shutdown);
+            tasks::settings::run(registry(), Arc::clone(&self.sessions), self.recorder.clone(), config.settings());
+        tasks::spawn(settings, shutdown);
         let (sessions, recorder) = (Arc::clone(&self.sessions), self.recorder.clone());
         tokio::spawn(contact::run(registry(), sessions, recorder, config.node_grace, shutdown.clone()));
-        loops::spawn(space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
-        loops::spawn(namespaces::run(registry()), shutdown);
-        loops::spawn(roles::run(registry(), Arc::clone(&self.access)), shutdown);
-        loops::spawn(budgets::run(registry()), shutdown);
-        loops::spawn(claims::run(registry(), Arc::clone(&self.tunnels)), shutdown);
+        tasks::spawn(space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
+        tasks::spawn(namespaces::run(registry()), shutdown);
+        tasks::spawn(roles::run(registry(), Arc::clone(&self.access)), shutdown);
+        tasks::spawn(budgets::run(registry()), shutdown);
+        tasks::spawn(claims::run(registry(), Arc::clone(&self.tunnels)), shutdown);
         let tunnels = Arc::clone(&self.tunnels);
         let checker =
-            loops::claim_directories::Checker { registry: registry(), tunnels, recorder: self.recorder.clone() };
-        loops::spawn(loops::claim_directories::run(checker, Arc::clone(&self.sessions)), shutdown);
-        loops::spawn(routes::run(cache(), storage(), table), shutdown);
+            tasks::claim_directories::Checker { registry: registry(), tunnels, recorder: self.recorder.clone() };
+        tasks::spawn(tasks::claim_directories::run(checker, Arc::clone(&self.sessions)), shutdown);
+        tasks::spawn(routes::run(cache(), storage(), table), shutdown);
         let (tables, rules) = watch::channel(None);
-        loops::spawn(network::run(registry(), self.members.clone(), tables), shutdown);
-        let policies = loops::policies::start(registry(), shutdown);
-        loops::spawn(events::run(registry(), queue), shutdown);
-        loops::spawn(health::run(reporter, cache()), shutdown);
-        loops::spawn(memory::run(cache()), shutdown);
+        tasks::spawn(network::run(registry(), self.members.clone(), tables), shutdown);
+        let policies = tasks::policies::start(registry(), shutdown);
+        tasks::spawn(events::run(registry(), queue), shutdown);
+        tasks::spawn(health::run(reporter, cache()), shutdown);
+        tasks::spawn(memory::run(cache()), shutdown);
         if let Some(schedule) = config.snapshots.clone() {
-            loops::spawn(snapshots::run(schedule, Arc::clone(&self.keeper), self.recorder.clone()), shutdown);
+            tasks::spawn(snapshots::run(schedule, Arc::clone(&self.keeper), self.recorder.clone()), shutdown);
         }
         if let Some(keep) = config.keep_history {
-            loops::spawn(compaction::run(storage(), keep), shutdown);
+            tasks::spawn(compaction::run(storage(), keep), shutdown);
         }
         (routes, rules, policies)
     }

@@ -5,11 +5,12 @@ use std::{
     time::Duration,
 };
 
+use minipod_apiserver_members::growth;
+use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_store::members::host_and_port;
 
 use super::{Config, StoreAt, advertise::default_address};
-use crate::{members::growth, nodes::Identity};
 
 /// Interval of the checks. Each check logs again, so that the remedy is among the last lines of the log.
 const CHECK_EVERY: Duration = Duration::from_secs(20);

@@ -4,18 +4,16 @@
 use std::{io, net::SocketAddr};
 
 use futures_util::future::OptionFuture;
-use minipod_daemon::shutdown::Shutdown;
+use minipod_apiserver_auth::door::{Connection, Door, Doors, PlainRule};
+use minipod_apiserver_pki::PkiSlot;
+use minipod_component_base::shutdown::Shutdown;
 use tokio::{
     net::{TcpListener, TcpSocket},
     sync::mpsc,
 };
 
 use super::{Config, SecureListen, StartError, early::EarlyDoor};
-use crate::{
-    auth::door::{Connection, Door, Doors, PlainRule},
-    loops,
-    pki::PkiSlot,
-};
+use crate::tasks;
 
 /// The bound ports.
 pub struct Ports {
@@ -73,9 +71,9 @@ impl Ports {
         let (doors, connections) = Doors::new();
         if let Some((listener, rule)) = self.plain.take() {
             let doors = doors.clone();
-            loops::spawn(async move { doors.accept(&listener, Door::Plain(rule)).await }, shutdown);
+            tasks::spawn(async move { doors.accept(&listener, Door::Plain(rule)).await }, shutdown);
         }
-        loops::spawn(self.open_secure(pki, doors), shutdown);
+        tasks::spawn(self.open_secure(pki, doors), shutdown);
         connections
     }
 

@@ -6,7 +6,19 @@ use std::{
     sync::Arc,
 };
 
-use minipod_daemon::metrics::Registry as Metrics;
+use minipod_apiserver_members::{
+    Members,
+    growth::{self, Growth, GrowthError, MemberRecord, Seat},
+    peers::PeersApi,
+};
+use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_storage::{self as storage, Storage};
+use minipod_apiserver_tunnels::{
+    Tunnels,
+    relay::{Dialer, RelayApi},
+    sessions::Identity,
+};
+use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::v1::{
     key_peers_server::KeyPeersServer, relays_server::RelaysServer, store_peers_server::StorePeersServer,
 };
@@ -22,20 +34,6 @@ use tokio::net::TcpListener;
 use tonic::service::Routes;
 
 use super::{Config, Replica, StartError, StoreAt, StoreListen, moved};
-use crate::{
-    members::{
-        Members,
-        growth::{self, Growth, GrowthError, MemberRecord, Seat},
-        peers::PeersApi,
-    },
-    nodes::Identity,
-    pki::PkiSlot,
-    storage::{self, Storage},
-    tunnels::{
-        Tunnels,
-        relay::{Dialer, RelayApi},
-    },
-};
 
 /// The default port on which joined members serve each other.
 const DEFAULT_PEER_PORT: u16 = 7660;

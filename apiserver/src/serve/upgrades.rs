@@ -9,10 +9,11 @@ use hyper_util::{
     server::conn::auto::Builder,
     service::TowerToHyperService,
 };
+use minipod_apiserver_auth::door::Connection;
+use minipod_apiserver_http::Answer;
+use minipod_apiserver_kubernetes::MayUpgrade;
 use tonic::{body::Body, codegen::http::Request, transport::server::Connected};
 use tower::{Service, ServiceExt};
-
-use crate::{auth::door::Connection, kubernetes::MayUpgrade, rest::Answer};
 
 /// The server closes a connection on which no request has come for this time. It is longer than the 90 s for which
 /// Kubernetes' clients keep an idle connection.

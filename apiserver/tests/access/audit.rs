@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use minipod_apiserver::auth::audit::{AuditArgs, AuditLog};
+use minipod_apiserver_auth::audit::{AuditArgs, AuditLog};
 use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
 use minipod_identity::user::MASTERS;
 use minipod_proto::{Kind, base64, v1::Document};

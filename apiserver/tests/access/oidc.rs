@@ -5,7 +5,7 @@ use std::{
     time::SystemTime,
 };
 
-use minipod_apiserver::auth::oidc::{self, OidcArgs};
+use minipod_apiserver_auth::oidc::{self, OidcArgs};
 use minipod_client::Query;
 use minipod_identity::{
     authority::{Authority, MONTH, Subject},

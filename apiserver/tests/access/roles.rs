@@ -6,11 +6,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use minipod_apiserver::{
-    auth::{Access, Login, Peer, guard::GuardLayer},
-    cache::{Cache, Limits},
-    pki::PkiSlot,
-};
+use minipod_apiserver_auth::{Access, Login, Peer, guard::GuardLayer};
+use minipod_apiserver_cache::{Cache, Limits};
+use minipod_apiserver_pki::PkiSlot;
 use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
 use minipod_identity::{
     Certificate, User,

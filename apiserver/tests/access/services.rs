@@ -1,9 +1,6 @@
 //! The addresses and ports that a Service may take, and the right for `externalIPs`.
 
-use minipod_apiserver::{
-    keys,
-    storage::{Storage, Write},
-};
+use minipod_apiserver_storage::{Storage, Write, keys};
 use minipod_client::{Client, ClientError};
 use minipod_proto::{Kind, v1::Object};
 

@@ -1,6 +1,7 @@
 //! Deletions that wait for other objects.
 
-use minipod_apiserver::{serve::Config, settings::Setting};
+use minipod_apiserver::serve::Config;
+use minipod_apiserver_write::settings::Setting;
 use minipod_proto::{
     Kind, manifest,
     v1::{ListRequest, Object, PatchRequest},

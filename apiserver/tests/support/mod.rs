@@ -12,14 +12,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver::{
-    auth::door::PlainRule,
-    cache::Limits,
-    pki::PkiSlot,
-    serve::{self, Config, Running, StoreAt},
-    storage::{RawEvent, Storage},
-};
-use minipod_daemon::shutdown::{Shutdown, Trigger};
+use minipod_apiserver::serve::{self, Config, Running, StoreAt};
+use minipod_apiserver_auth::door::PlainRule;
+use minipod_apiserver_cache::Limits;
+use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_storage::{RawEvent, Storage};
+use minipod_component_base::shutdown::{Shutdown, Trigger};
 use minipod_proto::v1::{
     Container, Node, Object, Pod, RegisterRequest, ResourceRequirements, nodes_client::NodesClient,
     objects_client::ObjectsClient, scheduling_client::SchedulingClient,
@@ -153,7 +151,7 @@ pub fn config(etcd: &Etcd) -> Config {
         max_txn_ops: 128,
         listen: Some((SocketAddr::from(([127, 0, 0, 1], 0)), PlainRule::Everybody)),
         secure: None,
-        pki: minipod_apiserver::pki::Settings::default(),
+        pki: minipod_apiserver_pki::Settings::default(),
         advertise: String::new(),
         metrics_listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
         cluster_cidr: "10.42.0.0/16".parse().expect("a good range"),
@@ -164,7 +162,7 @@ pub fn config(etcd: &Etcd) -> Config {
         keep_history: None,
         audit: Default::default(),
         oidc: Default::default(),
-        pod_security: minipod_apiserver::pod_security::Level::Privileged,
+        pod_security: minipod_apiserver_write::pod_security::Level::Privileged,
         limits: Limits::default(),
     }
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use minipod_daemon::window::CONNECTION_WINDOW_BYTES;
+use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_proto::Kind;
 use minipod_proto::v1::images_server::ImagesServer;
 use minipod_proto::v1::objects_server::ObjectsServer;

@@ -75,7 +75,7 @@ use crate::targets::TargetArgs;
 
 /// minictl: pods on a cluster of Linux machines.
 #[derive(Debug, Parser)]
-#[command(name = "minictl", version = minipod_daemon::version::full(), propagate_version = true)]
+#[command(name = "minictl", version = minipod_component_base::version::full(), propagate_version = true)]
 struct Cli {
     #[command(flatten)]
     connection: ConnectionArgs,

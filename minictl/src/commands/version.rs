@@ -21,7 +21,7 @@ pub struct VersionArgs {
 /// Prints the version of minictl. Without `--client` it also prints the addresses of the API servers, the version of
 /// the one that answers, and the versions of the nodes.
 pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), CliError> {
-    let own = format!("minictl: {}\n", minipod_daemon::version::full());
+    let own = format!("minictl: {}\n", minipod_component_base::version::full());
     if options.client {
         return print(&own);
     }

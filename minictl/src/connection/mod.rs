@@ -12,7 +12,7 @@ use minipod_client::{
     Client, ClientError, Credentials, DEFAULT_SERVER, Impersonation, KUBECONFIG_VARIABLE, Kubeconfig, LOCAL_ADMIN,
     Options, ResolvedContext, SERVER_VARIABLE, find_context, local_servers,
 };
-use minipod_daemon::trace;
+use minipod_component_base::trace;
 use minipod_identity::credentials::Secret;
 use minipod_identity::{Certificate, user::MASTERS};
 

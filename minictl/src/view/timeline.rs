@@ -3,7 +3,7 @@
 //! The first stages come from the pod and the API server. The stages on the node come from the node's record. If the
 //! node has no record, the pod's status provides the end times of most of these stages.
 
-use minipod_daemon::trace;
+use minipod_component_base::trace;
 use minipod_proto::Resource;
 use minipod_proto::v1::pod_stage::Kind;
 use minipod_proto::v1::{ContainerStatus, MicroTime, Pod, PodStage, Time, Timeline};

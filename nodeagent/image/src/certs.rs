@@ -143,7 +143,9 @@ mod tests {
             let said = match read(dir.path(), host) {
                 Ok(Some(certs)) => format!("{} trusted", certs.trusted.len()),
                 Ok(None) => "none".to_owned(),
-                Err(error) => minipod_daemon::report::chain(&error).replace(&*dir.path().to_string_lossy(), "DIR"),
+                Err(error) => {
+                    minipod_component_base::report::chain(&error).replace(&*dir.path().to_string_lossy(), "DIR")
+                }
             };
             assert!(said.contains(wanted), "{host}: {said}");
         }

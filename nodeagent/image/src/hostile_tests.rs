@@ -273,6 +273,6 @@ fn a_config_is_bounded_and_its_texts_are_not_repeated_at_length() {
     let other = load(&store, dir.path(), &spoil("web", huge.clone()), "").expect_err("not what was promised");
     assert!(matches!(other, ImageError::DigestMismatch { .. }), "{other}");
     let error = user::resolve(&huge, "", "").expect_err("nobody is called that");
-    let text = minipod_daemon::report::chain(&error);
+    let text = minipod_component_base::report::chain(&error);
     assert!(text.len() < 4096 && text.starts_with("user \"uuu"), "{} bytes", text.len());
 }

@@ -95,7 +95,7 @@ impl Drop for Layout {
                 if let Err(error) =
                     moved.and_then(|_| minipod_podshim::remove::tree(&dir).map_err(io_error("remove", &dir)))
                 {
-                    let error = minipod_daemon::report::chain(&error);
+                    let error = minipod_component_base::report::chain(&error);
                     tracing::warn!(error, "a pull's files stay; the next start removes them");
                 }
             };

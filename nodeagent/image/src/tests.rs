@@ -500,7 +500,7 @@ fn layers_are_read_however_they_are_compressed() {
     }
     let cut = zstd(&layer);
     let error = load(&store, dir.path(), &cut[..cut.len() - 100], "y").expect_err("cut short");
-    assert!(minipod_daemon::report::chain(&error).contains("read the image archive"), "{error}");
+    assert!(minipod_component_base::report::chain(&error).contains("read the image archive"), "{error}");
 }
 
 #[test]

@@ -202,7 +202,7 @@ pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Re
         Some(mtu) => ensure_tunnel(netlink, config, mtu.saturating_sub(OVERHEAD_BYTES)).map(Some),
     };
     if let Err(error) = &tunnel {
-        tracing::debug!(error = minipod_daemon::report::chain(error), "no tunnel: neighbours need none");
+        tracing::debug!(error = minipod_component_base::report::chain(error), "no tunnel: neighbours need none");
     }
     let existing = agent_routes(netlink)?;
     for (cidr, path) in existing.iter().filter(|(cidr, _)| !paths.contains_key(cidr)) {
@@ -216,7 +216,7 @@ pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Re
                 (to, Ok(links::tunnel_route(cidr, (to, from), *index, gateway)))
             }
             (NodePath::Tunnel { to, .. }, Ok(None)) => (to, Err("there is no tunnel".to_owned())),
-            (NodePath::Tunnel { to, .. }, Err(error)) => (to, Err(minipod_daemon::report::chain(error))),
+            (NodePath::Tunnel { to, .. }, Err(error)) => (to, Err(minipod_component_base::report::chain(error))),
         };
         let added = message.and_then(|message| {
             let added = netlink.call(RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE);

@@ -395,7 +395,7 @@ fn pod_settings(config: &Config) -> PodSettings {
         resolv_conf: config.resolv_conf.clone(),
         log_max_bytes: config.container_log_max_bytes,
         log_max_files: config.container_log_max_files,
-        open_files: minipod_daemon::open_file_limit::raise_open_files(),
+        open_files: minipod_component_base::open_file_limit::raise_open_files(),
     }
 }
 

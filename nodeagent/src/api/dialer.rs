@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minipod_client::Credentials;
-use minipod_daemon::window::CONNECTION_WINDOW_BYTES;
+use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::tls::{TlsError, Trust};
 use tonic::transport::{Channel, Endpoint};
 

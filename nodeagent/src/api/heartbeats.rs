@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minipod_daemon::clock::wall_us;
+use minipod_component_base::clock::wall_us;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 /// The agent sends heartbeats at multiples of this time on the wall clock, so the heartbeats of many nodes arrive

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use minipod_client::Servers;
-use minipod_daemon::backoff::Backoff;
+use minipod_component_base::backoff::Backoff;
 
 use super::dialer::CONNECT_TIMEOUT;
 

@@ -170,7 +170,7 @@ fn system_info() -> NodeSystemInfo {
         kernel_version: read("/proc/sys/kernel/osrelease"),
         os_image,
         container_runtime_version: version.to_owned(),
-        kubelet_version: format!("v{}", minipod_daemon::version::full()),
+        kubelet_version: format!("v{}", minipod_component_base::version::full()),
         operating_system: "linux".to_owned(),
         architecture: match std::env::consts::ARCH {
             "x86_64" => "amd64".to_owned(),

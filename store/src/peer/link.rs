@@ -8,7 +8,7 @@ use crate::replica::inbox::{Inbox, Input};
 use crate::replica::run::with_causes;
 use crate::snapshot::Snapshots;
 use crate::wal::Identity;
-use minipod_daemon::backoff::Backoff;
+use minipod_component_base::backoff::Backoff;
 use raft::eraftpb::{Message, MessageType};
 use raft_prost::Message as _;
 use std::collections::HashMap;

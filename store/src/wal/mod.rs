@@ -16,7 +16,7 @@ pub use recover::{Recovered, Repair, identity};
 
 use crate::disk::{Disk, DiskError, DiskFile};
 use format::{FIRST_RECORD, Header};
-use minipod_daemon::metrics::Histogram;
+use minipod_component_base::metrics::Histogram;
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};

@@ -245,7 +245,7 @@ impl HubThread {
         let before = self.shared.bytes();
         let more = self.sweep_some();
         if freed.note(before.saturating_sub(self.shared.bytes()), more) {
-            minipod_daemon::memory::release_unused();
+            minipod_component_base::memory::release_unused();
         }
         more
     }

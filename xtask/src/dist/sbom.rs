@@ -11,7 +11,7 @@ pub const DEBIAN_PACKAGES: [&str; 5] = ["libc6", "busybox-static", "netcat-openb
 pub fn cyclone_dx(version: &str) -> Result<String, String> {
     let mut tree = run::cargo_command();
     tree.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{l}|"]);
-    let crates = run::output(tree.args(["--package=minipod-program", "--package=minipod-podshim"]))?;
+    let crates = run::output(tree.args(["--package=minipod-multicall", "--package=minipod-podshim"]))?;
     let lock = run::read(&run::root().join("Cargo.lock"))?;
     let mut components: BTreeSet<String> = crates.lines().filter_map(|line| of_crate(line, &lock)).collect();
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::attempt::PullAttempt;
 use super::error::PullError;
 use crate::Reference;
-use minipod_daemon::report::chain;
+use minipod_component_base::report::chain;
 
 /// The remaining attempts: first the mirrors, then the registry itself, each with all matching credentials.
 pub(super) struct PullAttempts<'a> {

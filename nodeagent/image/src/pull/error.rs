@@ -76,7 +76,7 @@ impl PullError {
 }
 
 fn with_causes(error: &PullError) -> String {
-    minipod_daemon::report::chain(error)
+    minipod_component_base::report::chain(error)
 }
 
 fn helper_hint(helper: Option<&str>) -> String {

@@ -223,7 +223,7 @@ impl Puller {
         let build_clients = || {
             Clients::new(*idle_timeout, certs_dir.clone())
                 .map(Arc::new)
-                .map_err(|error| minipod_daemon::report::chain(&error))
+                .map_err(|error| minipod_component_base::report::chain(&error))
         };
         let clients = self.clients.get_or_init(build_clients).clone().map_err(PullError::Http)?;
         let registry_error =

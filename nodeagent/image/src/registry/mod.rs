@@ -190,7 +190,7 @@ impl Registry {
         let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
         tracing::info!(
             registry = self.host,
-            error = minipod_daemon::report::chain(&error),
+            error = minipod_component_base::report::chain(&error),
             pause_ms,
             "a registry is asked again"
         );

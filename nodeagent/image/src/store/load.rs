@@ -77,7 +77,7 @@ impl ImageStore {
             removed.and_then(|()| minipod_podshim::remove::tree(&work_dir).map_err(io_error("remove", &work_dir)))
         {
             tracing::warn!(
-                error = minipod_daemon::report::chain(&error),
+                error = minipod_component_base::report::chain(&error),
                 "a load's temporary files stay; the next start removes them"
             );
         }
@@ -168,7 +168,7 @@ impl ImageStore {
             foreign_architecture: image.foreign_architecture,
             layers,
             size_bytes: sizes.values().sum(),
-            loaded_wall_ms: minipod_daemon::clock::wall_ms(),
+            loaded_wall_ms: minipod_component_base::clock::wall_ms(),
             access: Access::default(),
         };
         record.note_digests(&image.manifests);

@@ -170,7 +170,8 @@ impl ImageStore {
         let layers = Layers::new(root.join("layers"), options.durable);
         let load_slots = Arc::new(Semaphore::new(LOADS_AT_A_TIME));
         let (records_lock, last_used) = Default::default();
-        let (opened_wall_ms, opened_boot_ms) = (minipod_daemon::clock::wall_ms(), minipod_daemon::clock::boot_ms());
+        let (opened_wall_ms, opened_boot_ms) =
+            (minipod_component_base::clock::wall_ms(), minipod_component_base::clock::boot_ms());
         let store = Self {
             root,
             options,
@@ -275,7 +276,7 @@ impl ImageStore {
     /// unused.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        self.opened_wall_ms.saturating_add(minipod_daemon::clock::boot_ms().saturating_sub(self.opened_boot_ms))
+        self.opened_wall_ms.saturating_add(minipod_component_base::clock::boot_ms().saturating_sub(self.opened_boot_ms))
     }
 
     /// The time when the store was opened, milliseconds since the epoch. The store does not know when images were used

@@ -4,7 +4,7 @@
 //! The supervisor, the process that runs the pod's containers, sends no spans itself. The agent sends them from the
 //! times that the supervisor reports.
 
-use minipod_daemon::trace::{self, PastSpan, PodName, Service};
+use minipod_component_base::trace::{self, PastSpan, PodName, Service};
 use minipod_proto::Resource;
 use minipod_proto::v1::pod_stage::Kind;
 

@@ -26,7 +26,7 @@ use minipod_tests::scale;
 use serde_json::json;
 
 #[global_allocator]
-static ALLOCATOR: minipod_daemon::memory::Allocator = minipod_daemon::memory::Allocator;
+static ALLOCATOR: minipod_component_base::memory::Allocator = minipod_component_base::memory::Allocator;
 
 /// Number of pods in a block. In `podstart`, minipod and podman take turns, and each starts one block in its turn. If
 /// they alternated after every pod, neither would find its programs in the processor's caches. On a real node the

@@ -54,7 +54,7 @@ pub async fn bad_manifests(run: &mut Run) {
 /// An API server serves a new client beside connections that say nothing and watchers that read nothing. It closes the
 /// connections by itself.
 pub async fn many_connections(run: &mut Run) {
-    minipod_daemon::open_file_limit::raise_open_files();
+    minipod_component_base::open_file_limit::raise_open_files();
     // The kubeconfig file names the first server.
     let target = Target::read(&run.cluster.local.admin_kubeconfig().expect("the cluster is up")).expect("a login");
     let address = run.client_of(&run.servers[0]).servers().trim_start_matches("https://").to_owned();

@@ -1,0 +1,132 @@
+//! The checks of one request, in their order: the login, impersonation, and the rights that [`super::table`] lists for
+//! the call.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minipod_apiserver_http::Call;
+use minipod_identity::{
+    User,
+    rbac::{Decision, PathRequest},
+};
+use tonic::{Status, body::Body, codegen::http::request::Parts};
+
+use crate::{
+    Access, Caller, Login, Peer,
+    body::{first_message, is_grpc},
+    identify::impersonation,
+    recheck::{Grounds, Recheck},
+    table::{Needs, Right, is_long, needs, of_call},
+};
+
+/// The checks of one request, and their findings. The audit log reads the findings, also after a refusal.
+#[derive(Default)]
+pub(super) struct Admission {
+    /// Whether the server has an audit log. The log needs `rights` even for an administrator, whose rights are not
+    /// checked.
+    pub is_audited: bool,
+    /// The user who has logged in.
+    pub user: Option<Arc<User>>,
+    /// The user that the caller wants to act as.
+    pub impersonated: Option<Arc<User>>,
+    /// The rights that the request needs.
+    pub rights: Vec<Right>,
+    /// The first message of the request, if a check has read it.
+    pub message: Bytes,
+    /// The parsed call, if the request uses Kubernetes' HTTP API and is about objects.
+    pub call: Option<Call>,
+    /// The facts that must stay true during a long call.
+    pub grounds: Grounds,
+}
+
+impl Admission {
+    /// Checks a request. Returns its caller, if the caller may make it.
+    pub async fn check(&mut self, access: &Access, head: &Parts, body: &mut Body) -> Result<Caller, Status> {
+        let peer = head.extensions.get::<Peer>();
+        let peer = peer.ok_or_else(|| Status::unauthenticated("the connection has no login"))?;
+        let needed = needs(head.uri.path());
+        let user = match (needed, &peer.login) {
+            (Some(Needs::Nothing), Login::None | Login::Certificate(_)) if is_grpc(&head.headers) => {
+                User::anonymous().into()
+            }
+            _ => self.find_user(access, &peer.login, head).await?,
+        };
+        let caller = Caller { user, address: peer.address };
+        let denied = |what: &str| Err(Status::permission_denied(format!("user {:?} cannot {what}", caller.user.name)));
+        match needed {
+            None if !is_grpc(&head.headers) => self.check_http(access, &caller, head)?,
+            Some(Needs::Certificate) if self.impersonated.is_some() || !matches!(peer.login, Login::Certificate(_)) => {
+                return denied("renew a certificate without showing it");
+            }
+            _ if caller.is_master() && !self.is_audited => {}
+            None | Some(Needs::AnyNode) if caller.is_master() => {}
+            None => return denied(&format!("call {}", head.uri.path())),
+            Some(Needs::AnyNode) if caller.user.node_name().is_none() => {
+                return denied("serve a request to a node: it is no node");
+            }
+            Some(Needs::ApiServer) if !caller.is_master() => return denied("make calls between API servers"),
+            Some(Needs::ApiServer | Needs::Nothing | Needs::Login | Needs::Certificate | Needs::AnyNode) => {}
+            Some(Needs::Node(read)) => caller.check_node(&self.read(body, read).await?)?,
+            Some(Needs::Review(review)) => self.check_rights(access, &caller, vec![review.right()])?,
+            Some(Needs::Rights(read)) => {
+                let rights = self.read(body, read).await?;
+                self.check_rights(access, &caller, rights)?;
+            }
+        }
+        Ok(caller)
+    }
+
+    /// The checks to repeat while an admitted call runs. `None` for a short call, and if neither rights nor a token
+    /// were checked, as for an administrator or a node's session. The service itself ends the session of a deleted
+    /// node.
+    pub fn recheck(&mut self, access: &Arc<Access>, head: &Parts, caller: &Caller) -> Option<Recheck> {
+        if !self.call.as_ref().map_or_else(|| is_long(head.uri.path()), Call::is_long) {
+            return None;
+        }
+        let mut grounds = std::mem::take(&mut self.grounds);
+        if !caller.is_master() && !self.rights.is_empty() {
+            grounds.rights.push((Arc::clone(&caller.user), self.rights.clone()));
+        }
+        (!grounds.rights.is_empty() || grounds.token.is_some()).then(|| Recheck(Arc::clone(access), Arc::new(grounds)))
+    }
+
+    /// The user to authorize: the impersonated user if there is one, and otherwise the user who has logged in.
+    async fn find_user(&mut self, access: &Access, login: &Login, head: &Parts) -> Result<Arc<User>, Status> {
+        let user = access.identify(login, &head.headers, &mut self.grounds).await?;
+        self.user = Some(Arc::clone(&user));
+        let Some((other, rights)) = impersonation(&head.headers)? else { return Ok(user) };
+        let other = Arc::clone(self.impersonated.insert(Arc::new(other)));
+        access.roles.known().await?;
+        access.check(&user, &rights)?;
+        self.grounds.rights.push((user, rights));
+        Ok(other)
+    }
+
+    /// Checks a request of Kubernetes' HTTP API. If it is not about objects, a role must allow its path.
+    fn check_http(&mut self, access: &Access, caller: &Caller, head: &Parts) -> Result<(), Status> {
+        self.call = Call::parse(&head.method, &head.uri);
+        if let Some(right) = self.call.as_ref().map(of_call) {
+            return self.check_rights(access, caller, vec![right]);
+        }
+        let (verb, path) = (&head.method.as_str().to_ascii_lowercase(), head.uri.path());
+        match access.roles.policy().authorize_path(&PathRequest { user: &caller.user, verb, path }) {
+            Decision::Denied { reason } if !caller.is_master() => Err(Status::permission_denied(reason)),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_rights(&mut self, access: &Access, caller: &Caller, rights: Vec<Right>) -> Result<(), Status> {
+        self.rights = rights;
+        if caller.is_master() { Ok(()) } else { access.check(&caller.user, &self.rights) }
+    }
+
+    /// Applies the decoder `read` to the request's first message. The message stays in the body for the service.
+    async fn read<T>(
+        &mut self,
+        body: &mut Body,
+        read: fn(&[u8]) -> Result<T, prost::DecodeError>,
+    ) -> Result<T, Status> {
+        (self.message, *body) = first_message(std::mem::take(body)).await?;
+        read(&self.message).map_err(|error| Status::invalid_argument(format!("the message cannot be decoded: {error}")))
+    }
+}

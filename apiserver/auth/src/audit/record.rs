@@ -1,0 +1,307 @@
+//! Writes the audit events of one request, from its authorization (by [`crate::guard`]) to the end of its answer.
+//! Each *target*, an object that the request is about, gets its own events.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::SystemTime,
+};
+
+use bytes::Bytes;
+use http_body::Frame;
+use minipod_apiserver_http::{
+    answer,
+    notes::{Facts, SharedFacts, Violation},
+};
+use minipod_identity::User;
+use minipod_proto::v1::{CreateManyResponse, CreateResult, MicroTime, Object, Time};
+use prost::Message;
+use serde_json::{Value as Json, json};
+use tonic::{
+    Code, Status,
+    body::Body,
+    codegen::http::{Response, header::USER_AGENT, request::Parts},
+};
+
+use super::{
+    AuditLog,
+    policy::{Level, RequestAttributes, Stage},
+    targets::{self, Target},
+};
+use crate::{Login, Peer, admit::Admission, body::HEAD};
+
+/// Maximum number of objects that are logged for one request. The services refuse a request with more objects.
+const MAX_TARGETS: usize = 8_192;
+/// Maximum number of objects that are logged for a refused request, so that a user without rights cannot flood the log
+/// with a few requests.
+const MAX_REFUSED_TARGETS: usize = 8;
+/// Texts that come from the caller, such as names, are truncated to this many characters.
+const MAX_CHARS: usize = 1_024;
+
+/// A request that has not ended. Dropping it writes the last events, so a caller who leaves early is in the log too.
+pub(crate) struct Record {
+    log: Arc<AuditLog>,
+    /// The fields that all events of the request have.
+    common: Json,
+    entries: Vec<Entry>,
+    /// Whether the call is a long one, such as a watch. Such a call gets an additional event when its answer begins.
+    is_long: bool,
+    /// The present value of `responseStatus`.
+    status: Json,
+    answer_type: AnswerType,
+    answer: Vec<u8>,
+    pub facts: SharedFacts,
+}
+
+/// A target that the policy wants in the log.
+struct Entry {
+    /// The target's position in the request. In the answer to `CreateMany`, the target's result has the same position.
+    index: usize,
+    target: Target,
+    level: Level,
+    omitted: Vec<Stage>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AnswerType {
+    Object,
+    CreateResults,
+    /// The log does not read this answer.
+    Other,
+}
+
+impl AuditLog {
+    /// Begins the record of a request; `None` if the policy logs nothing of the request. `refusal` is the guard's
+    /// error, if the guard has refused the request.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        head: &Parts,
+        admission: Admission,
+        refusal: Option<&Status>,
+    ) -> Option<Box<Record>> {
+        let (path, method) = (head.uri.path(), head.method.as_str().to_ascii_lowercase());
+        let call = path.strip_prefix("/minipod.v1.Objects/").unwrap_or_default();
+        let user = admission.user.unwrap_or_else(|| User::anonymous().into());
+        let allowed = admission.rights.first().filter(|_| refusal.is_none());
+        let all = allowed.and_then(|right| targets::of_message(call, &admission.message, right));
+        let all = all.unwrap_or_else(|| targets::of_rights(admission.rights));
+        let entries = all.into_iter().enumerate().filter_map(|(index, target)| {
+            let object = target.right.as_ref();
+            let verb = object.map_or(method.as_str(), |right| right.verb);
+            let (level, omitted) = self.policy.decide(&RequestAttributes { user: &user, verb, path, object })?;
+            Some(Entry { index, target, level, omitted })
+        });
+        let entries: Vec<Entry> =
+            entries.take(if refusal.is_some() { MAX_REFUSED_TARGETS } else { MAX_TARGETS }).collect();
+        if entries.is_empty() {
+            return None;
+        }
+        let wants = |level| entries.iter().any(|entry| entry.level >= level && entry.target.may_show_content());
+        let facts = Facts {
+            wants_sent: wants(Level::Request),
+            wants_answered: wants(Level::RequestResponse),
+            ..Facts::default()
+        };
+        let record = Box::new(Record {
+            log: Arc::clone(self),
+            common: common_fields(head, &user, admission.impersonated.as_deref(), refusal),
+            entries,
+            is_long: crate::table::is_long(path),
+            status: status_of(Code::Cancelled, ""),
+            answer_type: AnswerType::of(call),
+            answer: Vec::new(),
+            facts: SharedFacts::new(facts),
+        });
+        record.write(Stage::RequestReceived);
+        Some(record)
+    }
+}
+
+impl AnswerType {
+    /// `call` is the name of a method of the service `Objects`, such as `Get`.
+    fn of(call: &str) -> AnswerType {
+        match call {
+            "Create" | "Get" | "Update" | "UpdateStatus" | "UpdateEphemeralContainers" | "Patch" | "Resize" => {
+                AnswerType::Object
+            }
+            "CreateMany" => AnswerType::CreateResults,
+            _ => AnswerType::Other,
+        }
+    }
+}
+
+fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal: Option<&Status>) -> Json {
+    let shown = |user: &User| json!({"username": user.name, "groups": user.groups});
+    let peer = head.extensions.get::<Peer>();
+    let sources = Vec::from_iter(peer.and_then(|peer| peer.address).map(|address| address.ip().to_canonical()));
+    let mut fields = json!({
+        "kind": "Event",
+        "apiVersion": "audit.k8s.io/v1",
+        "auditID": uuid::Uuid::new_v4().to_string(),
+        // The query stays out, because some clients put tokens there.
+        "requestURI": truncate(head.uri.path()),
+        "verb": truncate(head.method.as_str()).to_ascii_lowercase(),
+        "user": shown(user),
+        "sourceIPs": sources,
+        "userAgent": truncate(head.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default()),
+        "requestReceivedTimestamp": now(),
+        "annotations": {"authorization.k8s.io/decision": if refusal.is_some() { "forbid" } else { "allow" }},
+    });
+    if let Some(other) = impersonated {
+        fields["impersonatedUser"] = shown(other);
+    }
+    if let Some(refusal) = refusal {
+        fields["annotations"]["authorization.k8s.io/reason"] = truncate(refusal.message()).into();
+    }
+    if peer.is_some_and(|peer| matches!(peer.login, Login::Root)) {
+        fields["annotations"]["minipod.dev/port"] = "plain".into();
+    }
+    fields
+}
+
+impl Record {
+    /// Records the status of the answer. If a gRPC answer has its status in the trailers, this wraps the body, so that
+    /// the last events are written when the body ends. Otherwise they are written at once.
+    pub fn follow(mut self: Box<Self>, answer: Response<Body>, is_grpc: bool) -> Response<Body> {
+        if !is_grpc {
+            self.status = json!({"metadata": {}, "code": answer.status().as_u16()});
+            return answer;
+        }
+        if let Some(status) = Status::from_header_map(answer.headers()) {
+            self.status = status_of(status.code(), status.message());
+            return answer;
+        }
+        self.status = status_of(Code::Ok, "");
+        if self.is_long {
+            self.write(Stage::ResponseStarted);
+        }
+        answer.map(|body| Body::new(AuditedBody { body, record: Some(self) }))
+    }
+
+    /// Writes an event for each target.
+    fn write(&self, stage: Stage) {
+        let answer = |wanted| self.answer.get(HEAD..).filter(|_| self.answer_type == wanted);
+        let object = answer(AnswerType::Object).and_then(|bytes| Object::decode(bytes).ok());
+        let many = answer(AnswerType::CreateResults).and_then(|bytes| CreateManyResponse::decode(bytes).ok());
+        let results = many.unwrap_or_default().results;
+        for entry in self.entries.iter().filter(|entry| !entry.omitted.contains(&stage)) {
+            self.log.write(&self.event(stage, entry, object.as_ref(), results.get(entry.index)));
+        }
+    }
+
+    fn event(&self, stage: Stage, entry: &Entry, answer: Option<&Object>, result: Option<&CreateResult>) -> Json {
+        let mut event = self.common.clone();
+        event["level"] = json!(entry.level);
+        event["stage"] = json!(stage);
+        event["stageTimestamp"] = json!(now());
+        // Prefer the name in the answer: with `generateName`, the request has none.
+        let name = answer.map(|object| &object.meta().name).or(result.map(|result| &result.name));
+        let facts = self.facts.lock();
+        self.describe(&mut event, &entry.target, name.filter(|name| !name.is_empty()), &facts);
+        if stage == Stage::RequestReceived {
+            return event;
+        }
+        event["responseStatus"] =
+            result.map_or_else(|| self.status.clone(), |one| status_of(one.code.into(), &one.message));
+        if entry.level >= Level::Request
+            && let Some(sent) = entry.target.sent().or_else(|| facts.sent.clone())
+        {
+            event["requestObject"] = sent;
+        }
+        if entry.level == Level::RequestResponse
+            && let Some(answer) = answer.and_then(targets::shown).or_else(|| facts.answered.clone())
+        {
+            event["responseObject"] = answer;
+        }
+        event
+    }
+
+    /// Adds the fields that say which object the event is about.
+    fn describe(&self, event: &mut Json, target: &Target, stored_name: Option<&String>, facts: &Facts) {
+        let Some(right) = &target.right else { return };
+        let given_name = if right.name.is_empty() && right.verb == "create" { &facts.name } else { &right.name };
+        let name = stored_name.unwrap_or(given_name);
+        let fields = [
+            ("apiGroup", right.group.as_str()),
+            ("resource", &right.resource),
+            ("subresource", right.subresource),
+            ("namespace", &right.namespace),
+            ("name", name),
+        ];
+        event["verb"] = right.verb.into();
+        event["objectRef"] =
+            fields.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key, truncate(text))).collect();
+        if target.is_dry_run || facts.is_dry_run {
+            event["annotations"]["minipod.dev/dry-run"] = "true".into();
+        }
+        // Only `CreateMany` has several objects. In the other calls, a refused object with `generateName` has no name
+        // by which its violation could be found.
+        let is_about_target = |one: &&Violation| {
+            self.answer_type != AnswerType::CreateResults
+                || (one.kind.plural() == right.resource && one.namespace == right.namespace && one.name == *name)
+        };
+        if let Some(violation) = facts.violations.iter().rfind(is_about_target) {
+            event["annotations"]["pod-security.kubernetes.io/audit-violations"] = violation.text.as_str().into();
+        }
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        self.write(Stage::ResponseComplete);
+    }
+}
+
+/// The value of `responseStatus`. Only a denial keeps its message: other errors may quote a Secret or a token.
+fn status_of(code: Code, message: &str) -> Json {
+    let (number, reason) = answer::code_and_reason(code);
+    let mut status = json!({"metadata": {}, "code": number});
+    if code != Code::Ok {
+        status["status"] = "Failure".into();
+        status["reason"] = reason.into();
+    }
+    if code == Code::PermissionDenied {
+        status["message"] = truncate(message).into();
+    }
+    status
+}
+
+fn truncate(text: &str) -> String {
+    text.chars().take(MAX_CHARS).collect()
+}
+
+fn now() -> MicroTime {
+    Time::from(SystemTime::now()).into()
+}
+
+/// The body of a gRPC answer. It passes the data and the final status from the trailers to the record.
+struct AuditedBody {
+    body: Body,
+    record: Option<Box<Record>>,
+}
+
+impl http_body::Body for AuditedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let next = ready!(Pin::new(&mut self.body).poll_frame(context));
+        if let (Some(Ok(frame)), Some(record)) = (&next, &mut self.record) {
+            if let Some(data) = frame.data_ref().filter(|_| record.answer_type != AnswerType::Other) {
+                record.answer.extend_from_slice(data);
+            }
+            if let Some(status) = frame.trailers_ref().and_then(Status::from_header_map) {
+                record.status = status_of(status.code(), status.message());
+                // Dropping the record writes the last events. So they are in the log before the caller sees the
+                // outcome.
+                self.record = None;
+            }
+        }
+        Poll::Ready(next)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}

@@ -1,0 +1,63 @@
+//! Decides whether a user has a right: by the roles, and for a node also by the pods that it runs.
+
+use minipod_identity::{
+    User,
+    rbac::{Decision, Request as Question},
+};
+use minipod_proto::{Kind, references::Reference};
+use tonic::Status;
+
+use crate::{Access, table::Right};
+
+impl Access {
+    /// Checks that a user has all these rights.
+    ///
+    /// # Errors
+    /// PERMISSION_DENIED for the first missing right; the message names a role that would grant it. An empty `rights`
+    /// is refused too.
+    pub fn check(&self, user: &User, rights: &[Right]) -> Result<(), Status> {
+        if rights.is_empty() {
+            return Err(Status::permission_denied("the request names no object, so no role allows it"));
+        }
+        for right in rights {
+            if user.node_name() == Some(right.pods_of_node.as_str()) {
+                continue;
+            }
+            let Right { verb, group, resource, subresource, namespace, name, .. } = right;
+            let question = Question { user, verb, group, resource, subresource, namespace, name };
+            if let Decision::Denied { reason } = self.authorize(&question) {
+                return Err(Status::permission_denied(reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Decides whether a user may do something.
+    pub fn authorize(&self, question: &Question) -> Decision {
+        if question.user.node_name().is_some_and(|node| self.reads_its_own(node, question)) {
+            return Decision::Allowed;
+        }
+        self.roles.policy().authorize(question)
+    }
+
+    /// Whether a node reads its Node object, one of its pods, or an object that one of its pods refers to.
+    fn reads_its_own(&self, node: &str, question: &Question) -> bool {
+        let Question { verb, group, resource, subresource, namespace, name, .. } = *question;
+        if !matches!(verb, "get" | "list" | "watch") || !group.is_empty() || !subresource.is_empty() {
+            return false;
+        }
+        let wanted = match resource {
+            "nodes" => return name == node,
+            // A node may only `get` a pod by name. A watch would also show a later pod of that name on another node.
+            "pods" if verb == "get" => {
+                return self.cache.get(Kind::Pod, &format!("{namespace}/{name}")).is_some_and(|pod| pod.node() == node);
+            }
+            "secrets" => Reference::Secret(name.to_owned()),
+            "configmaps" => Reference::ConfigMap(name.to_owned()),
+            "persistentvolumeclaims" => Reference::Claim(name.to_owned()),
+            _ => return false,
+        };
+        let pods = self.cache.pods_of(node);
+        pods.iter().any(|pod| pod.namespace() == namespace && pod.outline.references.contains(&wanted))
+    }
+}

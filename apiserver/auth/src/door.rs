@@ -1,0 +1,230 @@
+//! Accepts connections, and finds out who is at the other end.
+//!
+//! A *door* is a listening port. The secure port speaks TLS. The plain port has no TLS and exists for programs of
+//! version 0.1.0, see [`PlainRule`]. A refused client keeps its connection, so that its requests get an error with the
+//! reason.
+
+use std::{
+    io,
+    net::SocketAddr,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::{Duration, SystemTime},
+};
+
+use minipod_component_base::coalesce::Coalesced;
+use minipod_identity::tls::{self, ClientCertificates, OwnCertificate, TlsError};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::{TcpListener, TcpStream},
+    sync::mpsc,
+    time::timeout,
+};
+use tokio_rustls::{TlsAcceptor, rustls::ServerConfig, server::TlsStream};
+use tonic::transport::server::Connected;
+
+use crate::caller::{Login, Peer};
+use crate::plain_door;
+
+/// Time limit for the TLS handshake of a client.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause after a failed `accept`. The usual cause is that the process has too many open files.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of accepted connections that wait for the server to take them.
+const ACCEPT_QUEUE_LENGTH: usize = 64;
+/// The first byte of every TLS connection: the type of a handshake record.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// The clients that the plain port accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PlainRule {
+    /// Processes of this machine that run as root and are not in a pod. This is the rule for the default address.
+    LocalRoot,
+    /// Everybody who can reach the port. This is the rule for an address that the operator has named.
+    Everybody,
+}
+
+/// A port of the API.
+#[derive(Clone)]
+pub enum Door {
+    /// A port without TLS.
+    Plain(PlainRule),
+    /// A port with TLS.
+    Secure {
+        /// The server's certificate, and the versions of TLS.
+        config: Arc<ServerConfig>,
+        /// Checks the clients' certificates.
+        clients: Arc<ClientCertificates>,
+    },
+}
+
+/// An accepted connection whose login is known.
+pub struct Connection {
+    stream: Stream,
+    peer: Peer,
+    may_upgrade: bool,
+}
+
+enum Stream {
+    Plain(Coalesced<TcpStream>),
+    // Boxed, because the state of TLS is much larger than a plain connection.
+    Secure(Box<Coalesced<TlsStream<TcpStream>>>),
+}
+
+/// Collects the connections of one or several ports into one stream.
+#[derive(Clone)]
+pub struct Doors {
+    sender: mpsc::Sender<io::Result<Connection>>,
+}
+
+impl Doors {
+    /// Returns a `Doors` without ports, and the stream from which the server takes the connections.
+    #[must_use]
+    pub fn new() -> (Doors, mpsc::Receiver<io::Result<Connection>>) {
+        let (sender, receiver) = mpsc::channel(ACCEPT_QUEUE_LENGTH);
+        (Doors { sender }, receiver)
+    }
+
+    /// Adds a connection that was accepted elsewhere.
+    pub async fn pass(&self, connection: io::Result<Connection>) {
+        // This fails only if the server has ended.
+        let _ = self.sender.send(connection).await;
+    }
+
+    /// Accepts connections at a port until the server ends. Cancel safe.
+    pub async fn accept(&self, listener: &TcpListener, door: Door) {
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                () = self.sender.closed() => return,
+            };
+            let (stream, address) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(%error, "a connection cannot be accepted");
+                    tokio::time::sleep(PAUSE).await;
+                    continue;
+                }
+            };
+            let (door, sender) = (door.clone(), self.sender.clone());
+            // Each client has its own task, so that a slow handshake delays nobody else.
+            tokio::spawn(async move {
+                match door.open(stream, address).await {
+                    Ok(connection) => drop(sender.send(Ok(connection)).await),
+                    Err(error) => tracing::debug!(%address, %error, "a client has not finished its handshake"),
+                }
+            });
+        }
+    }
+}
+
+impl Door {
+    /// A port with TLS.
+    ///
+    /// # Errors
+    /// When the versions of TLS cannot be used.
+    pub fn secure(own: Arc<OwnCertificate>, clients: Arc<ClientCertificates>) -> Result<Door, TlsError> {
+        Ok(Door::Secure { config: tls::server(own, clients.clone())?, clients })
+    }
+
+    async fn open(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
+        stream.set_nodelay(true)?;
+        let plain = |stream, login| {
+            let peer = Peer { address: Some(address), login };
+            Ok(Connection { stream: Stream::Plain(Coalesced::new(stream)), peer, may_upgrade: false })
+        };
+        let (config, clients) = match self {
+            Door::Plain(PlainRule::Everybody) => return plain(stream, Login::Root),
+            Door::Plain(PlainRule::LocalRoot) => {
+                let login = match plain_door::admits(&stream).await {
+                    Ok(()) => Login::Root,
+                    Err(refused) => Login::Refused(refused.to_string().into()),
+                };
+                return plain(stream, login);
+            }
+            Door::Secure { config, clients } => (config, clients),
+        };
+        let mut first = [0];
+        let late = |_| io::Error::from(io::ErrorKind::TimedOut);
+        timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await.map_err(late)??;
+        if first != [TLS_HANDSHAKE] {
+            return plain(stream, Login::WithoutTls);
+        }
+        let acceptor = TlsAcceptor::from(Arc::clone(config));
+        let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.map_err(late)??;
+        let login = match stream.get_ref().1.peer_certificates() {
+            None | Some([]) => Login::None,
+            Some(shown) => match clients.check(shown, SystemTime::now()) {
+                Ok(certificate) => Login::Certificate(Arc::new(certificate)),
+                Err(refusal) => Login::Refused(refusal.to_string().into()),
+            },
+        };
+        let peer = Peer { address: Some(address), login };
+        let may_upgrade = stream.get_ref().1.alpn_protocol() != Some(b"h2");
+        Ok(Connection { stream: Stream::Secure(Box::new(Coalesced::new(stream))), peer, may_upgrade })
+    }
+}
+
+impl Connection {
+    /// Whether the client speaks TLS and has not asked for HTTP/2. Only such a client can switch to WebSocket or SPDY.
+    #[must_use]
+    pub fn may_upgrade(&self) -> bool {
+        self.may_upgrade
+    }
+}
+
+impl Connected for Connection {
+    type ConnectInfo = Peer;
+
+    fn connect_info(&self) -> Peer {
+        self.peer.clone()
+    }
+}
+
+/// Evaluates `$call` with the inner stream, whether that is plain or uses TLS.
+macro_rules! inner {
+    ($self:ident, $stream:ident => $call:expr) => {
+        match &mut $self.get_mut().stream {
+            Stream::Plain($stream) => $call,
+            Stream::Secure($stream) => $call,
+        }
+    };
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        // The server closes a connection when the client's certificate expires. An agent or a scheduler then connects
+        // again with its renewed certificate.
+        if matches!(&self.peer.login, Login::Certificate(shown) if shown.not_after < SystemTime::now()) {
+            return Poll::Ready(Err(io::Error::other("the client's certificate has expired")));
+        }
+        inner!(self, stream => Pin::new(stream).poll_read(context, buffer))
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        inner!(self, stream => Pin::new(stream).poll_write(context, bytes))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        inner!(self, stream => Pin::new(stream).poll_write_vectored(context, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        inner!(self, stream => Pin::new(stream).poll_flush(context))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        inner!(self, stream => Pin::new(stream).poll_shutdown(context))
+    }
+}

@@ -1,0 +1,165 @@
+//! The guard of the API. Every request passes the guard before a service sees the request. The guard refuses what the
+//! caller may not do, writes to the audit log, and adds warnings to the answer.
+
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures_util::future::BoxFuture;
+use minipod_apiserver_http::{Failure, notes};
+use minipod_identity::{OPEN_PORT, WARNING};
+use tonic::{
+    body::Body,
+    codegen::{
+        Service,
+        http::{HeaderMap, HeaderValue, Request, Response},
+    },
+};
+use tower::Layer;
+
+use crate::{
+    Access, Caller, admit::Admission, audit::AuditLog, body::is_grpc, plain_http, reviews::Review, table::needs,
+};
+
+/// Maximum number of warnings in one answer, and of characters in each. Warnings are sent as headers, and some clients
+/// accept only 8 KiB of headers.
+const WARNINGS: (usize, usize) = (4, 1_500);
+
+/// A tower layer that puts the guard in front of all services.
+#[derive(Clone)]
+pub struct GuardLayer(Arc<Shared>);
+
+struct Shared {
+    access: Arc<Access>,
+    audit: Option<Arc<AuditLog>>,
+    open_port: Option<HeaderValue>,
+}
+
+impl GuardLayer {
+    /// A guard that decides by `access`. `open_port` is the address of a port that needs no login, if there is one.
+    /// Answers to `List` carry this address in a header, so that clients can warn about the open port.
+    #[must_use]
+    pub fn new(access: Arc<Access>, audit: Option<AuditLog>, open_port: Option<SocketAddr>) -> GuardLayer {
+        let open_port = open_port.and_then(|address| address.to_string().parse().ok());
+        GuardLayer(Arc::new(Shared { access, audit: audit.map(Arc::new), open_port }))
+    }
+}
+
+impl<S> Layer<S> for GuardLayer {
+    type Service = Guard<S>;
+
+    fn layer(&self, inner: S) -> Guard<S> {
+        Guard { shared: Arc::clone(&self.0), inner }
+    }
+}
+
+/// A service behind the guard.
+#[derive(Clone)]
+pub struct Guard<S> {
+    shared: Arc<Shared>,
+    inner: S,
+}
+
+impl<S> Service<Request<Body>> for Guard<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        // Only the instance on which `poll_ready` was called is ready. So it takes the request, and its clone stays in
+        // `self`.
+        let clone = self.clone();
+        Box::pin(std::mem::replace(self, clone).answer(request))
+    }
+}
+
+impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> Guard<S> {
+    async fn answer(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+        let Guard { shared, mut inner } = self;
+        let (mut head, mut body) = request.into_parts();
+        let is_grpc = is_grpc(&head.headers);
+        if !is_grpc && let Some(answer) = plain_http::public(head.uri.path(), shared.access.trouble()) {
+            return Ok(answer);
+        }
+        let mut admission = Admission { is_audited: shared.audit.is_some(), ..Admission::default() };
+        let admitted = admission.check(&shared.access, &head, &mut body).await;
+        let recheck = admitted.as_ref().ok().and_then(|caller| admission.recheck(&shared.access, &head, caller));
+        let call = admission.call.take();
+        let record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
+        let answer = match admitted {
+            Err(status) if is_grpc => status.into_http(),
+            Err(status) => Failure::from(status).answer(),
+            // Boxed, because this future is large and rarely needed.
+            Ok(caller) if !is_grpc && needs(head.uri.path()).is_some() => {
+                Box::pin(answer_own(&shared.access, &caller, Request::from_parts(head, body))).await
+            }
+            Ok(caller) => {
+                let open_port = shared.open_port.as_ref().filter(|_| head.uri.path() == "/minipod.v1.Objects/List");
+                head.extensions.insert(caller);
+                if let Some(call) = call {
+                    head.extensions.insert(call);
+                }
+                // A long gRPC call is ended here, by wrapping its bodies. The long calls of Kubernetes' HTTP API use
+                // other protocols, so their handlers get the `Recheck` and end the calls themselves.
+                let (recheck, passed_on) = if is_grpc { (recheck, None) } else { (None, recheck) };
+                if let Some(recheck) = passed_on {
+                    head.extensions.insert(recheck);
+                }
+                if let Some(recheck) = &recheck {
+                    body = recheck.breaking(body);
+                }
+                let facts = record.as_ref().map(|record| record.facts.clone());
+                let (Ok(mut answer), notes) = notes::collect(facts, inner.call(Request::from_parts(head, body))).await;
+                if let Some(recheck) = &recheck {
+                    answer = answer.map(|body| recheck.answer(body));
+                }
+                if let Some(address) = open_port {
+                    answer.headers_mut().insert(OPEN_PORT, address.clone());
+                }
+                add_warnings(answer.headers_mut(), notes.warnings, is_grpc);
+                answer
+            }
+        };
+        Ok(match record {
+            Some(record) => record.follow(answer, is_grpc),
+            None => answer,
+        })
+    }
+}
+
+/// Answers an admitted HTTP request that the guard serves itself: a review, or a request for the issuer or the public
+/// keys of tokens.
+async fn answer_own(access: &Access, caller: &Caller, request: Request<Body>) -> Response<Body> {
+    let path = request.uri().path();
+    if let Some(review) = Review::at(path) {
+        return review.answer(access, (&caller.user, ""), request).await.unwrap_or_else(|failure| failure.answer());
+    }
+    let answer = plain_http::with_login(path, access.pki.get().as_ref().map(|pki| &pki.tokens));
+    answer.unwrap_or_else(|| Failure::nothing_at(path).answer())
+}
+
+fn add_warnings(headers: &mut HeaderMap, mut warnings: Vec<String>, is_grpc: bool) {
+    warnings.sort_unstable();
+    warnings.dedup();
+    for warning in warnings.iter().take(WARNINGS.0) {
+        let text: String =
+            warning.chars().take(WARNINGS.1).map(|c| if c.is_ascii_graphic() { c } else { ' ' }).collect();
+        // Kubernetes' clients print the text of the standard header with the code 299.
+        let quoted = || format!("299 - \"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+        let (name, text) = if is_grpc { (WARNING, text.clone()) } else { ("warning", quoted()) };
+        if let Ok(value) = HeaderValue::try_from(text) {
+            headers.append(name, value);
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Finds the user of a request: by certificate or bearer token, and then by the headers for impersonation.
+
+use std::sync::Arc;
+
+use minipod_identity::{
+    IMPERSONATE_GROUP, IMPERSONATE_USER, USE_TLS, User,
+    user::{ANONYMOUS, MASTERS, SERVICE_ACCOUNT},
+};
+use tonic::{
+    Status,
+    codegen::http::{HeaderMap, header::AUTHORIZATION},
+    metadata::MetadataValue,
+};
+
+use crate::{
+    Access, Caller, Login,
+    recheck::Grounds,
+    roles::{FIRST_READ_TIMEOUT, FIRST_READ_TIMEOUT_OF_NODES},
+    table::Right,
+    tokens,
+};
+
+const NO_LOGIN: &str =
+    "a login is needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file";
+
+impl Access {
+    /// Finds the user by the connection's certificate, or else by the request's bearer token. Records the certificate
+    /// or the token's objects in `grounds`, so that a long call can check them again.
+    pub(super) async fn identify(
+        &self,
+        login: &Login,
+        headers: &HeaderMap,
+        grounds: &mut Grounds,
+    ) -> Result<Arc<User>, Status> {
+        match login {
+            Login::Root => Ok(Caller::root(None).user),
+            Login::Refused(why) => Err(Status::unauthenticated(why.as_ref())),
+            Login::WithoutTls => {
+                let mut refusal = Status::unauthenticated("this port speaks TLS: use https:// in the server's address");
+                refusal.metadata_mut().insert(USE_TLS, MetadataValue::from_static("true"));
+                Err(refusal)
+            }
+            Login::Certificate(certificate) => {
+                // Administrators skip these checks, which need data from the store: they must be able to log in and
+                // repair a store that is down.
+                if !certificate.user.is_in(MASTERS) {
+                    let is_node = certificate.user.node_name().is_some();
+                    self.roles
+                        .known_within(if is_node { FIRST_READ_TIMEOUT_OF_NODES } else { FIRST_READ_TIMEOUT })
+                        .await?;
+                    self.check_revoked(certificate)?;
+                    grounds.certificate = Some(Arc::clone(certificate));
+                }
+                Ok(Arc::new(certificate.user.clone()))
+            }
+            Login::None => {
+                let header = headers.get(AUTHORIZATION).ok_or_else(|| Status::unauthenticated(NO_LOGIN))?;
+                self.roles.known().await?;
+                let token = std::str::from_utf8(header.as_bytes()).ok().and_then(bearer_token);
+                let token = token.ok_or_else(|| Status::unauthenticated("authorization: want \"Bearer TOKEN\""))?;
+                // Only a token that is plain ASCII is tried with the OpenID Connect provider.
+                if token.is_ascii()
+                    && let Some(user) = self.user_of_provider(token).await
+                {
+                    return user.map(Arc::new);
+                }
+                let claims = self.check_token(token, &[]).await.map_err(Status::unauthenticated)?;
+                let user = tokens::user(&claims);
+                grounds.token = Some(claims.kubernetes);
+                Ok(Arc::new(user))
+            }
+        }
+    }
+
+    /// The user of a token of the OpenID Connect provider; `None` if no provider is configured, or the token does not
+    /// name the provider as its issuer.
+    pub(super) async fn user_of_provider(&self, token: &str) -> Option<Result<User, Status>> {
+        // Boxed, because this future is large and most requests do not need it.
+        Box::pin(self.provider.as_ref()?.user(token)).await
+    }
+}
+
+/// The token in the value of the header `authorization`. The name of the scheme is case-insensitive (RFC 9110, section
+/// 11.1), and Kubernetes' client for Python writes it in lower case.
+fn bearer_token(header: &str) -> Option<&str> {
+    let (scheme, token) = header.trim().split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim_start())
+}
+
+/// The user that a request wants to act as, and the rights that this needs; `None` without impersonation headers.
+pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Right>)>, Status> {
+    let (names, groups) = (texts(headers, IMPERSONATE_USER)?, texts(headers, IMPERSONATE_GROUP)?);
+    let name = match names.as_slice() {
+        [] if groups.is_empty() => return Ok(None),
+        [name] => name,
+        _ => return Err(Status::invalid_argument(format!("{IMPERSONATE_USER}: found {names:?}: want one user"))),
+    };
+    let right = |resource, name: &str| Right { name: name.to_owned(), ..Right::new("impersonate", "", resource) };
+    let account = name.strip_prefix(SERVICE_ACCOUNT).and_then(|account| account.split_once(':'));
+    let mut rights = vec![match account {
+        Some((namespace, account)) => Right { namespace: namespace.to_owned(), ..right("serviceaccounts", account) },
+        None => right("users", name),
+    }];
+    rights.extend(groups.iter().map(|group| right("groups", group)));
+    let user = match account {
+        Some((namespace, account)) if groups.is_empty() => User::service_account(namespace, account),
+        _ if name == ANONYMOUS && groups.is_empty() => User::anonymous(),
+        _ => User::new(name, groups),
+    };
+    Ok(Some((user, rights)))
+}
+
+fn texts(headers: &HeaderMap, name: &'static str) -> Result<Vec<String>, Status> {
+    let texts = headers.get_all(name).iter().map(|value| match std::str::from_utf8(value.as_bytes()) {
+        Ok(text) if !text.is_empty() => Ok(text.to_owned()),
+        _ => Err(Status::invalid_argument(format!("{name}: found {value:?}: want a name in UTF-8"))),
+    });
+    texts.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scheme_may_have_any_case() {
+        for header in ["Bearer aB", "bearer aB", "BEARER aB", " bEaReR   aB "] {
+            assert_eq!(bearer_token(header), Some("aB"), "{header:?}");
+        }
+        for header in ["", "aB", "Bearer", "Bearer  ", "BeareraB", "Basic aB"] {
+            assert_eq!(bearer_token(header), None, "{header:?}");
+        }
+    }
+}

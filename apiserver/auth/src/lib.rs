@@ -1,0 +1,90 @@
+//! Finds the user of each request, and checks the rights of that user.
+//!
+//! Every connection comes through a [`door`], which finds the login of the connection. Every request then passes the
+//! [`guard`], which finds the user and asks the roles ([`minipod_identity::rbac`]) for the rights that [`table`] lists.
+//! `admit.rs` has these checks in their order. Services find the [`Caller`] in the request. `grants.rs` has the rule
+//! that nobody grants more rights than they have. The [`audit`] log gets each request with its outcome.
+//! `recheck.rs` ends a long call whose caller has lost its rights.
+#![forbid(unsafe_code)]
+
+mod admit;
+pub mod audit;
+mod authorize;
+mod body;
+pub mod caller;
+pub mod door;
+mod external_ips;
+mod grants;
+pub mod guard;
+mod identify;
+pub mod join_tokens;
+pub mod lingering;
+pub mod oidc;
+pub mod plain_door;
+mod plain_http;
+mod recheck;
+pub mod reviews;
+pub mod roles;
+pub mod table;
+pub mod tokens;
+
+use std::{fmt::Display, sync::Arc};
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_pki::PkiSlot;
+use minipod_identity::{Certificate, NODE_REMOVED};
+use tonic::{Status, metadata::MetadataValue};
+
+pub use body::is_grpc;
+pub use caller::{Caller, Login, Peer};
+pub use recheck::Recheck;
+
+/// The value of a flag cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct FlagError(String);
+
+impl FlagError {
+    fn new(flag: &str, value: impl Display, why: impl Display) -> FlagError {
+        FlagError(format!("--{flag} {value}: {why}"))
+    }
+}
+
+/// Decides who may do what.
+pub struct Access {
+    cache: Arc<Cache>,
+    pki: PkiSlot,
+    provider: Option<oidc::Provider>,
+    long_calls: recheck::LongCalls,
+    /// The roles and bindings of the cluster.
+    pub roles: roles::Roles,
+}
+
+impl Access {
+    /// Until [`roles::Roles::refresh`] has read the roles of the cluster, the new `Access` admits only administrators.
+    #[must_use]
+    pub fn new(cache: Arc<Cache>, pki: PkiSlot, provider: Option<oidc::Provider>) -> Arc<Access> {
+        let (roles, long_calls) = (roles::Roles::new(Arc::clone(&cache)), recheck::LongCalls::default());
+        Arc::new(Access { cache, pki, provider, long_calls, roles })
+    }
+
+    /// The reason why this server cannot serve requests now; `None` if it is ready.
+    fn trouble(&self) -> Option<String> {
+        self.cache.trouble()
+    }
+
+    /// Refuses a node's certificate if the node was deleted after the certificate was issued.
+    fn check_revoked(&self, certificate: &Certificate) -> Result<(), Status> {
+        let Some(node) = certificate.user.node_name() else { return Ok(()) };
+        let issued = certificate.issued.duration_since(std::time::SystemTime::UNIX_EPOCH).unwrap_or_default();
+        if i64::try_from(issued.as_micros()).unwrap_or(i64::MAX) > self.cache.revoked_before_us(node) {
+            return Ok(());
+        }
+        let mut refusal = Status::unauthenticated(format!(
+            "node {node} was deleted, and its certificate with it; to bring the machine back, join it again with a new \
+             token: minictl token create"
+        ));
+        refusal.metadata_mut().insert(NODE_REMOVED, MetadataValue::from_static("true"));
+        Err(refusal)
+    }
+}

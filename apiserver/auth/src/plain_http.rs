@@ -1,0 +1,77 @@
+//! Answers to the HTTP requests that need no role: the version, the health of the server, and the keys of tokens.
+
+use minipod_apiserver_http::{Answer, answer};
+use minipod_component_base::version;
+use minipod_identity::token::{API, TokenKey};
+use serde_json::json;
+
+/// The path of the document that describes the issuer of service account tokens (OpenID Connect Discovery).
+pub const ISSUER: &str = "/.well-known/openid-configuration";
+/// The path of the public keys with which other services check service account tokens.
+pub const KEYS: &str = "/openid/v1/jwks";
+
+/// The answer for the paths [`ISSUER`] and [`KEYS`], which need a login. `None` for other paths, and while this server
+/// has no key for tokens.
+#[must_use]
+pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<Answer> {
+    let tokens = tokens?;
+    match without_final_slash(path) {
+        ISSUER => Some(answer::json(
+            200,
+            &json!({
+                "issuer": API,
+                "jwks_uri": format!("{API}{KEYS}"),
+                "response_types_supported": ["id_token"],
+                "subject_types_supported": ["public"],
+                "id_token_signing_alg_values_supported": ["ES256"],
+            }),
+        )),
+        KEYS => Some(answer::json(200, &tokens.public_keys())),
+        _ => None,
+    }
+}
+
+/// The answer to a request for a path that needs no login, as in Kubernetes; `None` for other paths. `trouble`: the
+/// reason why the server cannot work now.
+#[must_use]
+pub fn public(path: &str, trouble: Option<String>) -> Option<Answer> {
+    match without_final_slash(path) {
+        "/version" => Some(answer::json(200, &version())),
+        "/livez" => Some(answer::text(200, "ok")),
+        "/readyz" => Some(match trouble {
+            None => answer::text(200, "ok"),
+            Some(why) => answer::text(500, &why),
+        }),
+        _ => None,
+    }
+}
+
+/// Clients that are generated from Kubernetes' OpenAPI document, such as the one for Python, end some paths with a
+/// slash.
+#[must_use]
+pub fn without_final_slash(path: &str) -> &str {
+    path.strip_suffix('/').unwrap_or(path)
+}
+
+/// The server's version in the form that Kubernetes' clients read. minipod follows the API of Kubernetes 1.33. The
+/// schema requires all these fields, also those that minipod has no value for.
+fn version() -> serde_json::Value {
+    let commit = version::full().split_once('+').map_or("unknown", |(_, commit)| commit);
+    let architecture = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    };
+    json!({
+        "major": "1",
+        "minor": "33",
+        "gitVersion": format!("v1.33.0+minipod.{}", version::VERSION),
+        "gitCommit": commit,
+        "gitTreeState": "unknown",
+        // A build records no date. Kubernetes has the same value for such builds.
+        "buildDate": "1970-01-01T00:00:00Z",
+        "goVersion": "none",
+        "compiler": "rustc",
+        "platform": format!("linux/{architecture}"),
+    })
+}

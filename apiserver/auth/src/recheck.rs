@@ -1,0 +1,160 @@
+//! Ends a long call, such as a watch or an `exec`, when its caller has lost the right to make it.
+//!
+//! As in Kubernetes, a call does not end when its token expires. So a short-lived token is enough for a long `exec`.
+
+use std::{
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use minipod_identity::{Certificate, User, token::Bound};
+use tokio::{sync::oneshot, time::MissedTickBehavior};
+use tonic::{Status, body::Body, codegen::http::HeaderMap};
+
+use crate::{Access, table::Right};
+
+/// The time between two checks of a call. Users can rely on 5 s, which includes the way of a change to this server.
+const INTERVAL: Duration = Duration::from_secs(4);
+
+/// The facts because of which the guard has admitted a call, and which can change during the call.
+#[derive(Default)]
+pub(super) struct Grounds {
+    /// The caller's certificate. A node's certificate is revoked when its Node object is deleted.
+    pub certificate: Option<Arc<Certificate>>,
+    /// The objects that the caller's token is bound to. The token ends when one of them is deleted.
+    pub token: Option<Bound>,
+    /// The checked rights, each with the user who needs them. With impersonation there are up to two users: the one who
+    /// has logged in, and the impersonated one.
+    pub rights: Vec<(Arc<User>, Vec<Right>)>,
+}
+
+impl Grounds {
+    fn check(&self, access: &Access) -> Result<(), Status> {
+        self.certificate.iter().try_for_each(|certificate| access.check_revoked(certificate))?;
+        self.token.iter().try_for_each(|objects| access.check_objects(objects)).map_err(Status::unauthenticated)?;
+        self.rights.iter().try_for_each(|(user, rights)| access.check(user, rights))
+    }
+}
+
+/// The long calls of a server. One task checks all of them, so that thousands of idle calls need not wake up.
+#[derive(Default)]
+pub(super) struct LongCalls(Mutex<Option<Vec<LongCall>>>);
+
+struct LongCall {
+    grounds: Arc<Grounds>,
+    refusal: oneshot::Sender<Status>,
+}
+
+impl LongCalls {
+    /// The calls. `None` while no task checks them.
+    fn lock(&self) -> MutexGuard<'_, Option<Vec<LongCall>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Checks the long calls again and again, until there is none.
+async fn check_calls(access: Arc<Access>) {
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let calls = access.long_calls.lock().replace(Vec::new()).unwrap_or_default();
+        let mut admitted = Vec::with_capacity(calls.len());
+        for call in calls.into_iter().filter(|call| !call.refusal.is_closed()) {
+            match call.grounds.check(&access) {
+                Ok(()) => admitted.push(call),
+                Err(refusal) => drop(call.refusal.send(refusal)),
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        let mut calls = access.long_calls.lock();
+        admitted.extend(calls.take().into_iter().flatten());
+        if admitted.is_empty() {
+            return;
+        }
+        *calls = Some(admitted);
+    }
+}
+
+/// Lets the server check the `Grounds` of one call again and again.
+#[derive(Clone)]
+pub struct Recheck(pub(super) Arc<Access>, pub(super) Arc<Grounds>);
+
+impl Recheck {
+    /// Waits until the caller has lost the right to the call, and returns the refusal.
+    pub async fn until_refused(self) -> Status {
+        self.refusal().await.unwrap_or_else(going_down)
+    }
+
+    /// Begins the checks. They end when the receiver is dropped.
+    fn refusal(&self) -> oneshot::Receiver<Status> {
+        let Recheck(access, grounds) = self;
+        let (refusal, receiver) = oneshot::channel();
+        let mut calls = access.long_calls.lock();
+        let is_first = calls.is_none();
+        calls.get_or_insert_default().push(LongCall { grounds: Arc::clone(grounds), refusal });
+        drop(calls);
+        if is_first {
+            tokio::spawn(check_calls(Arc::clone(access)));
+        }
+        receiver
+    }
+
+    /// Wraps a body, so that reading it fails once the caller has lost the right. A request's body needs this too,
+    /// because the end of the answer has no effect while the caller does not read the answer.
+    #[must_use]
+    pub fn breaking(&self, body: Body) -> Body {
+        self.follow(body, Err)
+    }
+
+    /// Wraps the body of a gRPC answer, so that it ends with the refusal once the caller has lost the right.
+    pub(super) fn answer(&self, body: Body) -> Body {
+        self.follow(body, |refusal| {
+            let mut trailers = HeaderMap::new();
+            refusal.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
+        })
+    }
+
+    fn follow(&self, body: Body, last_frame: fn(Status) -> Result<Frame<Bytes>, Status>) -> Body {
+        Body::new(CheckedBody { body, refusal: self.refusal(), last_frame })
+    }
+}
+
+/// The refusal for a call that nobody checks any more.
+fn going_down(_: oneshot::error::RecvError) -> Status {
+    Status::unavailable("this server is going down")
+}
+
+struct CheckedBody {
+    body: Body,
+    refusal: oneshot::Receiver<Status>,
+    /// Turns a refusal into the end of the body.
+    last_frame: fn(Status) -> Result<Frame<Bytes>, Status>,
+}
+
+impl http_body::Body for CheckedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if !self.refusal.is_terminated()
+            && let Poll::Ready(refusal) = Pin::new(&mut self.refusal).poll(context)
+        {
+            self.body = Body::empty();
+            return Poll::Ready(Some((self.last_frame)(refusal.unwrap_or_else(going_down))));
+        }
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,446 @@
+//! The rights that each call of the API needs, in the terms of Kubernetes: a verb and a resource.
+//!
+//! A call that is missing here is refused, and a test compares this table with the API's definition.
+
+use minipod_apiserver_http::Call;
+use minipod_identity::user::SCHEDULER;
+use minipod_proto::{
+    Kind, Resource, defaults,
+    selector::FieldSelector,
+    v1::{
+        AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateJoinTokenRequest, CreateManyRequest,
+        CreateRequest, CreateTokenRequest, DeleteRequest, EvictRequest, ExecFrame, ExplainRequest, FitRequest,
+        GetRequest, ListRequest, LogsRequest, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest,
+        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, TimelineRequest, UpdateRequest, UsageRequest,
+        WatchRequest, agent_message, copy_frame, exec_frame, port_frame,
+    },
+};
+use prost::{DecodeError, Message};
+
+use crate::{join_tokens::Daemon, plain_http, reviews::Review};
+
+/// A right: a verb for a resource.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Right {
+    /// The verb, such as `get`.
+    pub verb: &'static str,
+    /// The API group; empty for Kubernetes' core.
+    pub group: String,
+    /// The plural name, such as `pods`.
+    pub resource: String,
+    /// The part of the object, such as `log`; empty for the whole object.
+    pub subresource: &'static str,
+    /// The namespace; empty for all namespaces, and for resources without one.
+    pub namespace: String,
+    /// The object's name; empty if the call is not about one object.
+    pub name: String,
+    /// For a list or watch that selects the pods of one node: the node's name. That node may make the call without a
+    /// role.
+    pub pods_of_node: String,
+}
+
+impl Right {
+    /// A right for all objects of a resource, in all namespaces.
+    #[must_use]
+    pub fn new(verb: &'static str, group: &str, resource: &str) -> Right {
+        Right { verb, group: group.to_owned(), resource: resource.to_owned(), ..Right::default() }
+    }
+}
+
+/// The login or the rights that a call needs.
+#[derive(Clone, Copy)]
+pub enum Needs {
+    /// Nothing. The service checks the caller.
+    Nothing,
+    /// Any login.
+    Login,
+    /// A login with the caller's own certificate. This protects the renewal of certificates: a caller must not be able
+    /// to turn a short-lived token or an impersonation into a long-lived certificate.
+    Certificate,
+    /// The right to create this review (such as a TokenReview). Reviews come as JSON over HTTPS, not as gRPC.
+    Review(Review),
+    /// All rights that the function reads from the call's first message.
+    Rights(fn(&[u8]) -> Result<Vec<Right>, DecodeError>),
+    /// The certificate of the node that the function reads from the call's first message.
+    Node(fn(&[u8]) -> Result<String, DecodeError>),
+    /// The certificate of any node. The service checks that the call belongs to the node.
+    AnyNode,
+    /// The group `system:masters`, which the certificates of API servers have. The service also checks a secret that
+    /// API servers share through the store. That secret alone is not enough, because every backup of the store has it.
+    ApiServer,
+}
+
+/// minipod's own API group, for resources that Kubernetes does not have.
+const OWN: &str = "minipod.dev";
+
+/// The API group that reports the usage of CPU and memory.
+pub const METRICS: &str = "metrics.k8s.io";
+
+/// Whether the call at this path can last as long as its caller likes.
+#[must_use]
+pub fn is_long(path: &str) -> bool {
+    const CALLS: [&str; 13] = [
+        "Watch",
+        "Logs",
+        "Exec",
+        "Attach",
+        "PortForward",
+        "Copy",
+        "Session",
+        "Answer",
+        "Snapshot",
+        "Store",
+        "Load",
+        "Save",
+        "Pull",
+    ];
+    path.rsplit('/').next().is_some_and(|name| CALLS.contains(&name))
+}
+
+/// The needs of the call at this path; `None` if there is no such call.
+#[must_use]
+pub fn needs(path: &str) -> Option<Needs> {
+    use Needs::{AnyNode, ApiServer, Login, Node, Rights};
+    if let Some(call) = path.strip_prefix("/minipod.v1.") {
+        return Some(match call {
+            "Objects/Create" => Rights(|bytes| {
+                let request = CreateRequest::decode(bytes)?;
+                Ok(of_objects("create", "", request.object.iter()))
+            }),
+            "Objects/CreateMany" => Rights(|bytes| {
+                let request = CreateManyRequest::decode(bytes)?;
+                Ok(of_objects("create", "", request.objects.iter()))
+            }),
+            "Objects/Get" => Rights(|bytes| {
+                let GetRequest { kind, namespace, name } = GetRequest::decode(bytes)?;
+                Ok(vec![of_kind("get", &kind, "", namespace, name)])
+            }),
+            "Objects/List" => Rights(|bytes| {
+                let request = ListRequest::decode(bytes)?;
+                Ok(vec![selected("list", &request.kind, request.namespace, &request.field_selector)])
+            }),
+            "Objects/Watch" => Rights(|bytes| {
+                let request = WatchRequest::decode(bytes)?;
+                Ok(vec![selected("watch", &request.kind, request.namespace, &request.field_selector)])
+            }),
+            "Objects/Update" => Rights(|bytes| updated(bytes, "")),
+            "Objects/UpdateStatus" => Rights(|bytes| updated(bytes, "status")),
+            "Objects/UpdateEphemeralContainers" => Rights(|bytes| updated(bytes, "ephemeralcontainers")),
+            "Objects/Patch" => Rights(|bytes| {
+                let request = PatchRequest::decode(bytes)?;
+                let part = if request.status { "status" } else { "" };
+                Ok(vec![of_kind("patch", &request.kind, part, request.namespace, request.name)])
+            }),
+            "Objects/Resize" => Rights(|bytes| {
+                let request = ResizeRequest::decode(bytes)?;
+                Ok(vec![of_pod("patch", "resize", request.namespace, request.name)])
+            }),
+            "Objects/Delete" => Rights(|bytes| {
+                let request = DeleteRequest::decode(bytes)?;
+                Ok(vec![of_kind("delete", &request.kind, "", request.namespace, request.name)])
+            }),
+            "Objects/Evict" => Rights(|bytes| {
+                let request = EvictRequest::decode(bytes)?;
+                Ok(vec![of_pod("create", "eviction", request.namespace, request.pod)])
+            }),
+
+            "PodAccess/Logs" => Rights(|bytes| {
+                let request = LogsRequest::decode(bytes)?;
+                Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
+            }),
+            "PodAccess/Exec" | "PodAccess/Attach" => Rights(|bytes| {
+                Ok(vec![match ExecFrame::decode(bytes)?.frame {
+                    Some(exec_frame::Frame::Start(start)) => of_pod("create", "exec", start.namespace, start.pod),
+                    Some(exec_frame::Frame::Attach(start)) => of_pod("create", "attach", start.namespace, start.pod),
+                    // The service refuses a stream that begins with another frame.
+                    _ => of_pod("create", "exec", String::new(), String::new()),
+                }])
+            }),
+            "PodAccess/PortForward" => Rights(|bytes| {
+                let (namespace, pod) = match PortFrame::decode(bytes)?.frame {
+                    Some(port_frame::Frame::Start(start)) => (start.namespace, start.pod),
+                    _ => Default::default(),
+                };
+                Ok(vec![of_pod("create", "portforward", namespace, pod)])
+            }),
+            "PodAccess/Copy" => Rights(|bytes| {
+                let (namespace, pod) = match CopyFrame::decode(bytes)?.frame {
+                    Some(copy_frame::Frame::Start(start)) => (start.namespace, start.pod),
+                    _ => Default::default(),
+                };
+                Ok(vec![of_pod("create", "copy", namespace, pod)])
+            }),
+
+            "Scheduling/BindBatch" => Rights(|bytes| {
+                let request = BindBatchRequest::decode(bytes)?;
+                Ok(distinct(request.items.into_iter().map(|item| item.namespace), |namespace| {
+                    of_pod("create", "binding", namespace, String::new())
+                }))
+            }),
+            "Scheduling/ReportUnschedulable" => Rights(|bytes| {
+                let request = ReportUnschedulableRequest::decode(bytes)?;
+                Ok(distinct(request.items.into_iter().map(|item| item.namespace), |namespace| {
+                    of_pod("update", "status", namespace, String::new())
+                }))
+            }),
+            "Scheduling/Preempt" => Rights(|bytes| {
+                let request = PreemptRequest::decode(bytes)?;
+                let mut rights = distinct(request.victims.into_iter().map(|victim| victim.namespace), |namespace| {
+                    of_pod("delete", "", namespace, String::new())
+                });
+                rights.extend(distinct(request.nominees.into_iter().map(|nominee| nominee.namespace), |namespace| {
+                    of_pod("update", "status", namespace, String::new())
+                }));
+                Ok(rights)
+            }),
+            "Explaining/Explain" => Rights(|bytes| {
+                let ExplainRequest { namespace, pod } = ExplainRequest::decode(bytes)?;
+                Ok(vec![Right { namespace, name: pod, ..own("get", "schedulings") }])
+            }),
+            "Explaining/Fit" => Rights(|bytes| {
+                let pods = FitRequest::decode(bytes)?.pods;
+                let namespaces = pods.iter().map(|pod| or_default(pod.namespace()));
+                Ok(distinct(namespaces, |namespace| Right { namespace, ..own("fit", "schedulings") }))
+            }),
+            "Explaining/Answer" => Rights(|_| Ok(vec![own("update", "schedulings")])),
+
+            "Timelines/Get" => Rights(|bytes| {
+                let request = TimelineRequest::decode(bytes)?;
+                Ok(vec![of_pod("get", "", request.namespace, request.pod)])
+            }),
+
+            "Usage/Nodes" => Rights(|_| Ok(vec![Right::new("list", "", "nodes")])),
+            "Usage/Pods" => {
+                Rights(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
+            }
+            "Versions/Get" => Login,
+
+            "NodeAccess/Accept" => Rights(|bytes| {
+                let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;
+                Ok(vec![Right { subresource: "accept", name: node, ..own("update", "nodes") }])
+            }),
+            "Images/Load" | "Images/Pull" => Rights(|_| Ok(vec![own("create", "images")])),
+            "Images/List" => Rights(|_| Ok(vec![own("list", "images")])),
+            "Images/Save" => Rights(|_| Ok(vec![own("get", "images")])),
+            "Images/Prune" | "Images/Remove" => Rights(|_| Ok(vec![own("delete", "images")])),
+            // The answer contains whole pods and nodes, so the caller also needs the right to list them.
+            "Inspections/Store" => Rights(|_| {
+                Ok(vec![own("get", "inspections"), Right::new("list", "", "pods"), Right::new("list", "", "nodes")])
+            }),
+            "Inspections/Members" | "Inspections/Node" => Rights(|_| Ok(vec![own("get", "inspections")])),
+            "Stores/Status" => Rights(|_| Ok(vec![own("get", "stores")])),
+            // The verb is not `get`, because a snapshot contains all data, including Secrets.
+            "StoreAdmin/Snapshot" => Rights(|_| Ok(vec![own("create", "stores")])),
+            "StoreAdmin/AddMember" | "StoreAdmin/RemoveMember" => Rights(|_| Ok(vec![own("update", "stores")])),
+
+            "Identities/WhoAmI" | "Identities/CanI" => Login,
+            "Identities/Renew" => Needs::Certificate,
+            // The service checks the join token in the message.
+            "Identities/Join" => Needs::Nothing,
+            "Identities/CreateToken" => Rights(|bytes| {
+                let CreateTokenRequest { namespace, name, .. } = CreateTokenRequest::decode(bytes)?;
+                Ok(vec![of_kind("create", Kind::ServiceAccount.name(), "token", namespace, name)])
+            }),
+            "Identities/PodToken" => Node(|bytes| Ok(PodTokenRequest::decode(bytes)?.node)),
+            "Identities/ReviewToken" => Rights(|_| Ok(vec![Review::Token.right()])),
+            "Identities/CreateJoinToken" => Rights(join_token),
+            "Identities/ListJoinTokens" => Rights(|_| Ok(vec![own("list", "jointokens")])),
+            "Identities/DeleteJoinToken" => Rights(|_| Ok(vec![own("delete", "jointokens")])),
+
+            "Nodes/Register" => Node(|bytes| {
+                let node = RegisterRequest::decode(bytes)?.node.unwrap_or_default();
+                Ok(node.metadata.map(|meta| meta.name).unwrap_or_default())
+            }),
+            "Nodes/Session" => Node(|bytes| {
+                Ok(match AgentMessage::decode(bytes)?.message {
+                    Some(agent_message::Message::Hello(hello)) => hello.node,
+                    _ => String::new(),
+                })
+            }),
+            "Nodes/Tunnel" => AnyNode,
+            "ClusterKeys/Rotate" => Rights(|_| Ok(vec![own("update", "clusterkeys")])),
+            // These calls return the CA's private key. The verb is not `get`, so that a role that may read everything
+            // does not allow them. API servers need the right too: the secret in their requests is no proof, because
+            // every backup of the store has it.
+            "ClusterKeys/Export" | "KeyPeers/SharedFiles" => Rights(|_| Ok(vec![own("export", "clusterkeys")])),
+            "Relays/Relay" | "KeyPeers/KeyState" | "StorePeers/Status" | "StorePeers/Hash" => ApiServer,
+            _ => return None,
+        });
+    }
+    if let Some(review) = Review::at(path) {
+        return Some(Needs::Review(review));
+    }
+    // Any user who has logged in may read the issuer and the keys of service account tokens, the health of this server,
+    // and the definition of its API.
+    if [plain_http::ISSUER, plain_http::KEYS].contains(&plain_http::without_final_slash(path)) {
+        return Some(Login);
+    }
+    ["/grpc.health.v1.Health/", "/grpc.reflection."].iter().any(|prefix| path.starts_with(prefix)).then_some(Login)
+}
+
+/// The right that a call of Kubernetes' HTTP API needs. It is the same as that of the matching call of gRPC.
+#[must_use]
+pub fn of_call(call: &Call) -> Right {
+    let Call { verb, subresource, namespace, name, .. } = call.clone();
+    // The metrics for `kubectl top` need the same rights as the pods or nodes that they describe.
+    let measured = Kind::ALL.into_iter().find(|kind| call.group() == METRICS && kind.plural() == call.resource);
+    match (call.kind(), measured) {
+        (Some(kind), _) if matches!(verb, "list" | "watch") => {
+            selected(verb, kind.name(), namespace, &call.field_selector())
+        }
+        (Some(kind), _) | (_, Some(kind)) => of_kind(verb, kind.name(), subresource, namespace, name),
+        (None, None) => Right { subresource, namespace, name, ..Right::new(verb, call.group(), &call.resource) },
+    }
+}
+
+/// The rights to create a join token. A token lets its holder log in as a scheduler or an API server, so the creator
+/// must already have that power. For an API server this means every right, because it gets the CA's key.
+fn join_token(bytes: &[u8]) -> Result<Vec<Right>, DecodeError> {
+    let of_daemon = match Daemon::parse(&CreateJoinTokenRequest::decode(bytes)?.daemon) {
+        Some(Daemon::ApiServer) => Some(Right::new("*", "*", "*")),
+        Some(Daemon::Scheduler) => Some(Right { name: SCHEDULER.to_owned(), ..Right::new("impersonate", "", "users") }),
+        Some(Daemon::Node) | None => None,
+    };
+    Ok([own("create", "jointokens")].into_iter().chain(of_daemon).collect())
+}
+
+/// The right for a list or a watch. A field selector can narrow it to one name, or to the pods of one node.
+fn selected(verb: &'static str, kind: &str, namespace: String, fields: &str) -> Right {
+    let selector = Kind::from_name(kind).and_then(|kind| FieldSelector::parse(kind, fields).ok());
+    let exact = |field| selector.as_ref().and_then(|selector| selector.exact(field)).unwrap_or_default().to_owned();
+    let pods_of_node = if kind == Kind::Pod.name() { exact("spec.nodeName") } else { String::new() };
+    Right { pods_of_node, ..of_kind(verb, kind, "", namespace, exact("metadata.name")) }
+}
+
+fn updated(bytes: &[u8], subresource: &'static str) -> Result<Vec<Right>, DecodeError> {
+    Ok(of_objects("update", subresource, UpdateRequest::decode(bytes)?.object.iter()))
+}
+
+/// The rights for a request that contains objects: one for each kind, namespace and name. The right to create an object
+/// has no name, as in Kubernetes, where a role cannot limit creation to certain names.
+fn of_objects<'a>(
+    verb: &'static str,
+    subresource: &'static str,
+    objects: impl Iterator<Item = &'a Object>,
+) -> Vec<Right> {
+    let mut rights: Vec<Right> = objects.map(|object| of_object(verb, subresource, object)).collect();
+    rights.sort();
+    rights.dedup();
+    rights
+}
+
+pub(super) fn of_object(verb: &'static str, subresource: &'static str, object: &Object) -> Right {
+    let name = if verb == "create" { String::new() } else { object.meta().name.clone() };
+    of_kind(verb, object.kind_of().map_or("", Kind::name), subresource, or_default(&object.meta().namespace), name)
+}
+
+/// The namespace into which the registry writes an object.
+fn or_default(namespace: &str) -> String {
+    if namespace.is_empty() { defaults::NAMESPACE } else { namespace }.to_owned()
+}
+
+fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace: String, name: String) -> Right {
+    let known = Kind::from_name(kind);
+    let namespace = match known {
+        // As in Kubernetes, a role in a namespace can grant the right to read that Namespace object.
+        Some(Kind::Namespace) if verb == "get" => name.clone(),
+        Some(kind) if kind.namespaced() => namespace,
+        // A role in a namespace grants nothing for cluster-scoped objects, even if the request names a namespace.
+        _ => String::new(),
+    };
+    // The service refuses an unknown kind.
+    let (group, resource) = known.map_or(("", kind), |kind| (kind.group(), kind.plural()));
+    Right { subresource, namespace, name, ..Right::new(verb, group, resource) }
+}
+
+fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name: String) -> Right {
+    of_kind(verb, Kind::Pod.name(), subresource, namespace, name)
+}
+
+/// A right for a resource of minipod's own API group, in all namespaces.
+fn own(verb: &'static str, resource: &str) -> Right {
+    Right::new(verb, OWN, resource)
+}
+
+/// One right for each distinct namespace. If `namespaces` is empty, the result is the right in all namespaces.
+fn distinct(namespaces: impl Iterator<Item = String>, right: impl Fn(String) -> Right) -> Vec<Right> {
+    let mut namespaces: Vec<String> = namespaces.collect();
+    if namespaces.is_empty() {
+        namespaces.push(String::new());
+    }
+    namespaces.sort();
+    namespaces.dedup();
+    namespaces.into_iter().map(right).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prost_types::FileDescriptorSet;
+
+    #[test]
+    fn every_call_of_the_api_is_in_the_table() {
+        let files = FileDescriptorSet::decode(minipod_proto::FILE_DESCRIPTOR_SET).expect("the API's definition");
+        let mut missing = Vec::new();
+        let mut calls = 0;
+        for file in files.file {
+            for service in file.service {
+                for method in &service.method {
+                    calls += 1;
+                    let path =
+                        format!("/{}.{}/{}", file.package.as_deref().unwrap_or(""), service.name(), method.name());
+                    // The services of tunnels and relays check their callers themselves.
+                    if (method.client_streaming() || method.server_streaming())
+                        && matches!(needs(&path), Some(Needs::Rights(_)))
+                    {
+                        assert!(is_long(&path), "{path} must end when its caller loses the right");
+                    }
+                    if needs(&path).is_none() {
+                        missing.push(path);
+                    }
+                }
+            }
+        }
+        assert!(calls > 30, "{calls}");
+        assert!(missing.is_empty(), "say in table.rs which rights these calls need: {missing:#?}");
+        assert!(needs("/minipod.v1.Objects/Format").is_none() && needs("/other").is_none());
+    }
+
+    #[test]
+    fn rights_are_read_from_the_first_message() {
+        let read = |path: &str, message: Vec<u8>| match needs(path) {
+            Some(Needs::Rights(read)) => read(&message).expect("a message").iter().map(shown).collect::<Vec<_>>(),
+            _ => panic!("{path} needs no rights"),
+        };
+        let object = |kind, namespace: &str, name: &str| {
+            let mut object = Object::empty(kind);
+            let meta = object.meta_mut().expect("metadata");
+            (meta.namespace, meta.name) = (namespace.to_owned(), name.to_owned());
+            object
+        };
+        let many = CreateManyRequest {
+            objects: vec![object(Kind::Pod, "b", "1"), object(Kind::Pod, "a", "2"), object(Kind::Pod, "b", "3")],
+            dry_run: false,
+        };
+        assert_eq!(
+            read("/minipod.v1.Objects/CreateMany", many.encode_to_vec()),
+            ["create pods in a", "create pods in b"]
+        );
+        let list = ListRequest { kind: "PodDisruptionBudget".into(), ..ListRequest::default() };
+        assert_eq!(read("/minipod.v1.Objects/List", list.encode_to_vec()), ["list policy/poddisruptionbudgets in "]);
+        let update = UpdateRequest { object: Some(object(Kind::Node, "", "n")), dry_run: false };
+        assert_eq!(read("/minipod.v1.Objects/UpdateStatus", update.encode_to_vec()), ["update nodes/status in  n"]);
+        let logs = LogsRequest { namespace: "a".into(), pod: "p".into(), ..LogsRequest::default() };
+        assert_eq!(read("/minipod.v1.PodAccess/Logs", logs.encode_to_vec()), ["get pods/log in a p"]);
+    }
+
+    fn shown(right: &Right) -> String {
+        let slash = |before: &str, after: &str| match (before, after) {
+            ("", only) | (only, "") => only.to_owned(),
+            (before, after) => format!("{before}/{after}"),
+        };
+        let resource = slash(&right.group, &slash(&right.resource, right.subresource));
+        let name = if right.name.is_empty() { String::new() } else { format!(" {}", right.name) };
+        format!("{} {resource} in {}{name}", right.verb, right.namespace)
+    }
+}

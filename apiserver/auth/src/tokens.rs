@@ -1,0 +1,182 @@
+//! Issues the tokens of service accounts, and checks the tokens that come with requests.
+
+use std::time::{Duration, SystemTime};
+
+use minipod_identity::{
+    User,
+    token::{API, Bound, Claims, ObjectId},
+    user::SERVICE_ACCOUNT,
+};
+use minipod_proto::{
+    Kind,
+    accounts::{DEFAULT_LIFE_S, LIFE_S},
+    v1::{Object, Time, TokenResponse},
+};
+use tonic::Status;
+
+use crate::Access;
+
+/// How long a request waits for the objects of its token to appear in the cache. Another API server may have created
+/// them a moment ago.
+const CATCH_UP: Duration = Duration::from_secs(1);
+
+/// The parameters of a new token.
+#[derive(Debug, Clone, Default)]
+pub struct WantedToken {
+    /// The service account, and optionally a pod, Secret or node. The token ends when one of them is deleted.
+    pub objects: Bound,
+    /// The services that will check the token; empty: the API server.
+    pub audiences: Vec<String>,
+    /// Seconds until the token expires; 0: one hour.
+    pub seconds: i64,
+}
+
+impl Access {
+    /// Makes a token. The caller has checked that the objects exist.
+    ///
+    /// # Errors
+    /// When the lifetime is outside the limits, or this server lacks the signing key.
+    pub fn make_token(&self, wanted: WantedToken) -> Result<TokenResponse, Status> {
+        let seconds = if wanted.seconds == 0 { DEFAULT_LIFE_S } else { wanted.seconds };
+        if !LIFE_S.contains(&seconds) {
+            let (least, most) = (LIFE_S.start(), LIFE_S.end());
+            return Err(Status::invalid_argument(format!(
+                "expirationSeconds: found {seconds}: want {least} to {most}, or 0 for {DEFAULT_LIFE_S}"
+            )));
+        }
+        let pki = self.pki.get().ok_or_else(|| Status::unavailable("this API server has no key for tokens yet"))?;
+        let now = now_s();
+        let claims = Claims {
+            aud: if wanted.audiences.is_empty() { vec![API.to_owned()] } else { wanted.audiences },
+            exp: now + seconds,
+            iat: now,
+            iss: API.to_owned(),
+            jti: uuid::Uuid::new_v4().to_string(),
+            sub: format!("{SERVICE_ACCOUNT}{}:{}", wanted.objects.namespace, wanted.objects.serviceaccount.name),
+            kubernetes: wanted.objects,
+            nbf: now,
+        };
+        let token = pki.tokens.sign(&claims).ok_or_else(|| Status::internal("the system has no randomness"))?;
+        let authority = pki.authority.certificate().to_owned();
+        Ok(TokenResponse { token, authority, expires: Some(Time::from_unix(claims.exp, 0)) })
+    }
+
+    /// Checks that a token is valid for one of `audiences` (empty: the API server), and that none of its objects is
+    /// deleted.
+    ///
+    /// # Errors
+    /// The reason why the token is not accepted.
+    pub async fn check_token(&self, token: &str, audiences: &[&str]) -> Result<Claims, String> {
+        let pki = self.pki.get().ok_or("this API server has no key for tokens yet")?;
+        let audiences = if audiences.is_empty() { &[API] } else { audiences };
+        let claims = pki.tokens.verify(token, audiences, now_s()).map_err(|error| error.to_string())?;
+        let found = async {
+            loop {
+                let revision = self.cache.revision();
+                if self.first_deleted(&claims.kubernetes).is_none_or(|deleted| deleted.is_marked) {
+                    return;
+                }
+                self.cache.passed(revision).await;
+            }
+        };
+        let _ = tokio::time::timeout(CATCH_UP, found).await;
+        self.check_objects(&claims.kubernetes).map(|()| claims)
+    }
+
+    /// Checks that none of the objects to which a token is bound is deleted.
+    pub(super) fn check_objects(&self, objects: &Bound) -> Result<(), String> {
+        match self.first_deleted(objects) {
+            Some(Deleted { kind, name, .. }) => {
+                Err(format!("the token has ended, because its {kind} {name} was deleted"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The first of a token's objects that is not in the cache, has another uid there, or [ends its
+    /// tokens](ends_tokens).
+    fn first_deleted<'a>(&self, objects: &'a Bound) -> Option<Deleted<'a>> {
+        let namespace = &objects.namespace;
+        let all = [
+            (Kind::ServiceAccount, Some(&objects.serviceaccount)),
+            (Kind::Pod, objects.pod.as_ref()),
+            (Kind::Secret, objects.secret.as_ref()),
+            // A pod's token also names the pod's node, but stays valid if only the node is deleted.
+            (Kind::Node, objects.node.as_ref().filter(|_| objects.pod.is_none())),
+        ];
+        let now = Time::from(SystemTime::now());
+        all.into_iter().find_map(|(kind, id)| {
+            let ObjectId { name, uid } = id?;
+            let key = if kind.namespaced() { format!("{namespace}/{name}") } else { name.clone() };
+            match self.cache.get(kind, &key).filter(|entry| entry.object.meta().uid == *uid) {
+                Some(entry) => ends_tokens(&entry.object, now).then_some(Deleted { kind, name, is_marked: true }),
+                None => Some(Deleted { kind, name, is_marked: false }),
+            }
+        })
+    }
+}
+
+/// An object of a token that counts as deleted.
+struct Deleted<'a> {
+    kind: Kind,
+    name: &'a str,
+    /// Whether the cache has the object, marked for deletion. Otherwise the cache lacks it, perhaps only for a moment.
+    is_marked: bool,
+}
+
+/// Whether the deletion of an object has ended the tokens that are bound to it.
+///
+/// Finalizers do not count, because the holder of a token may be able to add one. A pod keeps its tokens while its
+/// containers have time to stop.
+#[must_use]
+pub fn ends_tokens(object: &Object, now: Time) -> bool {
+    let meta = object.meta();
+    let Some(deadline) = meta.deletion_timestamp else { return false };
+    let has_grace = meta.deletion_grace_period_seconds != Some(0) && now.seconds <= deadline.seconds;
+    !object.as_pod().is_some_and(|pod| has_grace && !pod.is_terminal())
+}
+
+/// The service account of a token.
+#[must_use]
+pub fn user(claims: &Claims) -> User {
+    User::service_account(&claims.kubernetes.namespace, &claims.kubernetes.serviceaccount.name)
+}
+
+fn now_s() -> i64 {
+    Time::from(SystemTime::now()).seconds
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pod_in_its_grace_period_keeps_its_tokens() {
+        for (kind, phase, deadline_s, grace_s, ends) in [
+            (Kind::ServiceAccount, "", None, None, false),
+            (Kind::ServiceAccount, "", Some(100), Some(0), true),
+            // The clock of the server that has deleted the object is ahead.
+            (Kind::Secret, "", Some(160), Some(0), true),
+            (Kind::Node, "", Some(160), None, true),
+            (Kind::Pod, "Succeeded", None, None, false),
+            (Kind::Pod, "Running", Some(130), Some(30), false),
+            (Kind::Pod, "Running", Some(100), Some(30), false),
+            (Kind::Pod, "Running", Some(99), Some(30), true),
+            (Kind::Pod, "Running", Some(130), Some(0), true),
+            (Kind::Pod, "Failed", Some(130), Some(30), true),
+        ] {
+            let mut object = Object::empty(kind);
+            let meta = object.meta_mut().expect("metadata");
+            meta.deletion_timestamp = deadline_s.map(|seconds| Time::from_unix(seconds, 0));
+            meta.deletion_grace_period_seconds = grace_s;
+            if let Some(pod) = object.as_pod_mut() {
+                pod.status_mut().phase = phase.into();
+            }
+            assert_eq!(
+                ends_tokens(&object, Time::from_unix(100, 0)),
+                ends,
+                "{kind} {phase} {deadline_s:?} {grace_s:?}"
+            );
+        }
+    }
+}

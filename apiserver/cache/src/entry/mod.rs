@@ -1,0 +1,182 @@
+//! One state of an object, decoded and encoded. The cache, the rules between pods and the services share it.
+
+mod lazy;
+mod outline;
+pub mod pod_bytes;
+
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+pub use lazy::LazyObject;
+use minipod_apiserver_pki::keyring::is_encrypted;
+use minipod_apiserver_storage::{StoreError, error::ApiError, keys};
+use minipod_proto::{Kind, v1::Object};
+pub use outline::{Outline, Standing};
+
+/// Room for the resourceVersion that [`with_revision`] appends.
+pub(crate) const SUFFIX_BYTES: usize = 24;
+
+/// The state of an object at a revision.
+#[derive(Debug)]
+pub struct Entry {
+    /// The object, with its resourceVersion. It lacks some fields if it is [brief](Entry::brief).
+    pub object: LazyObject,
+    /// The facts about the object that can be read without decoding it.
+    pub outline: Arc<Outline>,
+    /// `namespace/name` or `name`.
+    pub key: String,
+    /// The encoded message of the object's kind (such as a Pod, without the `Object` around it), with its
+    /// resourceVersion.
+    pub inner: Bytes,
+    /// The revision of the last write.
+    pub revision: i64,
+    /// The revision of the last change of the spec. After a restart the server may know only a later revision, at which
+    /// the spec was the same.
+    pub spec_revision: i64,
+    /// The time at which the store reported the object's creation to the cache, in microseconds since 1970. 0 if the
+    /// cache did not follow the store at that time.
+    pub committed_us: u64,
+    /// Whether the change that led to this state is known to be [routine](Entry::follows_routinely).
+    pub is_routine: bool,
+}
+
+impl AsRef<Object> for Entry {
+    fn as_ref(&self) -> &Object {
+        &self.object
+    }
+}
+
+impl Entry {
+    /// Decodes a value of the store.
+    ///
+    /// # Errors
+    /// When the value cannot be decoded, or is a Secret whose key this server lacks.
+    pub fn decode(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
+        let object = decode_object(kind, key, value)?;
+        Ok(Entry::new(kind, key, object, with_revision(value, revision), revision))
+    }
+
+    /// As [`Entry::decode`] and then [`Entry::brief`], but the entry keeps only the bytes until somebody uses `object`.
+    pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
+        let outline = if kind == Kind::Pod {
+            let pod = pod_bytes::decode(value, pod_bytes::for_outline).map_err(|source| corrupt(kind, key, source))?;
+            Outline { standing: None, ..Outline::of(&pod.into()) }
+        } else {
+            Outline::of(&decode_object(kind, key, value)?)
+        };
+        Ok(Entry::with_outline(kind, key, outline, with_revision(value, revision), revision))
+    }
+
+    /// As [`Entry::undecoded_from`], without decoding: `outline` must be that of `value`.
+    pub(crate) fn from_outline(kind: Kind, key: &str, outline: Outline, value: Vec<u8>, revision: i64) -> Entry {
+        Entry::with_outline(kind, key, outline, append_revision(value, revision), revision)
+    }
+
+    fn with_outline(kind: Kind, key: &str, outline: Outline, inner: Bytes, revision: i64) -> Entry {
+        let object = LazyObject::from_bytes(kind, inner.clone(), outline.has_brief_form);
+        Entry::from_parts(key, object, outline, inner, revision)
+    }
+
+    fn from_parts(key: &str, object: LazyObject, outline: Outline, inner: Bytes, revision: i64) -> Entry {
+        let (key, outline) = (key.to_owned(), Arc::new(outline));
+        Entry { object, outline, key, inner, revision, spec_revision: revision, committed_us: 0, is_routine: false }
+    }
+
+    /// Makes an entry without decoding: `object` must be what `value` decodes to.
+    pub(crate) fn from_decoded(kind: Kind, key: &str, object: Object, value: Vec<u8>, revision: i64) -> Entry {
+        debug_assert_eq!(
+            Object::decode_inner(kind, &value).as_ref().ok(),
+            Some(&object),
+            "{kind} {key}: what was written is not what was noted"
+        );
+        Entry::new(kind, key, object, append_revision(value, revision), revision)
+    }
+
+    fn new(kind: Kind, key: &str, mut object: Object, inner: Bytes, revision: i64) -> Entry {
+        if let Some(meta) = object.meta_mut() {
+            meta.resource_version = revision.to_string();
+        }
+        object.shrink_to_fit();
+        let outline = Outline::of(&object);
+        Entry::from_parts(key, LazyObject::new(kind, inner.clone(), object), outline, inner, revision)
+    }
+
+    /// Whether the change from `before` to this state is *routine*: it concerns only the status of a pod, and not its
+    /// [`Standing`]. Such a change means nothing to a scheduler.
+    pub(crate) fn follows_routinely(&self, before: &Entry) -> bool {
+        let parts = || pod_bytes::split(&before.inner).zip(pod_bytes::split(&self.inner));
+        self.outline.standing.is_some()
+            && self.outline.standing == before.outline.standing
+            && parts().is_some_and(|(old, new)| old.0 == new.0)
+    }
+
+    /// Leaves the statuses and the resources of a pod's containers out of `object`, once a node has reported them.
+    ///
+    /// These fields are half of a decoded pod's memory, and no code that goes through many pods reads them. `inner`
+    /// always has them.
+    #[must_use]
+    pub(crate) fn brief(mut self) -> Entry {
+        self.object.make_brief();
+        self
+    }
+
+    /// The entry with all fields of its object.
+    #[must_use]
+    pub fn complete(self: Arc<Entry>) -> Arc<Entry> {
+        if self.object.is_brief() { Arc::new(self.with_object(self.object.complete())) } else { self }
+    }
+
+    /// A copy that has only the encoded object, until somebody uses `object`.
+    pub(crate) fn undecoded(&self) -> Entry {
+        self.with_object(self.object.undecoded())
+    }
+
+    fn with_object(&self, object: LazyObject) -> Entry {
+        Entry { object, outline: Arc::clone(&self.outline), key: self.key.clone(), inner: self.inner.clone(), ..*self }
+    }
+
+    /// The last state of an object that was deleted at a revision.
+    pub(crate) fn deleted(&self, revision: i64) -> Entry {
+        let inner = with_revision(&self.inner, revision);
+        let object = self.object.with_bytes(inner.clone());
+        Entry { inner, revision, ..self.with_object(object) }
+    }
+
+    /// The node of a bound pod; empty for everything else.
+    pub(crate) fn node(&self) -> &str {
+        &self.outline.node
+    }
+
+    /// The namespace; empty for an object without one.
+    pub(crate) fn namespace(&self) -> &str {
+        keys::namespace_of(self.object.stored_kind(), &self.key).unwrap_or_default()
+    }
+}
+
+fn decode_object(kind: Kind, key: &str, value: &[u8]) -> Result<Object, ApiError> {
+    if kind == Kind::Secret && is_encrypted(value) {
+        return Err(StoreError::locked(key).into());
+    }
+    Object::decode_inner(kind, value).map_err(|source| corrupt(kind, key, source))
+}
+
+fn corrupt(kind: Kind, key: &str, source: prost::DecodeError) -> ApiError {
+    ApiError::Corrupt { kind: kind.name(), key: key.to_owned(), source }
+}
+
+/// Appends `metadata.resourceVersion` to an encoded object. Protobuf merges a message field that appears twice, and the
+/// last value of a scalar field counts ("Last One Wins" in its encoding guide). `metadata` is field 3 of every kind,
+/// and `resourceVersion` is field 5 of `metadata`.
+pub(crate) fn with_revision(value: &[u8], revision: i64) -> Bytes {
+    let mut bytes = Vec::with_capacity(value.len() + SUFFIX_BYTES);
+    bytes.put_slice(value);
+    append_revision(bytes, revision)
+}
+
+fn append_revision(mut bytes: Vec<u8>, revision: i64) -> Bytes {
+    let text = revision.to_string();
+    let length = u8::try_from(text.len()).unwrap_or(0);
+    bytes.put_slice(&[3 << 3 | 2, length + 2, 5 << 3 | 2, length]);
+    bytes.put_slice(text.as_bytes());
+    Bytes::from(bytes)
+}

@@ -1,0 +1,157 @@
+//! Keeps the cache up to date: it lists the store once, and then follows the store's watch.
+//!
+//! A *locked* Secret is one that this server cannot decrypt. Only a list updates the set of locked Secrets. So the task
+//! lists again when such a Secret changes, or when a key arrives that may decrypt it.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_apiserver_storage::{PREFIX, Storage, StoreError};
+use minipod_component_base::{backoff::Backoff, shutdown::Shutdown};
+
+use crate::{Cache, listing::Listing};
+
+/// After its start, the server lists the store as it was up to this many revisions ago, and gets the changes since then
+/// as events. So it knows these changes, and clients can resume the watches that they had before the restart.
+const LOOK_BACK: i64 = 8_192;
+/// The server looks back only so far that this many keys have changed since. One revision of a busy cluster has
+/// hundreds of changes, and the history has no room for many more.
+const LOOK_BACK_KEYS: usize = 8_192;
+
+/// How often watchers get a bookmark, an event that only reports the present revision.
+const BOOKMARK: Duration = Duration::from_secs(10);
+
+/// The next step.
+enum Step {
+    /// Fill the cache by a list.
+    List,
+    /// Watch the changes after the last revision in the cache.
+    Watch,
+}
+
+/// Keeps the cache equal to the store until the shutdown.
+pub async fn follow(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
+    let bookmarks = Arc::clone(&cache);
+    let end = shutdown.clone();
+    tokio::spawn(async move {
+        let mut tick = tokio::time::interval(BOOKMARK);
+        loop {
+            // Both arms are cancel safe: a tick that is not consumed comes again.
+            tokio::select! {
+                _ = tick.tick() => bookmarks.bookmark(),
+                () = end.asked() => return,
+            }
+        }
+    });
+    // `run` may be dropped anywhere, because each change of the cache happens under its lock.
+    tokio::select! {
+        () = run(&cache, &storage) => {}
+        () = shutdown.asked() => {}
+    }
+}
+
+async fn run(cache: &Cache, storage: &Storage) {
+    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+    let mut step = Step::List;
+    let mut keys = storage.keys().subscribe();
+    loop {
+        let done = match step {
+            Step::List => {
+                keys.mark_unchanged();
+                list(cache, storage).await.map(|()| Step::Watch)
+            }
+            // Cancelling `watch` is safe, because the list that follows replaces the whole cache.
+            Step::Watch => tokio::select! {
+                ended = watch(cache, storage, &mut backoff) => ended.map(|()| Step::List),
+                _ = keys.changed(), if !cache.locked().is_empty() => Ok(Step::List),
+            },
+        };
+        match done {
+            Ok(next) => {
+                step = next;
+                backoff.reset();
+            }
+            Err(StoreError::Compacted { .. }) => {
+                tracing::warn!(
+                    revision = cache.revision(),
+                    "the store has compacted what was not seen yet: listing again"
+                );
+                step = Step::List;
+            }
+            Err(error) => {
+                if cache.trouble().is_none() {
+                    tracing::warn!(%error, "the store's changes cannot be followed; trying again");
+                }
+                cache.set_trouble(Some(error.to_string()));
+                tokio::time::sleep(backoff.next_wait()).await;
+            }
+        }
+    }
+}
+
+async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
+    // Fails if the store is not the same cluster as before. An empty store would empty the cache, and each agent would
+    // end its pods.
+    storage.cluster().await?;
+    let now = storage.revision().await?;
+    // Only the first list reads an old revision. A later list follows a gap in the changes, which an older revision
+    // would not close.
+    let start = if cache.revision() == 0 { first_revision(now, storage.last_writes(PREFIX).await?) } else { now };
+    match list_at(cache, storage, start).await {
+        Err(StoreError::Compacted { .. }) => list_at(cache, storage, now).await,
+        done => done,
+    }
+}
+
+async fn list_at(cache: &Cache, storage: &Storage, revision: i64) -> Result<(), StoreError> {
+    let mut listing = Listing::new(cache.read().limits.decoded);
+    let revision = storage.each_page(PREFIX, revision, |page| listing.add(page)).await?;
+    let ended = || StoreError::Unavailable { operation: "list", detail: "this server is going down".to_owned() };
+    let listed = listing.finish().await.ok_or_else(ended)?;
+    tracing::info!(items = listed.records.len(), revision, "the store is listed");
+    cache.replace(listed, revision);
+    Ok(())
+}
+
+/// The revision of the first list. `last_writes` has the revision of each key's last write.
+fn first_revision(now: i64, mut last_writes: Vec<i64>) -> i64 {
+    let older = last_writes.len().checked_sub(LOOK_BACK_KEYS + 1);
+    let newest_left_out = older.map_or(1, |position| *last_writes.select_nth_unstable(position).1);
+    newest_left_out.max(now - LOOK_BACK).min(now)
+}
+
+/// Applies the store's changes to the cache. Returns `Ok` when a change affects a locked Secret and needs a new list.
+async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Result<(), StoreError> {
+    storage.cluster().await?;
+    let locked = cache.locked();
+    cache.set_replayed_until(storage.revision().await?);
+    let mut feed = storage.feed(cache.revision() + 1).await?;
+    loop {
+        let trouble = cache.trouble().is_some();
+        if trouble {
+            // A watch is silent while nothing changes, so it cannot show that the store is back. A read shows it.
+            storage.revision().await?;
+            cache.set_trouble(None);
+            tracing::info!(revision = cache.revision(), "the store's changes are followed");
+        }
+        let batch = feed.next().await?;
+        backoff.reset();
+        if batch.events.iter().any(|event| locked.is_changed_by(event)) {
+            return Ok(());
+        }
+        cache.apply(batch.events, batch.revision);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_list_looks_back_by_revisions_and_by_keys() {
+        assert_eq!(first_revision(9, vec![3, 9]), 1);
+        assert_eq!(first_revision(20_000, vec![3, 19_999]), 20_000 - LOOK_BACK);
+        let thousand_a_revision = (1..=100).flat_map(|revision| [revision; 1_000]).collect();
+        assert_eq!(first_revision(100, thousand_a_revision), 92);
+        assert_eq!(first_revision(5, vec![6; 10_000]), 5, "the keys were written after `now` was read");
+    }
+}

@@ -1,0 +1,82 @@
+//! Passes the changes of all kinds to tasks of this server, each with the state before it. A watch has neither.
+
+use std::sync::{
+    Arc, Mutex, PoisonError,
+    atomic::{AtomicU64, Ordering::SeqCst},
+};
+
+use minipod_proto::Kind;
+use tokio::sync::Notify;
+
+use crate::entry::Entry;
+use crate::{Cache, Change};
+
+/// Maximum number of changes that wait for a follower. Beyond that, it has to read all objects again.
+const MAX_WAITING: usize = 50_000;
+
+/// Says whether a follower wants the changes of a kind. The second argument says whether a NetworkPolicy exists.
+pub type Interest = fn(Kind, bool) -> bool;
+
+/// The states of an object before and after a change.
+pub type States = (Option<Arc<Entry>>, Option<Arc<Entry>>);
+
+/// The changes that one task has not read yet.
+pub struct Follower {
+    wants: Interest,
+    /// `None`: the follower has missed changes.
+    waiting: Mutex<Option<Vec<States>>>,
+    /// Changes only while `waiting` is locked.
+    policy_changes: AtomicU64,
+    more: Notify,
+}
+
+impl Follower {
+    pub(super) fn offer(&self, kind: Kind, change: &Change, has_policies: bool) {
+        if (self.wants)(kind, has_policies) {
+            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            waiting.iter_mut().for_each(|waiting| waiting.push((change.before.clone(), change.after.clone())));
+            self.policy_changes.fetch_add(u64::from(kind == Kind::NetworkPolicy), SeqCst);
+            waiting.take_if(|waiting| waiting.len() > MAX_WAITING);
+            self.more.notify_one();
+        }
+    }
+
+    pub(super) fn miss(&self) {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        *waiting = None;
+        self.policy_changes.fetch_add(1, SeqCst);
+        self.more.notify_one();
+    }
+
+    /// Waits for changes. `None` says that some are missing, and is the first result. Cancel safe.
+    pub async fn next(&self) -> Option<Vec<States>> {
+        self.next_counted().await.0
+    }
+
+    /// As [`Follower::next`], with the value of [`Follower::policy_changes`] that these changes lead to.
+    pub async fn next_counted(&self) -> (Option<Vec<States>>, u64) {
+        self.more.notified().await;
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        (waiting.replace(Vec::new()), self.policy_changes())
+    }
+
+    /// How often the follower was offered a change of a NetworkPolicy, or may have missed one.
+    pub fn policy_changes(&self) -> u64 {
+        self.policy_changes.load(SeqCst)
+    }
+}
+
+impl Cache {
+    /// Adds a follower for the life of the cache.
+    pub fn follow(&self, wants: Interest) -> Arc<Follower> {
+        let follower = Arc::new(Follower {
+            wants,
+            waiting: Mutex::default(),
+            policy_changes: AtomicU64::new(0),
+            more: Notify::new(),
+        });
+        follower.miss();
+        self.write().followers.push(Arc::clone(&follower));
+        follower
+    }
+}

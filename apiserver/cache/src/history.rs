@@ -1,0 +1,225 @@
+//! Keeps past changes, as encoded bytes, so that a watch can resume after a broken connection.
+//!
+//! A decoded object takes about ten times the memory of its encoded bytes, so the history has only the bytes, and a
+//! resumed watch decodes them again. The code that checks rules between pods, such as anti-affinity, reads changes many
+//! times a second. While it does, the latest changes also stay decoded ([`Recent`]).
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{Kind, v1::watch_event::Type};
+
+use crate::{Change, Filter, Limits};
+use crate::{entry::Entry, rules::counter};
+
+/// Memory of one change beside its encoded bytes: the structs below, the key, and the allocator's overhead. Measured,
+/// rounded up.
+const CHANGE_BYTES: usize = 256;
+
+/// Maximum number of changes of a kind that stay decoded in [`Recent`]: more than happen between two bindings of a busy
+/// cluster, and at most some 15 MB.
+pub(super) const RECENT: usize = 1_024;
+
+/// The state of an object at a revision, encoded.
+#[derive(Debug)]
+struct Version {
+    /// The encoded object, with its resourceVersion.
+    inner: Bytes,
+    revision: i64,
+}
+
+impl Version {
+    fn of(entry: &Entry) -> Version {
+        Version { inner: entry.inner.clone(), revision: entry.revision }
+    }
+}
+
+/// One change of one object, encoded.
+#[derive(Debug)]
+pub struct Past {
+    /// The revision of the change.
+    pub revision: i64,
+    key: Box<str>,
+    /// `None`: the object was new.
+    before: Option<Version>,
+    /// `None`: the object was deleted.
+    after: Option<Version>,
+}
+
+impl Past {
+    fn of(change: &Change) -> Past {
+        Past {
+            revision: change.revision,
+            key: change.last().key.as_str().into(),
+            before: change.before.as_deref().map(Version::of),
+            after: change.after.as_deref().map(Version::of),
+        }
+    }
+
+    /// The memory that this change may hold. A version counts for both changes that it belongs to, because either of
+    /// them may be dropped first.
+    fn bytes(&self) -> usize {
+        let versions = [&self.before, &self.after].into_iter().flatten();
+        CHANGE_BYTES + self.key.len() + versions.map(|version| version.inner.len()).sum::<usize>()
+    }
+
+    /// The event that a watcher with this filter gets for the change; `None` if it gets none.
+    ///
+    /// # Errors
+    /// When a version cannot be decoded.
+    pub fn seen(&self, kind: Kind, filter: &Filter) -> Result<Option<(Type, Arc<Entry>)>, ApiError> {
+        if !filter.has_key(&self.key) {
+            return Ok(None);
+        }
+        let decode = |version: &Version, revision| Entry::decode(kind, &self.key, &version.inner, revision);
+        // Without selectors every version matches and need not be decoded.
+        let matches = |version: &Option<Version>| match version {
+            None => Ok(false),
+            Some(_) if !filter.selects() => Ok(true),
+            Some(version) => decode(version, version.revision).map(|entry| filter.matches(&entry)),
+        };
+        let Some(event) = super::watcher::event(matches(&self.before)?, matches(&self.after)?) else {
+            return Ok(None);
+        };
+        let shown = match (&self.after, &self.before) {
+            (Some(after), _) => decode(after, after.revision)?,
+            // A deletion shows the last state, with the revision of the deletion.
+            (None, Some(before)) => decode(before, self.revision)?,
+            (None, None) => return Ok(None),
+        };
+        Ok(Some((event, Arc::new(shown))))
+    }
+}
+
+/// The past changes of one kind.
+#[derive(Debug, Default)]
+struct Changes {
+    queue: VecDeque<Arc<Past>>,
+    bytes: usize,
+    /// `queue` has every change after this revision.
+    oldest: i64,
+}
+
+impl Changes {
+    fn drop_oldest(&mut self) -> usize {
+        let Some(dropped) = self.queue.pop_front() else { return 0 };
+        let bytes = dropped.bytes();
+        self.bytes -= bytes;
+        self.oldest = dropped.revision;
+        bytes
+    }
+}
+
+/// The past changes of all kinds, with one limit on their memory.
+#[derive(Debug)]
+pub struct History {
+    kinds: [Changes; Kind::COUNT],
+    bytes: usize,
+}
+
+impl Default for History {
+    fn default() -> History {
+        History { kinds: std::array::from_fn(|_| Changes::default()), bytes: 0 }
+    }
+}
+
+impl History {
+    /// Drops all changes. From now on it keeps those after `revision`.
+    pub fn restart(&mut self, revision: i64) {
+        *self = History::default();
+        for changes in &mut self.kinds {
+            changes.oldest = revision;
+        }
+    }
+
+    /// The memory that all changes take.
+    #[cfg(test)]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The oldest revision that a watch of this kind can be resumed from.
+    pub fn oldest(&self, kind: Kind) -> i64 {
+        self.kinds[kind as usize].oldest
+    }
+
+    /// The changes of a kind after a revision.
+    pub fn after(&self, kind: Kind, revision: i64) -> VecDeque<Arc<Past>> {
+        let queue = &self.kinds[kind as usize].queue;
+        queue.range(queue.partition_point(|past| past.revision <= revision)..).cloned().collect()
+    }
+
+    /// Adds a change. If the history exceeds a limit, it drops the oldest changes of the kind that takes the most
+    /// memory. So an object that is written again and again does not shorten the history of other kinds.
+    pub fn keep(&mut self, kind: Kind, change: &Change, limits: Limits) {
+        let past = Past::of(change);
+        let changes = &mut self.kinds[kind as usize];
+        changes.bytes += past.bytes();
+        self.bytes += past.bytes();
+        changes.queue.push_back(Arc::new(past));
+        if changes.queue.len() > limits.history {
+            self.bytes -= changes.drop_oldest();
+        }
+        while self.bytes > limits.history_bytes
+            && let Some(largest) = self.kinds.iter_mut().max_by_key(|changes| changes.bytes)
+        {
+            self.bytes -= largest.drop_oldest();
+        }
+    }
+}
+
+/// The latest changes of one kind, decoded. They are kept only while somebody reads them.
+#[derive(Debug, Default)]
+pub struct Recent {
+    changes: VecDeque<(i64, counter::Change)>,
+    /// All changes after this revision are in `changes`.
+    since: i64,
+    /// Calls of [`Recent::tick`] until the changes are dropped. Each read resets it. At 0, no changes are recorded.
+    ticks_left: AtomicU8,
+}
+
+impl Recent {
+    /// Drops all changes up to `revision`, which must be the present one.
+    pub fn restart(&mut self, revision: i64) {
+        self.changes = VecDeque::new();
+        self.since = revision;
+    }
+
+    /// The changes after a revision; `None` if some of them are missing. The call also makes [`Recent::keep`] keep
+    /// changes for a while.
+    pub fn after(&self, revision: i64) -> Option<Vec<counter::Change>> {
+        self.ticks_left.store(2, Ordering::Relaxed);
+        let first = self.changes.partition_point(|(at, _)| *at <= revision);
+        (revision >= self.since).then(|| self.changes.range(first..).map(|(_, change)| change.clone()).collect())
+    }
+
+    /// Adds a change, if somebody has read changes lately.
+    pub fn keep(&mut self, change: &Change) {
+        if self.ticks_left.load(Ordering::Relaxed) == 0 {
+            self.since = change.revision;
+            return;
+        }
+        self.changes.push_back((change.revision, (change.before.clone(), change.after.clone())));
+        if self.changes.len() > RECENT
+            && let Some((dropped, _)) = self.changes.pop_front()
+        {
+            self.since = dropped;
+        }
+    }
+
+    /// Drops all changes after two calls without a read in between. `revision` is the present one.
+    pub fn tick(&mut self, revision: i64) {
+        let left = self.ticks_left.get_mut();
+        *left = left.saturating_sub(1);
+        if *left == 0 {
+            self.restart(revision);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! The leases of nodes, as this server has seen them. A lease is the promise not to move a node's pods to other nodes
+//! for some time. Only *movable* pods, which are created again when their node is lost, need one.
+
+use std::time::{Duration, Instant};
+
+use prost::Message;
+
+use crate::Cache;
+
+/// A node's lease in the store. No API server moves a pod of the node while the lease lasts.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LeaseRecord {
+    /// How long the lease lasts. Each server counts from the moment at which it sees the record, so the servers need no
+    /// common clock.
+    #[prost(uint64, tag = "1")]
+    pub lasts_ms: u64,
+    /// The boot id of the machine that has the lease.
+    #[prost(string, tag = "2")]
+    pub boot_id: String,
+}
+
+/// The newest lease of a node.
+#[derive(Debug, Clone)]
+pub struct LeaseSeen {
+    /// The revision of the record.
+    pub revision: i64,
+    /// The boot id of the machine that has the lease.
+    pub boot_id: String,
+    seen_at: Instant,
+    lasts: Duration,
+}
+
+impl LeaseSeen {
+    pub(super) fn new(record: LeaseRecord, revision: i64) -> LeaseSeen {
+        LeaseSeen {
+            revision,
+            boot_id: record.boot_id,
+            seen_at: Instant::now(),
+            lasts: Duration::from_millis(record.lasts_ms),
+        }
+    }
+
+    /// How long the lease lasts from now on.
+    pub fn rest(&self) -> Duration {
+        self.lasts.saturating_sub(self.seen_at.elapsed())
+    }
+}
+
+impl Cache {
+    /// The lease of a node. A node that has never had a movable pod has none.
+    pub fn lease_of(&self, node: &str) -> Option<LeaseSeen> {
+        self.read().leases.get(node).cloned()
+    }
+
+    /// The expired leases that can be deleted, as node name and revision. Their nodes have no ledger (record of used
+    /// resources) any more, which means that they are deleted and have no pods.
+    pub fn orphaned_leases(&self) -> Vec<(String, i64)> {
+        let state = self.read();
+        let orphaned =
+            state.leases.iter().filter(|(node, seen)| !state.ledgers.contains_key(*node) && seen.rest().is_zero());
+        orphaned.map(|(node, seen)| (node.clone(), seen.revision)).collect()
+    }
+}

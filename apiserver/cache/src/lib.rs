@@ -1,0 +1,533 @@
+//! A copy of the store's objects in memory, and the watches on these objects.
+//!
+//! One task ([`feed`]) follows the store in the order of its revisions and is the only writer. Readers get `Arc`s. The
+//! cache also has the servers' own records, such as each node's *ledger* (its allocatable and used resources) and
+//! *session* (which API server its agent is connected to).
+//!
+//! Each change is decoded once. A watch event carries the store's own bytes with the resourceVersion appended, which
+//! protobuf merges into the message. So no event is encoded again, however many watchers get it. Watchers are indexed
+//! by node and by namespace, so that a change costs little for those that it does not concern.
+//!
+//! Only the objects that were written or read lately are decoded in memory, see [`crate::entry::LazyObject`]. The
+//! indexes use each object's [`crate::entry::Outline`].
+//!
+//! The cache keeps running pods in a *brief* form, without the decoded statuses and resources of their containers. A
+//! read by key returns a complete pod. Lists and watches return brief ones, and [`Entry::complete`] adds the rest.
+#![forbid(unsafe_code)]
+
+mod counts;
+pub mod entry;
+pub mod feed;
+mod followers;
+mod history;
+mod leases;
+mod listing;
+mod locked;
+mod pending_writes;
+pub mod rules;
+mod skipping;
+mod state;
+#[cfg(test)]
+#[path = "../../tests/support/test_rng.rs"]
+mod test_rng;
+mod view;
+mod watcher;
+pub mod wire;
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_storage::{ENCRYPTION, RawEvent, error::ApiError, ledger::Ledger};
+use minipod_component_base::{memory, metrics::Registry};
+use minipod_proto::{Kind, disruption::Counted};
+use tokio::sync::{Notify, watch};
+
+pub use followers::{Follower, States};
+pub use leases::{LeaseRecord, LeaseSeen};
+use listing::Listed;
+pub use locked::Locked;
+use pending_writes::PendingWrites;
+pub use pending_writes::{DecodedValue, WriteNote};
+pub use skipping::Skipping;
+use state::State;
+pub use state::{Change, NodeIdentity, ReplicaSummary, SessionRecord};
+pub use view::{LeaderSeen, uid_digest};
+pub use watcher::{Cut, Delivery, Filter, Subscription};
+
+use crate::{
+    entry::Entry,
+    rules::{
+        counter::ChangesSince,
+        registered_rules::{CONFLICT_KEYS, RegisteredRules},
+    },
+};
+
+/// How long a reader waits for the cache to reach the store's revision. Normally the cache has it already.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
+/// The last summary of an API server, see [`ReplicaSummary`].
+#[derive(Debug, Clone)]
+pub struct ReplicaSeen {
+    /// The address at which clients reach it.
+    pub address: String,
+    /// Nodes whose sessions it holds.
+    pub nodes: Arc<[String]>,
+    /// The address at which other API servers call it; empty for a server of version 0.1.0.
+    pub relay: String,
+    /// The secret that other API servers must send with their calls to it.
+    pub key: String,
+    /// The address of its secure port, `HOST:PORT`; empty if it has none.
+    pub secure: String,
+    /// See [`ReplicaSummary::flags`].
+    pub flags: Vec<String>,
+    /// When the summary reached this server, by this server's clock.
+    pub at: Instant,
+    /// The revision of the summary.
+    pub revision: i64,
+}
+
+/// The API server that began a node's session last.
+#[derive(Debug, Clone)]
+pub struct SessionSeen {
+    /// The server, and how other servers reach it.
+    pub record: Arc<SessionRecord>,
+    /// The revision at which the session began.
+    pub revision: i64,
+    /// When this server learned of it, by its own clock.
+    pub at: Instant,
+}
+
+/// The store keys that protect rules between pods, such as anti-affinity, as of one revision. Two bindings that could
+/// break a rule together use the same *conflict key*, so that one of their transactions fails. See
+/// [`crate::rules::registered_rules`].
+#[derive(Debug, Clone)]
+pub struct RuleKeys {
+    /// The revision of the cache when the keys were read.
+    pub revision: i64,
+    /// The label selectors of all rules that are registered in the store.
+    pub registered_rules: Arc<RegisteredRules>,
+    /// The revision at which `registered_rules` was written last; 0: never.
+    pub announced_at: i64,
+    /// The revision of each conflict key's last write; 0: never.
+    pub conflict_keys: [i64; CONFLICT_KEYS],
+    /// The servers that hold conflict keys, by key.
+    pub held: [Option<Held>; CONFLICT_KEYS],
+}
+
+/// The reservation of a conflict key by an API server whose bindings keep losing against those of faster servers.
+#[derive(Debug, Clone)]
+pub struct Held {
+    /// The id of the server's binder.
+    pub by: Arc<[u8]>,
+    /// When this server learned of it, by its own clock.
+    pub seen: Instant,
+}
+
+/// A disruption budget with the counts of its pods.
+pub type Budgeted = (Arc<Entry>, Counted);
+
+/// Objects, and their kind.
+pub type OfKind = (Kind, Vec<Arc<Entry>>);
+
+/// Limits on the memory of the cache.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Maximum number of changes of each kind that are kept for watches that resume.
+    pub history: usize,
+    /// Maximum memory for these changes, of all kinds together.
+    pub history_bytes: usize,
+    /// Maximum number of transactions whose changes wait for one watcher. The server ends the watch of a slower client.
+    pub queue: usize,
+    /// Number of the latest writes whose objects stay decoded.
+    pub decoded: usize,
+}
+
+impl Default for Limits {
+    /// A history of 16 MiB holds 6,000 to 16,000 changes, which is some minutes of a busy cluster. The queue lets a
+    /// connection stall for a second at 1,000 transactions a second.
+    fn default() -> Limits {
+        Limits { history: 16_384, history_bytes: 16 << 20, queue: 1_024, decoded: 1_024 }
+    }
+}
+
+/// The cache. All parts of the server share it.
+pub struct Cache {
+    state: RwLock<State>,
+    revision: watch::Sender<i64>,
+    /// Why the feed from the store is broken; `None` while it runs.
+    trouble: RwLock<Option<String>>,
+    /// See [`Cache::send_watchers_away`].
+    is_left: watch::Sender<bool>,
+    pending_writes: Arc<PendingWrites>,
+    /// See [`Cache::encryption_changed`].
+    encryption: Notify,
+    /// See [`Cache::settings_changed`].
+    settings: Notify,
+    metrics: Metrics,
+}
+
+struct Metrics {
+    revision: Arc<minipod_component_base::metrics::Gauge>,
+    watchers: Arc<minipod_component_base::metrics::Gauge>,
+    cut: Arc<minipod_component_base::metrics::Counter>,
+    relists: Arc<minipod_component_base::metrics::Counter>,
+}
+
+impl Cache {
+    /// An empty cache; [`feed::follow`] fills it.
+    pub fn new(limits: Limits, registry: &Registry) -> Arc<Cache> {
+        let metrics = Metrics {
+            revision: registry.gauge("minipod_cache_revision", &[], "The store's revision that the cache has reached."),
+            watchers: registry.gauge("minipod_watchers", &[], "Open watches, those of node sessions included."),
+            cut: registry.counter("minipod_watchers_cut_total", &[], "Watches ended because they were too slow."),
+            relists: registry.counter("minipod_cache_lists_total", &[], "Times that the cache was filled by a list."),
+        };
+        Arc::new(Cache {
+            state: RwLock::new(State::new(limits)),
+            revision: watch::Sender::new(0),
+            trouble: RwLock::new(Some("the first list of the store is not done yet".into())),
+            is_left: watch::Sender::new(false),
+            pending_writes: Arc::default(),
+            encryption: Notify::new(),
+            settings: Notify::new(),
+            metrics,
+        })
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The cache has all changes up to this revision.
+    pub fn revision(&self) -> i64 {
+        *self.revision.borrow()
+    }
+
+    /// Why the feed from the store is broken; `None` when it runs.
+    pub fn trouble(&self) -> Option<String> {
+        self.trouble.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set_replayed_until(&self, revision: i64) {
+        self.write().replayed_until = revision;
+    }
+
+    fn set_trouble(&self, trouble: Option<String>) {
+        let mut present = self.trouble.write().unwrap_or_else(PoisonError::into_inner);
+        if trouble.is_none() {
+            self.is_left.send_replace(false);
+        }
+        *present = trouble;
+    }
+
+    /// Ends the watches of clients, and refuses new ones until the feed runs again. Otherwise a watcher would not learn
+    /// that the cluster goes on at the other API servers. A server that knows of no other one keeps its watches.
+    pub fn send_watchers_away(&self) {
+        // A server that has restarted may still have the summary of its earlier process, with the same address.
+        let relays: Vec<String> = self.replicas().into_values().map(|seen| seen.relay).collect();
+        // The lock keeps the feed from coming back between the check and the change.
+        let trouble = self.trouble.read().unwrap_or_else(PoisonError::into_inner);
+        if trouble.is_some() && relays.windows(2).any(|pair| pair[0] != pair[1]) {
+            self.is_left.send_replace(true);
+        }
+    }
+
+    /// Waits until the clients' watches must end, see [`Cache::send_watchers_away`]. Returns the error for them.
+    pub async fn until_left(&self) -> ApiError {
+        // This cannot fail: the cache owns the sender.
+        let _ = self.is_left.subscribe().wait_for(|is_left| *is_left).await;
+        ApiError::Unavailable("this API server cannot reach its store: watch at another one".into())
+    }
+
+    /// Waits until the cache has all changes up to a revision.
+    ///
+    /// # Errors
+    /// When it takes longer than 5 s.
+    pub async fn reach(&self, revision: i64) -> Result<(), ApiError> {
+        let mut known = self.revision.subscribe();
+        let reached = tokio::time::timeout(CATCH_UP, known.wait_for(|known| *known >= revision)).await;
+        match reached {
+            Ok(Ok(_)) => Ok(()),
+            _ => {
+                let why = self.trouble().unwrap_or_else(|| "the cache is behind".into());
+                Err(ApiError::Unavailable(format!("revision {revision} was not reached within 5 s: {why}")))
+            }
+        }
+    }
+
+    /// Waits until the cache has a later revision than this one. Cancel safe.
+    pub async fn passed(&self, revision: i64) {
+        // This cannot fail: the cache owns the sender.
+        let _ = self.revision.subscribe().wait_for(|known| *known > revision).await;
+    }
+
+    /// Waits until the cluster's settings may have changed. Only one task may wait.
+    pub async fn settings_changed(&self) {
+        self.settings.notified().await;
+    }
+
+    /// Waits until the store's encryption settings, or the set of Secrets that this server cannot decrypt, may have
+    /// changed. Only one task may call this, because a change wakes only one. Cancel safe.
+    pub async fn encryption_changed(&self) {
+        self.encryption.notified().await;
+    }
+
+    /// One object, complete.
+    pub fn get(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
+        self.get_brief(kind, key).map(Entry::complete)
+    }
+
+    /// One object as the cache keeps it. A pod may be brief.
+    pub fn get_brief(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
+        self.read().kind(kind).objects.get(key).cloned()
+    }
+
+    /// The number of objects of a kind.
+    pub fn count(&self, kind: Kind) -> usize {
+        self.read().kind(kind).objects.len()
+    }
+
+    /// Whether an object exists.
+    pub fn has(&self, kind: Kind, key: &str) -> bool {
+        self.read().kind(kind).objects.contains_key(key)
+    }
+
+    /// The nodes that have a `NoExecute` taint or are marked as silent, in the order of their names.
+    pub fn troubled_nodes(&self) -> Vec<Arc<Entry>> {
+        let state = self.read();
+        state.troubled_nodes.iter().filter_map(|name| state.kind(Kind::Node).objects.get(name).cloned()).collect()
+    }
+
+    /// Frees the decoded objects of each kind that has many of them. Readers decode those again that they need.
+    pub fn drop_decoded(&self) {
+        /// The cache is locked for so many objects at a time.
+        const AT_ONCE: usize = 256;
+        for kind in [Kind::Custom].into_iter().chain(Kind::ALL) {
+            let state = self.read();
+            let (objects, limit) = (&state.kind(kind).objects, state.limits.decoded);
+            let decoded: Vec<_> = objects.values().filter(|entry| entry.object.is_decoded()).cloned().collect();
+            drop(state);
+            if decoded.len() > limit {
+                for some in decoded.chunks(AT_ONCE) {
+                    let mut state = self.write();
+                    some.iter().for_each(|entry| state.drop_decoded(kind, entry));
+                }
+            }
+        }
+    }
+
+    /// Several objects of a kind under one lock, complete.
+    pub fn get_many<'a>(&self, kind: Kind, keys: impl Iterator<Item = &'a str>) -> Vec<Option<Arc<Entry>>> {
+        let state = self.read();
+        let objects = &state.kind(kind).objects;
+        let entries: Vec<_> = keys.map(|key| objects.get(key).cloned()).collect();
+        drop(state);
+        entries.into_iter().map(|entry| entry.map(Entry::complete)).collect()
+    }
+
+    /// Objects of a kind that match a filter, in the order of their keys, and the revision of the cache.
+    pub fn list(&self, kind: Kind, filter: &Filter) -> (Vec<Arc<Entry>>, i64) {
+        let state = self.read();
+        let (mut entries, revision) = (state.candidates(kind, filter), state.revision);
+        // The selectors may have to decode many objects, and the feed must not wait for that.
+        drop(state);
+        entries.retain(|entry| filter.selects_entry(entry));
+        (entries, revision)
+    }
+
+    /// The counts of a disruption budget's pods; `None` if the cache has no such budget.
+    pub fn counted(&self, budget: &Entry) -> Option<Counted> {
+        self.read().counted(budget.namespace(), &budget.key)
+    }
+
+    /// The disruption budgets of a namespace, each with the counts of its pods, and one complete pod. All are of
+    /// the same revision.
+    pub fn budgeted(&self, namespace: &str, pod: &str) -> (Vec<Budgeted>, Option<Arc<Entry>>) {
+        let (state, prefix) = (self.read(), format!("{namespace}/"));
+        let budgets = state.kind(Kind::PodDisruptionBudget).objects.range(prefix.clone()..);
+        let budgets = budgets.take_while(|(key, _)| key.starts_with(&prefix));
+        let counted = budgets.filter_map(|(key, entry)| Some((Arc::clone(entry), state.counted(namespace, key)?)));
+        (counted.collect(), state.kind(Kind::Pod).objects.get(pod).cloned().map(Entry::complete))
+    }
+
+    /// All objects of a kind, in the order of their keys.
+    pub fn all(&self, kind: Kind) -> Vec<Arc<Entry>> {
+        self.read().kind(kind).objects.values().cloned().collect()
+    }
+
+    /// All pods that are bound to a node.
+    pub fn pods_of(&self, node: &str) -> Vec<Arc<Entry>> {
+        self.read().pods_of(node)
+    }
+
+    /// Names of the nodes that have bound pods.
+    pub fn nodes_with_pods(&self) -> Vec<String> {
+        self.read().pods_by_node.keys().cloned().collect()
+    }
+
+    /// The objects of all kinds in a namespace. For the empty name, these are all objects of the cluster.
+    pub fn in_namespace(&self, namespace: &str) -> Vec<OfKind> {
+        let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
+        let of_kind = |kind: Kind| {
+            // The key of a custom resource does not begin with its namespace.
+            let prefix = if kind == Kind::Custom { "" } else { &prefix };
+            let entries =
+                state.kind(kind).objects.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
+            let entries =
+                entries.map(|(_, entry)| entry).filter(|entry| namespace.is_empty() || entry.namespace() == namespace);
+            (kind, entries.cloned().collect())
+        };
+        [Kind::Custom].into_iter().chain(Kind::ALL).map(of_kind).collect()
+    }
+
+    /// Whether a namespace still has objects.
+    pub fn namespace_in_use(&self, namespace: &str) -> bool {
+        let has_locked = self.read().locked.first_in(namespace).is_some();
+        has_locked || self.in_namespace(namespace).iter().any(|(_, entries)| !entries.is_empty())
+    }
+
+    /// Ledgers of nodes with the revisions of their last writes, all read under one lock.
+    pub fn ledgers<'a>(&self, nodes: impl Iterator<Item = &'a str>) -> Vec<Option<(Arc<Ledger>, i64)>> {
+        let state = self.read();
+        nodes.map(|node| state.ledgers.get(node).cloned()).collect()
+    }
+
+    /// The keys that protect rules between pods.
+    pub fn rule_keys(&self) -> RuleKeys {
+        let state = self.read();
+        let (registered_rules, announced_at) = &state.registered_rules;
+        RuleKeys {
+            revision: state.revision,
+            registered_rules: Arc::clone(registered_rules),
+            announced_at: *announced_at,
+            conflict_keys: state.conflict_keys,
+            held: state.held.clone(),
+        }
+    }
+
+    /// The changes of a kind's objects after a revision. If the cache does not keep all of these changes any more, it
+    /// returns all present objects instead (of pods, only the bound ones).
+    pub fn changes_since(&self, kind: Kind, since: i64) -> ChangesSince {
+        self.read().changes_since(kind, since)
+    }
+
+    /// The revision at which a namespace was created, or the labels of one changed, for the last time.
+    pub fn namespaces_relabelled(&self) -> i64 {
+        self.read().namespaces_relabelled
+    }
+
+    /// When this server last heard that another API server than `own` holds a node's session.
+    pub fn contact_elsewhere(&self, node: &str, own: &str) -> Option<Instant> {
+        let state = self.read();
+        let others = state.replicas.iter().filter(|(id, _)| *id != own);
+        // Each server sorts the nodes of its summary. The search must be fast, because this runs for every node, every
+        // second.
+        let holding = others.filter(|(_, seen)| seen.nodes.binary_search_by(|known| known.as_str().cmp(node)).is_ok());
+        // A session that has just begun is in no summary yet, but has a record.
+        let begun = state.sessions.get(node).filter(|seen| seen.record.replica != own).map(|seen| seen.at);
+        holding.map(|(_, seen)| seen.at).chain(begun).max()
+    }
+
+    /// The last summaries of all API servers, this one included, by id.
+    pub fn replicas(&self) -> HashMap<String, ReplicaSeen> {
+        self.read().replicas.clone()
+    }
+
+    /// The API server that began a node's session last.
+    pub fn session_of(&self, node: &str) -> Option<SessionSeen> {
+        self.read().sessions.get(node).cloned()
+    }
+
+    /// The time before which a node's certificates are revoked, microseconds since 1970; 0 if none is.
+    pub fn revoked_before_us(&self, node: &str) -> i64 {
+        self.read().identities.get(node).map_or(0, |identity| identity.revoked_before_us)
+    }
+
+    /// Names of nodes that have a session record but do not exist, each with the revision of the record.
+    pub fn orphaned_sessions(&self) -> Vec<(String, i64)> {
+        let state = self.read();
+        let nodes = &state.kind(Kind::Node).objects;
+        let orphaned = state.sessions.iter().filter(|(node, _)| !nodes.contains_key(*node));
+        orphaned.map(|(node, seen)| (node.clone(), seen.revision)).collect()
+    }
+
+    /// Begins a watch: the changes after a revision that match a filter, past ones first. With revision 0, the watch
+    /// begins with the present objects.
+    ///
+    /// # Errors
+    /// When the changes after that revision are no longer kept. The error names the oldest revision that a watch can
+    /// resume from.
+    pub fn subscribe(self: &Arc<Cache>, kind: Kind, filter: Filter, revision: i64) -> Result<Subscription, ApiError> {
+        let subscription = self.write().subscribe(self, kind, filter, revision)?;
+        self.metrics.watchers.add(1);
+        Ok(subscription)
+    }
+
+    fn unsubscribe(&self, kind: Kind, id: u64) {
+        self.write().unsubscribe(kind, id);
+        self.metrics.watchers.add(-1);
+    }
+
+    /// Sends every watcher a bookmark: the revision up to which it has received all events.
+    pub fn bookmark(&self) {
+        self.write().bookmark();
+    }
+
+    /// Notes a value that is about to be written, so that the feed need not decode it. `decoded` must be what `value`
+    /// decodes to.
+    pub fn note(&self, key: Vec<u8>, value: &[u8], decoded: DecodedValue) -> WriteNote {
+        self.pending_writes.note(key, value, decoded)
+    }
+
+    /// Replaces the content by that of a list. The changes in between are unknown, so all watches end and their clients
+    /// have to list again.
+    fn replace(&self, Listed { records, locked }: Listed, revision: i64) {
+        self.pending_writes.clear();
+        let mut state = self.write();
+        state.replace(records, revision);
+        // Keep the old `Arc` if the set is equal: `check_locked` compares pointers, and would take a new one for a
+        // change.
+        if state.locked != locked {
+            state.locked = locked;
+        }
+        drop(state);
+        self.encryption.notify_one();
+        self.settings.notify_one();
+        self.metrics.relists.increment();
+        self.metrics.revision.set(revision);
+        self.revision.send_replace(revision);
+    }
+
+    /// Applies changes in the order of their revisions. These must be all changes up to `revision`.
+    fn apply(&self, events: Vec<RawEvent>, revision: i64) {
+        if events.iter().any(|event| event.key == ENCRYPTION.as_bytes()) {
+            self.encryption.notify_one();
+        }
+        if events.iter().any(|event| event.key == minipod_apiserver_storage::keys::SETTINGS.as_bytes()) {
+            self.settings.notify_one();
+        }
+        // Decoding is the expensive part, so it happens before the lock is taken.
+        let decoded = state::decode_events(events, &self.pending_writes);
+        let mut state = self.write();
+        let cut = state.apply(decoded, revision);
+        memory::choose_allocator(state.kind(Kind::Pod).objects.len() + state.kind(Kind::Node).objects.len());
+        drop(state);
+        self.metrics.cut.add(cut);
+        self.metrics.revision.set(revision);
+        self.revision.send_if_modified(|known| {
+            let newer = revision > *known;
+            *known = revision.max(*known);
+            newer
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests;

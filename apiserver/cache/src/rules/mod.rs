@@ -1,0 +1,59 @@
+//! Checks bindings against the rules between pods: required affinity, required anti-affinity, and topology spread
+//! constraints (*spreads*) with `DoNotSchedule`. A binding gives a pod its node, and a *batch* is the bindings of one
+//! transaction.
+//!
+//! Each rule limits the number of certain pods in a topology *domain*, which is the set of nodes with the same value of
+//! a label, for example a zone. This module does no I/O; `minipod_apiserver_write::binding` reads and writes the store.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`registered_rules`] | keeps the selectors of all rules in the store, so that every server knows them |
+//! | [`topology`] | numbers the nodes and their domains |
+//! | [`counter`] | counts the pods that match a selector in each domain, as pods and nodes change |
+//! | [`counter_cache`] | keeps a server's counters from batch to batch |
+//! | [`batch_rules`] | checks the pods of one batch against all rules that concern them |
+
+pub mod batch_rules;
+pub mod counter;
+pub mod counter_cache;
+pub mod registered_rules;
+pub mod topology;
+
+use std::sync::Arc;
+
+use minipod_proto::{
+    rules::{Placement, RuleError, Rules, Who},
+    v1::Pod,
+};
+
+/// A pod's own rules about other pods.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PodRules {
+    /// The required rules, without preferences and `ScheduleAnyway`.
+    pub rules: Rules,
+    /// The nodes that the pod accepts. Some spreads count only the pods on these nodes.
+    pub placement: Placement,
+}
+
+impl PodRules {
+    /// Reads a pod's required rules; `None` if it has none, like most pods.
+    ///
+    /// # Errors
+    /// When a rule is invalid. Validation refuses such a pod.
+    pub fn of(pod: &Pod) -> Result<Option<Arc<PodRules>>, RuleError> {
+        let spec = pod.spec();
+        if spec.affinity.is_none() && spec.topology_spread_constraints.is_empty() {
+            return Ok(None);
+        }
+        let mut rules = Rules::of(pod)?;
+        rules.spread.retain(|spread| spread.hard);
+        let none = rules.affinity.is_empty() && rules.anti_affinity.is_empty() && rules.spread.is_empty();
+        Ok((!none).then(|| Arc::new(PodRules { rules, placement: Placement::of(spec) })))
+    }
+
+    /// The selectors of the rules.
+    pub fn selectors(&self) -> impl Iterator<Item = &Who> {
+        let terms = self.rules.affinity.iter().chain(&self.rules.anti_affinity).map(|term| &term.who);
+        terms.chain(self.rules.spread.iter().map(|spread| &spread.who))
+    }
+}

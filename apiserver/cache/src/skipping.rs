@@ -1,0 +1,30 @@
+//! Leaves the [routine](crate::entry::Entry::follows_routinely) changes of pods out of a watch. In a large cluster,
+//! nearly all changes are routine, and a scheduler would decode them for nothing.
+
+use minipod_proto::v1::watch_event::Type;
+
+use crate::Delivery;
+
+/// After so many skipped changes the watcher gets a bookmark. Otherwise its last revision would drop out of the
+/// history, and it would have to list all pods after a broken connection.
+const BOOKMARK_AFTER: usize = 256;
+
+/// The state of one watch that skips routine changes.
+#[derive(Default)]
+pub struct Skipping {
+    /// The changes that were skipped since the last bookmark.
+    skipped: usize,
+}
+
+impl Skipping {
+    /// Removes the routine changes from the events of one transaction, and may add a bookmark.
+    pub fn thin_out(&mut self, deliveries: &mut Vec<Delivery>) {
+        let (Some(revision), count) = (deliveries.last().map(|last| last.revision), deliveries.len()) else { return };
+        deliveries.retain(|one| one.kind != Type::Modified || !one.entry.as_ref().is_some_and(|it| it.is_routine));
+        self.skipped += count - deliveries.len();
+        if self.skipped >= BOOKMARK_AFTER {
+            self.skipped = 0;
+            deliveries.push(Delivery { kind: Type::Bookmark, entry: None, revision });
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The cache as the controllers read it.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    sync::Arc,
+    time::Instant,
+};
+
+use minipod_controllers::{Held, View, collector};
+use minipod_proto::{Kind, selector::LabelSelector};
+use sha2::{Digest, Sha256};
+
+use crate::Cache;
+use crate::entry::Entry;
+
+/// The record that says which API server runs the controllers.
+#[derive(Debug, Clone)]
+pub struct LeaderSeen {
+    /// The server's id and address, with a blank between them.
+    pub holder: String,
+    /// The revision of the record.
+    pub revision: i64,
+    /// When the record reached this server.
+    pub at: Instant,
+}
+
+/// The kinds and keys of the objects that name an owner, by the owner's uid.
+#[derive(Default)]
+pub(super) struct Dependents(HashMap<String, BTreeSet<(Kind, String)>>);
+
+impl Dependents {
+    pub fn change(&mut self, kind: Kind, before: Option<&Entry>, after: Option<&Entry>) {
+        fn owners(entry: Option<&Entry>) -> impl Iterator<Item = &str> {
+            entry.into_iter().flat_map(|entry| &entry.outline.owners).map(|uid| &**uid)
+        }
+        let Some(entry) = before.or(after).filter(|_| !owners(before).eq(owners(after))) else { return };
+        let key = (kind, entry.key.clone());
+        for uid in owners(before) {
+            if self.0.get_mut(uid).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
+                self.0.remove(uid);
+            }
+        }
+        for uid in owners(after) {
+            self.0.entry(uid.to_owned()).or_default().insert(key.clone());
+        }
+    }
+}
+
+/// A short form of a uid, for the list of the objects whose owners have no effect.
+pub fn uid_digest(uid: &str) -> [u8; 8] {
+    Sha256::digest(uid).first_chunk().copied().unwrap_or_default()
+}
+
+impl Cache {
+    /// The API server that has run the controllers last.
+    pub fn leader(&self) -> Option<LeaderSeen> {
+        self.read().leader.clone()
+    }
+
+    /// Sets the objects whose `ownerReferences` have no effect. Until then, those of no object have any.
+    pub fn set_old_dependents(&self, digests: HashSet<[u8; 8]>) {
+        self.write().old_dependents = Some(digests);
+    }
+
+    /// The objects that the garbage collector must handle before the CustomResourceDefinition `name` may go. `None`
+    /// while this server does not know yet whose `ownerReferences` have an effect.
+    pub fn dependents_of_definition(&self, name: &str) -> Option<Vec<Arc<Entry>>> {
+        self.read().old_dependents.as_ref()?;
+        let all = self.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
+        let owned = all.filter(|entry| !entry.outline.owners.is_empty());
+        Some(owned.filter(|entry| collector::needs_definition(self, &entry.object.peek_head(), name)).collect())
+    }
+}
+
+impl View for Cache {
+    fn get(&self, kind: Kind, key: &str) -> Option<Held> {
+        Cache::get(self, kind, key).map(|entry| Held(entry))
+    }
+
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held> {
+        let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
+        let entries = state.kind(kind).objects.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
+        let selected = entries.filter(|(_, entry)| labels.matches(&entry.object.labels()));
+        selected.map(|(_, entry)| Held(Arc::<Entry>::clone(entry))).collect()
+    }
+
+    fn dependents(&self, uid: &str) -> Vec<Held> {
+        let state = self.read();
+        let keys = state.dependents.0.get(uid).into_iter().flatten();
+        keys.filter_map(|(kind, key)| Some(Held(Arc::<Entry>::clone(state.kind(*kind).objects.get(key)?)))).collect()
+    }
+
+    fn obeys_owners(&self, uid: &str) -> bool {
+        self.read().old_dependents.as_ref().is_some_and(|old| old.is_empty() || !old.contains(&uid_digest(uid)))
+    }
+}

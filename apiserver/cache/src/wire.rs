@@ -1,0 +1,231 @@
+//! Builds gRPC messages from objects that are already encoded.
+//!
+//! The cache keeps each object in its encoded form too. For lists, watch events and the pods of a node, the server
+//! copies these bytes into the message. So it encodes an object once, however many clients watch it.
+//! `minipod_apiserver_grpc::encoded` sends these messages.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+use minipod_proto::{Kind, v1::ServerMessage};
+use prost::{
+    Message,
+    encoding::{encode_varint, encoded_len_varint},
+};
+use tonic::Status;
+
+use crate::{Delivery, entry::Entry};
+
+/// Largest request, in bytes. The transport answers a larger one with OUT_OF_RANGE before it decodes anything.
+pub const REQUEST_LIMIT_BYTES: usize = 4 * 1024 * 1024;
+
+/// Something that can write itself as one encoded protobuf message.
+pub trait Encoded: Send + 'static {
+    /// Appends the encoded message to `out`.
+    fn put(&self, out: &mut impl BufMut);
+}
+
+/// A [`ListResponse`](minipod_proto::v1::ListResponse).
+pub struct EncodedList {
+    /// The kind of the objects.
+    pub kind: Kind,
+    /// The objects of this page.
+    pub items: Vec<Arc<Entry>>,
+    /// The store's revision at which the list was read. It is the same for all pages of a list.
+    pub revision: i64,
+    /// The token with which the client requests the next page; empty on the last page.
+    pub next: String,
+}
+
+/// An [`Object`](minipod_proto::v1::Object).
+pub struct EncodedObject {
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The encoded message of that kind, such as a Pod.
+    pub inner: Bytes,
+}
+
+/// A [`WatchEvent`](minipod_proto::v1::WatchEvent).
+pub struct EncodedEvent {
+    /// The kind of the objects.
+    pub kind: Kind,
+    /// The event, as the cache delivers it.
+    pub delivery: Delivery,
+}
+
+/// A [`ServerMessage`].
+pub enum EncodedMessage {
+    /// All pods of a node.
+    Snapshot(Vec<Arc<Entry>>),
+    /// One pod.
+    Upsert(Arc<Entry>),
+    /// A [`Routes`](minipod_proto::v1::Routes) message, in two pieces.
+    Routes([Bytes; 2]),
+    /// A [`NetworkRules`](minipod_proto::v1::NetworkRules) message.
+    NetworkRules(Bytes),
+    /// Any other message.
+    Plain(Box<ServerMessage>),
+}
+
+/// Bytes that a field takes if its value has this length: the tag, the length, and the value.
+fn delimited(length: usize) -> usize {
+    // The tag takes one byte, because all fields that this file writes have numbers below 16.
+    1 + encoded_len_varint(length as u64) + length
+}
+
+/// Writes the tag and the length of a field. The caller writes the value.
+fn put_head(out: &mut impl BufMut, field: u8, length: usize) {
+    out.put_u8(field << 3 | 2);
+    encode_varint(length as u64, out);
+}
+
+fn put_number(out: &mut impl BufMut, field: u8, value: i64) {
+    if value != 0 {
+        out.put_u8(field << 3);
+        // Protobuf encodes a negative int64 in two's complement.
+        encode_varint(value as u64, out);
+    }
+}
+
+/// The number of the field in `Object` that holds this kind.
+fn object_field(kind: Kind) -> u8 {
+    match kind {
+        Kind::Pod => 1,
+        Kind::Node => 2,
+        Kind::Namespace => 3,
+        Kind::Event => 4,
+        Kind::ConfigMap => 5,
+        Kind::Secret => 6,
+        Kind::PriorityClass => 7,
+        Kind::PodDisruptionBudget => 8,
+        Kind::PersistentVolumeClaim => 9,
+        // The field `document`, for all kinds that are stored as JSON.
+        _ => 10,
+    }
+}
+
+/// Bytes that an object takes in a list.
+pub fn listed_len(entry: &Entry) -> usize {
+    delimited(delimited(entry.inner.len()))
+}
+
+/// Appends an `Object` as the field with this number.
+fn put_object(out: &mut impl BufMut, field: u8, kind: Kind, entry: &Entry) {
+    put_head(out, field, delimited(entry.inner.len()));
+    put_head(out, object_field(kind), entry.inner.len());
+    out.put_slice(&entry.inner);
+}
+
+impl Encoded for EncodedList {
+    fn put(&self, out: &mut impl BufMut) {
+        for entry in &self.items {
+            put_object(out, 1, self.kind, entry);
+        }
+        put_number(out, 2, self.revision);
+        if !self.next.is_empty() {
+            put_head(out, 3, self.next.len());
+            out.put_slice(self.next.as_bytes());
+        }
+    }
+}
+
+impl Encoded for EncodedObject {
+    fn put(&self, out: &mut impl BufMut) {
+        put_head(out, object_field(self.kind), self.inner.len());
+        out.put_slice(&self.inner);
+    }
+}
+
+impl Encoded for EncodedEvent {
+    fn put(&self, out: &mut impl BufMut) {
+        put_number(out, 1, i64::from(self.delivery.kind as i32));
+        if let Some(entry) = &self.delivery.entry {
+            put_object(out, 2, self.kind, entry);
+        }
+        put_number(out, 3, self.delivery.revision);
+    }
+}
+
+impl Encoded for EncodedMessage {
+    fn put(&self, out: &mut impl BufMut) {
+        match self {
+            EncodedMessage::Snapshot(entries) => {
+                put_head(out, 1, entries.iter().map(|entry| delimited(entry.inner.len())).sum());
+                for entry in entries {
+                    put_head(out, 4, entry.inner.len());
+                    out.put_slice(&entry.inner);
+                }
+            }
+            EncodedMessage::Upsert(entry) => {
+                put_head(out, 2, entry.inner.len());
+                out.put_slice(&entry.inner);
+            }
+            EncodedMessage::Routes(pieces) => {
+                put_head(out, 7, pieces.iter().map(Bytes::len).sum());
+                pieces.iter().for_each(|piece| out.put_slice(piece));
+            }
+            EncodedMessage::NetworkRules(rules) => {
+                put_head(out, 14, rules.len());
+                out.put_slice(rules);
+            }
+            EncodedMessage::Plain(message) => {
+                // This cannot fail, because the buffer grows.
+                let _ = message.encode(out);
+            }
+        }
+    }
+}
+
+/// Decodes an `Encoded` message into its prost type. The traits of the generated services require a function for every
+/// method, even for the methods that `minipod_apiserver_grpc::encoded` answers itself. Only those functions, which are never
+/// called, and the tests need `decoded`.
+pub fn decoded<M: Message + Default>(encoded: &impl Encoded) -> Result<M, Status> {
+    let mut bytes = Vec::new();
+    encoded.put(&mut bytes);
+    M::decode(bytes.as_slice()).map_err(|error| Status::internal(format!("an encoded message cannot be read: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use minipod_proto::v1::{ListResponse, Object, Pod, WatchEvent, server_message, watch_event::Type};
+
+    fn entry(name: &str) -> Arc<Entry> {
+        let mut pod = Pod::default();
+        pod.metadata.get_or_insert_default().name = name.into();
+        pod.spec_mut().hostname = "h".repeat(200);
+        Arc::new(Entry::decode(Kind::Pod, name, &pod.encode_to_vec(), 77).expect("decodes"))
+    }
+
+    #[test]
+    fn what_is_put_together_is_what_prost_would_have_encoded() {
+        let entries = vec![entry("a"), entry("b")];
+        let want: Vec<Object> = entries.iter().map(|entry| entry.object.clone()).collect();
+        assert_eq!(want[0].meta().resource_version, "77");
+        let list = EncodedList { kind: Kind::Pod, items: entries.clone(), revision: 80, next: "token".into() };
+        let got: ListResponse = decoded(&list).expect("reads");
+        assert_eq!((got.items, got.revision, got.r#continue.as_str()), (want.clone(), 80, "token"));
+
+        let delivery = Delivery { kind: Type::Deleted, entry: Some(Arc::clone(&entries[0])), revision: 79 };
+        let got: WatchEvent = decoded(&EncodedEvent { kind: Kind::Pod, delivery }).expect("reads");
+        assert_eq!((got.r#type(), got.object, got.revision), (Type::Deleted, Some(want[0].clone()), 79));
+
+        let got: ServerMessage = decoded(&EncodedMessage::Snapshot(entries.clone())).expect("reads");
+        let Some(server_message::Message::Snapshot(pods)) = got.message else { panic!("{got:?}") };
+        assert_eq!(pods.items.into_iter().map(Object::from).collect::<Vec<_>>(), want);
+        let got: ServerMessage = decoded(&EncodedMessage::Upsert(Arc::clone(&entries[1]))).expect("reads");
+        let Some(server_message::Message::PodUpsert(pod)) = got.message else { panic!("{got:?}") };
+        assert_eq!(Object::from(pod), want[1]);
+    }
+
+    #[test]
+    fn every_kind_has_its_own_field() {
+        for kind in Kind::ALL {
+            let value = Object::empty(kind).encode_inner();
+            let entry = Arc::new(Entry::decode(kind, "k", &value, 5).expect("decodes"));
+            let delivery = Delivery { kind: Type::Added, entry: Some(Arc::clone(&entry)), revision: 5 };
+            let got: WatchEvent = decoded(&EncodedEvent { kind, delivery }).expect("reads");
+            assert_eq!(got.object.as_ref(), Some(&*entry.object), "{kind}");
+        }
+    }
+}

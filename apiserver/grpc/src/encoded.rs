@@ -1,0 +1,229 @@
+//! Wrappers for the services Objects and Nodes, which answer with messages that are already encoded (`minipod_apiserver_cache::wire`).
+//!
+//! The services that tonic generates cannot do this, because they encode every message themselves. So [`Objects`] and
+//! [`Nodes`] handle the calls that return such messages, and pass all other calls to the generated services.
+
+use std::{
+    convert::Infallible,
+    marker::PhantomData,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use bytes::Buf;
+use minipod_apiserver_cache::wire::{Encoded, EncodedEvent, EncodedList, EncodedObject};
+use minipod_apiserver_nodes::reports::{Inbound, InboundStream};
+use minipod_apiserver_write::chain::Creator;
+use minipod_proto::v1::{
+    CreateRequest, ListRequest, WatchRequest, nodes_server::NodesServer, objects_server::ObjectsServer,
+};
+use prost::Message;
+use tonic::{
+    Request, Response, Status, Streaming,
+    body::Body,
+    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    codegen::{BoxFuture, Service, http},
+    server::{Grpc, NamedService, ServerStreamingService, UnaryService},
+};
+
+use crate::{
+    REQUEST_LIMIT_BYTES, frames,
+    nodes::NodesApi,
+    objects::{EventStream, ObjectsApi},
+};
+
+/// A codec that writes [`Encoded`] messages and reads prost messages.
+struct ReadyCodec<E, D>(PhantomData<fn() -> (E, D)>);
+
+struct ReadyEncoder<E>(PhantomData<fn() -> E>);
+struct ProstDecoder<D>(PhantomData<fn() -> D>);
+
+impl<E: Encoded, D: Message + Default + Send + 'static> Codec for ReadyCodec<E, D> {
+    type Encode = E;
+    type Decode = D;
+    type Encoder = ReadyEncoder<E>;
+    type Decoder = ProstDecoder<D>;
+
+    fn encoder(&mut self) -> ReadyEncoder<E> {
+        ReadyEncoder(PhantomData)
+    }
+
+    fn decoder(&mut self) -> ProstDecoder<D> {
+        ProstDecoder(PhantomData)
+    }
+}
+
+impl<E: Encoded> Encoder for ReadyEncoder<E> {
+    type Item = E;
+    type Error = Status;
+
+    fn encode(&mut self, item: E, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        item.put(out);
+        Ok(())
+    }
+}
+
+impl<D: Message + Default + Send + 'static> Decoder for ProstDecoder<D> {
+    type Item = D;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<D>, Status> {
+        if !buffer.has_remaining() {
+            return Ok(Some(D::default()));
+        }
+        D::decode(buffer).map(Some).map_err(|error| undecodable(&error))
+    }
+}
+
+/// Reads the messages of a node's agent.
+struct InboundDecoder;
+
+impl Decoder for InboundDecoder {
+    type Item = Inbound;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Inbound>, Status> {
+        Inbound::decode(&buffer.copy_to_bytes(buffer.remaining())).map(Some).map_err(|error| undecodable(&error))
+    }
+}
+
+fn undecodable(error: &prost::DecodeError) -> Status {
+    Status::invalid_argument(format!("the message cannot be decoded: {error}"))
+}
+
+fn grpc<E: Encoded, D: Message + Default + Send + 'static>() -> Grpc<ReadyCodec<E, D>> {
+    Grpc::new(ReadyCodec(PhantomData)).apply_max_message_size_config(Some(REQUEST_LIMIT_BYTES), None)
+}
+
+/// The service Objects. It answers Create, List and Watch itself, and passes all other requests to the generated
+/// service.
+#[derive(Clone)]
+pub struct Objects {
+    api: Arc<ObjectsApi>,
+    rest: ObjectsServer<ObjectsApi>,
+}
+
+impl Objects {
+    /// Wraps the service.
+    pub fn new(api: Arc<ObjectsApi>) -> Objects {
+        let rest = ObjectsServer::from_arc(Arc::clone(&api)).max_decoding_message_size(REQUEST_LIMIT_BYTES);
+        Objects { api, rest }
+    }
+}
+
+impl NamedService for Objects {
+    const NAME: &'static str = <ObjectsServer<ObjectsApi> as NamedService>::NAME;
+}
+
+struct Watch(Arc<ObjectsApi>);
+
+impl ServerStreamingService<WatchRequest> for Watch {
+    type Response = EncodedEvent;
+    type ResponseStream = EventStream;
+    type Future = BoxFuture<Response<Self::ResponseStream>, Status>;
+
+    fn call(&mut self, request: Request<WatchRequest>) -> Self::Future {
+        let api = Arc::clone(&self.0);
+        Box::pin(async move { Ok(Response::new(api.open_watch(request.into_inner()).await?)) })
+    }
+}
+
+struct List(Arc<ObjectsApi>);
+
+impl UnaryService<ListRequest> for List {
+    type Response = EncodedList;
+    type Future = BoxFuture<Response<EncodedList>, Status>;
+
+    fn call(&mut self, request: Request<ListRequest>) -> Self::Future {
+        let api = Arc::clone(&self.0);
+        Box::pin(async move { Ok(Response::new(api.page(request.into_inner()).await?)) })
+    }
+}
+
+struct Create(Arc<ObjectsApi>);
+
+impl UnaryService<CreateRequest> for Create {
+    type Response = EncodedObject;
+    type Future = BoxFuture<Response<EncodedObject>, Status>;
+
+    fn call(&mut self, request: Request<CreateRequest>) -> Self::Future {
+        let api = Arc::clone(&self.0);
+        let creator = Creator::of(&request);
+        Box::pin(async move { Ok(Response::new(api.create_encoded(request.into_inner(), &creator).await?)) })
+    }
+}
+
+impl Service<http::Request<Body>> for Objects {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        match request.uri().path() {
+            "/minipod.v1.Objects/Watch" => {
+                let method = Watch(Arc::clone(&self.api));
+                Box::pin(async move { Ok(grpc().server_streaming(method, request).await) })
+            }
+            "/minipod.v1.Objects/Create" => {
+                let method = Create(Arc::clone(&self.api));
+                Box::pin(async move { Ok(grpc().unary(method, request).await) })
+            }
+            "/minipod.v1.Objects/List" => {
+                let method = List(Arc::clone(&self.api));
+                Box::pin(async move { Ok(grpc().unary(method, request).await) })
+            }
+            _ => self.rest.call(request),
+        }
+    }
+}
+
+/// The service Nodes. It answers Session itself, and passes all other requests to the generated service.
+#[derive(Clone)]
+pub struct Nodes {
+    api: Arc<NodesApi>,
+    rest: NodesServer<NodesApi>,
+}
+
+impl Nodes {
+    /// Wraps the service.
+    pub fn new(api: Arc<NodesApi>) -> Nodes {
+        let rest = NodesServer::from_arc(Arc::clone(&api)).max_decoding_message_size(REQUEST_LIMIT_BYTES);
+        Nodes { api, rest }
+    }
+}
+
+impl NamedService for Nodes {
+    const NAME: &'static str = <NodesServer<NodesApi> as NamedService>::NAME;
+}
+
+/// Answers the call Session.
+async fn session(api: &NodesApi, request: http::Request<Body>) -> http::Response<Body> {
+    let messages = |body| Streaming::new_request(InboundDecoder, body, None, Some(REQUEST_LIMIT_BYTES));
+    let request = request.map(|body| Box::pin(messages(body)) as InboundStream);
+    match api.open_session(Request::from_http(request)).await {
+        Ok(messages) => frames::response(messages),
+        Err(error) => Status::from(error).into_http(),
+    }
+}
+
+impl Service<http::Request<Body>> for Nodes {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        if request.uri().path() == "/minipod.v1.Nodes/Session" {
+            let api = Arc::clone(&self.api);
+            return Box::pin(async move { Ok(session(&api, request).await) });
+        }
+        self.rest.call(request)
+    }
+}

@@ -1,0 +1,250 @@
+//! The service Explaining: passes users' questions (why does a pod wait, do these pods fit) to the schedulers.
+//!
+//! A scheduler listens only on the port of its health endpoint. Like an agent, it opens a stream to the API server,
+//! sends its name, and gets questions on this stream.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_write::registry::Registry;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{
+        CreateRequest, ExplainRequest, Explanation, FitRequest, FitResponse, Pod, SchedulerMessage, SchedulerQuestion,
+        explaining_server::Explaining,
+        scheduler_message::{Failure, Message},
+        scheduler_question::{Explain, Question},
+    },
+};
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+/// Time limit for the first message (hello) of a scheduler.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for a scheduler's answer. A scheduler that does not answer may be stopped, so the question then goes to
+/// another scheduler of the same name.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum number of questions that wait for one scheduler.
+const MAX_QUEUED_QUESTIONS: usize = 16;
+/// Maximum number of schedulers with an open stream, far more than any cluster needs.
+const STREAMS: usize = 1_024;
+/// Maximum number of pods in one question.
+const PODS_LIMIT: usize = 1_000;
+/// Maximum `count` in a `FitRequest`: the number of copies of its pods.
+const COPIES_LIMIT: i32 = 10_000;
+
+/// The service Explaining.
+#[derive(Clone)]
+pub struct ExplainingApi {
+    registry: Arc<Registry>,
+    schedulers: Arc<Schedulers>,
+}
+
+/// The schedulers that have an open stream to this server.
+#[derive(Default)]
+struct Schedulers {
+    ids: AtomicU64,
+    streams: Mutex<HashMap<u64, Scheduler>>,
+}
+
+struct Scheduler {
+    name: String,
+    questions: mpsc::Sender<Result<SchedulerQuestion, Status>>,
+    /// The callers that wait for an answer, by the id of the question.
+    waiting: HashMap<u64, oneshot::Sender<Message>>,
+}
+
+impl Schedulers {
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Scheduler>> {
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn id(&self) -> u64 {
+        self.ids.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    fn join(&self, name: String) -> Result<(u64, mpsc::Receiver<Result<SchedulerQuestion, Status>>), ApiError> {
+        let (questions, receiver) = mpsc::channel(MAX_QUEUED_QUESTIONS);
+        let (stream, mut streams) = (self.id(), self.lock());
+        if streams.len() >= STREAMS {
+            return Err(ApiError::TooLarge(format!("{STREAMS} schedulers have streams here already")));
+        }
+        streams.insert(stream, Scheduler { name, questions, waiting: HashMap::new() });
+        Ok((stream, receiver))
+    }
+
+    /// Passes an answer to its caller, if the caller still waits.
+    fn deliver(&self, stream: u64, id: u64, message: Message) {
+        let waiting = self.lock().get_mut(&stream).and_then(|scheduler| scheduler.waiting.remove(&id));
+        if let Some(waiting) = waiting {
+            let _ = waiting.send(message);
+        }
+    }
+
+    /// Streams of the schedulers with this name. The newest comes first, because it is the most likely to work.
+    fn named(&self, name: &str) -> Vec<u64> {
+        let streams = self.lock();
+        let mut all: Vec<u64> =
+            streams.iter().filter(|(_, scheduler)| scheduler.name == name).map(|(stream, _)| *stream).collect();
+        all.sort_unstable_by_key(|stream| std::cmp::Reverse(*stream));
+        all
+    }
+
+    /// Asks one scheduler. Returns `None` if its stream is gone or full, or if it does not answer in time.
+    async fn ask_one(&self, stream: u64, question: Question) -> Option<Message> {
+        let id = self.id();
+        let (sender, answer) = oneshot::channel();
+        {
+            let mut streams = self.lock();
+            let scheduler = streams.get_mut(&stream)?;
+            let question = SchedulerQuestion { id, question: Some(question) };
+            scheduler.questions.try_send(Ok(question)).ok()?;
+            scheduler.waiting.insert(id, sender);
+        }
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
+        if let Some(scheduler) = self.lock().get_mut(&stream) {
+            scheduler.waiting.remove(&id);
+        }
+        answer.ok()?.ok()
+    }
+
+    async fn ask(&self, name: &str, question: Question) -> Result<Message, Status> {
+        let streams = self.named(name);
+        let known = streams.len();
+        for stream in streams {
+            match self.ask_one(stream, question.clone()).await {
+                Some(Message::Failure(Failure { code, message })) => {
+                    return Err(Status::new(Code::from_i32(code), message));
+                }
+                Some(message) => return Ok(message),
+                None => {}
+            }
+        }
+        let seconds = ANSWER_TIMEOUT.as_secs();
+        Err(Status::unavailable(match known {
+            0 => format!(
+                "no scheduler of the name {name:?} is connected to this API server: does one run, and was it told of this server?"
+            ),
+            _ => format!(
+                "{known} schedulers of the name {name:?} are connected, and none has answered within {seconds} s"
+            ),
+        }))
+    }
+}
+
+/// Removes a scheduler from the list when dropped, however its stream ends.
+struct StreamGuard {
+    schedulers: Arc<Schedulers>,
+    stream: u64,
+}
+
+impl Drop for StreamGuard {
+    fn drop(&mut self) {
+        self.schedulers.lock().remove(&self.stream);
+    }
+}
+
+impl ExplainingApi {
+    /// Makes the service.
+    pub fn new(registry: Arc<Registry>) -> ExplainingApi {
+        ExplainingApi { registry, schedulers: Arc::default() }
+    }
+
+    /// The pod as the API server would create it. This creates nothing.
+    async fn as_created(&self, mut pod: Pod) -> Result<Pod, ApiError> {
+        // A manifest that was read from the cluster has a resourceVersion, which a new object must not have.
+        pod.meta_mut().resource_version.clear();
+        let request = CreateRequest { object: Some(pod.into()), dry_run: true };
+        let object = self.registry.create(request).await?;
+        Pod::try_from(object).map_err(|_| ApiError::Invalid("pods: want pods".into()))
+    }
+}
+
+/// The error for an answer that does not match the question. This happens if the scheduler is a different program or
+/// has a different version.
+fn wrong_answer() -> Status {
+    Status::internal("the scheduler has answered another question than it was asked")
+}
+
+#[tonic::async_trait]
+impl Explaining for ExplainingApi {
+    async fn explain(&self, request: Request<ExplainRequest>) -> Result<Response<Explanation>, Status> {
+        let request = request.into_inner();
+        let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
+        let name = format!("{}/{}", request.namespace, request.pod);
+        let entry = self.registry.cache.get(Kind::Pod, &key);
+        let pod = entry.as_ref().and_then(|entry| entry.object.as_pod());
+        let pod = pod.ok_or(ApiError::NotFound { kind: Kind::Pod, key: name.clone() })?;
+        let scheduler = pod.spec().scheduler_name.clone();
+        if let Some(node) = pod.node_name() {
+            let state = format!("bound to {node}");
+            return Ok(Response::new(Explanation {
+                scheduler,
+                summary: state.clone(),
+                state,
+                ..Explanation::default()
+            }));
+        }
+        let question = Question::Explain(Explain { uid: pod.uid().to_owned(), key: name });
+        match self.schedulers.ask(&scheduler, question).await? {
+            Message::Explanation(explanation) => Ok(Response::new(explanation)),
+            _ => Err(wrong_answer()),
+        }
+    }
+
+    async fn fit(&self, request: Request<FitRequest>) -> Result<Response<FitResponse>, Status> {
+        let FitRequest { pods, count } = request.into_inner();
+        if !(1..=COPIES_LIMIT).contains(&count) {
+            return Err(ApiError::Invalid(format!("count: {count}, want 1 to {COPIES_LIMIT}")).into());
+        }
+        if pods.is_empty() || pods.len() > PODS_LIMIT {
+            return Err(ApiError::Invalid(format!("pods: {} pods, want 1 to {PODS_LIMIT}", pods.len())).into());
+        }
+        let mut valid = Vec::with_capacity(pods.len());
+        for pod in pods {
+            valid.push(self.as_created(pod).await?);
+        }
+        let scheduler = valid.first().map(|pod| pod.spec().scheduler_name.clone()).unwrap_or_default();
+        if let Some(other) = valid.iter().find(|pod| pod.spec().scheduler_name != scheduler) {
+            let other = &other.spec().scheduler_name;
+            return Err(ApiError::Invalid(format!(
+                "schedulerName: {scheduler:?} and {other:?}, want one for all pods"
+            ))
+            .into());
+        }
+        match self.schedulers.ask(&scheduler, Question::Fit(FitRequest { pods: valid, count })).await? {
+            Message::Fit(fit) => Ok(Response::new(fit)),
+            _ => Err(wrong_answer()),
+        }
+    }
+
+    type AnswerStream = ReceiverStream<Result<SchedulerQuestion, Status>>;
+
+    async fn answer(
+        &self,
+        request: Request<Streaming<SchedulerMessage>>,
+    ) -> Result<Response<Self::AnswerStream>, Status> {
+        let mut inbound = request.into_inner();
+        let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await;
+        let Ok(Ok(Some(SchedulerMessage { message: Some(Message::Hello(hello)), .. }))) = first else {
+            return Err(ApiError::Invalid("message: a scheduler's stream begins with hello".into()).into());
+        };
+        let (stream, receiver) = self.schedulers.join(hello.name)?;
+        let guard = StreamGuard { schedulers: Arc::clone(&self.schedulers), stream };
+        tokio::spawn(async move {
+            // The loop ends when the scheduler, its connection or this server ends.
+            while let Ok(Some(SchedulerMessage { id, message: Some(message) })) = inbound.message().await {
+                guard.schedulers.deliver(guard.stream, id, message);
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+}

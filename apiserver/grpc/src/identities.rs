@@ -1,0 +1,437 @@
+//! The service Identities: tells who a caller is and what they may do, issues and reviews tokens, and signs
+//! certificates for machines that join.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use minipod_apiserver_auth::{
+    Access, Caller,
+    join_tokens::{Daemon, TokenRecord, USED},
+    reviews::Review,
+    tokens::{WantedToken, ends_tokens},
+};
+use minipod_apiserver_cache::{NodeIdentity, entry::Entry};
+use minipod_apiserver_members::Members;
+use minipod_apiserver_pki::{Pki, PkiSlot};
+use minipod_apiserver_storage::{Guard, Item, Outcome, Write, error::ApiError, keys};
+use minipod_apiserver_tunnels::sessions::Identity;
+use minipod_apiserver_write::registry::Registry;
+use minipod_identity::{
+    User,
+    authority::{MONTH, Subject, YEAR},
+    join::{BootstrapToken, JoinToken},
+    rbac::{Decision, Request as Question},
+    tls::fingerprint,
+    token::{Bound, ObjectId},
+    user::{MASTERS, NODES, SCHEDULER},
+};
+use minipod_proto::{
+    Kind,
+    accounts::{self, DEFAULT_ACCOUNT, DEFAULT_LIFE_S, TokenSpec},
+    v1::{
+        CanIRequest, CanIResponse, CreateJoinTokenRequest, CreateJoinTokenResponse, CreateTokenRequest,
+        DeleteJoinTokenRequest, DeleteJoinTokenResponse, JoinRequest, JoinResponse, JoinTokenInfo,
+        ListJoinTokensRequest, ListJoinTokensResponse, PodTokenRequest, RenewRequest, ReviewTokenRequest,
+        ReviewTokenResponse, Time, TokenResponse, WhoAmIRequest, WhoAmIResponse, identities_server,
+    },
+};
+use prost::Message;
+use tonic::{Request, Response, Status};
+
+/// Validity of a join token if the request names none, seconds.
+const DAY_S: i64 = 86_400;
+/// Longest validity of a join token, seconds.
+const LONGEST_S: i64 = 365 * DAY_S;
+/// Largest number of machines for one join token.
+const MOST_USES: i32 = 10_000;
+/// Maximum number of attempts to record a token's use. An attempt fails if another machine uses the token at the same
+/// time.
+const ATTEMPTS: usize = 20;
+/// How long a request for a pod's token waits for the signing key. A server that has just started may lack the key.
+const KEY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The parts of a transaction that reserve a node name for a machine.
+struct NodeClaim {
+    /// Makes the transaction fail if another machine has reserved the name meanwhile.
+    guard: Guard,
+    /// Records the machine as the owner of the name; `None` if it is the owner already.
+    write: Option<Write>,
+    /// Certificates for this name that were issued before this time are revoked. So a new certificate must not be dated
+    /// before this time, even if this server's clock is behind the clock of the server that deleted the previous node.
+    revoked_before: SystemTime,
+}
+
+/// The service Identities.
+pub struct IdentitiesApi {
+    registry: Arc<Registry>,
+    access: Arc<Access>,
+    pki: PkiSlot,
+    own: Identity,
+    members: Members,
+}
+
+impl IdentitiesApi {
+    /// Makes the service. `own` is the identity of this API server.
+    pub fn new(registry: Arc<Registry>, access: Arc<Access>, pki: PkiSlot, own: Identity, members: Members) -> Self {
+        IdentitiesApi { registry, access, pki, own, members }
+    }
+
+    fn pki(&self) -> Result<Arc<Pki>, Status> {
+        self.pki.get().ok_or_else(|| Status::unavailable("this API server does not have the cluster's CA yet"))
+    }
+
+    /// The addresses of the secure ports of all API servers, this one first.
+    pub(crate) fn servers(&self) -> Result<Vec<String>, Status> {
+        let others = self.registry.cache.replicas().into_iter().filter(|(id, _)| *id != self.own.id);
+        let all = std::iter::once(self.own.secure.clone()).chain(others.map(|(_, seen)| seen.secure));
+        let mut found: Vec<String> = Vec::new();
+        for address in all.filter(|address| !address.is_empty()) {
+            if !found.contains(&address) {
+                found.push(address);
+            }
+        }
+        if found.is_empty() {
+            return Err(Status::failed_precondition("no API server has a secure port: --secure-listen is off"));
+        }
+        Ok(found)
+    }
+
+    /// Checks a join token and returns the daemon that it is for. This does not count as a use of the token.
+    async fn examine_token(&self, token: &str) -> Result<JoinResponse, Status> {
+        let token: BootstrapToken = token.parse().map_err(|error| refused(&error))?;
+        let (stored, _) = self.registry.storage.get(keys::join_token(&token.id)).await.map_err(ApiError::from)?;
+        let (record, _) = stored.as_ref().map_or_else(Default::default, decoded);
+        let daemon = record.check(&token, self.registry.now().seconds).map_err(|why| refused(&why))?;
+        let no_member_reason = self.members.growth().err().unwrap_or_default().to_owned();
+        Ok(JoinResponse { daemon: daemon.name().to_owned(), no_member_reason, ..JoinResponse::default() })
+    }
+
+    /// Records in the store that a machine uses the join token. Returns the daemon that the token is for, and the time
+    /// of issue for the machine's certificate.
+    async fn use_token(&self, request: &JoinRequest) -> Result<(Daemon, SystemTime), Status> {
+        let token: BootstrapToken = request.token.parse().map_err(|error| refused(&error))?;
+        if request.machine.is_empty() || request.machine.len() > 64 {
+            return Err(Status::invalid_argument("machine: want an id of 1 to 64 characters"));
+        }
+        let storage = &self.registry.storage;
+        let key = keys::join_token(&token.id);
+        for _ in 0..ATTEMPTS {
+            let (stored, _) = storage.get(key.clone()).await.map_err(ApiError::from)?;
+            let (mut record, revision) = stored.as_ref().map_or_else(Default::default, decoded);
+            let (daemon, changed) =
+                record.take(&token, &request.machine, self.registry.now().seconds).map_err(|why| refused(&why))?;
+            let mut guards = vec![Guard::new(key.clone(), revision)];
+            let (mut writes, mut issued) = (Vec::new(), SystemTime::now());
+            if changed {
+                writes.push(Write::Put(key.clone(), record.encode_to_vec()));
+            }
+            if daemon == Daemon::Node {
+                let claim = self.claim_node(&request.name, &request.machine).await?;
+                // A machine that has used the token already may only repeat the same request. It must not get a second
+                // node name, or get back the name of a deleted node.
+                if !changed && claim.write.is_some() {
+                    return Err(refused(&USED));
+                }
+                guards.push(claim.guard);
+                writes.extend(claim.write);
+                issued = issued.max(claim.revoked_before);
+            }
+            if writes.is_empty() {
+                return Ok((daemon, issued));
+            }
+            if let Outcome::Done { .. } = storage.txn(guards, writes).await.map_err(ApiError::from)? {
+                return Ok((daemon, issued));
+            }
+        }
+        Err(Status::unavailable("many machines use the join token at this moment; try again"))
+    }
+
+    /// Checks that no other machine owns the node name, and prepares the write that reserves the name for `machine`.
+    async fn claim_node(&self, node: &str, machine: &str) -> Result<NodeClaim, Status> {
+        keys::object_key(Kind::Node, "", node)?;
+        let key = keys::node_identity(node);
+        let (stored, _) = self.registry.storage.get(key.clone()).await.map_err(ApiError::from)?;
+        let revision = stored.as_ref().map_or(0, |item| item.revision);
+        let mut record = stored.and_then(|item| NodeIdentity::decode(item.value.as_slice()).ok()).unwrap_or_default();
+        let guard = Guard::new(key.clone(), revision);
+        let revoked_us = u64::try_from(record.revoked_before_us).unwrap_or(0) + 1;
+        let revoked_before = SystemTime::UNIX_EPOCH + Duration::from_micros(revoked_us);
+        if record.machine == machine {
+            return Ok(NodeClaim { guard, write: None, revoked_before });
+        }
+        if !record.machine.is_empty() {
+            return Err(Status::already_exists(format!(
+                "another machine is node {node} already; choose another --name, or remove the old node first: minictl delete node {node}"
+            )));
+        }
+        machine.clone_into(&mut record.machine);
+        Ok(NodeClaim { guard, write: Some(Write::Put(key, record.encode_to_vec())), revoked_before })
+    }
+
+    /// Looks up an object for a new token, and returns its name and uid. If `uid` is not empty, the object must have
+    /// this uid.
+    async fn object_id(&self, kind: Kind, namespace: &str, name: &str, uid: &str) -> Result<ObjectId, ApiError> {
+        let key = keys::object_key(kind, namespace, name)?;
+        // The store may have a new object in the place of a deleted one that the cache still shows.
+        let entry = match self.registry.cache.get(kind, &key).filter(|entry| !entry.outline.is_terminating) {
+            Some(entry) => Some(entry),
+            None => self.registry.read(kind, &key).await?.map(Arc::new),
+        };
+        let Some(entry) = entry else { return Err(ApiError::NotFound { kind, key }) };
+        let known = &entry.object.meta().uid;
+        if !uid.is_empty() && uid != known {
+            return Err(ApiError::Precondition(format!("{kind} {key} has the uid {known}, not {uid}")));
+        }
+        self.check_not_deleted(kind, &entry)?;
+        Ok(ObjectId { name: name.to_owned(), uid: known.clone() })
+    }
+
+    fn check_not_deleted(&self, kind: Kind, entry: &Entry) -> Result<(), ApiError> {
+        if ends_tokens(&entry.object, self.registry.now()) {
+            return Err(ApiError::Precondition(format!("{kind} {} was deleted, and gets no new tokens", entry.key)));
+        }
+        Ok(())
+    }
+
+    /// The name and uid of a service account. Creates the account `default` if a new namespace does not have it yet.
+    async fn account_id(&self, namespace: &str, name: &str) -> Result<ObjectId, ApiError> {
+        keys::object_key(Kind::ServiceAccount, namespace, name)?;
+        if name == DEFAULT_ACCOUNT {
+            self.registry.ensure_default_account(namespace).await?;
+        }
+        self.object_id(Kind::ServiceAccount, namespace, name, "").await
+    }
+
+    /// Signs a machine's certificate request. The certificate gets `name` and `group` as its subject.
+    fn sign(
+        &self,
+        signing_request: &str,
+        (name, group): (&str, &str),
+        issued: SystemTime,
+    ) -> Result<JoinResponse, Status> {
+        let pki = self.pki()?;
+        let lifetime = if group == NODES { MONTH } else { YEAR };
+        let subject = Subject { name: name.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime };
+        let certificate = pki.authority.sign(signing_request, &subject, issued);
+        let certificate = certificate.map_err(|error| Status::invalid_argument(format!("signingRequest: {error}")))?;
+        Ok(JoinResponse { certificate, authority: pki.authority.certificate().to_owned(), ..JoinResponse::default() })
+    }
+}
+
+fn refused(why: &dyn std::fmt::Display) -> Status {
+    Status::unauthenticated(format!("token: {why}"))
+}
+
+fn decoded(item: &Item) -> (TokenRecord, i64) {
+    (TokenRecord::decode(item.value.as_slice()).unwrap_or_default(), item.revision)
+}
+
+#[tonic::async_trait]
+impl identities_server::Identities for IdentitiesApi {
+    async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<WhoAmIResponse>, Status> {
+        let user = &Caller::of(&request).user;
+        Ok(Response::new(WhoAmIResponse { user: user.name.clone(), groups: user.groups.clone() }))
+    }
+
+    async fn can_i(&self, request: Request<CanIRequest>) -> Result<Response<CanIResponse>, Status> {
+        let caller = Caller::of(&request);
+        let request = request.into_inner();
+        let user = if request.user.is_empty() {
+            caller.user
+        } else {
+            self.access.check(&caller.user, &[Review::SubjectAccess.right()])?;
+            Arc::new(User::new(request.user, request.groups))
+        };
+        let question = Question {
+            user: &user,
+            verb: &request.verb,
+            group: &request.group,
+            resource: &request.resource,
+            subresource: &request.subresource,
+            namespace: &request.namespace,
+            name: &request.name,
+        };
+        Ok(Response::new(match self.access.authorize(&question) {
+            Decision::Allowed => CanIResponse { allowed: true, reason: String::new() },
+            Decision::Denied { reason } => CanIResponse { allowed: false, reason },
+        }))
+    }
+
+    async fn create_token(&self, request: Request<CreateTokenRequest>) -> Result<Response<TokenResponse>, Status> {
+        let request = request.into_inner();
+        let account = self.account_id(&request.namespace, &request.name).await?;
+        let mut objects = Bound { namespace: request.namespace.clone(), serviceaccount: account, ..Bound::default() };
+        if !request.bound_kind.is_empty() {
+            let wrong = || {
+                Status::invalid_argument(format!("boundKind: found {:?}: want Pod, Secret or Node", request.bound_kind))
+            };
+            let kind = Kind::from_name(&request.bound_kind).ok_or_else(wrong)?;
+            let bound_object = match kind {
+                Kind::Pod => &mut objects.pod,
+                Kind::Secret => &mut objects.secret,
+                Kind::Node => &mut objects.node,
+                _ => return Err(wrong()),
+            };
+            let namespace = if kind.namespaced() { request.namespace.as_str() } else { "" };
+            *bound_object = Some(self.object_id(kind, namespace, &request.bound_name, &request.bound_uid).await?);
+        }
+        let (audiences, seconds) = (request.audiences, request.expiration_seconds);
+        Ok(Response::new(self.access.make_token(WantedToken { objects, audiences, seconds })?))
+    }
+
+    async fn pod_token(&self, request: Request<PodTokenRequest>) -> Result<Response<TokenResponse>, Status> {
+        let PodTokenRequest { node, namespace, pod: name, uid, audience, expiration_seconds } = request.into_inner();
+        let key = keys::object_key(Kind::Pod, &namespace, &name)?;
+        let is_requested_pod = |entry: &Entry| {
+            let pod = entry.object.as_pod();
+            entry.object.meta().uid == uid && pod.and_then(|pod| pod.node_name()) == Some(node.as_str())
+        };
+        // Read the store if the cache lacks the pod: the agent may know the pod from an API server whose cache is
+        // ahead.
+        let pod = match self.registry.cache.get(Kind::Pod, &key).filter(|entry| is_requested_pod(entry)) {
+            Some(known) => known,
+            None => {
+                let read = self.registry.read(Kind::Pod, &key).await?.filter(is_requested_pod);
+                Arc::new(
+                    read.ok_or_else(|| Status::not_found(format!("node {node:?} has no pod {key} with uid {uid:?}")))?,
+                )
+            }
+        };
+        self.check_not_deleted(Kind::Pod, &pod)?;
+        let life_s = if expiration_seconds == 0 { DEFAULT_LIFE_S } else { expiration_seconds };
+        let requested_token = TokenSpec { audience: audience.clone(), life_s };
+        let spec =
+            pod.object.as_pod().map(|pod| pod.spec()).filter(|spec| accounts::tokens(spec).contains(&requested_token));
+        let spec = spec.ok_or_else(|| {
+            Status::invalid_argument(format!(
+                "audience, expirationSeconds: found {audience:?}, {life_s}: want those of a token that pod {key} mounts"
+            ))
+        })?;
+        // The code is not UNAVAILABLE, so that the agent can distinguish a missing key from an unreachable server.
+        let no_key = |_| Status::failed_precondition("this API server has no key for tokens yet");
+        tokio::time::timeout(KEY_TIMEOUT, self.pki.wait()).await.map_err(no_key)?;
+        let serviceaccount = self.account_id(&namespace, &spec.service_account_name).await?;
+        let (pod, node) = (Some(ObjectId { name, uid }), self.object_id(Kind::Node, "", &node, "").await.ok());
+        let objects = Bound { namespace, node, pod, serviceaccount, ..Bound::default() };
+        let audiences = Some(audience).filter(|audience| !audience.is_empty()).into_iter().collect();
+        let wanted = WantedToken { objects, audiences, seconds: expiration_seconds };
+        Ok(Response::new(self.access.make_token(wanted)?))
+    }
+
+    async fn review_token(
+        &self,
+        request: Request<ReviewTokenRequest>,
+    ) -> Result<Response<ReviewTokenResponse>, Status> {
+        let ReviewTokenRequest { token, audiences } = request.into_inner();
+        Ok(Response::new(self.access.review_token(&token, audiences).await))
+    }
+
+    async fn create_join_token(
+        &self,
+        request: Request<CreateJoinTokenRequest>,
+    ) -> Result<Response<CreateJoinTokenResponse>, Status> {
+        let CreateJoinTokenRequest { daemon, valid_seconds, uses } = request.into_inner();
+        let wrong = |text: String| Status::invalid_argument(text);
+        let daemon = Daemon::parse(&daemon)
+            .ok_or_else(|| wrong(format!("daemon: {daemon:?}, want node, scheduler or apiserver")))?;
+        if !(0..=LONGEST_S).contains(&valid_seconds) {
+            return Err(wrong(format!("validSeconds: {valid_seconds}, want 0 to {LONGEST_S}; 0 is one day")));
+        }
+        if !(0..=MOST_USES).contains(&uses) {
+            return Err(wrong(format!("uses: {uses}, want 0 to {MOST_USES}; 0 is one machine")));
+        }
+        let (pki, servers) = (self.pki()?, self.servers()?);
+        let authority =
+            fingerprint(pki.authority.certificate()).map_err(|error| Status::internal(error.to_string()))?;
+        let bootstrap = BootstrapToken::generate().ok_or_else(|| Status::internal("the system has no randomness"))?;
+        let valid = if valid_seconds == 0 { DAY_S } else { valid_seconds };
+        let expires = self.registry.now().plus_seconds(valid);
+        let record = TokenRecord::new(&bootstrap, daemon, expires.seconds, uses.max(1));
+        let key = keys::join_token(&bootstrap.id);
+        let write = Write::Put(key.clone(), record.encode_to_vec());
+        let written = self.registry.storage.txn(vec![Guard::new(key, 0)], vec![write]).await.map_err(ApiError::from)?;
+        if let Outcome::Lost { .. } = written {
+            return Err(Status::unavailable("another token has the same id; try again"));
+        }
+        let token = JoinToken { bootstrap, authority, servers }.to_string();
+        Ok(Response::new(CreateJoinTokenResponse { token, expires: Some(expires) }))
+    }
+
+    async fn list_join_tokens(
+        &self,
+        _: Request<ListJoinTokensRequest>,
+    ) -> Result<Response<ListJoinTokensResponse>, Status> {
+        let prefix = keys::join_token_prefix();
+        let (items, _) = self.registry.storage.all(&prefix, 0).await.map_err(ApiError::from)?;
+        let info = |item: &Item| {
+            let record = decoded(item).0;
+            let id = String::from_utf8_lossy(item.key.strip_prefix(prefix.as_bytes()).unwrap_or_default()).into_owned();
+            let used = i32::try_from(record.machines.len()).unwrap_or(i32::MAX);
+            let expires = Some(Time::from_unix(record.expires_s, 0));
+            JoinTokenInfo { id, daemon: record.daemon, expires, uses: record.uses, used }
+        };
+        Ok(Response::new(ListJoinTokensResponse { tokens: items.iter().map(info).collect() }))
+    }
+
+    async fn delete_join_token(
+        &self,
+        request: Request<DeleteJoinTokenRequest>,
+    ) -> Result<Response<DeleteJoinTokenResponse>, Status> {
+        // Users may also paste the whole token.
+        let given = request.into_inner().id;
+        let id = given.split('.').next().unwrap_or_default();
+        keys::check_name("id", id)?;
+        let (stored, _) = self.registry.storage.get(keys::join_token(id)).await.map_err(ApiError::from)?;
+        if stored.is_none() {
+            return Err(Status::not_found(format!("there is no join token {id:?}; see: minictl token list")));
+        }
+        self.registry.storage.put(vec![Write::Delete(keys::join_token(id))]).await.map_err(ApiError::from)?;
+        Ok(Response::new(DeleteJoinTokenResponse {}))
+    }
+
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        let request = request.into_inner();
+        if request.dry_run {
+            return self.examine_token(&request.token).await.map(Response::new);
+        }
+        // These checks come first, so that a request that cannot succeed does not use up the token.
+        let pki = self.pki()?;
+        let mut growth = None;
+        if request.wants_member {
+            if self.examine_token(&request.token).await?.daemon != Daemon::ApiServer.name() {
+                return Err(refused(&"it is not for an API server; make one: minictl token create --for=apiserver"));
+            }
+            growth = Some(self.members.growth().map_err(Status::failed_precondition)?);
+        }
+        let node = format!("system:node:{}", request.name);
+        let (daemon, issued) = self.use_token(&request).await?;
+        let (user, shared) = match daemon {
+            Daemon::Node => ((node.as_str(), NODES), None),
+            Daemon::Scheduler => ((SCHEDULER, ""), None),
+            Daemon::ApiServer => (("system:apiserver", MASTERS), Some(self.pki.shared())),
+        };
+        let signed = self.sign(&request.signing_request, user, issued)?;
+        let store_peers = match growth {
+            Some(growth) => growth.admit(&pki.shared.authority_key).await.map_err(|error| {
+                Status::failed_precondition(format!("the API server at {}: {error}", self.own.secure))
+            })?,
+            None => Vec::new(),
+        };
+        Ok(Response::new(JoinResponse { shared, store_peers, ..signed }))
+    }
+
+    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<JoinResponse>, Status> {
+        let user = Caller::of(&request).user;
+        let group = if user.node_name().is_some() { NODES } else { "" };
+        if group.is_empty() && user.name != SCHEDULER {
+            return Err(Status::permission_denied(format!(
+                "user {:?} is neither a node nor a scheduler; only their certificates are renewed",
+                user.name
+            )));
+        }
+        let signed = self.sign(&request.into_inner().signing_request, (&user.name, group), SystemTime::now())?;
+        Ok(Response::new(signed))
+    }
+}

@@ -1,0 +1,340 @@
+//! The service Images: the images on the nodes. Requests and data flow through tunnels to the nodes' agents, see
+//! `minipod_apiserver_tunnels`.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use minipod_apiserver_cache::Filter;
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_tunnels::streams::{FIRST_MESSAGE, READY, pump_data};
+use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
+use minipod_apiserver_write::registry::Registry;
+use minipod_proto::{
+    Kind,
+    v1::{
+        ImageChunk, ImageInfo, ImageListRequest, ImageListSummary, ImageLoadRequest, ImageLoadStart, ImageLoadSummary,
+        ImagePruneRequest, ImagePullNews, ImagePullRequest, ImageRemoveRequest, ImageSaveRequest, TunnelEnd,
+        image_list_summary, image_load_request, image_load_summary, image_pull_news::News, images_server,
+        open_stream::Request as RequestKind, tunnel_frame::Frame,
+    },
+};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+/// Time limit for a node to unpack an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its connection
+/// breaks much earlier.
+const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// The load of an image fails if the node accepts no data for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for a node to list its images.
+const LIST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The service Images.
+pub struct ImagesApi {
+    registry: Arc<Registry>,
+    tunnels: Arc<Tunnels>,
+}
+
+impl ImagesApi {
+    /// Makes the service. Its requests reach the agents through `tunnels`.
+    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>) -> ImagesApi {
+        ImagesApi { registry, tunnels }
+    }
+
+    /// Returns the nodes in `wanted`, which must exist but need not be ready. If `wanted` is empty, returns all ready
+    /// nodes.
+    fn ready_nodes(&self, wanted: &[String]) -> Result<Vec<String>, ApiError> {
+        if !wanted.is_empty() {
+            wanted.iter().try_for_each(|node| keys::check_name("nodes", node))?;
+            for node in wanted {
+                if self.registry.cache.get(Kind::Node, node).is_none() {
+                    return Err(ApiError::NotFound { kind: Kind::Node, key: node.clone() });
+                }
+            }
+            return Ok(wanted.to_vec());
+        }
+        let (nodes, _) = self.registry.cache.list(Kind::Node, &Filter::everything(Kind::Node)?);
+        let ready = nodes.iter().filter(|entry| entry.object.as_node().is_some_and(|node| node.is_ready()));
+        let ready: Vec<String> = ready.map(|entry| entry.key.clone()).collect();
+        if ready.is_empty() {
+            return Err(ApiError::Precondition("there is no ready node".into()));
+        }
+        Ok(ready)
+    }
+
+    /// Begins to save an image from a node, and waits for the first bytes. Until they arrive, the caller can still try
+    /// another node.
+    async fn begin_save(&self, node: &str, node_request: RequestKind) -> Result<(Tunnel, Bytes), Status> {
+        let mut tunnel = self.tunnels.open(node, node_request, "").await?;
+        let first = async {
+            loop {
+                match tunnel.next().await? {
+                    Some(Frame::Data(data)) => return Ok(data),
+                    Some(_) => {}
+                    None => return Err(Status::unavailable("the stream has ended without an answer")),
+                }
+            }
+        };
+        // The time limit is long, because the node reads all layers once before it sends anything.
+        let first = tokio::time::timeout(UNPACK_TIMEOUT, first).await;
+        let late = |_| Status::deadline_exceeded(format!("nothing came within {} s", UNPACK_TIMEOUT.as_secs()));
+        let first = first.map_err(late)??;
+        Ok((tunnel, first))
+    }
+
+    /// Sends a request about images to several nodes at the same time.
+    async fn ask_all(&self, nodes: Vec<String>, node_request: &RequestKind, time_limit: Duration) -> ImageListSummary {
+        let lists = nodes.into_iter().map(|node| async {
+            let listed = tokio::time::timeout(time_limit, ask_one(&self.tunnels, &node, node_request.clone())).await;
+            let listed = listed.unwrap_or_else(|_| {
+                Err(Status::deadline_exceeded(format!("no answer within {} s", time_limit.as_secs())))
+            });
+            let (images, error) = images_and_error(listed);
+            image_list_summary::PerNode { node, images, error }
+        });
+        ImageListSummary { nodes: join_all(lists).await }
+    }
+}
+
+/// A piece of an image on its way to one node.
+enum Piece {
+    Data(Bytes),
+    Complete,
+}
+
+#[tonic::async_trait]
+impl images_server::Images for ImagesApi {
+    async fn load(&self, request: Request<Streaming<ImageLoadRequest>>) -> Result<Response<ImageLoadSummary>, Status> {
+        let mut inbound = request.into_inner();
+        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
+        let start: ImageLoadStart = match first {
+            Ok(Ok(Some(ImageLoadRequest { message: Some(image_load_request::Message::Start(start)) }))) => start,
+            _ => return Err(ApiError::Invalid("message: a load begins with start".into()).into()),
+        };
+        let nodes = self.ready_nodes(&start.nodes)?;
+        let (mut senders, mut loads) = (Vec::new(), Vec::new());
+        for node in &nodes {
+            let (sender, pieces) = mpsc::channel(READY);
+            senders.push(sender);
+            let (tunnels, node, start) = (Arc::clone(&self.tunnels), node.clone(), start.clone());
+            loads.push(tokio::spawn(async move { load_one(&tunnels, &node, start, pieces).await }));
+        }
+        let mut complete = false;
+        while let Some(message) = inbound.message().await? {
+            let data = match message.message {
+                Some(image_load_request::Message::Data(data)) => data,
+                Some(image_load_request::Message::Complete(_)) => {
+                    complete = true;
+                    break;
+                }
+                Some(image_load_request::Message::Start(_)) | None => continue,
+            };
+            for sender in &senders {
+                // This fails if the node's load has failed. The node's result has the error.
+                let _ = sender.send(Piece::Data(data.clone())).await;
+            }
+        }
+        // A stream that the user aborted looks like one that ended normally. So the server tells the nodes that the
+        // image is complete only if the user has sent the message `Complete`.
+        for sender in senders.into_iter().filter(|_| complete) {
+            let _ = sender.send(Piece::Complete).await;
+        }
+        let mut summary = ImageLoadSummary::default();
+        for (node, load) in nodes.into_iter().zip(loads) {
+            let result =
+                load.await.unwrap_or_else(|error| Err(Status::internal(format!("the load has ended early: {error}"))));
+            let (images, error) = images_and_error(result);
+            summary.nodes.push(image_load_summary::PerNode { node, images, error });
+        }
+        Ok(Response::new(summary))
+    }
+
+    async fn list(&self, request: Request<ImageListRequest>) -> Result<Response<ImageListSummary>, Status> {
+        let nodes = self.ready_nodes(&request.into_inner().nodes)?;
+        Ok(Response::new(self.ask_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await))
+    }
+
+    async fn prune(&self, request: Request<ImagePruneRequest>) -> Result<Response<ImageListSummary>, Status> {
+        let request = request.into_inner();
+        let nodes = self.ready_nodes(&request.nodes)?;
+        let node_request = RequestKind::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: request.all });
+        Ok(Response::new(self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await))
+    }
+
+    async fn remove(&self, request: Request<ImageRemoveRequest>) -> Result<Response<ImageListSummary>, Status> {
+        let request = request.into_inner();
+        if request.images.is_empty() {
+            return Err(ApiError::Invalid("images: empty; say which to remove".into()).into());
+        }
+        let nodes = self.ready_nodes(&request.nodes)?;
+        let node_request = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images: request.images });
+        Ok(Response::new(self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await))
+    }
+
+    type SaveStream = ReceiverStream<Result<ImageChunk, Status>>;
+
+    async fn save(&self, request: Request<ImageSaveRequest>) -> Result<Response<Self::SaveStream>, Status> {
+        let request = request.into_inner();
+        let (image, several) = match (request.image, request.images) {
+            // A single image goes into the field `image`, which agents of all versions know.
+            (image, several) if several.is_empty() => (image, several),
+            (image, mut several) if image.is_empty() && several.len() == 1 => (several.remove(0), Vec::new()),
+            (image, several) => {
+                (String::new(), [image].into_iter().filter(|one| !one.is_empty()).chain(several).collect())
+            }
+        };
+        if several.iter().any(String::is_empty) || (image.is_empty() && several.is_empty()) {
+            return Err(ApiError::Invalid("image: empty; say which to save".into()).into());
+        }
+        let mut refused = if several.is_empty() {
+            Status::not_found(format!("no ready node has image {image:?}"))
+        } else {
+            Status::not_found(format!("no ready node has all of these images: {}", several.join(", ")))
+        };
+        let node_request = RequestKind::ImageSave(ImageSaveRequest { nodes: Vec::new(), image, images: several });
+        for node in self.ready_nodes(&request.nodes)? {
+            match self.begin_save(&node, node_request.clone()).await {
+                Ok((tunnel, first)) => {
+                    let (out, receiver) = mpsc::channel(READY);
+                    // This cannot block, because the channel is new.
+                    let _ = out.send(Ok(ImageChunk { data: first })).await;
+                    tokio::spawn(pump_data(tunnel, out, |frame| match frame {
+                        Frame::Data(data) => Some(ImageChunk { data }),
+                        _ => None,
+                    }));
+                    return Ok(Response::new(ReceiverStream::new(receiver)));
+                }
+                // Another node may have the image.
+                Err(status) if status.code() == Code::NotFound => {}
+                Err(status) => refused = Status::new(status.code(), format!("node {node}: {}", status.message())),
+            }
+        }
+        Err(refused)
+    }
+
+    type PullStream = ReceiverStream<Result<ImagePullNews, Status>>;
+
+    async fn pull(&self, request: Request<ImagePullRequest>) -> Result<Response<Self::PullStream>, Status> {
+        let request = request.into_inner();
+        if request.image.is_empty() {
+            return Err(ApiError::Invalid("image: empty; say which to pull".into()).into());
+        }
+        let (out, receiver) = mpsc::channel(READY);
+        for node in self.ready_nodes(&request.nodes)? {
+            let node_request = RequestKind::ImagePull(ImagePullRequest { nodes: Vec::new(), ..request.clone() });
+            let (tunnels, out) = (Arc::clone(&self.tunnels), out.clone());
+            tokio::spawn(async move {
+                let news = match pull_one(&tunnels, &node, node_request, &out).await {
+                    Ok(image) => News::Pulled(image),
+                    Err(status) => News::Error(status.message().to_owned()),
+                };
+                // This fails if the user is gone, which is no problem.
+                let _ = out.send(Ok(ImagePullNews { node, news: Some(news) })).await;
+            });
+        }
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+}
+
+fn images_and_error(result: Result<Vec<ImageInfo>, Status>) -> (Vec<ImageInfo>, String) {
+    match result {
+        Ok(images) => (images, String::new()),
+        Err(status) => (Vec::new(), status.message().to_owned()),
+    }
+}
+
+async fn load_one(
+    tunnels: &Tunnels,
+    node: &str,
+    start: ImageLoadStart,
+    mut pieces: mpsc::Receiver<Piece>,
+) -> Result<Vec<ImageInfo>, Status> {
+    let mut tunnel = tunnels.open(node, RequestKind::ImageLoad(start), "").await?;
+    let outbound = tunnel.outbound.clone();
+    let feed = async {
+        while let Some(piece) = pieces.recv().await {
+            let (sent, complete) = match piece {
+                Piece::Data(data) => (Frame::Data(data), false),
+                Piece::Complete => (Frame::End(TunnelEnd::default()), true),
+            };
+            match tokio::time::timeout(STALL_TIMEOUT, outbound.send(frame(sent))).await {
+                Ok(Ok(())) if complete => return Ok(()),
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => return Err(Status::unavailable(format!("node {node} has closed the stream"))),
+                Err(_) => {
+                    return Err(Status::deadline_exceeded(format!(
+                        "node {node} took nothing for {} s",
+                        STALL_TIMEOUT.as_secs()
+                    )));
+                }
+            }
+        }
+        Err(Status::aborted("the upload broke off"))
+    };
+    // Both arms are cancel safe. If the node answers before it has the whole image, its answer is an error, which
+    // explains more than the broken upload.
+    tokio::select! {
+        biased;
+        early = answer(&mut tunnel) => return early,
+        fed = feed => fed?,
+    }
+    let unpacked = tokio::time::timeout(UNPACK_TIMEOUT, answer(&mut tunnel)).await;
+    unpacked.unwrap_or_else(|_| {
+        Err(Status::deadline_exceeded(format!("node {node} did not unpack it within {} s", UNPACK_TIMEOUT.as_secs())))
+    })
+}
+
+/// Pulls an image on one node: sends the progress to the user, and returns the image. The node reports all progress,
+/// and detects a stalled registry itself. So the time limit here is long: the pull fails only if the node sends nothing
+/// for `UNPACK_TIMEOUT`.
+async fn pull_one(
+    tunnels: &Tunnels,
+    node: &str,
+    node_request: RequestKind,
+    out: &mpsc::Sender<Result<ImagePullNews, Status>>,
+) -> Result<ImageInfo, Status> {
+    let mut tunnel = tunnels.open(node, node_request, "").await?;
+    loop {
+        let late = |_| Status::deadline_exceeded(format!("nothing came within {} s", UNPACK_TIMEOUT.as_secs()));
+        let frame = tokio::select! {
+            // Cancel safe: if the other arm completes first, the function returns and drops the tunnel.
+            frame = tokio::time::timeout(UNPACK_TIMEOUT, tunnel.next()) => frame.map_err(late)??,
+            () = out.closed() => return Err(Status::cancelled("the user is gone")),
+        };
+        match frame {
+            Some(Frame::Pulling(progress)) => {
+                let news = ImagePullNews { node: node.to_owned(), news: Some(News::Progress(progress)) };
+                // If the user is gone, the arm above notices it.
+                let _ = out.send(Ok(news)).await;
+            }
+            Some(Frame::Images(list)) => {
+                let none = || Status::internal(format!("node {node} has answered without an image"));
+                return list.images.into_iter().next().ok_or_else(none);
+            }
+            Some(_) => {}
+            None => return Err(ended_early(node)),
+        }
+    }
+}
+
+fn ended_early(node: &str) -> Status {
+    Status::unavailable(format!("node {node} has ended the stream without an answer"))
+}
+
+async fn ask_one(tunnels: &Tunnels, node: &str, node_request: RequestKind) -> Result<Vec<ImageInfo>, Status> {
+    let mut tunnel = tunnels.open(node, node_request, "").await?;
+    answer(&mut tunnel).await
+}
+
+async fn answer(tunnel: &mut Tunnel) -> Result<Vec<ImageInfo>, Status> {
+    loop {
+        match tunnel.next().await? {
+            Some(Frame::Images(list)) => return Ok(list.images),
+            Some(Frame::ImageLoaded(loaded)) => return Ok(loaded.images),
+            Some(_) => {}
+            None => return Err(ended_early(&tunnel.node)),
+        }
+    }
+}

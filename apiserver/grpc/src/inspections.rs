@@ -1,0 +1,160 @@
+//! The service Inspections: the real state of the store and of the nodes, for `minictl check`. The API server only
+//! collects the facts, and the client judges them.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_apiserver_members::Members;
+use minipod_apiserver_storage::{
+    self as storage, Item, Storage,
+    error::ApiError,
+    keys::{self, Parsed},
+    ledger::Ledger,
+};
+use minipod_apiserver_tunnels::{Tunnels, servers};
+use minipod_apiserver_write::registry::Registry;
+use minipod_proto::{
+    Kind,
+    v1::{
+        InspectMembersRequest, InspectNodeRequest, InspectStoreRequest, MembersInspection, NodeInspection, StorePiece,
+        StoredLedger, StoredObject, inspections_server::Inspections, open_stream::Request as RequestKind,
+        stored_ledger, tunnel_frame::Frame,
+    },
+};
+use prost::Message;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+/// Time limit for a node's answer. The agent reads a few small files for each pod.
+const NODE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The number of keys in one read of the store. The server holds one such page in memory for each request.
+const PAGE_KEYS: i64 = 500;
+/// A piece is sent when its values have this size, in bytes.
+const PIECE_BYTES: usize = 1 << 20;
+
+type PieceSender = mpsc::Sender<Result<StorePiece, Status>>;
+
+/// The service Inspections.
+pub struct InspectionsApi {
+    registry: Arc<Registry>,
+    members: Members,
+    tunnels: Arc<Tunnels>,
+}
+
+impl InspectionsApi {
+    /// Makes the service. Its requests reach the agents through `tunnels`.
+    pub fn new(registry: Arc<Registry>, members: Members, tunnels: Arc<Tunnels>) -> InspectionsApi {
+        InspectionsApi { registry, members, tunnels }
+    }
+}
+
+#[tonic::async_trait]
+impl Inspections for InspectionsApi {
+    type StoreStream = ReceiverStream<Result<StorePiece, Status>>;
+
+    async fn store(&self, _: Request<InspectStoreRequest>) -> Result<Response<Self::StoreStream>, Status> {
+        let storage = self.registry.storage.clone();
+        let revision = storage.revision().await.map_err(ApiError::from)?;
+        let empty = StorePiece {
+            revision,
+            now_ms: self.registry.now().unix_ms(),
+            settings: self.registry.settings.known().await?.flags(),
+            servers: servers::flags_of_running(self.tunnels.identity(), &self.registry.cache),
+            ..StorePiece::default()
+        };
+        // The channel holds one piece, so the task can read the next piece while the previous one is sent.
+        let (sender, pieces) = mpsc::channel(1);
+        tokio::spawn(async move {
+            if let Err(error) = send_store(&storage, &empty, &sender).await {
+                let _ = sender.send(Err(error.into())).await;
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(pieces)))
+    }
+
+    async fn members(&self, request: Request<InspectMembersRequest>) -> Result<Response<MembersInspection>, Status> {
+        let revision = request.into_inner().revision;
+        if revision < 0 {
+            return Err(ApiError::Invalid(format!("revision: {revision} is negative; 0 means the present one")).into());
+        }
+        let members = self.members.report().await?;
+        let hashes = self.members.hashes(&members, revision).await;
+        Ok(Response::new(MembersInspection { members, hashes }))
+    }
+
+    async fn node(&self, request: Request<InspectNodeRequest>) -> Result<Response<NodeInspection>, Status> {
+        let request = request.into_inner();
+        let node = keys::object_key(Kind::Node, "", &request.node)?;
+        // A client treats UNAVAILABLE as a fault of the API server, and would switch to another server.
+        let unreachable = |status: Status| match status.code() {
+            tonic::Code::Unavailable => Status::failed_precondition(status.message()),
+            _ => status,
+        };
+        let answer = async {
+            let mut tunnel = self.tunnels.open(&node, RequestKind::Inspect(request), "").await?;
+            let mut found = None;
+            while let Some(frame) = tunnel.next().await? {
+                if let Frame::Inspection(inspection) = frame {
+                    found = Some(inspection);
+                }
+            }
+            found.ok_or_else(|| Status::unavailable("the stream has ended without an answer"))
+        };
+        let late =
+            |_| Status::failed_precondition(format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs()));
+        tokio::time::timeout(NODE_TIMEOUT, answer).await.map_err(late)?.map(Response::new).map_err(unreachable)
+    }
+}
+
+/// Sends all nodes, pods and ledgers in pieces. `empty` is the template for each piece, and has the revision to read
+/// at. Ends early if the client has disconnected.
+async fn send_store(storage: &Storage, empty: &StorePiece, sender: &PieceSender) -> Result<(), ApiError> {
+    let (mut piece, mut bytes) = (empty.clone(), 0);
+    for prefix in [keys::kind_prefix(Kind::Node), keys::kind_prefix(Kind::Pod), keys::ledger_prefix()] {
+        let (mut from, end) = (prefix.as_bytes().to_vec(), storage::prefix_end(&prefix));
+        loop {
+            let page = storage.page(from, end.clone(), PAGE_KEYS, empty.revision).await?;
+            let next = page.items.last().filter(|_| page.more).map(|last| storage::after(&last.key));
+            for item in page.items {
+                bytes += item.value.len();
+                add(&mut piece, item);
+                if bytes >= PIECE_BYTES {
+                    bytes = 0;
+                    if sender.send(Ok(std::mem::replace(&mut piece, empty.clone()))).await.is_err() {
+                        return Ok(());
+                    }
+                }
+            }
+            let Some(next) = next else { break };
+            from = next;
+        }
+    }
+    let _ = sender.send(Ok(piece)).await;
+    Ok(())
+}
+
+fn add(piece: &mut StorePiece, Item { key, value, revision }: Item) {
+    match keys::parse(&key) {
+        Parsed::Object(kind, key) => {
+            let list = if kind == Kind::Node { &mut piece.nodes } else { &mut piece.pods };
+            list.push(StoredObject { key: key.to_owned(), value: value.into(), revision });
+        }
+        Parsed::Ledger(node) => piece.ledgers.push(stored_ledger(node.to_owned(), &value)),
+        _ => {}
+    }
+}
+
+fn stored_ledger(node: String, value: &[u8]) -> StoredLedger {
+    let ledger = match Ledger::decode(value) {
+        Ok(ledger) => ledger,
+        Err(error) => return StoredLedger { node, problem: error.to_string(), ..StoredLedger::default() },
+    };
+    let ports = ledger.ports.into_iter().map(|taken| stored_ledger::Port {
+        port: taken.port,
+        protocol: taken.protocol,
+        host_ip: taken.host_ip,
+        pod_uid: taken.pod_uid,
+    });
+    let Ledger { allocatable, used, .. } = ledger;
+    StoredLedger { node, allocatable, used, ports: ports.collect(), problem: String::new() }
+}

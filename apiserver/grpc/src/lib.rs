@@ -1,0 +1,21 @@
+//! The gRPC services of api.proto. They check requests and pass them to the parts of the server that carry them out.
+#![forbid(unsafe_code)]
+
+pub mod cluster_keys;
+pub mod encoded;
+pub mod explaining;
+mod frames;
+pub mod identities;
+pub mod images;
+pub mod inspections;
+pub mod nodes;
+pub mod objects;
+pub mod pod_access;
+pub mod scheduling;
+pub mod stores;
+pub mod timelines;
+pub mod usage;
+pub mod versions;
+pub mod withheld;
+
+pub use minipod_apiserver_cache::wire::REQUEST_LIMIT_BYTES;

@@ -1,0 +1,117 @@
+//! The service Nodes, with which agents register, open sessions and open tunnels, and the service NodeAccess, with
+//! which operators send requests to nodes.
+
+use std::{pin::Pin, sync::Arc, time::Duration};
+
+use minipod_apiserver_auth::Caller;
+use minipod_apiserver_cache::wire;
+use minipod_apiserver_nodes::{
+    labels,
+    register::Registrar,
+    reports::{Inbound, InboundStream},
+    session::{self, Shared},
+};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_tunnels::Tunnels;
+use minipod_proto::{
+    Kind,
+    v1::{
+        AcceptNodeRequest, AcceptNodeResponse, AgentMessage, RegisterRequest, RegisterResponse, ServerMessage,
+        TunnelFrame, node_access_server, nodes_server, open_stream::Request as RequestKind,
+    },
+};
+use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::withheld::{self, MessageStream};
+
+/// Time limit for the agent's answer to the call Accept. The agent only has to write a small file.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The service NodeAccess.
+pub struct NodeAccessApi {
+    tunnels: Arc<Tunnels>,
+}
+
+impl NodeAccessApi {
+    /// Makes the service. Its requests reach the agents through `tunnels`.
+    pub fn new(tunnels: Arc<Tunnels>) -> NodeAccessApi {
+        NodeAccessApi { tunnels }
+    }
+}
+
+#[tonic::async_trait]
+impl node_access_server::NodeAccess for NodeAccessApi {
+    async fn accept(&self, request: Request<AcceptNodeRequest>) -> Result<Response<AcceptNodeResponse>, Status> {
+        let request = request.into_inner();
+        let node = keys::object_key(Kind::Node, "", &request.node)?;
+        let mut tunnel = self.tunnels.open(&node, RequestKind::Accept(request), "").await?;
+        let answered = async {
+            while tunnel.next().await?.is_some() {}
+            Ok::<(), Status>(())
+        };
+        let late =
+            |_| Status::deadline_exceeded(format!("node {node} did not answer within {} s", ACCEPT_TIMEOUT.as_secs()));
+        tokio::time::timeout(ACCEPT_TIMEOUT, answered).await.map_err(late)??;
+        Ok(Response::new(AcceptNodeResponse {}))
+    }
+}
+
+/// The service Nodes.
+pub struct NodesApi {
+    registrar: Registrar,
+    shared: Arc<Shared>,
+    tunnels: Arc<Tunnels>,
+}
+
+impl NodesApi {
+    /// Makes the service.
+    pub fn new(registrar: Registrar, shared: Arc<Shared>, tunnels: Arc<Tunnels>) -> NodesApi {
+        NodesApi { registrar, shared, tunnels }
+    }
+
+    /// Begins a session.
+    ///
+    /// # Errors
+    /// See [`session::open`].
+    pub async fn open_session(&self, request: Request<InboundStream>) -> Result<MessageStream, ApiError> {
+        let is_node = Caller::of(&request).user.node_name().is_some();
+        let cache = Arc::clone(&self.shared.registry.cache);
+        let locked = cache.locked();
+        let messages = session::open(Arc::clone(&self.shared), request.into_inner(), is_node).await?;
+        Ok(withheld::filter(messages, cache, locked))
+    }
+}
+
+#[tonic::async_trait]
+impl nodes_server::Nodes for NodesApi {
+    type SessionStream = Pin<Box<dyn Stream<Item = Result<ServerMessage, Status>> + Send>>;
+    type TunnelStream = ReceiverStream<Result<TunnelFrame, Status>>;
+
+    async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
+        if let (Some(name), Some(given)) = (Caller::of(&request).user.node_name(), &request.get_ref().node) {
+            let known = self.shared.registry.cache.get(Kind::Node, name);
+            if let Some(refusal) = labels::refusal(known.as_ref().and_then(|entry| entry.object.as_node()), given) {
+                return Err(ApiError::Forbidden(refusal).into());
+            }
+        }
+        let registered = self.registrar.register(request.into_inner()).await?;
+        Ok(Response::new(RegisterResponse { api_servers: Some(self.shared.api_servers()), ..registered }))
+    }
+
+    async fn session(
+        &self,
+        request: Request<Streaming<AgentMessage>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        let inbound = |message| Inbound::Decoded(Box::new(message));
+        let request =
+            request.map(|messages| Box::pin(messages.map(move |message| message.map(inbound))) as InboundStream);
+        let messages = self.open_session(request).await?;
+        Ok(Response::new(Box::pin(messages.map(|message| wire::decoded(&message?)))))
+    }
+
+    async fn tunnel(&self, request: Request<Streaming<TunnelFrame>>) -> Result<Response<Self::TunnelStream>, Status> {
+        let caller = Caller::of(&request);
+        Ok(Response::new(self.tunnels.arrive(request.into_inner(), caller.user.node_name()).await?))
+    }
+}

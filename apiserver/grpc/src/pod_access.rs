@@ -1,0 +1,215 @@
+//! The service PodAccess: logs, exec, attach, copy and port-forward. The data flows through tunnels to the nodes'
+//! agents, see `minipod_apiserver_tunnels`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minipod_apiserver_auth::Caller;
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_tunnels::streams::{FIRST_MESSAGE, Input, Output, READY, connect, pump_data};
+use minipod_apiserver_tunnels::{Party, Tunnel, Tunnels};
+use minipod_apiserver_write::chain::Writes;
+use minipod_apiserver_write::extensions::{Attempt, Operation};
+use minipod_identity::User;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{
+        AttachStart, CopyFrame, CopyStart, ExecFrame, ExecStart, LogChunk, LogsRequest, Pod, PortFrame, PortStart,
+        copy_frame, exec_frame, open_stream::Request as RequestKind, pod_access_server, port_frame,
+        tunnel_frame::Frame,
+    },
+};
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+/// The service PodAccess.
+pub struct PodAccessApi {
+    writes: Arc<Writes>,
+    tunnels: Arc<Tunnels>,
+}
+
+impl PodAccessApi {
+    /// Makes the service. Its requests reach the agents through `tunnels`.
+    pub fn new(writes: Arc<Writes>, tunnels: Arc<Tunnels>) -> PodAccessApi {
+        PodAccessApi { writes, tunnels }
+    }
+
+    /// Runs a program in a container.
+    pub(crate) async fn open_exec(
+        &self,
+        user: &User,
+        mut start: ExecStart,
+        input: impl Input<ExecFrame>,
+    ) -> Result<Output<ExecFrame>, ApiError> {
+        if start.command.is_empty() {
+            return Err(ApiError::Invalid("start.command: empty; say what to run".into()));
+        }
+        let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
+        start.container = container;
+        Ok(connect(self.enter(user, &pod, &node, RequestKind::Exec(start)).await?, input))
+    }
+
+    /// Connects to the input and output of a container's main process.
+    pub(crate) async fn open_attach(
+        &self,
+        user: &User,
+        mut start: AttachStart,
+        input: impl Input<ExecFrame>,
+    ) -> Result<Output<ExecFrame>, ApiError> {
+        let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
+        start.container = container;
+        Ok(connect(self.enter(user, &pod, &node, RequestKind::Attach(start)).await?, input))
+    }
+
+    /// Connects to a port of a pod.
+    pub(crate) async fn open_port(
+        &self,
+        user: &User,
+        start: PortStart,
+        input: impl Input<PortFrame>,
+    ) -> Result<Output<PortFrame>, ApiError> {
+        if !(1..=u32::from(u16::MAX)).contains(&start.port) {
+            let port = start.port;
+            return Err(ApiError::Invalid(format!("start.port: {port} is not between 1 and 65535")));
+        }
+        let (pod, node) = self.find_pod(&start.namespace, &start.pod).await?;
+        Ok(connect(self.enter(user, &pod, &node, RequestKind::Port(start)).await?, input))
+    }
+
+    /// Opens a tunnel for a request, if the pod has not ended and the webhooks allow it.
+    async fn enter(&self, user: &User, pod: &Pod, node: &str, request: RequestKind) -> Result<Tunnel, ApiError> {
+        let phase = &pod.status().phase;
+        if phase != "Running" && phase != "Pending" {
+            return Err(ApiError::Precondition(format!("pod {} has ended: {phase}", pod.key())));
+        }
+        let (subresource, mut options) = for_webhooks(&request);
+        options["apiVersion"] = "v1".into();
+        let attempt = Attempt { subresource, ..Attempt::new(user, Operation::Connect, Kind::Pod) };
+        self.writes.permit(&attempt, &pod.key(), || Some(options)).await?;
+        self.tunnels.open_for(Party::user(user), node, request, pod.uid()).await
+    }
+
+    /// Finds a pod, and returns it with the names of its node and of the container. `container` may be empty if the pod
+    /// has only one container.
+    async fn find(&self, namespace: &str, name: &str, container: &str) -> Result<(Pod, String, String), ApiError> {
+        let (pod, node) = self.find_pod(namespace, name).await?;
+        let container = container_of(&pod, &keys::object_key(Kind::Pod, namespace, name)?, container)?;
+        Ok((pod, node, container))
+    }
+
+    /// Finds a pod and its node.
+    async fn find_pod(&self, namespace: &str, name: &str) -> Result<(Pod, String), ApiError> {
+        let key = keys::object_key(Kind::Pod, namespace, name)?;
+        let entry = self.writes.registry.read(Kind::Pod, &key).await?;
+        let pod = entry
+            .and_then(|entry| Pod::try_from(entry.object.into_object()).ok())
+            .ok_or(ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
+        let node = pod.node_name().map(str::to_owned);
+        let node = node.ok_or_else(|| ApiError::Precondition(format!("pod {key} is not bound to a node yet")))?;
+        Ok((pod, node))
+    }
+}
+
+/// The subresource and the options that webhooks see for a request. A copy counts as exec, as it does with kubectl.
+fn for_webhooks(request: &RequestKind) -> (&'static str, serde_json::Value) {
+    let exec = |container: &str, command: &[String]| {
+        ("exec", json!({"kind": "PodExecOptions", "container": container, "command": command}))
+    };
+    match request {
+        RequestKind::Exec(start) => exec(&start.container, &start.command),
+        RequestKind::Copy(start) => {
+            exec(&start.container, &["tar".to_owned(), String::from_utf8_lossy(&start.path).into_owned()])
+        }
+        RequestKind::Attach(start) => ("attach", json!({"kind": "PodAttachOptions", "container": start.container})),
+        _ => ("portforward", json!({"kind": "PodPortForwardOptions"})),
+    }
+}
+
+fn container_of(pod: &Pod, key: &str, wanted: &str) -> Result<String, ApiError> {
+    let names = || pod.spec().all_containers().map(|container| container.name.as_str()).collect::<Vec<_>>().join(", ");
+    match (wanted, pod.spec().containers.as_slice()) {
+        ("", [only]) => Ok(only.name.clone()),
+        ("", _) => Err(ApiError::Invalid(format!("container: pod {key} has several, say which one: {}", names()))),
+        (wanted, _) if pod.spec().container(wanted).is_some() => Ok(wanted.to_owned()),
+        (wanted, _) if pod.spec().ephemeral_container(wanted).is_some() => Ok(wanted.to_owned()),
+        (wanted, _) => {
+            let wanted: String = wanted.chars().take(64).collect();
+            Err(ApiError::Invalid(format!("container: pod {key} has no {wanted:?}; it has {}", names())))
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl pod_access_server::PodAccess for PodAccessApi {
+    type LogsStream = ReceiverStream<Result<LogChunk, Status>>;
+    type ExecStream = ReceiverStream<Result<ExecFrame, Status>>;
+    type AttachStream = ReceiverStream<Result<ExecFrame, Status>>;
+    type CopyStream = ReceiverStream<Result<CopyFrame, Status>>;
+    type PortForwardStream = ReceiverStream<Result<PortFrame, Status>>;
+
+    async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
+        let party = Party::user(&Caller::of(&request).user);
+        let mut request = request.into_inner();
+        let (pod, node, container) = self.find(&request.namespace, &request.pod, &request.container).await?;
+        request.container = container;
+        let uid = &pod.metadata.unwrap_or_default().uid;
+        let tunnel = self.tunnels.open_for(party, &node, RequestKind::Logs(request), uid).await?;
+        let (out, receiver) = mpsc::channel(READY);
+        tokio::spawn(pump_data(tunnel, out, |frame| match frame {
+            Frame::Data(data) => Some(LogChunk { data, missed_lines: 0 }),
+            Frame::MissedLines(missed_lines) => Some(LogChunk { data: Bytes::new(), missed_lines }),
+            _ => None,
+        }));
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+
+    async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::ExecStream>, Status> {
+        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
+        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
+        let start: ExecStart = match first {
+            Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Start(start)) }))) => start,
+            _ => return Err(ApiError::Invalid("frame: an exec begins with start".into()).into()),
+        };
+        Ok(Response::new(self.open_exec(&user, start, inbound).await?))
+    }
+
+    async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::AttachStream>, Status> {
+        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
+        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
+        let start: AttachStart = match first {
+            Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Attach(start)) }))) => start,
+            _ => return Err(ApiError::Invalid("frame: an attach begins with attach".into()).into()),
+        };
+        Ok(Response::new(self.open_attach(&user, start, inbound).await?))
+    }
+
+    async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<Self::CopyStream>, Status> {
+        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
+        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
+        let mut start: CopyStart = match first {
+            Ok(Ok(Some(CopyFrame { frame: Some(copy_frame::Frame::Start(start)) }))) => start,
+            _ => return Err(ApiError::Invalid("frame: a copy begins with start".into()).into()),
+        };
+        if start.path.is_empty() {
+            return Err(ApiError::Invalid("start.path: empty; say which file or directory".into()).into());
+        }
+        let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
+        start.container = container;
+        Ok(Response::new(connect(self.enter(&user, &pod, &node, RequestKind::Copy(start)).await?, inbound)))
+    }
+
+    async fn port_forward(
+        &self,
+        request: Request<Streaming<PortFrame>>,
+    ) -> Result<Response<Self::PortForwardStream>, Status> {
+        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
+        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
+        let start: PortStart = match first {
+            Ok(Ok(Some(PortFrame { frame: Some(port_frame::Frame::Start(start)) }))) => start,
+            _ => return Err(ApiError::Invalid("frame: a connection begins with start".into()).into()),
+        };
+        Ok(Response::new(self.open_port(&user, start, inbound).await?))
+    }
+}

@@ -1,0 +1,153 @@
+//! The service Scheduling, for schedulers: bindings, preemptions, and reports on pods that fit nowhere.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_write::{
+    binding::Binder,
+    events::Recorder,
+    registry::{Registry, Verdict},
+};
+use minipod_proto::{
+    Kind,
+    v1::{
+        BindBatchRequest, BindBatchResponse, Pod, PreemptRequest, PreemptResponse, ReportUnschedulableRequest,
+        ReportUnschedulableResponse, preempt_request::Victim, preempt_response::Failure,
+        report_unschedulable_request::Item, scheduling_server,
+    },
+};
+use tonic::{Request, Response, Status};
+
+/// Maximum number of items in one call.
+const ITEMS_LIMIT: usize = 4_096;
+/// For one call, the maximum number of victims (pods that a preemption ends) that are written at the same time.
+const VICTIMS_AT_ONCE: usize = 16;
+/// For one call, the maximum number of reports that are written at the same time: about as many as fit into one
+/// transaction of the store.
+const REPORTS_AT_ONCE: usize = 128;
+/// Maximum length of a message, in characters. Longer messages are truncated. In a large cluster a message may have a
+/// reason for each node, and the first reasons are enough.
+const MESSAGE_LIMIT: usize = 1_024;
+
+/// The service Scheduling.
+pub struct SchedulingApi {
+    registry: Arc<Registry>,
+    binder: Arc<Binder>,
+    recorder: Recorder,
+}
+
+impl SchedulingApi {
+    /// Makes the service.
+    pub fn new(registry: Arc<Registry>, binder: Arc<Binder>, recorder: Recorder) -> SchedulingApi {
+        SchedulingApi { registry, binder, recorder }
+    }
+
+    async fn report(&self, item: &Item, scheduler: &str) -> Result<(), ApiError> {
+        let key = keys::object_key(Kind::Pod, &item.namespace, &item.pod)?;
+        let reason = if item.reason.is_empty() { "Unschedulable" } else { &item.reason };
+        let message: String = item.message.chars().take(MESSAGE_LIMIT).collect();
+        // Most reports repeat the pod's previous report and need no write. The cache is recent enough to detect this.
+        let cached = self.registry.cache.get(Kind::Pod, &key);
+        let known = cached.as_ref().and_then(|entry| entry.object.as_pod());
+        let same = |pod: &Pod| {
+            let scheduled = pod.condition("PodScheduled");
+            scheduled.is_some_and(|scheduled| {
+                scheduled.status == "False" && scheduled.reason == reason && scheduled.message == message
+            }) && !is_outdated(pod, item)
+        };
+        if known.is_some_and(same) {
+            return Ok(());
+        }
+        let now = self.registry.now();
+        let mut has_changed = false;
+        let written = self.registry.modify(Kind::Pod, &key, |object| {
+            has_changed = false;
+            let Some(pod) = object.as_pod() else { return Ok(Verdict::Keep) };
+            // The report is outdated if the pod has been bound, has ended, or has been replaced by another one of the
+            // same name.
+            if object.meta().uid != item.uid || pod.node_name().is_some() || pod.is_terminal() {
+                return Ok(Verdict::Keep);
+            }
+            let mut pod = pod.clone();
+            let outdated = is_outdated(&pod, item);
+            let status = pod.status_mut();
+            if outdated {
+                status.nominated_node_name.clear();
+            }
+            has_changed = status.set_condition("PodScheduled", "False", reason, &message, now);
+            Ok(if has_changed || outdated { Verdict::put(pod) } else { Verdict::Keep })
+        });
+        match written.await {
+            Ok(_) if has_changed => {
+                self.recorder.unschedulable(&item.namespace, &item.pod, &item.uid, scheduler, &message);
+                Ok(())
+            }
+            Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Whether the pod's `nominatedNodeName` is still the one that the scheduler withdraws in this report.
+fn is_outdated(pod: &Pod, item: &Item) -> bool {
+    !item.outdated_nomination.is_empty() && pod.status().nominated_node_name == item.outdated_nomination
+}
+
+#[tonic::async_trait]
+impl scheduling_server::Scheduling for SchedulingApi {
+    async fn bind_batch(&self, request: Request<BindBatchRequest>) -> Result<Response<BindBatchResponse>, Status> {
+        let results = self.binder.bind(request.into_inner()).await?;
+        Ok(Response::new(BindBatchResponse { results }))
+    }
+
+    async fn preempt(&self, request: Request<PreemptRequest>) -> Result<Response<PreemptResponse>, Status> {
+        let PreemptRequest { victims, nominees, preemptor, scheduler } = request.into_inner();
+        for (field, count) in [("victims", victims.len()), ("nominees", nominees.len())] {
+            if count > ITEMS_LIMIT {
+                return Err(ApiError::TooLarge(format!("{field}: {count}, but one call may have {ITEMS_LIMIT}")).into());
+            }
+        }
+        for nominee in nominees {
+            if let Err(error) = self.registry.nominate(&nominee).await {
+                let failures = vec![Failure { uid: nominee.uid, message: error.to_string() }];
+                return Ok(Response::new(PreemptResponse { failures }));
+            }
+        }
+        let message = format!("{scheduler}: ended to make room for {preemptor}, which is more important");
+        let message: String = message.chars().take(MESSAGE_LIMIT).collect();
+        let (registry, recorder, scheduler, message) = (&self.registry, &self.recorder, &scheduler, &message);
+        let end = |victim: Victim| async move {
+            let (namespace, pod, uid) = (&victim.namespace, &victim.pod, &victim.uid);
+            match registry.preempt(namespace, pod, uid, message).await {
+                Ok(true) => recorder.preempted(namespace, pod, uid, scheduler, message),
+                Ok(false) => {}
+                Err(error) => return Some(Failure { uid: victim.uid, message: error.to_string() }),
+            }
+            None
+        };
+        let ends = stream::iter(victims).map(end).buffer_unordered(VICTIMS_AT_ONCE);
+        let failures = ends.filter_map(std::future::ready).collect().await;
+        Ok(Response::new(PreemptResponse { failures }))
+    }
+
+    async fn report_unschedulable(
+        &self,
+        request: Request<ReportUnschedulableRequest>,
+    ) -> Result<Response<ReportUnschedulableResponse>, Status> {
+        let ReportUnschedulableRequest { items, scheduler } = request.into_inner();
+        if items.len() > ITEMS_LIMIT {
+            let count = items.len();
+            return Err(ApiError::TooLarge(format!("items: {count}, but one call may have {ITEMS_LIMIT}")).into());
+        }
+        let (api, scheduler) = (self, &scheduler);
+        let report = |item: Item| async move { api.report(&item, scheduler).await.err() };
+        let reports = stream::iter(items).map(report).buffer_unordered(REPORTS_AT_ONCE);
+        // A report that fails does not stop the other reports.
+        let failed: Vec<ApiError> = reports.filter_map(std::future::ready).collect().await;
+        match failed.into_iter().next() {
+            None => Ok(Response::new(ReportUnschedulableResponse {})),
+            Some(error) => Err(error.into()),
+        }
+    }
+}

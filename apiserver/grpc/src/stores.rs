@@ -1,0 +1,84 @@
+//! The services Stores and StoreAdmin: the status of the store, snapshots of its data, and changes of its members.
+
+use std::{pin::Pin, sync::Arc};
+
+use minipod_apiserver_members::{Members, peers::OLDER};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::registry::Registry;
+use minipod_proto::v1::{
+    StoreAddMemberRequest, StoreMembers, StoreRemoveMemberRequest, StoreSnapshotPiece, StoreSnapshotRequest,
+    StoreStatus, StoreStatusRequest, store_admin_server::StoreAdmin, stores_server::Stores,
+};
+use minipod_store::replica::run::with_causes;
+use tokio_stream::Stream;
+use tonic::{Request, Response, Status};
+
+/// The services Stores and StoreAdmin.
+#[derive(Clone)]
+pub struct StoresApi {
+    registry: Arc<Registry>,
+    members: Members,
+}
+
+impl StoresApi {
+    /// Makes the service.
+    pub fn new(registry: Arc<Registry>, members: Members) -> StoresApi {
+        StoresApi { registry, members }
+    }
+}
+
+#[tonic::async_trait]
+impl Stores for StoresApi {
+    async fn status(&self, _: Request<StoreStatusRequest>) -> Result<Response<StoreStatus>, Status> {
+        let kind = if self.members.is_own() { "embedded" } else { "etcd" }.to_owned();
+        let mut store_status = StoreStatus { kind, members: self.members.report().await?, servers: Vec::new() };
+        if store_status.members.iter().any(|member| member.problem == OLDER) {
+            store_status.servers =
+                self.registry.cache.replicas().into_values().map(|replica| replica.address).collect();
+            store_status.servers.sort_unstable();
+            store_status.servers.dedup();
+        }
+        Ok(Response::new(store_status))
+    }
+}
+
+#[tonic::async_trait]
+impl StoreAdmin for StoresApi {
+    type SnapshotStream = Pin<Box<dyn Stream<Item = Result<StoreSnapshotPiece, Status>> + Send>>;
+
+    async fn snapshot(&self, _: Request<StoreSnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+        // The snapshot may come from a member that is behind the others. This read waits until such a member has caught
+        // up, and fails if the member is cut off from the others.
+        let warning = match self.registry.storage.revision().await {
+            Ok(_) => String::new(),
+            Err(error) => format!("the snapshot may lack the latest changes: {error}"),
+        };
+        let unavailable = |problem: String| Status::from(ApiError::Unavailable(problem));
+        let pieces = self.members.snapshot().await.map_err(|error| unavailable(with_causes(&error)))?;
+        let first = StoreSnapshotPiece { warning, ..StoreSnapshotPiece::default() };
+        let rest = futures_util::stream::unfold(Some(pieces), move |pieces| async move {
+            let mut pieces = pieces?;
+            match pieces.message().await {
+                Ok(piece) => {
+                    let data = piece?.blob().to_vec().into();
+                    Some((Ok(StoreSnapshotPiece { data, ..StoreSnapshotPiece::default() }), Some(pieces)))
+                }
+                Err(error) => Some((Err(unavailable(format!("read the snapshot: {error}"))), None)),
+            }
+        });
+        Ok(Response::new(Box::pin(futures_util::StreamExt::chain(tokio_stream::once(Ok(first)), rest))))
+    }
+
+    async fn add_member(&self, request: Request<StoreAddMemberRequest>) -> Result<Response<StoreMembers>, Status> {
+        let members = self.members.add(&request.into_inner().member).await?;
+        Ok(Response::new(StoreMembers { members }))
+    }
+
+    async fn remove_member(
+        &self,
+        request: Request<StoreRemoveMemberRequest>,
+    ) -> Result<Response<StoreMembers>, Status> {
+        let members = self.members.remove(&request.into_inner().member).await?;
+        Ok(Response::new(StoreMembers { members }))
+    }
+}

@@ -1,0 +1,80 @@
+//! The service Timelines: reports when the stages of a pod's startup happened. The pod's status lacks these times.
+//!
+//! The store keeps none of these times, so they cost no write. The time of the commit is in this server's cache, and
+//! the stages on the node are in the agent's record of the pod.
+
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_tunnels::Tunnels;
+use minipod_apiserver_write::registry::Registry;
+use minipod_proto::{
+    Kind,
+    v1::{PodStage, Timeline, TimelineRequest, open_stream, timelines_server, tunnel_frame::Frame},
+};
+use tonic::{Code, Request, Response, Status};
+
+/// Time limit for the agent's answer. It is longer than the time that a tunnel waits for an agent to reconnect, and
+/// shorter than the time limit of clients.
+const NODE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The service Timelines.
+pub struct TimelinesApi {
+    registry: Arc<Registry>,
+    tunnels: Arc<Tunnels>,
+}
+
+impl TimelinesApi {
+    /// Makes the service. Its requests reach the agents through `tunnels`.
+    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>) -> TimelinesApi {
+        TimelinesApi { registry, tunnels }
+    }
+
+    async fn timeline(&self, request: TimelineRequest) -> Result<Timeline, ApiError> {
+        let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
+        let Registry { cache, storage, .. } = &*self.registry;
+        cache.reach(storage.revision().await?).await?;
+        let entry = cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
+        let uid = &entry.object.meta().uid;
+        if !request.uid.is_empty() && request.uid != *uid {
+            let key = &entry.key;
+            return Err(ApiError::Precondition(format!("uid: pod {key} has the uid {uid}: it is another pod now")));
+        }
+        let committed = (entry.committed_us > 0).then(|| UNIX_EPOCH + Duration::from_micros(entry.committed_us));
+        let mut timeline = Timeline { committed: committed.map(Into::into), ..Timeline::default() };
+        let node = entry.node();
+        if node.is_empty() {
+            return Ok(timeline);
+        }
+        match tokio::time::timeout(NODE_TIMEOUT, self.stages(node, request, uid)).await {
+            Ok(Ok(stages)) => timeline.stages = stages,
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                timeline.node_problem = format!("the agent of node {node} is too old to record stages");
+            }
+            Ok(Err(status)) => status.message().clone_into(&mut timeline.node_problem),
+            Err(_) => timeline.node_problem = format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs()),
+        }
+        Ok(timeline)
+    }
+
+    async fn stages(&self, node: &str, request: TimelineRequest, uid: &str) -> Result<Vec<PodStage>, Status> {
+        let mut tunnel = self.tunnels.open(node, open_stream::Request::Timeline(request), uid).await?;
+        let mut stages = Vec::new();
+        while let Some(frame) = tunnel.next().await? {
+            if let Frame::Timeline(timeline) = frame {
+                stages = timeline.stages;
+            }
+        }
+        Ok(stages)
+    }
+}
+
+#[tonic::async_trait]
+impl timelines_server::Timelines for TimelinesApi {
+    async fn get(&self, request: Request<TimelineRequest>) -> Result<Response<Timeline>, Status> {
+        Ok(Response::new(self.timeline(request.into_inner()).await?))
+    }
+}

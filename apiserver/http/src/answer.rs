@@ -1,0 +1,226 @@
+//! Answers to HTTP requests, and errors in Kubernetes' form, which is an object of the kind `Status`.
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt};
+use http_body::Frame;
+use minipod_apiserver_storage::{StoreError, error::ApiError};
+use minipod_kube_schema::owners::Conflict;
+use minipod_proto::Kind;
+use serde_json::{Value as Json, json};
+use tonic::{Code, Status, body::Body, codegen::http};
+
+/// The media type of JSON.
+pub const JSON: &str = "application/json";
+/// The media type of text.
+pub const TEXT: &str = "text/plain; charset=utf-8";
+
+/// The answer to an HTTP request.
+pub type Answer = http::Response<Body>;
+
+/// An answer with this HTTP code and a body of JSON.
+#[must_use]
+pub fn json(code: u16, value: &Json) -> Answer {
+    whole(code, JSON, value.to_string())
+}
+
+/// An answer with this HTTP code and a body of text.
+#[must_use]
+pub fn text(code: u16, text: &str) -> Answer {
+    whole(code, TEXT, text.to_owned())
+}
+
+/// An answer with this HTTP code, and a body of this media type.
+pub fn whole(code: u16, media_type: &'static str, body: impl Into<Bytes>) -> Answer {
+    with_body(code, media_type, Body::new(http_body_util::Full::new(body.into())))
+}
+
+/// An answer whose body is streamed in pieces. An error aborts the answer, so that the client does not mistake it for a
+/// complete one.
+pub fn streamed(
+    media_type: &'static str,
+    pieces: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
+) -> Answer {
+    with_body(200, media_type, Body::new(http_body_util::StreamBody::new(pieces.map_ok(Frame::data))))
+}
+
+fn with_body(code: u16, media_type: &'static str, body: Body) -> Answer {
+    let mut answer = http::Response::new(body);
+    *answer.status_mut() = http::StatusCode::from_u16(code).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
+    let headers = answer.headers_mut();
+    headers.insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static(media_type));
+    // A browser must not interpret a container's log as an HTML page.
+    headers.insert(http::header::X_CONTENT_TYPE_OPTIONS, http::HeaderValue::from_static("nosniff"));
+    answer
+}
+
+/// The `Status` of a request that has succeeded and has no object to show.
+#[must_use]
+pub fn success() -> Json {
+    json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
+}
+
+/// The answer to a creation that leaves no object, such as an eviction.
+#[must_use]
+pub fn created() -> Answer {
+    let mut status = success();
+    status["code"] = 201.into();
+    json(201, &status)
+}
+
+/// The `details` of a `Status` about an object.
+#[must_use]
+pub fn details(group: &str, kind: &str, name: &str) -> Json {
+    if group.is_empty() {
+        json!({"name": name, "kind": kind})
+    } else {
+        json!({"name": name, "group": group, "kind": kind})
+    }
+}
+
+/// The HTTP code and Kubernetes' reason for a code of gRPC.
+#[must_use]
+pub fn code_and_reason(code: Code) -> (u16, &'static str) {
+    match code {
+        Code::Ok => (200, ""),
+        Code::InvalidArgument | Code::OutOfRange => (400, "BadRequest"),
+        Code::Unauthenticated => (401, "Unauthorized"),
+        Code::PermissionDenied => (403, "Forbidden"),
+        Code::NotFound => (404, "NotFound"),
+        Code::Unimplemented => (405, "MethodNotAllowed"),
+        Code::AlreadyExists => (409, "AlreadyExists"),
+        Code::Aborted | Code::FailedPrecondition => (409, "Conflict"),
+        Code::ResourceExhausted => (429, "TooManyRequests"),
+        Code::Cancelled => (499, "ClientClosedRequest"),
+        Code::Unavailable => (503, "ServiceUnavailable"),
+        Code::DeadlineExceeded => (504, "Timeout"),
+        Code::Unknown | Code::Internal | Code::DataLoss => (500, "InternalError"),
+    }
+}
+
+/// The reason why a request has failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// The HTTP code.
+    pub code: u16,
+    reason: &'static str,
+    /// The text for the user.
+    pub message: String,
+    /// Kubernetes' `details`: the object that the request is about, and the causes.
+    details: Option<Box<Json>>,
+}
+
+impl Failure {
+    /// A failure with an HTTP code, and Kubernetes' word for the reason.
+    pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Failure {
+        Failure { code, reason, message: message.into(), details: None }
+    }
+
+    /// The request is malformed.
+    pub fn bad_request(message: impl Into<String>) -> Failure {
+        Failure::new(400, "BadRequest", message)
+    }
+
+    /// A parameter or a header has a wrong value.
+    pub fn found(name: &str, value: &str, wanted: impl Display) -> Failure {
+        Failure::bad_request(format!("{name}: found {:?}: want {wanted}", value.chars().take(100).collect::<String>()))
+    }
+
+    /// The body has a media type that this server does not read.
+    pub fn media_type(found: &str, wanted: &str) -> Failure {
+        Failure { code: 415, reason: "UnsupportedMediaType", ..Failure::found("Content-Type", found, wanted) }
+    }
+
+    /// This server has nothing at a path.
+    #[must_use]
+    pub fn nothing_at(path: &str) -> Failure {
+        Failure::new(404, "NotFound", format!("this server has nothing at {path}"))
+    }
+
+    /// The failure of a write of an object. For `ApiError::Invalid`, each line of the error has the form
+    /// `FIELD: PROBLEM` and becomes one entry of `causes`.
+    #[must_use]
+    pub fn of_write(error: ApiError, (group, kind): (&str, &str), name: &str) -> Failure {
+        let ApiError::Invalid(message) = error else { return error.into() };
+        let causes = message.lines().map(|line| line.split_once(": ").unwrap_or(("", line)));
+        let causes =
+            causes.map(|(field, text)| json!({"reason": "FieldValueInvalid", "message": text, "field": field}));
+        let mut details = details(group, kind, name);
+        details["causes"] = causes.collect();
+        let message = format!("{kind} {name:?} is invalid: {}", message.replace('\n', "; "));
+        Failure { code: 422, reason: "Invalid", message, details: Some(Box::new(details)) }
+    }
+
+    /// The failure of a server-side apply, in Kubernetes' words.
+    fn of_conflicts(conflicts: &[Conflict]) -> Failure {
+        let cause = |Conflict { owner, field }: &Conflict| json!({"reason": "FieldManagerConflict", "message": format!("conflict with {owner}"), "field": field});
+        let lines = conflicts.chunk_by(|a, b| a.owner == b.owner).map(|some| {
+            let fields: Vec<&str> = some.iter().map(|conflict| conflict.field.as_str()).collect();
+            format!("conflicts with {}:\n- {}", some[0].owner, fields.join("\n- "))
+        });
+        let message = match conflicts {
+            [Conflict { owner, field }] => format!("Apply failed with 1 conflict: conflict with {owner}: {field}"),
+            _ => format!("Apply failed with {} conflicts: {}", conflicts.len(), lines.collect::<Vec<_>>().join("\n")),
+        };
+        let details = json!({"causes": conflicts.iter().map(cause).collect::<Json>()});
+        Failure { code: 409, reason: "Conflict", message, details: Some(Box::new(details)) }
+    }
+
+    /// The object of the kind `Status`.
+    #[must_use]
+    pub fn status(&self) -> Json {
+        let Failure { code, reason, message, details } = self;
+        let mut status = json!({
+            "kind": "Status", "apiVersion": "v1", "metadata": {},
+            "status": "Failure", "message": message, "reason": reason, "code": code,
+        });
+        if let Some(details) = details {
+            status["details"] = Json::clone(details);
+        }
+        status
+    }
+
+    /// The answer with the `Status`.
+    #[must_use]
+    pub fn answer(&self) -> Answer {
+        json(self.code, &self.status())
+    }
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Failure {
+        let (code, reason) = code_and_reason(status.code());
+        Failure::new(code, reason, status.message())
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Failure {
+        // The messages for `NotFound` and `Exists` use Kubernetes' wording, because scripts look for it.
+        let about = |kind: Kind, key: &str, (code, reason), words: &str| {
+            let name = key.rsplit('/').next().unwrap_or(key);
+            let (group, plural) = match key.split('/').collect::<Vec<_>>()[..] {
+                [group, plural, ..] if kind == Kind::Custom => (group, plural),
+                _ => (kind.group(), kind.plural()),
+            };
+            let message = format!("{} {name:?} {words}", format!("{plural}.{group}").trim_end_matches('.'));
+            Failure { code, reason, message, details: Some(Box::new(details(group, plural, name))) }
+        };
+        let (code, reason) = match &error {
+            ApiError::NotFound { kind, key } => return about(*kind, key, (404, "NotFound"), "not found"),
+            ApiError::Exists { kind, key } => return about(*kind, key, (409, "AlreadyExists"), "already exists"),
+            ApiError::Conflicts(conflicts) => return Failure::of_conflicts(conflicts),
+            ApiError::Refused { code: 400, .. } => (400, "BadRequest"),
+            ApiError::Refused { code: 403, .. } => (403, "Forbidden"),
+            ApiError::Refused { code: 422, .. } => (422, "Invalid"),
+            ApiError::Refused { code: 500, .. } => (500, "InternalError"),
+            ApiError::Refused { code, .. } => (*code, ""),
+            ApiError::Expired(_) | ApiError::Store(StoreError::Compacted { .. }) => (410, "Expired"),
+            ApiError::TooLarge(_) | ApiError::Store(StoreError::TooLarge { .. }) => (413, "RequestEntityTooLarge"),
+            ApiError::StoreFull(_) | ApiError::Store(StoreError::Full { .. }) => (507, "InsufficientStorage"),
+            _ => return Status::from(error).into(),
+        };
+        Failure::new(code, reason, error.to_string())
+    }
+}

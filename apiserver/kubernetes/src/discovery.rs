@@ -1,0 +1,200 @@
+//! Answers the requests that are not about objects. With most of them, clients discover what this server has.
+
+use std::cmp::Reverse;
+
+use minipod_apiserver_http::{Answer, Failure, answer};
+use minipod_apiserver_write::extensions::{Served, aggregated::Offers};
+use minipod_kube_schema::{
+    elements,
+    openapi::{self, Described, old, prefix},
+};
+use minipod_proto::Kind;
+use serde_json::{Value as Json, json};
+use tonic::codegen::http::{Method, header::ACCEPT};
+
+use crate::{
+    KubernetesApi, Request,
+    resources::{self, BUILT_IN, Resource},
+    target::NEW_EVENTS,
+};
+
+/// The media types of the answers that have all resources at once, each with its version.
+const AGGREGATED: [(&str, &str); 2] = [
+    ("application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList", "v2"),
+    ("application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList", "v2beta1"),
+];
+
+impl KubernetesApi {
+    pub(super) async fn discover(&self, request: Request) -> Result<Answer, Failure> {
+        let path = request.uri().path().trim_end_matches('/');
+        let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let aggregated = AGGREGATED.into_iter().find(|(media_type, _)| accepted.contains(media_type));
+        let (mut served, offers) = (self.extensions.all_served(), self.extensions.offers());
+        // An APIService hides the custom kinds of its group and version.
+        served.retain(|one| !offers.contains_key(&one.version().api_version));
+        let mut all: Vec<Resource> =
+            BUILT_IN.iter().cloned().chain(served.iter().flat_map(resources::custom)).collect();
+        for (api_version, offer) in offers.iter() {
+            all.extend(offer.resources.iter().map(|entry| resources::aggregated(api_version, entry)));
+        }
+        let found = match (path, aggregated) {
+            _ if request.method() != Method::GET => None,
+            ("/healthz", _) => {
+                return Ok(self
+                    .registry
+                    .cache
+                    .trouble()
+                    .map_or_else(|| answer::text(200, "ok"), |why| answer::text(500, &why)));
+            }
+            ("/metrics", _) => return Ok(answer::text(200, &self.metrics.render())),
+            ("/openapi/v2", _) => {
+                let custom = served.iter().filter_map(|served| self.described(served)).map(old::simplified);
+                let document =
+                    old::document(&openapi::document(Kind::ALL.map(Described::from).into_iter().chain(custom)));
+                if accepted.ends_with("protobuf") {
+                    return Ok(answer::whole(200, "application/octet-stream", old::to_protobuf(&document)));
+                }
+                Some(document)
+            }
+            ("/api" | "/apis", Some((media_type, version))) => {
+                return Ok(answer::whole(200, media_type, everything(&all, path == "/api", version).to_string()));
+            }
+            ("/api", None) => {
+                let entry = |address| json!({"clientCIDR": "0.0.0.0/0", "serverAddress": address});
+                let servers: Json = self.identities.servers().into_iter().flatten().map(entry).collect();
+                Some(json!({"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": servers}))
+            }
+            ("/apis", None) => {
+                Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups(&all).collect::<Json>()}))
+            }
+            ("/openapi/v3", _) => Some(schema_index(&served, &offers)),
+            _ => match path.strip_prefix("/openapi/v3") {
+                Some(prefix) => self.schemas(prefix, &served),
+                None => resource_list(&all, path).or_else(|| group(&all, path.strip_prefix("/apis/")?)),
+            },
+        };
+        found.map(|found| answer::json(200, &found)).ok_or_else(|| Failure::nothing_at(path))
+    }
+
+    /// The OpenAPI document for the kinds below a path.
+    fn schemas(&self, path: &str, served: &[Served]) -> Option<Json> {
+        let custom = served.iter().filter(|served| prefix(&served.version().api_version) == path);
+        let custom = custom.filter_map(|served| self.described(served));
+        let kinds: Vec<Described> =
+            built_in_kinds().filter(|kind| prefix(kind.api_version) == path).chain(custom).collect();
+        (!kinds.is_empty()).then(|| openapi::document(kinds))
+    }
+
+    fn described<'a>(&self, served: &'a Served) -> Option<Described<'a>> {
+        // Only the stored definition has the descriptions.
+        let stored = self.registry.cache.get(Kind::CustomResourceDefinition, &served.name())?.object.to_json();
+        let (definition, api_version) = (&served.definition, &served.version().api_version);
+        let version = elements(&stored["spec"]["versions"]).get(definition.position(api_version)?)?;
+        let (schema, is_namespaced) = (Some(version["schema"]["openAPIV3Schema"].clone()), definition.is_namespaced);
+        Some(Described { api_version, kind: definition.kind(), plural: definition.plural(), is_namespaced, schema })
+    }
+}
+
+fn built_in_kinds<'a>() -> impl Iterator<Item = Described<'a>> {
+    Kind::ALL.into_iter().map(Described::from).chain([Described { api_version: NEW_EVENTS, ..Kind::Event.into() }])
+}
+
+fn schema_index(served: &[Served], offers: &Offers) -> Json {
+    let versions = built_in_kinds()
+        .map(|kind| kind.api_version)
+        .chain(served.iter().map(|one| one.version().api_version.as_str()))
+        .chain(offers.iter().filter(|(_, offer)| offer.has_schemas).map(|(api_version, _)| api_version.as_str()));
+    let entry = |prefix: String| (prefix[1..].to_owned(), json!({"serverRelativeURL": format!("/openapi/v3{prefix}")}));
+    json!({"paths": versions.map(prefix).map(entry).collect::<Json>()})
+}
+
+/// The names of the groups besides the core, each with its versions. Clients prefer the earlier group and version.
+fn versions(all: &[Resource]) -> Vec<(&str, Vec<&str>)> {
+    let mut pairs: Vec<(&str, &str)> = all.iter().filter_map(|one| one.api_version.split_once('/')).collect();
+    pairs.sort_by_cached_key(|(group, version)| {
+        (Kind::is_custom_group(group), *group, Reverse(maturity(version)), *version)
+    });
+    pairs.dedup();
+    pairs
+        .chunk_by(|a, b| a.0 == b.0)
+        .map(|some| (some[0].0, some.iter().map(|(_, version)| *version).collect()))
+        .collect()
+}
+
+/// Orders versions as Kubernetes does: v2, v1, v2beta1, v1beta2, v1alpha1, and then those with other names.
+fn maturity(version: &str) -> Option<(u8, u32, u32)> {
+    let numbers = version.strip_prefix('v')?;
+    let unstable =
+        [(1, "beta"), (0, "alpha")].into_iter().find_map(|(level, word)| Some((level, numbers.split_once(word)?)));
+    let (level, (major, minor)) = unstable.unwrap_or((2, (numbers, "0")));
+    Some((level, major.parse().ok()?, minor.parse().ok()?))
+}
+
+fn groups(all: &[Resource]) -> impl Iterator<Item = Json> {
+    versions(all).into_iter().map(|(name, versions)| {
+        let versions: Json = versions
+            .iter()
+            .map(|version| json!({"groupVersion": format!("{name}/{version}"), "version": version}))
+            .collect();
+        json!({"name": name, "versions": versions, "preferredVersion": versions[0]})
+    })
+}
+
+fn group(all: &[Resource], name: &str) -> Option<Json> {
+    let mut group = groups(all).find(|group| group["name"] == name)?;
+    (group["kind"], group["apiVersion"]) = ("APIGroup".into(), "v1".into());
+    Some(group)
+}
+
+fn resource_list(all: &[Resource], path: &str) -> Option<Json> {
+    let found: Vec<&Resource> = all.iter().filter(|one| prefix(&one.api_version) == path).collect();
+    let describe = |resource: &Resource| {
+        let Resource { plural, singular, subresource, kind, is_namespaced, .. } = resource;
+        let name = format!("{plural}/{subresource}").trim_end_matches('/').to_owned();
+        let mut entry = json!({"name": name, "singularName": singular, "namespaced": is_namespaced, "kind": kind});
+        if let Some((group, kind)) = kind.split_once('/') {
+            (entry["group"], entry["version"], entry["kind"]) = (group.into(), "v1".into(), kind.into());
+        }
+        with_lists(entry, resource)
+    };
+    let (version, resources) = (&found.first()?.api_version, found.iter().copied().map(describe).collect::<Json>());
+    Some(json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": version, "resources": resources}))
+}
+
+/// Adds the verbs, short names and categories of a resource to its entry.
+fn with_lists(mut entry: Json, resource: &Resource) -> Json {
+    entry["verbs"] = resource.verbs.split_whitespace().collect();
+    for (name, list) in [("shortNames", &resource.short_names), ("categories", &resource.categories)] {
+        if !list.is_empty() {
+            entry[name] = json!(list);
+        }
+    }
+    entry
+}
+
+/// The resources of the core group, or of all other groups, in one answer.
+fn everything(all: &[Resource], is_core: bool, form_version: &str) -> Json {
+    let of_version = |group: &str, version: &str| {
+        let own: Vec<&Resource> = all
+            .iter()
+            .filter(|one| one.api_version.split_once('/').unwrap_or(("", "v1")) == (group, version))
+            .collect();
+        let kind = |one: &Resource| match one.kind.split_once('/') {
+            Some((group, kind)) => json!({"group": group, "version": "v1", "kind": kind}),
+            None => json!({"group": group, "version": version, "kind": one.kind}),
+        };
+        let resources = own.iter().filter(|one| one.subresource.is_empty()).map(|one| {
+            let parts = own.iter().filter(|part| part.plural == one.plural && !part.subresource.is_empty());
+            let parts: Json = parts.map(|part| with_lists(json!({"subresource": part.subresource, "responseKind": kind(part)}), part)).collect();
+            let scope = if one.is_namespaced { "Namespaced" } else { "Cluster" };
+            let entry = json!({"resource": one.plural, "responseKind": kind(one), "scope": scope, "singularResource": one.singular, "subresources": parts});
+            with_lists(entry, one)
+        });
+        json!({"version": version, "resources": resources.collect::<Json>(), "freshness": "Current"})
+    };
+    let groups = if is_core { vec![("", vec!["v1"])] } else { versions(all) }.into_iter().map(|(group, versions)| {
+        json!({"metadata": {"name": group}, "versions": versions.into_iter().map(|version| of_version(group, version)).collect::<Json>()})
+    });
+    let api_version = format!("apidiscovery.k8s.io/{form_version}");
+    json!({"kind": "APIGroupDiscoveryList", "apiVersion": api_version, "metadata": {}, "items": groups.collect::<Json>()})
+}

@@ -1,0 +1,174 @@
+//! Kubernetes' HTTP API, for kubectl and client libraries. It serves the same objects, revisions and watches as gRPC.
+//! The guard in `minipod_apiserver_auth` has checked each request before it comes here.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `resources.rs` | lists the resources and their verbs |
+//! | `target.rs` | turns stored objects into the JSON of the resource that a client uses, and back |
+//! | `discovery.rs` | tells clients about these resources, and about their fields |
+//! | `read.rs`, `watch.rs` | get, list and watch |
+//! | `form.rs` | shows objects whole, as a table, or by their metadata |
+//! | `write.rs`, `delete.rs` | create, update, patch and delete |
+//! | `edit.rs` | makes the new object from a body or a patch |
+//! | `scale.rs` | the number of replicas, for `kubectl scale` and autoscalers |
+//! | `actions.rs` | logs, bindings and tokens |
+//! | `proxy.rs` | passes HTTP requests on to pods, also to the servers of APIServices |
+//! | `metrics.rs` | the figures for `kubectl top` |
+//! | `streams/` | exec, attach and port-forward |
+#![forbid(unsafe_code)]
+
+mod actions;
+mod delete;
+mod discovery;
+mod edit;
+mod form;
+mod metrics;
+mod proxy;
+mod read;
+mod resources;
+mod scale;
+mod streams;
+mod target;
+mod watch;
+mod write;
+
+use std::{
+    convert::Infallible,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures_util::future::{BoxFuture, Either};
+use minipod_apiserver_auth::{Caller, Recheck, is_grpc, reviews::Review};
+use minipod_apiserver_grpc::{
+    identities::IdentitiesApi, objects::ObjectsApi, pod_access::PodAccessApi, usage::UsageApi,
+};
+use minipod_apiserver_http::{Answer, Call, Failure};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::{chain::Writes, extensions::Extensions, registry::Registry};
+use minipod_identity::User;
+use tonic::{Status, body::Body, codegen::http};
+use tower::{Layer, Service};
+
+pub use streams::MayUpgrade;
+
+use self::target::Target;
+
+type Request = http::Request<Body>;
+
+/// The parts of the server that carry out the requests.
+#[expect(missing_docs, reason = "the types say what the fields are")]
+pub struct KubernetesApi {
+    pub registry: Arc<Registry>,
+    pub extensions: Arc<Extensions>,
+    pub objects: Arc<ObjectsApi>,
+    pub writes: Arc<Writes>,
+    pub metrics: Arc<minipod_component_base::metrics::Registry>,
+    pub identities: Arc<IdentitiesApi>,
+    pub pods: PodAccessApi,
+    pub usage: UsageApi,
+}
+
+impl KubernetesApi {
+    async fn answer(self: Arc<Self>, mut request: Request) -> Result<Answer, Failure> {
+        // Health, metrics and the version must answer also without a store.
+        if ["/api", "/openapi"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
+            self.extensions.until_loaded().await?;
+        }
+        if let Some(backend) = self.backend_of(&request) {
+            return Box::pin(self.aggregate(backend, request)).await;
+        }
+        let Some(call) = request.extensions_mut().remove::<Call>() else {
+            return Box::pin(self.discover(request)).await;
+        };
+        let served = self.extensions.served(&call.api_version, &call.resource).await?;
+        resources::check(&call, served.as_ref(), request.uri().path())?;
+        // The rarer futures are boxed, so that they do not enlarge every request.
+        let Some(mut target) = Target::of(&call, served) else {
+            return Box::pin(self.without_objects(call, request)).await;
+        };
+        if target.kind == minipod_proto::Kind::Node {
+            target.api_servers = self.identities.servers().unwrap_or_default();
+        }
+        match (call.verb, call.subresource) {
+            (_, "log") => Box::pin(self.logs(call, request)).await,
+            (_, "exec" | "attach") => Box::pin(self.exec(&call, request)).await,
+            (_, "portforward") => self.port_forward(call, request),
+            (_, "proxy") => Box::pin(self.proxy(call, request)).await,
+            (_, "eviction") => Box::pin(self.evict(call, request)).await,
+            (_, "binding") => Box::pin(self.bind(call, request)).await,
+            (_, "token") => Box::pin(self.token(call, request)).await,
+            (_, "scale") => Box::pin(self.scale(&target, &call, request)).await,
+            ("get", _) => Box::pin(self.get(&target, &call, request)).await,
+            ("list", _) => Box::pin(self.list(target, call, request)).await,
+            ("watch", _) => Box::pin(self.watch(target, call, request)).await,
+            ("create", _) => self.create(&target, &call, request).await,
+            ("update" | "patch", _) => Box::pin(self.change(&target, &call, request)).await,
+            _ => Box::pin(self.delete(target, call, request)).await,
+        }
+    }
+
+    /// Answers a call for a resource whose objects are not stored.
+    async fn without_objects(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+        match call.resource.as_str() {
+            "bindings" => self.bind(call, request).await,
+            "pods" | "nodes" => self.metrics(&call).await,
+            _ => {
+                Review::LocalSubjectAccess
+                    .answer(&self.writes.access, (&*user(&request)?, &call.namespace), request)
+                    .await
+            }
+        }
+    }
+}
+
+/// The caller of a request.
+fn user(request: &Request) -> Result<Arc<User>, ApiError> {
+    let caller = request.extensions().get::<Caller>();
+    caller.map(|caller| Arc::clone(&caller.user)).ok_or_else(|| ApiError::Forbidden("the request has no user".into()))
+}
+
+/// Waits until the caller of a long request has lost the right to it.
+fn until_refused(request: &Request) -> BoxFuture<'static, Status> {
+    match request.extensions().get::<Recheck>() {
+        Some(recheck) => Box::pin(recheck.clone().until_refused()),
+        None => Box::pin(std::future::pending()),
+    }
+}
+
+/// Puts Kubernetes' API before the gRPC services. It takes all requests that are not gRPC.
+#[derive(Clone)]
+pub struct KubernetesLayer(pub Arc<KubernetesApi>);
+
+impl<S> Layer<S> for KubernetesLayer {
+    type Service = BothApis<S>;
+
+    fn layer(&self, grpc: S) -> BothApis<S> {
+        BothApis { kubernetes: Arc::clone(&self.0), grpc }
+    }
+}
+
+/// Passes each request to one of the two APIs.
+#[derive(Clone)]
+pub struct BothApis<S> {
+    kubernetes: Arc<KubernetesApi>,
+    grpc: S,
+}
+
+impl<S: Service<Request, Response = Answer, Error = Infallible>> Service<Request> for BothApis<S> {
+    type Response = Answer;
+    type Error = Infallible;
+    type Future = Either<S::Future, BoxFuture<'static, Result<Answer, Infallible>>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.grpc.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        if is_grpc(request.headers()) {
+            return Either::Left(self.grpc.call(request));
+        }
+        let api = Arc::clone(&self.kubernetes);
+        Either::Right(Box::pin(async { Ok(api.answer(request).await.unwrap_or_else(|failure| failure.answer())) }))
+    }
+}

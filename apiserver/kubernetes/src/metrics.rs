@@ -1,0 +1,60 @@
+//! Serves the group `metrics.k8s.io`: the usage of CPU and memory, for `kubectl top`. The nodes measure the usage anew
+//! for each request.
+
+use std::collections::BTreeMap;
+
+use minipod_apiserver_http::{Answer, Call, Failure, answer, notes};
+use minipod_proto::v1::{Amounts, UsageRequest, usage_server::Usage};
+use serde_json::{Value as Json, json};
+
+use crate::KubernetesApi;
+
+/// The time for which a node measures the use of CPU, rounded up.
+const WINDOW: &str = "1s";
+
+impl KubernetesApi {
+    pub(super) async fn metrics(&self, call: &Call) -> Result<Answer, Failure> {
+        if !call.query.text("fieldSelector").is_empty() {
+            return Err(Failure::found("fieldSelector", call.query.text("fieldSelector"), "only a labelSelector"));
+        }
+        let (namespace, name) = (call.namespace.clone(), call.name.clone());
+        let label_selector = call.query.text("labelSelector").into();
+        let request = tonic::Request::new(UsageRequest { namespace, name, label_selector });
+        let (kind, report) = match call.resource.as_str() {
+            "nodes" => ("NodeMetrics", self.usage.nodes(request).await?),
+            _ => ("PodMetrics", self.usage.pods(request).await?),
+        };
+        let now = self.registry.now();
+        let item = |metadata: Json| json!({"kind": kind, "apiVersion": call.api_version, "metadata": metadata, "timestamp": now, "window": WINDOW});
+        let mut items = BTreeMap::new();
+        for node in report.into_inner().nodes {
+            if !node.problem.is_empty() {
+                notes::add(|notes| notes.warnings.push(format!("no figures of node {}: {}", node.node, node.problem)));
+            } else if call.resource == "nodes" {
+                let key = (String::new(), node.node.clone());
+                items.entry(key).or_insert_with(|| item(json!({"name": node.node})))["usage"] = usage(node.used);
+            }
+            for one in node.containers {
+                let metadata = json!({"name": one.pod, "namespace": one.namespace});
+                let containers =
+                    &mut items.entry((one.namespace, one.pod)).or_insert_with(|| item(metadata))["containers"];
+                let mut list = containers.as_array_mut().map(std::mem::take).unwrap_or_default();
+                list.push(json!({"name": one.container, "usage": usage(one.used)}));
+                *containers = list.into();
+            }
+        }
+        let mut items: Vec<Json> = items.into_values().collect();
+        if call.name.is_empty() {
+            let list =
+                json!({"kind": format!("{kind}List"), "apiVersion": call.api_version, "metadata": {}, "items": items});
+            return Ok(answer::json(200, &list));
+        }
+        let missing = || Failure::new(404, "NotFound", format!("there are no figures of {}", call.name));
+        Ok(answer::json(200, &items.pop().ok_or_else(missing)?))
+    }
+}
+
+fn usage(used: Option<Amounts>) -> Json {
+    let Amounts { cpu_micros, memory_bytes } = used.unwrap_or_default();
+    json!({"cpu": format!("{cpu_micros}u"), "memory": format!("{}Ki", memory_bytes / 1024)})
+}

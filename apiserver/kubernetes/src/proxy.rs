@@ -1,0 +1,105 @@
+//! Passes HTTP requests on to pods: those for the subresource `proxy`, and those for the API group of an APIService.
+
+use std::sync::Arc;
+
+use hyper::body::Incoming;
+use minipod_apiserver_auth::Recheck;
+use minipod_apiserver_http::{Answer, Call, Failure};
+use minipod_apiserver_storage::keys;
+use minipod_apiserver_tunnels::Party;
+use minipod_apiserver_write::extensions::{Attempt, Operation, aggregated::Backend, dial};
+use minipod_proto::{Kind, v1::Pod};
+use tonic::{
+    body::Body,
+    codegen::http::{HeaderValue, Method, Response, Uri, Version, header},
+};
+
+use crate::{KubernetesApi, Request, user};
+
+impl KubernetesApi {
+    pub(super) async fn proxy(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+        let (name, port) = match call.name.split(':').collect::<Vec<_>>()[..] {
+            [name] => (name, ""),
+            [name, port] | ["http", name, port] => (name, port),
+            _ => return Err(Failure::found("name", &call.name, "NAME, NAME:PORT or http:NAME:PORT")),
+        };
+        let (kind, user) = (call.kind().unwrap_or(Kind::Pod), user(&request)?);
+        let key = keys::object_key(kind, &call.namespace, name)?;
+        let options =
+            || Some(serde_json::json!({"apiVersion": "v1", "kind": format!("{kind}ProxyOptions"), "path": call.rest}));
+        self.writes
+            .permit(&Attempt { subresource: "proxy", ..Attempt::new(&user, Operation::Connect, kind) }, &key, options)
+            .await?;
+        let connection = match Pod::try_from(self.registry.get_by_key(kind, &key).await?) {
+            Ok(pod) => self.extensions.to_pod(Party::user(&user), &pod, port).await?,
+            Err(_) => self.extensions.to_service(Party::user(&user), &call.namespace, name, port).await?,
+        };
+        let path = format!("/{}", call.rest.strip_prefix('/').unwrap_or_default());
+        let mut request = for_pod(request, &path)?;
+        request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
+        let unreachable = |why| Failure::new(503, "ServiceUnavailable", format!("{kind} {key} does not answer: {why}"));
+        while_allowed(request, |request| async move { dial::send(connection, request).await.map_err(unreachable) })
+            .await
+    }
+
+    /// The server of the APIService that a request is for, if there is one.
+    pub(super) fn backend_of(&self, request: &Request) -> Option<Arc<Backend>> {
+        let path = request.uri().path();
+        let mut parts = path.strip_prefix("/openapi/v3").unwrap_or(path).strip_prefix("/apis/")?.splitn(3, '/');
+        let (group, version, rest) = (parts.next()?, parts.next()?, parts.next().unwrap_or_default());
+        // Every user may read paths that are no call. So of these, only the discovery may reach the server.
+        let is_checked =
+            request.extensions().get::<Call>().is_some() || (rest.is_empty() && request.method() == Method::GET);
+        // The server might resolve `..`, and reach other objects than the guard has allowed.
+        let has_dots =
+            || rest.split('/').any(|part| matches!(&*part.to_ascii_lowercase().replace("%2e", "."), "." | ".."));
+        self.extensions.backend(group, version).filter(|_| is_checked && !has_dots())
+    }
+
+    pub(super) async fn aggregate(&self, backend: Arc<Backend>, request: Request) -> Result<Answer, Failure> {
+        let user = user(&request)?;
+        let path = request.uri().path().to_owned();
+        let send = |request| async move {
+            self.extensions.forward(&backend, &user, request).await.map_err(|why| {
+                let message = format!("the server of {} does not answer: {why}", backend.api_version);
+                Failure::new(503, "ServiceUnavailable", message)
+            })
+        };
+        while_allowed(for_pod(request, &path)?, send).await
+    }
+}
+
+/// Passes a request on with `send`. When the caller loses the right to the request, the wait for the answer ends, and
+/// both bodies break off.
+async fn while_allowed<F>(mut request: Request, send: impl FnOnce(Request) -> F) -> Result<Answer, Failure>
+where
+    F: Future<Output = Result<Response<Incoming>, Failure>>,
+{
+    let Some(recheck) = request.extensions_mut().remove::<Recheck>() else {
+        return Ok(for_client(send(request).await?).map(Body::new));
+    };
+    // Dropping the first arm closes the connection to the pod.
+    let answer = tokio::select! {
+        answer = send(request.map(|body| recheck.breaking(body))) => answer?,
+        refusal = recheck.clone().until_refused() => return Err(refusal.into()),
+    };
+    Ok(for_client(answer).map(|body| recheck.breaking(Body::new(body))))
+}
+
+/// The request as a pod gets it: with HTTP/1.1, with this path, and without the caller's login.
+fn for_pod(mut request: Request, path: &str) -> Result<Request, Failure> {
+    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+    let uri = Uri::builder().path_and_query(format!("{path}{query}")).build();
+    *request.uri_mut() = uri.map_err(|error| Failure::found("path", path, error))?;
+    *request.version_mut() = Version::HTTP_11;
+    dial::keep_headers(request.headers_mut(), |name| name != "authorization" && !name.starts_with("impersonate-"));
+    Ok(request)
+}
+
+fn for_client(mut answer: Response<Incoming>) -> Response<Incoming> {
+    dial::keep_headers(answer.headers_mut(), |_| true);
+    // In a browser, a page of the pod must not be able to act with the user's login at the API server.
+    let policy = HeaderValue::from_static("sandbox allow-scripts allow-forms");
+    answer.headers_mut().append(header::CONTENT_SECURITY_POLICY, policy);
+    answer
+}

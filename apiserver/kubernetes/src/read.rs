@@ -1,0 +1,187 @@
+//! Gets and lists objects.
+
+use std::{io::Write, sync::Arc};
+
+use bytes::Bytes;
+use flate2::{Compression, write::GzEncoder};
+use minipod_apiserver_cache::{entry::Entry, wire::EncodedList};
+use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::extensions::Extensions;
+use minipod_proto::v1::{ListRequest, Object};
+use serde_json::json;
+use tonic::{
+    Status,
+    codegen::http::{HeaderValue, header},
+};
+
+use crate::{
+    KubernetesApi, Request,
+    form::{END_OF_LIST, Form},
+    target::Target,
+};
+
+/// A list or a watch is sent in pieces, so that the JSON of a list is never in memory as a whole. The objects of one
+/// piece have about this size in the store.
+const PIECE_BYTES: usize = 32 << 10;
+/// A list is compressed if its objects have at least this size in the store, and the client accepts gzip.
+const COMPRESSED_BYTES: usize = 128 << 10;
+
+impl KubernetesApi {
+    /// The object that a call names, in the client's version.
+    pub(super) async fn read(&self, target: &Target, call: &Call) -> Result<Object, ApiError> {
+        let stored = self.registry.get_by_key(target.kind, &target.key(call)?).await?;
+        self.extensions.convert_one(target.served.as_ref(), stored).await
+    }
+
+    pub(super) async fn get(&self, target: &Target, call: &Call, request: Request) -> Result<Answer, Failure> {
+        let (form, object) = (Form::wanted(request.headers(), &call.query), self.read(target, call).await?);
+        target.warn_reader();
+        Ok(form.answer(200, target, object, self.registry.now()))
+    }
+
+    pub(super) async fn list(&self, target: Target, call: Call, request: Request) -> Result<Answer, Failure> {
+        let form = Form::wanted(request.headers(), &call.query);
+        let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+        let accepts_gzip = accepted.is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
+        let list = self.select(&target, &call).await?;
+        if !list.items.is_empty() {
+            target.warn_reader();
+        }
+        self.list_answer(target, list, form, accepts_gzip).await
+    }
+
+    /// The objects that match the selectors of a call, up to the call's limit.
+    pub(super) async fn select(&self, target: &Target, call: &Call) -> Result<EncodedList, Failure> {
+        let (query, revision) = (&call.query, call.query.number("resourceVersion")?);
+        let r#continue = match (query.text("resourceVersionMatch"), revision) {
+            ("" | "NotOlderThan", _) => query.text("continue").into(),
+            ("Exact", Some(revision @ 1..)) => format!("{revision}/"),
+            (other, _) => {
+                return Err(Failure::found(
+                    "resourceVersionMatch",
+                    other,
+                    "NotOlderThan, or Exact with a resourceVersion",
+                ));
+            }
+        };
+        if let Some(wanted) = revision.filter(|wanted| *wanted > self.registry.cache.revision()) {
+            let present = self.registry.storage.revision().await.map_err(ApiError::from)?;
+            if wanted > present {
+                return Err(ApiError::Expired(format!(
+                    "the store is at revision {present}, not at {wanted}; list again"
+                ))
+                .into());
+            }
+        }
+        // The revision 0 means that any state will do.
+        let (limit, allow_stale) = (query.number("limit")?.unwrap_or(0), revision == Some(0));
+        let request = ListRequest { limit, r#continue, allow_stale, ..ListRequest::default() };
+        Ok(self.objects.page_of(target.kind, &target.filter(call)?, &request, usize::MAX).await?)
+    }
+
+    /// The answer with a page of a list.
+    pub(super) async fn list_answer(
+        &self,
+        target: Target,
+        list: EncodedList,
+        form: Form,
+        accepts_gzip: bool,
+    ) -> Result<Answer, Failure> {
+        let EncodedList { items, revision, next, .. } = list;
+        let mut metadata = json!({"resourceVersion": revision.to_string()});
+        if !next.is_empty() {
+            metadata["continue"] = next.into();
+        }
+        let is_compressed =
+            accepts_gzip && items.iter().map(|entry| entry.inner.len()).sum::<usize>() >= COMPRESSED_BYTES;
+        let mut gzip = is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast()));
+        let mut beginning = Vec::new();
+        form.begin_list(&mut beginning, &target, &metadata);
+        let mut pages = Pages {
+            extensions: Arc::clone(&self.extensions),
+            now: self.registry.now(),
+            target,
+            form,
+            items,
+            written: 0,
+        };
+        // Make the first piece now, because an error can set the HTTP status only before the answer begins.
+        let first = pages.next_piece(beginning).await?;
+        let pieces = futures_util::stream::try_unfold((Some(first), pages), async |(first, mut pages)| {
+            let piece = match first {
+                None if pages.is_done() => return Ok::<_, Status>(None),
+                None => pages.next_piece(Vec::new()).await?,
+                Some(first) => first,
+            };
+            Ok(Some(((piece, pages.is_done()), (None, pages))))
+        });
+        let pieces = futures_util::StreamExt::map(pieces, move |piece| {
+            let (piece, is_last) = piece?;
+            let Some(gzip) = &mut gzip else { return Ok(Bytes::from(piece)) };
+            gzip.write_all(&piece).and_then(|()| if is_last { gzip.try_finish() } else { Ok(()) })?;
+            Ok(std::mem::take(gzip.get_mut()).into())
+        });
+        let mut answer = answer::streamed(answer::JSON, pieces);
+        answer
+            .headers_mut()
+            .extend(is_compressed.then(|| (header::CONTENT_ENCODING, HeaderValue::from_static("gzip"))));
+        Ok(answer)
+    }
+}
+
+/// The items of a list while they are written.
+struct Pages {
+    extensions: Arc<Extensions>,
+    target: Target,
+    form: Form,
+    now: minipod_proto::v1::Time,
+    items: Vec<Arc<Entry>>,
+    written: usize,
+}
+
+impl Pages {
+    fn is_done(&self) -> bool {
+        self.written == self.items.len()
+    }
+
+    /// Appends the next items to `out`. After the last item, it also closes the list.
+    async fn next_piece(&mut self, mut out: Vec<u8>) -> Result<Vec<u8>, ApiError> {
+        let rest = &self.items[self.written..];
+        let piece = &rest[..piece_length(rest.iter().map(Some))];
+        for object in objects(&self.extensions, &self.target, piece).await? {
+            out.extend((self.written > 0).then_some(b','));
+            self.form.write_item(&mut out, &self.target, object, self.now);
+            self.written += 1;
+        }
+        out.extend(if self.is_done() { END_OF_LIST } else { b"" });
+        Ok(out)
+    }
+}
+
+/// The number of entries that go into the next piece. A `None` among `entries` is a watch event without an object.
+pub fn piece_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<Entry>>>) -> usize {
+    let mut bytes = 0;
+    let fits = |entry: &Option<&Arc<Entry>>| {
+        let has_room = bytes < PIECE_BYTES;
+        bytes += entry.map_or(0, |entry| entry.inner.len());
+        has_room
+    };
+    entries.take_while(fits).count()
+}
+
+/// Decodes entries of the cache into objects with all their fields, and converts them to the client's version.
+pub async fn objects(
+    extensions: &Extensions,
+    target: &Target,
+    entries: &[Arc<Entry>],
+) -> Result<Vec<Object>, ApiError> {
+    // The fallback is never used, because the cache has decoded the same bytes.
+    let whole =
+        |entry: &Arc<Entry>| Object::decode_inner(target.kind, &entry.inner).unwrap_or_else(|_| entry.object.clone());
+    let mut objects: Vec<Object> = entries.iter().map(whole).collect();
+    if let Some(served) = &target.served {
+        Box::pin(extensions.convert(served, &mut objects)).await?;
+    }
+    Ok(objects)
+}

@@ -1,0 +1,185 @@
+//! The resources of Kubernetes' API that this server has, and their verbs. Discovery shows this list, and every call is
+//! checked against it.
+
+use std::sync::LazyLock;
+
+use minipod_apiserver_auth::{reviews::Review, table::METRICS};
+use minipod_apiserver_http::{Call, Failure};
+use minipod_apiserver_write::extensions::Served;
+use minipod_kube_schema::{elements, text};
+use minipod_proto::Kind;
+use serde_json::Value as Json;
+
+use crate::target::NEW_EVENTS;
+
+const ALL_VERBS: &str = "create delete deletecollection get list patch update watch";
+const EDIT: &str = "get patch update";
+const PROXY: &str = "create delete get patch update";
+const SCALE: &str = "autoscaling/Scale";
+
+/// The subresources that do not follow from `Kind::has_status` and `Kind::has_scale`. Each row has the parent's kind,
+/// the subresource's name, its verbs, and the kind of its body (empty if that is the parent's kind).
+const SUBRESOURCES: [(Kind, &str, &str, &str); 17] = [
+    (Kind::Pod, "attach", "create get", "PodAttachOptions"),
+    (Kind::Pod, "binding", "create", "Binding"),
+    (Kind::Pod, "ephemeralcontainers", EDIT, ""),
+    (Kind::Pod, "eviction", "create", "policy/Eviction"),
+    (Kind::Pod, "exec", "create get", "PodExecOptions"),
+    (Kind::Pod, "log", "get", ""),
+    (Kind::Pod, "portforward", "create get", "PodPortForwardOptions"),
+    (Kind::Pod, "proxy", PROXY, "PodProxyOptions"),
+    (Kind::Pod, "resize", EDIT, ""),
+    (Kind::Pod, "status", EDIT, ""),
+    (Kind::Node, "status", EDIT, ""),
+    (Kind::Namespace, "status", "get", ""),
+    (Kind::PersistentVolumeClaim, "status", "get", ""),
+    (Kind::PodDisruptionBudget, "status", "get", ""),
+    (Kind::Service, "proxy", PROXY, "ServiceProxyOptions"),
+    (Kind::ServiceAccount, "token", "create", "authentication.k8s.io/TokenRequest"),
+    (Kind::CertificateSigningRequest, "approval", EDIT, ""),
+];
+
+/// The resources of the built-in kinds. Each subresource comes later in the list than its resource.
+pub static BUILT_IN: LazyLock<Vec<Resource>> = LazyLock::new(built_in);
+
+/// A resource, or a subresource.
+#[derive(Debug, Clone, Default)]
+pub struct Resource {
+    pub api_version: String,
+    pub plural: String,
+    pub singular: String,
+    pub subresource: String,
+    /// The kind of the bodies. A kind of another API group has that group as a prefix, as in `policy/Eviction`.
+    pub kind: String,
+    pub short_names: Vec<String>,
+    pub categories: Vec<String>,
+    pub is_namespaced: bool,
+    /// The verbs, separated by spaces.
+    pub verbs: String,
+}
+
+impl Resource {
+    fn new(api_version: impl Into<String>, plural: &str, kind: &str, verbs: &str) -> Resource {
+        let (plural, singular, verbs) = (plural.to_owned(), kind.to_ascii_lowercase(), verbs.to_owned());
+        Resource { api_version: api_version.into(), plural, singular, kind: kind.into(), verbs, ..Resource::default() }
+    }
+
+    fn of_kind(kind: Kind) -> Resource {
+        let verbs = match kind {
+            // As in Kubernetes, no single request deletes all namespaces.
+            Kind::Namespace => "create delete get list patch update watch",
+            Kind::ComponentStatus => "get list",
+            _ => ALL_VERBS,
+        };
+        Resource {
+            short_names: kind.short().split_terminator(' ').map(str::to_owned).collect(),
+            categories: kind.is_in_all().then(|| "all".to_owned()).into_iter().collect(),
+            is_namespaced: kind.namespaced(),
+            ..Resource::new(kind.api_version(), kind.plural(), kind.name(), verbs)
+        }
+    }
+
+    fn part(&self, subresource: &str, verbs: &str, body: &str) -> Resource {
+        let plain =
+            Resource::new(&self.api_version, &self.plural, if body.is_empty() { &self.kind } else { body }, verbs);
+        Resource {
+            subresource: subresource.to_owned(),
+            singular: String::new(),
+            is_namespaced: self.is_namespaced,
+            ..plain
+        }
+    }
+
+    /// The resource, followed by `status` and `scale` if it has them.
+    fn with_parts(self, has_status: bool, has_scale: bool) -> Vec<Resource> {
+        let parts =
+            [has_status.then(|| self.part("status", EDIT, "")), has_scale.then(|| self.part("scale", EDIT, SCALE))];
+        [Some(self)].into_iter().chain(parts).flatten().collect()
+    }
+}
+
+fn built_in() -> Vec<Resource> {
+    let stored = Kind::ALL.map(|kind| Resource::of_kind(kind).with_parts(kind.has_status(), kind.has_scale()));
+    let parts =
+        SUBRESOURCES.map(|(kind, subresource, verbs, body)| Resource::of_kind(kind).part(subresource, verbs, body));
+    let reviews = Review::ALL.map(|review| {
+        let (group, plural, kind) = review.names();
+        Resource {
+            is_namespaced: review == Review::LocalSubjectAccess,
+            ..Resource::new(format!("{group}/v1"), plural, kind, "create")
+        }
+    });
+    let metrics = [(Kind::Node, "NodeMetrics"), (Kind::Pod, "PodMetrics")].map(|(measured, kind)| Resource {
+        is_namespaced: measured.namespaced(),
+        ..Resource::new(format!("{METRICS}/v1beta1"), measured.plural(), kind, "get list")
+    });
+    let events = Resource { api_version: NEW_EVENTS.into(), ..Resource::of_kind(Kind::Event) };
+    let bindings = Resource { is_namespaced: true, ..Resource::new("v1", "bindings", "Binding", "create") };
+    stored.into_iter().flatten().chain(parts).chain(reviews).chain([events, bindings]).chain(metrics).collect()
+}
+
+/// The resource of one version of a custom kind, and its subresources.
+pub fn custom(served: &Served) -> Vec<Resource> {
+    let (definition, version) = (&served.definition, served.version());
+    let list = |name: &str| texts(&definition.names[name]);
+    let resource = Resource {
+        singular: text(&definition.names["singular"]).to_owned(),
+        short_names: list("shortNames"),
+        categories: list("categories"),
+        is_namespaced: definition.is_namespaced,
+        ..Resource::new(&version.api_version, definition.plural(), definition.kind(), ALL_VERBS)
+    };
+    resource.with_parts(version.has_status, version.scale.is_some())
+}
+
+/// The resource that the server of an APIService describes by `entry`, an element of its APIResourceList.
+pub fn aggregated(api_version: &str, entry: &Json) -> Resource {
+    let name = text(&entry["name"]);
+    let (plural, subresource) = name.split_once('/').unwrap_or((name, ""));
+    Resource {
+        singular: text(&entry["singularName"]).to_owned(),
+        subresource: subresource.to_owned(),
+        short_names: texts(&entry["shortNames"]),
+        categories: texts(&entry["categories"]),
+        is_namespaced: entry["namespaced"] == true,
+        ..Resource::new(api_version, plural, text(&entry["kind"]), &texts(&entry["verbs"]).join(" "))
+    }
+}
+
+fn texts(list: &Json) -> Vec<String> {
+    elements(list).iter().map(|one| text(one).to_owned()).collect()
+}
+
+/// Checks that the resource of a call exists, has the call's scope, and supports the call's verb. `served` is set for a
+/// custom resource.
+pub fn check(call: &Call, served: Option<&Served>, path: &str) -> Result<(), Failure> {
+    let is_meant = |one: &&Resource| {
+        one.plural == call.resource && one.subresource == call.subresource && one.api_version == call.api_version
+    };
+    let custom = served.map(custom);
+    let resource =
+        custom.as_ref().unwrap_or(&BUILT_IN).iter().find(is_meant).ok_or_else(|| Failure::nothing_at(path))?;
+    let is_of_all_namespaces = call.name.is_empty() && matches!(call.verb, "list" | "watch");
+    let is_right_scope = if call.namespace.is_empty() {
+        !resource.is_namespaced || is_of_all_namespaces
+    } else {
+        resource.is_namespaced
+    };
+    if !is_right_scope {
+        let mut failure = Failure::nothing_at(path);
+        let scope = if resource.is_namespaced { "a namespace" } else { "no namespace" };
+        failure.message += &format!(": {} belong to {scope}", resource.plural);
+        return Err(failure);
+    }
+    let is_right_target = match call.verb {
+        "create" => call.name.is_empty() == call.subresource.is_empty(),
+        "update" | "patch" => !call.name.is_empty(),
+        _ => true,
+    };
+    if is_right_target && resource.verbs.split(' ').any(|verb| verb == call.verb) {
+        return Ok(());
+    }
+    let message =
+        format!("this server cannot {} at {path}; the verbs of the resource are: {}", call.verb, resource.verbs);
+    Err(Failure::new(405, "MethodNotAllowed", message))
+}

@@ -1,0 +1,247 @@
+//! Serves exec and attach. One connection carries up to five channels, see [`Channel`].
+//!
+//! With WebSocket, the first byte of each message is the number of its channel. With SPDY, the client opens a stream
+//! for each channel that it needs, and the header `streamtype` names it.
+
+use std::{collections::HashMap, time::Duration};
+
+use bytes::Bytes;
+use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_tunnels::streams::Output;
+use minipod_proto::v1::{AttachStart, ExecFrame, ExecStart, TerminalSize, exec_frame::Frame};
+use minipod_spdy as spdy;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use tokio_stream::StreamExt;
+
+use super::{
+    ToNode,
+    link::{Link, SpdyReader, Upgrade},
+    to_node,
+};
+use crate::{KubernetesApi, Request};
+
+const V4: &str = "v4.channel.k8s.io";
+/// This version adds [`CLOSE`].
+const V5: &str = "v5.channel.k8s.io";
+/// A message of this byte and the number of a channel closes that channel.
+const CLOSE: u8 = 255;
+/// Time limit for an SPDY client to open its streams.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a piece of input on its way to the node.
+const INPUT_BYTES: usize = 32 << 10;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Channel {
+    Stdin = 0,
+    Stdout = 1,
+    Stderr = 2,
+    /// The server sends one `Status` at the end, with the exit code.
+    Outcome = 3,
+    /// The client sends each new size of its terminal, as JSON.
+    Resize = 4,
+}
+
+impl KubernetesApi {
+    pub(crate) async fn exec(&self, call: &Call, request: Request) -> Result<Answer, Failure> {
+        let (user, upgrade) = (crate::user(&request)?, Upgrade::accept(request, &[V5, V4], V4)?);
+        let [stdin, stdout, stderr, tty] = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.is_on(name));
+        let (namespace, pod, container) =
+            (call.namespace.clone(), call.name.clone(), call.query.text("container").into());
+        let (to_node, input) = to_node();
+        let output = if call.subresource == "exec" {
+            let command = call.query.all("command").map(str::to_owned).collect();
+            self.pods
+                .open_exec(&user, ExecStart { namespace, pod, container, command, stdin, tty, size: None }, input)
+                .await?
+        } else {
+            self.pods
+                .open_attach(
+                    &user,
+                    AttachStart { namespace, pod, container, stdin, size: None, from_start: true },
+                    input,
+                )
+                .await?
+        };
+        let channels = [
+            (Channel::Stdin, stdin),
+            (Channel::Stdout, stdout),
+            (Channel::Stderr, stderr && !tty),
+            (Channel::Outcome, true),
+            (Channel::Resize, tty),
+        ];
+        let channels = channels.into_iter().filter_map(|(channel, is_used)| is_used.then_some(channel)).collect();
+        let program = Program { channels, output, input: Input { to_node, sizes: Vec::new() } };
+        Ok(match upgrade.websocket {
+            Some(_) => upgrade.then(|link| program.over_websocket(link)),
+            None => upgrade.then(|link| program.over_spdy(link)),
+        })
+    }
+}
+
+/// The program that runs in the container, with its input and output.
+struct Program {
+    /// The channels that the client has asked for.
+    channels: Vec<Channel>,
+    output: Output<ExecFrame>,
+    input: Input,
+}
+
+impl Program {
+    async fn over_websocket(self, Link { mut incoming, outgoing }: Link) {
+        let Program { channels, mut output, mut input } = self;
+        let read = async {
+            while let Some(message) = incoming.recv().await {
+                match message[..] {
+                    [CLOSE, 0] => input.send(Frame::StdinClosed(true)).await,
+                    [0, ..] => input.take(Channel::Stdin, message.slice(1..)).await,
+                    [4, ..] => input.take(Channel::Resize, message.slice(1..)).await,
+                    _ => {}
+                }
+            }
+        };
+        let write = async {
+            loop {
+                let (channel, bytes) = next_output(&mut output).await;
+                if channels.contains(&channel) {
+                    outgoing.send([&[channel as u8], &bytes[..]].concat().into()).await.ok()?;
+                }
+                if channel == Channel::Outcome {
+                    return Some(());
+                }
+            }
+        };
+        tokio::select! {
+            () = read => {}
+            _ = write => {}
+        }
+    }
+
+    async fn over_spdy(self, link: Link) {
+        let Program { channels, mut output, mut input } = self;
+        let (outgoing, mut reader) = (link.outgoing.clone(), SpdyReader::new(link));
+        let Ok(Some(streams)) = tokio::time::timeout(OPEN_TIMEOUT, open_streams(&mut reader, &channels)).await else {
+            return;
+        };
+        let channel_of = |stream| streams.iter().find(|(_, id)| **id == stream).map(|(channel, _)| *channel);
+        let read = async {
+            while let Some(frame) = reader.next().await {
+                let spdy::Frame::Data { stream, bytes, is_last } = frame else { continue };
+                let Some(channel) = channel_of(stream) else { continue };
+                input.take(channel, bytes).await;
+                if is_last && channel == Channel::Stdin {
+                    input.send(Frame::StdinClosed(true)).await;
+                }
+            }
+        };
+        let write = async {
+            loop {
+                let (channel, bytes) = next_output(&mut output).await;
+                if let Some(stream) = streams.get(&channel) {
+                    outgoing.send(spdy::data(*stream, &bytes, false)).await.ok()?;
+                }
+                if channel == Channel::Outcome {
+                    break;
+                }
+            }
+            for stream in streams.values() {
+                outgoing.send(spdy::data(*stream, &[], true)).await.ok()?;
+            }
+            Some(())
+        };
+        tokio::select! {
+            () = read => {}
+            _ = write => {}
+        }
+    }
+}
+
+/// Waits until the client has opened a stream for each channel. Returns the id of each channel's stream; `None` if the
+/// connection ends or a stream has an unknown type.
+async fn open_streams(reader: &mut SpdyReader, channels: &[Channel]) -> Option<HashMap<Channel, u32>> {
+    let mut streams = HashMap::new();
+    while channels.iter().any(|channel| !streams.contains_key(channel)) {
+        let spdy::Frame::Open(stream, headers) = reader.next().await? else { continue };
+        let channel = match headers.get("streamtype") {
+            "stdin" => Channel::Stdin,
+            "stdout" => Channel::Stdout,
+            "stderr" => Channel::Stderr,
+            "error" => Channel::Outcome,
+            "resize" => Channel::Resize,
+            _ => return None,
+        };
+        streams.insert(channel, stream);
+    }
+    Some(streams)
+}
+
+/// Waits for the next bytes for the client, and returns them with their channel. Nothing follows the bytes of
+/// [`Channel::Outcome`].
+async fn next_output(output: &mut Output<ExecFrame>) -> (Channel, Bytes) {
+    let outcome = loop {
+        match output.next().await.map(|next| next.map(|next| next.frame)) {
+            Some(Ok(Some(Frame::Stdout(bytes)))) => return (Channel::Stdout, bytes),
+            Some(Ok(Some(Frame::Stderr(bytes)))) => return (Channel::Stderr, bytes),
+            Some(Ok(Some(Frame::ExitCode(code)))) => break exit_status(code),
+            Some(Ok(Some(Frame::Error(why)))) => break Failure::new(500, "InternalError", why).status(),
+            Some(Ok(_)) => {}
+            Some(Err(status)) => break Failure::from(status).status(),
+            None => {
+                break Failure::new(500, "InternalError", "the node has ended the stream without an exit code")
+                    .status();
+            }
+        }
+    };
+    (Channel::Outcome, outcome.to_string().into())
+}
+
+fn exit_status(code: i32) -> Json {
+    if code == 0 {
+        return answer::success();
+    }
+    let mut status =
+        Failure::new(500, "NonZeroExitCode", format!("the program has ended with the exit code {code}")).status();
+    status["details"] = json!({"causes": [{"reason": "ExitCode", "message": code.to_string()}]});
+    status
+}
+
+/// Passes the client's input to the node.
+struct Input {
+    to_node: ToNode<ExecFrame>,
+    /// Buffers an incomplete JSON message of the resize channel until the rest arrives.
+    sizes: Vec<u8>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Size {
+    #[serde(alias = "width")]
+    width: u16,
+    #[serde(alias = "height")]
+    height: u16,
+}
+
+impl Input {
+    async fn take(&mut self, channel: Channel, mut bytes: Bytes) {
+        while channel == Channel::Stdin && !bytes.is_empty() {
+            self.send(Frame::Stdin(bytes.split_to(bytes.len().min(INPUT_BYTES)))).await;
+        }
+        if channel != Channel::Resize {
+            return;
+        }
+        self.sizes.extend(bytes.iter().take(INPUT_BYTES.saturating_sub(self.sizes.len())));
+        while let Some(end) = self.sizes.iter().position(|byte| *byte == b'}') {
+            let size = serde_json::from_slice(&self.sizes[..=end]);
+            self.sizes.drain(..=end);
+            if let Ok(Size { width, height }) = size {
+                self.send(Frame::Resize(TerminalSize { rows: height.into(), columns: width.into() })).await;
+            }
+        }
+    }
+
+    async fn send(&self, frame: Frame) {
+        // Sending fails when the program has ended. The error is ignored, because the program's output must still reach
+        // the client.
+        let _ = self.to_node.send(Ok(ExecFrame { frame: Some(frame) })).await;
+    }
+}

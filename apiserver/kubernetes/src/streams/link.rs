@@ -1,0 +1,241 @@
+//! Switches a connection from HTTP to WebSocket or SPDY, and carries its bytes in both directions.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{SinkExt, StreamExt, future::BoxFuture};
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
+use minipod_apiserver_http::{Answer, Failure};
+use minipod_apiserver_tunnels::streams::READY;
+use minipod_proto::base64;
+use minipod_spdy::{self as spdy, Frame};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    sync::mpsc,
+    time::timeout,
+};
+use tokio_tungstenite::{
+    WebSocketStream,
+    tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig, frame::coding::CloseCode},
+};
+use tonic::{
+    Status,
+    body::Body,
+    codegen::http::{HeaderMap, Response, StatusCode, header},
+};
+
+use crate::{Request, until_refused};
+
+const SPDY: &str = "SPDY/3.1";
+/// The header in which an SPDY client offers protocols, and the server names its choice.
+const SPDY_PROTOCOL: &str = "x-stream-protocol-version";
+/// The constant with which a server shows that it speaks WebSocket (RFC 6455, section 1.3).
+const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// Maximum size of a WebSocket message from a client. Kubernetes' Python client sends each write as one message,
+/// however large it is.
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
+/// The server sends a ping after this time of silence. So it notices a client that is gone.
+const PING_AFTER: Duration = Duration::from_secs(30);
+/// How long the server keeps reading after it has sent its last byte. If it closed the connection at once, the client
+/// could lose the last output.
+const LINGER: Duration = Duration::from_secs(5);
+
+/// Marks a request whose connection can switch to another protocol.
+#[derive(Debug, Clone, Copy)]
+pub struct MayUpgrade;
+
+/// A switch of protocols that a client has asked for.
+pub struct Upgrade {
+    /// The protocol within WebSocket; `None` for SPDY.
+    pub websocket: Option<&'static str>,
+    answer: Answer,
+    connection: OnUpgrade,
+    refused: BoxFuture<'static, Status>,
+}
+
+impl Upgrade {
+    /// Checks an upgrade request, and chooses the protocol. `in_websocket` lists the protocols that the server supports
+    /// within WebSocket, the preferred one first. `in_spdy` is its protocol within SPDY.
+    pub fn accept(
+        mut request: Request,
+        in_websocket: &[&'static str],
+        in_spdy: &'static str,
+    ) -> Result<Upgrade, Failure> {
+        let headers = request.headers();
+        let wanted = offers(headers, header::UPGRADE.as_str()).next().unwrap_or_default();
+        let answer = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS).header(header::CONNECTION, "Upgrade");
+        let (websocket, answer) = if wanted.eq_ignore_ascii_case("websocket") {
+            let name = header::SEC_WEBSOCKET_PROTOCOL;
+            let protocol = choose(headers, name.as_str(), in_websocket)?;
+            let key = offers(headers, header::SEC_WEBSOCKET_KEY.as_str()).next().unwrap_or_default();
+            let proof =
+                base64::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{WEBSOCKET_GUID}").as_bytes()).as_ref());
+            let answer = answer.header(header::UPGRADE, "websocket").header(header::SEC_WEBSOCKET_ACCEPT, proof);
+            (Some(protocol), answer.header(name, protocol))
+        } else if wanted.eq_ignore_ascii_case(SPDY) {
+            (
+                None,
+                answer.header(header::UPGRADE, SPDY).header(SPDY_PROTOCOL, choose(headers, SPDY_PROTOCOL, &[in_spdy])?),
+            )
+        } else {
+            return Err(Failure::found("Upgrade", wanted, format!("websocket or {SPDY}, with HTTP/1.1")));
+        };
+        if request.extensions().get::<MayUpgrade>().is_none() {
+            return Err(Failure::bad_request("exec, attach and port-forward need the secure port: use a kubeconfig"));
+        }
+        let answer = answer.body(Body::empty()).map_err(|error| Failure::bad_request(error.to_string()))?;
+        Ok(Upgrade {
+            websocket,
+            answer,
+            refused: until_refused(&request),
+            connection: hyper::upgrade::on(&mut request),
+        })
+    }
+
+    /// Returns the answer that switches the protocol. Spawns a task that runs `serve` on the connection after the
+    /// switch.
+    pub fn then<F>(self, serve: impl FnOnce(Link) -> F + Send + 'static) -> Answer
+    where
+        F: Future<Output = ()> + Send,
+    {
+        let Upgrade { websocket, answer, connection, refused } = self;
+        let ((received, incoming), (outgoing, to_send)) = (mpsc::channel(READY), mpsc::channel(READY));
+        let run = async move {
+            let Ok(connection) = connection.await.map(TokioIo::new) else { return };
+            let carry = async {
+                match websocket {
+                    Some(_) => carry_messages(connection, received, to_send).await,
+                    None => carry_bytes(connection, received, to_send).await,
+                }
+            };
+            let serve = async {
+                serve(Link { incoming, outgoing }).await;
+                // Do not end the `select!` here. `carry` ends it after it has sent the remaining output.
+                std::future::pending().await
+            };
+            tokio::select! {
+                () = carry => {}
+                () = serve => {}
+                _ = refused => {}
+            }
+        };
+        tokio::spawn(run);
+        answer
+    }
+}
+
+/// The values of all headers with this name. Commas separate several values in one header.
+fn offers<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    headers
+        .get_all(name)
+        .into_iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|text| text.split(','))
+        .map(str::trim)
+}
+
+fn choose(headers: &HeaderMap, name: &str, ours: &[&'static str]) -> Result<&'static str, Failure> {
+    let theirs: Vec<&str> = offers(headers, name).collect();
+    let common = ours.iter().copied().find(|protocol| theirs.contains(protocol));
+    common.ok_or_else(|| Failure::found(name, &theirs.join(", "), ours.join(" or ")))
+}
+
+/// A connection after the switch. With WebSocket each item is a message, and with SPDY a piece of the byte stream.
+/// Dropping the link closes the connection, after everything has been sent.
+pub struct Link {
+    pub incoming: mpsc::Receiver<Bytes>,
+    pub outgoing: mpsc::Sender<Bytes>,
+}
+
+/// Reads the frames of SPDY from a link. It accepts every stream, and answers pings.
+pub struct SpdyReader {
+    link: Link,
+    decoder: spdy::Decoder,
+    encoder: spdy::Encoder,
+}
+
+impl SpdyReader {
+    pub fn new(link: Link) -> SpdyReader {
+        SpdyReader { link, decoder: spdy::Decoder::default(), encoder: spdy::Encoder::default() }
+    }
+
+    /// The next frame that is not a ping; `None` when the connection has ended or is broken.
+    pub async fn next(&mut self) -> Option<Frame> {
+        loop {
+            match self.decoder.next_frame().inspect_err(|error| tracing::debug!(%error, "a client is dropped")).ok()? {
+                None => self.decoder.push(&self.link.incoming.recv().await?),
+                // An even number is the answer to a ping of the server.
+                Some(Frame::Ping(number)) if number % 2 == 0 => {}
+                Some(Frame::Ping(number)) => self.link.outgoing.send(spdy::ping(number)).await.ok()?,
+                Some(frame) => {
+                    if let Frame::Open(stream, _) = frame {
+                        self.link.outgoing.send(self.encoder.reply(stream)).await.ok()?;
+                    }
+                    return Some(frame);
+                }
+            }
+        }
+    }
+}
+
+async fn carry_messages(
+    connection: TokioIo<Upgraded>,
+    received: mpsc::Sender<Bytes>,
+    mut to_send: mpsc::Receiver<Bytes>,
+) {
+    let limit = Some(MAX_MESSAGE_BYTES);
+    let config = WebSocketConfig::default().read_buffer_size(32 << 10).max_message_size(limit).max_frame_size(limit);
+    let (mut writer, mut reader) =
+        WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await.split();
+    let read = async {
+        while let Some(Ok(message)) = reader.next().await {
+            if message.is_binary() || message.is_text() {
+                // Once the `Link` is dropped, the rest of the input is discarded.
+                let _ = received.send(message.into_data()).await;
+            }
+        }
+    };
+    let write = async {
+        while let Some(next) = timeout(PING_AFTER, to_send.recv()).await.transpose() {
+            writer.send(next.map_or(Message::Ping(Bytes::new()), Message::Binary)).await.ok()?;
+        }
+        writer.send(Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))).await.ok()?;
+        tokio::time::sleep(LINGER).await;
+        Some(())
+    };
+    tokio::select! {
+        () = read => {}
+        _ = write => {}
+    }
+}
+
+async fn carry_bytes(connection: TokioIo<Upgraded>, received: mpsc::Sender<Bytes>, mut to_send: mpsc::Receiver<Bytes>) {
+    let (mut reader, mut writer) = tokio::io::split(connection);
+    let read = async {
+        let mut buffer = BytesMut::new();
+        loop {
+            buffer.reserve(32 << 10);
+            if !reader.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
+                return;
+            }
+            // Once the `Link` is dropped, the rest of the input is discarded.
+            let _ = received.send(buffer.split().freeze()).await;
+        }
+    };
+    let write = async {
+        while let Some(next) = timeout(PING_AFTER, to_send.recv()).await.transpose() {
+            writer.write_all(&next.unwrap_or_else(|_| spdy::ping(2))).await.ok()?;
+            writer.flush().await.ok()?;
+        }
+        // Give the client time to close first. When the connection ends, kubectl drops the frames that it has not
+        // handled yet.
+        tokio::time::sleep(LINGER).await;
+        writer.shutdown().await.ok()
+    };
+    tokio::select! {
+        () = read => {}
+        _ = write => {}
+    }
+}

@@ -1,0 +1,23 @@
+//! Serves exec, attach and port-forward. Their requests switch the connection to WebSocket or to SPDY.
+//!
+//! `link.rs` makes the switch, and carries the bytes. `exec.rs` and `ports.rs` translate between these bytes and the
+//! messages of the tunnel to the node.
+
+mod exec;
+mod link;
+mod ports;
+
+pub use link::MayUpgrade;
+use minipod_apiserver_tunnels::streams::READY;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+/// Sends a client's messages on to a node.
+type ToNode<T> = mpsc::Sender<Result<T, Status>>;
+
+/// Makes a channel for messages to a node. The receiving end is for the service that opens the tunnel.
+fn to_node<T>() -> (ToNode<T>, ReceiverStream<Result<T, Status>>) {
+    let (sender, receiver) = mpsc::channel(READY);
+    (sender, ReceiverStream::new(receiver))
+}

@@ -1,0 +1,185 @@
+//! Serves port-forward. Each connection to a port of the pod has one channel for data, and one for an error message.
+//!
+//! With SPDY, the client opens two streams for each connection, at any time. kubectl may tunnel SPDY through a
+//! WebSocket. Client libraries use WebSocket alone: the URL names the ports, each port gets one connection, and the
+//! first byte of each message is the number of its channel.
+
+use std::{collections::HashMap, sync::Arc};
+
+use bytes::Bytes;
+use minipod_apiserver_http::{Answer, Call, Failure};
+use minipod_apiserver_tunnels::streams::Input;
+use minipod_identity::User;
+use minipod_proto::v1::{PortFrame, PortStart, port_frame::Frame};
+use minipod_spdy as spdy;
+use tokio::{sync::mpsc, task::JoinSet};
+use tokio_stream::StreamExt;
+
+use super::{
+    ToNode,
+    link::{Link, SpdyReader, Upgrade},
+    to_node,
+};
+use crate::{KubernetesApi, Request, user};
+
+const IN_SPDY: &str = "portforward.k8s.io";
+const SPDY_IN_WEBSOCKET: &str = "SPDY/3.1+portforward.k8s.io";
+const CHANNELS: &str = "v4.channel.k8s.io";
+/// Maximum number of ports in a URL. Each port takes two channels, and the number of a channel must fit into one byte.
+const MAX_PORTS: usize = 127;
+/// Maximum number of open connections of one SPDY client.
+const MAX_CONNECTIONS: usize = 4_096;
+/// Maximum size of a piece of data on its way to the node.
+const INPUT_BYTES: usize = 32 << 10;
+
+impl KubernetesApi {
+    pub(crate) fn port_forward(self: Arc<Self>, call: Call, request: Request) -> Result<Answer, Failure> {
+        let (user, upgrade) = (user(&request)?, Upgrade::accept(request, &[SPDY_IN_WEBSOCKET, CHANNELS], IN_SPDY)?);
+        let ports = call.query.all("ports").flat_map(|ports| ports.split(','));
+        let ports = ports.map(|port| port.parse().map_err(|_| Failure::found("ports", port, "a number up to 65535")));
+        let ports: Vec<u16> = ports.collect::<Result<_, _>>()?;
+        let pod = Pod { api: self, user, namespace: call.namespace, name: call.name };
+        match upgrade.websocket {
+            Some(CHANNELS) if !(1..=MAX_PORTS).contains(&ports.len()) => {
+                Err(Failure::bad_request(format!("ports: found {} ports: want 1 to {MAX_PORTS}", ports.len())))
+            }
+            Some(CHANNELS) => Ok(upgrade.then(|link| pod.over_channels(ports, link))),
+            _ => Ok(upgrade.then(|link| pod.over_spdy(link))),
+        }
+    }
+}
+
+/// The pod whose ports are forwarded.
+#[derive(Clone)]
+struct Pod {
+    api: Arc<KubernetesApi>,
+    user: Arc<User>,
+    namespace: String,
+    name: String,
+}
+
+impl Pod {
+    async fn over_channels(self, ports: Vec<u16>, Link { mut incoming, outgoing }: Link) {
+        let (mut connections, mut inputs) = (JoinSet::new(), Vec::new());
+        for (number, port) in (0_u8..).step_by(2).zip(ports) {
+            let ((to_node, input), pod, outgoing) = (to_node(), self.clone(), outgoing.clone());
+            inputs.push(to_node);
+            connections.spawn(async move {
+                let message = |channel: u8, bytes: &[u8]| Bytes::from([&[channel], bytes].concat());
+                // Both channels begin with the number of the port.
+                for channel in [number, number + 1] {
+                    outgoing.send(message(channel, &port.to_le_bytes())).await.ok()?;
+                }
+                let why =
+                    pod.connect(port, input, &outgoing, |data| data.map(|data| message(number, data))).await.err()?;
+                outgoing.send(message(number + 1, why.as_bytes())).await.ok()
+            });
+        }
+        let read = async {
+            while let Some(message) = incoming.recv().await {
+                let channel = message.first().filter(|channel| *channel % 2 == 0);
+                if let Some(to_node) = channel.and_then(|channel| inputs.get(usize::from(channel / 2))) {
+                    send_data(to_node, message.slice(1..)).await;
+                }
+            }
+        };
+        tokio::select! {
+            () = read => {}
+            _ = connections.join_all() => {}
+        }
+    }
+
+    async fn over_spdy(self, link: Link) {
+        let (outgoing, mut reader) = (link.outgoing.clone(), SpdyReader::new(link));
+        let mut connections = JoinSet::new();
+        // The client opens the error stream first. Its id is kept here, under its header `requestid`, until the data
+        // stream with the same `requestid` opens.
+        let mut error_streams: HashMap<String, u32> = HashMap::new();
+        let mut open: HashMap<u32, (ToNode<PortFrame>, tokio::task::AbortHandle)> = HashMap::new();
+        while let Some(frame) = reader.next().await.filter(|_| open.len() + error_streams.len() < MAX_CONNECTIONS) {
+            match frame {
+                spdy::Frame::Open(stream, headers) if headers.get("streamtype") == "error" => {
+                    error_streams.insert(headers.get("requestid").chars().take(64).collect(), stream);
+                }
+                spdy::Frame::Open(stream, headers) => {
+                    let Some(errors) = error_streams.remove(headers.get("requestid")) else { return };
+                    let (port, (to_node, input)) = (headers.get("port").parse().unwrap_or(0), to_node());
+                    let connection = self.clone().connect_streams(port, input, (stream, errors), outgoing.clone());
+                    open.insert(stream, (to_node, connections.spawn(connection)));
+                }
+                spdy::Frame::Data { stream, bytes, is_last } => {
+                    let Some((to_node, _)) = open.get(&stream) else { continue };
+                    send_data(to_node, bytes).await;
+                    if is_last {
+                        let _ = to_node.send(Ok(PortFrame { frame: Some(Frame::Closed(true)) })).await;
+                    }
+                }
+                spdy::Frame::Reset(stream) => open.remove(&stream).into_iter().for_each(|(_, task)| task.abort()),
+                spdy::Frame::Ping(_) => {}
+            }
+            while let Some(ended) = connections.try_join_next() {
+                open.remove(&ended.unwrap_or(0));
+            }
+        }
+    }
+
+    /// Serves one connection on two SPDY streams, and returns the id of the data stream.
+    async fn connect_streams(
+        self,
+        port: u16,
+        input: impl Input<PortFrame>,
+        (stream, errors): (u32, u32),
+        outgoing: mpsc::Sender<Bytes>,
+    ) -> u32 {
+        // When the pod closes its side, both the data stream and the error stream end, because kubectl waits for both.
+        let end =
+            |why: &str| Bytes::from([spdy::data(stream, &[], true), spdy::data(errors, why.as_bytes(), true)].concat());
+        let mut has_ended = false;
+        let encode = |data: Option<&[u8]>| {
+            has_ended = data.is_none();
+            Some(data.map_or_else(|| end(""), |data| spdy::data(stream, data, false)))
+        };
+        let outcome = self.connect(port, input, &outgoing, encode).await;
+        if !has_ended {
+            // This fails if the client is gone, which is no problem.
+            let _ = outgoing.send(end(&outcome.err().unwrap_or_default())).await;
+        }
+        stream
+    }
+
+    /// Serves one connection until it ends. `encode` makes the client's message from the pod's data. It is called with
+    /// `None` when the pod has closed its side, and returns `None` if the protocol has no message for that.
+    async fn connect(
+        &self,
+        port: u16,
+        input: impl Input<PortFrame>,
+        outgoing: &mpsc::Sender<Bytes>,
+        mut encode: impl FnMut(Option<&[u8]>) -> Option<Bytes>,
+    ) -> Result<(), String> {
+        let start = PortStart { namespace: self.namespace.clone(), pod: self.name.clone(), port: port.into() };
+        let mut output = self.api.pods.open_port(&self.user, start, input).await.map_err(|error| error.to_string())?;
+        while let Some(next) = output.next().await {
+            let message = match next.map_err(|status| status.message().to_owned())?.frame {
+                Some(Frame::Data(data)) => encode(Some(&data)),
+                Some(Frame::Closed(_)) => encode(None).or_else(|| {
+                    // This protocol cannot close only one direction, so the whole connection ends.
+                    output.close();
+                    None
+                }),
+                _ => None,
+            };
+            if let Some(message) = message {
+                outgoing.send(message).await.map_err(|_| "the client is gone")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn send_data(to_node: &ToNode<PortFrame>, mut bytes: Bytes) {
+    while !bytes.is_empty() {
+        let piece = bytes.split_to(bytes.len().min(INPUT_BYTES));
+        // Sending fails when the connection has ended. The connection's task reports that to the client.
+        let _ = to_node.send(Ok(PortFrame { frame: Some(Frame::Data(piece)) })).await;
+    }
+}

@@ -1,0 +1,175 @@
+//! Watches objects. Each event is a line of JSON.
+//!
+//! A client of Kubernetes resumes a watch at the resourceVersion of the last object that it got. In minipod, all
+//! objects of one transaction have the same resourceVersion, so the client may lack the rest of that transaction. A
+//! resumed watch therefore begins with the second event of that revision. The client may get an event twice, but misses
+//! none.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use minipod_apiserver_cache::{Cut, Delivery, Subscription};
+use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::v1::watch_event::Type;
+use serde_json::json;
+
+use crate::{
+    KubernetesApi, Request,
+    form::{Form, write},
+    read::{objects, piece_length},
+    target::Target,
+    until_refused,
+};
+
+/// The annotation of the bookmark that marks the end of the initial events, which list the existing objects.
+const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
+/// A watch ends after this time at the latest. Clients then resume it.
+const LONGEST: Duration = Duration::from_secs(24 * 3_600);
+
+impl KubernetesApi {
+    pub(super) async fn watch(
+        self: Arc<Self>,
+        target: Target,
+        call: Call,
+        request: Request,
+    ) -> Result<Answer, Failure> {
+        let query = &call.query;
+        let marks_initial_events = query.is_on("sendInitialEvents");
+        let resumed = query.number("resourceVersion")?.filter(|_| !marks_initial_events).unwrap_or(0);
+        let from = if resumed == 0 && !marks_initial_events && !query.text("sendInitialEvents").is_empty() {
+            self.registry.storage.revision().await.map_err(ApiError::from)?
+        } else {
+            resumed - i64::from(resumed > 1)
+        };
+        let filter = target.filter(&call)?;
+        let mut subscription = self.objects.subscribe(target.kind, filter.clone(), from).await;
+        if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
+            // The history may begin exactly at the client's revision, so that only the revision before it has expired.
+            subscription = self.objects.subscribe(target.kind, filter, resumed).await;
+        }
+        let subscription = match subscription {
+            // Clients expect this error as a watch event, not as an HTTP status.
+            Err(error @ ApiError::Expired(_)) => {
+                return Ok(answer::whole(200, answer::JSON, error_event(&error.into())));
+            }
+            other => other?,
+        };
+        let seconds = query.number("timeoutSeconds")?.filter(|seconds| *seconds > 0);
+        let timeout = seconds.map_or(LONGEST, |seconds| Duration::from_secs(seconds.unsigned_abs()).min(LONGEST));
+        let (cache, refused) = (Arc::clone(&self.registry.cache), until_refused(&request));
+        let end = async move {
+            tokio::select! {
+                () = tokio::time::sleep(timeout) => None,
+                error = cache.until_left() => Some(error.into()),
+                refusal = refused => Some(refusal.into()),
+            }
+        };
+        let form = Form::wanted(request.headers(), query);
+        let watch = Watch {
+            api: Arc::clone(&self),
+            target,
+            form,
+            subscription,
+            waiting: VecDeque::new(),
+            known_revision: (resumed > 0).then_some(resumed),
+            has_bookmarks: query.is_on("allowWatchBookmarks") && !matches!(form, Form::Table { .. }),
+            marks_initial_events,
+            end: end.boxed(),
+        };
+        let pieces = futures_util::stream::unfold(Some(watch), async |watch| {
+            let mut watch = watch?;
+            Some(match watch.next_piece().await {
+                Ok(piece) => (Ok(piece), Some(watch)),
+                Err(end) => (Ok(error_event(&end?)), None),
+            })
+        });
+        Ok(answer::streamed(answer::JSON, pieces))
+    }
+}
+
+/// An open watch.
+struct Watch {
+    api: Arc<KubernetesApi>,
+    target: Target,
+    form: Form,
+    subscription: Subscription,
+    /// Events that have not been written yet.
+    waiting: VecDeque<Delivery>,
+    /// The revision at which the client resumes. The client already has the first event of this revision, so that event
+    /// is skipped. `None` for a new watch, and after the first event with an object.
+    known_revision: Option<i64>,
+    has_bookmarks: bool,
+    /// Whether the next bookmark gets the annotation [`INITIAL_EVENTS_END`].
+    marks_initial_events: bool,
+    /// Completes when the watch must end. Its result is the error for the client, if any.
+    end: BoxFuture<'static, Option<Failure>>,
+}
+
+impl Watch {
+    /// Waits for events, and returns their lines. An error is the end of the watch, see [`Watch::end`].
+    async fn next_piece(&mut self) -> Result<Bytes, Option<Failure>> {
+        let mut out = Vec::new();
+        while out.is_empty() {
+            // Both arms are cancel safe.
+            tokio::select! {
+                biased;
+                end = &mut self.end, if self.waiting.is_empty() => return Err(end),
+                next = self.subscription.next(), if self.waiting.is_empty() => match next {
+                    Ok(deliveries) => self.waiting = deliveries.into(),
+                    // End the watch without an error. The slow client then resumes it, and need not list again.
+                    Err(Cut::Slow { .. }) => return Err(None),
+                    Err(cut) => return Err(Some(ApiError::from(cut).into())),
+                },
+                else => {}
+            }
+            self.write_events(&mut out).await.map_err(|error| Some(error.into()))?;
+        }
+        Ok(out.into())
+    }
+
+    /// Writes as many of the waiting events as fit into one piece.
+    async fn write_events(&mut self, out: &mut Vec<u8>) -> Result<(), ApiError> {
+        if let Some(served) = &mut self.target.served {
+            // With an outdated definition, the client would not get new fields.
+            let newest = self.api.extensions.served(&served.version().api_version, served.definition.plural()).await?;
+            newest.into_iter().for_each(|newest| *served = newest);
+        }
+        let count = piece_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()));
+        let deliveries: Vec<Delivery> = self.waiting.drain(..count).collect();
+        let entries: Vec<_> = deliveries.iter().filter_map(|delivery| delivery.entry.clone()).collect();
+        let mut objects = objects(&self.api.extensions, &self.target, &entries).await?.into_iter();
+        for delivery in deliveries {
+            match delivery.entry.and_then(|entry| Some((entry.revision, objects.next()?))) {
+                None => self.write_bookmark(out, delivery.revision),
+                Some((revision, _)) if self.known_revision.take() == Some(revision) => {}
+                Some((_, object)) => {
+                    out.extend(format!(r#"{{"type":"{}","object":"#, delivery.kind.as_str_name()).as_bytes());
+                    self.form.write_one(out, &self.target, object, self.api.registry.now());
+                    out.extend(b"}\n");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn write_bookmark(&mut self, out: &mut Vec<u8>, revision: i64) {
+        let mut metadata = json!({"resourceVersion": revision.to_string()});
+        if std::mem::take(&mut self.marks_initial_events) {
+            metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
+        }
+        let (kind, version) = match self.form {
+            _ if !self.has_bookmarks => return,
+            Form::Metadata => ("PartialObjectMetadata", "meta.k8s.io/v1"),
+            _ => (self.target.name(), self.target.api_version()),
+        };
+        let object = json!({"kind": kind, "apiVersion": version, "metadata": metadata});
+        write(out, &json!({"type": Type::Bookmark.as_str_name(), "object": object}));
+        out.push(b'\n');
+    }
+}
+
+fn error_event(failure: &Failure) -> Bytes {
+    format!("{}\n", json!({"type": "ERROR", "object": failure.status()})).into()
+}

@@ -1,0 +1,20 @@
+//! The addresses at which the store's members are reached.
+
+use minipod_store::remote::RemoteError;
+
+use crate::{Backend, Members};
+
+impl Members {
+    /// The addresses of all members for clients and for each other, each as a URL or as `host:port`.
+    ///
+    /// # Errors
+    /// When no member answers with the list of members.
+    pub async fn addresses(&self) -> Result<Vec<String>, RemoteError> {
+        let (_, known) = self.first().await?;
+        let mut all: Vec<String> = known.into_iter().flat_map(|it| [it.peer_urls, it.client_urls]).flatten().collect();
+        if let Backend::Etcd(members) = &*self.0 {
+            all.extend(members.iter().map(|member| member.address.clone()));
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,166 @@
+//! Gives all API servers of a cluster the same *shared files*: the certificate authority (CA), the key that signs
+//! tokens, and the keys that encrypt Secrets.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `authority.rs` | makes the shared files of a new cluster, or gets those of an existing one |
+//! | `peers.rs` | finds the other API servers, and calls them |
+//! | `rotation.rs` | encrypts all Secrets with a new key |
+//!
+//! A *rotation* encrypts all Secrets with a new key. A *purge* then rewrites the store's files, so that the old values
+//! leave the disk. The store's *encryption record* ([`Encryption`]) names the needed keys and the revision to purge.
+//! Each server follows that record, so a server that was down during a rotation needs no special steps.
+
+mod authority;
+mod peers;
+mod rotation;
+
+use std::{fs, path::PathBuf, sync::Arc, time::Duration};
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_pki::{Directory, FilesError, PkiError, PkiSlot, Settings, keyring::Keyring};
+use minipod_apiserver_storage::{Encryption, Storage, StoreError, error::ApiError};
+use minipod_apiserver_tunnels::{relay::Dialer, sessions::Identity};
+use minipod_proto::v1::SharedFilesResponse as SharedFiles;
+use minipod_store::replica::run::with_causes;
+
+use crate::Members;
+
+/// The name of the file, in the directory of an embedded store, that records the revision of the last purge.
+const PURGED: &str = "purged";
+
+/// Keeps this server's keys equal to those of the cluster.
+pub struct Keeper {
+    /// The store.
+    pub storage: Storage,
+    /// Knows the other API servers, and the Secrets that this one cannot decrypt.
+    pub cache: Arc<Cache>,
+    /// The members of the store.
+    pub members: Members,
+    /// The directory of the embedded store; `None` with an etcd.
+    pub store_dir: Option<PathBuf>,
+    /// Connects to other API servers.
+    pub dialer: Dialer,
+    /// This server's id and the addresses at which other API servers reach it.
+    pub identity: Identity,
+    /// The keys that this server has in memory.
+    pub slot: PkiSlot,
+    /// The paths of the key files.
+    pub settings: Settings,
+    /// `--node-grace`. A running API server writes a heartbeat into the store at least three times in this period.
+    pub grace: Duration,
+}
+
+impl From<FilesError> for ApiError {
+    fn from(error: FilesError) -> ApiError {
+        ApiError::Precondition(error.to_string())
+    }
+}
+
+impl From<PkiError> for ApiError {
+    fn from(error: PkiError) -> ApiError {
+        ApiError::Precondition(error.to_string())
+    }
+}
+
+fn keys_of(files: &SharedFiles) -> Result<Keyring, PkiError> {
+    Ok(files.secrets_keys.parse()?)
+}
+
+impl Keeper {
+    /// The directory of the shared files.
+    pub fn directory(&self) -> Directory {
+        Directory(self.settings.dir.clone())
+    }
+
+    /// Loads the keys that encrypt Secrets from this server's files into memory.
+    ///
+    /// # Errors
+    /// When a file cannot be read, or is invalid.
+    pub fn load(&self) -> Result<(), ApiError> {
+        if let Some(given) = &self.settings.given {
+            self.use_keys(&keys_of(&given.read()?)?);
+        }
+        let unpacked = self.directory().unpack_backup();
+        self.use_keys(&self.directory().keys()?);
+        Ok(unpacked?)
+    }
+
+    fn use_keys(&self, more: &Keyring) {
+        self.slot.keys.send_if_modified(|keys| keys.add(more));
+    }
+
+    /// Follows the encryption record: fetches the keys that this server lacks, and purges if a purge is due.
+    ///
+    /// # Errors
+    /// When a key is still missing, the purge has failed, or the store cannot be read. The caller has to try again.
+    pub async fn follow(&self) -> Result<(), ApiError> {
+        let (record, _) = self.storage.encryption().await?;
+        let fetched = if self.check_keys(&record).is_err() { self.fetch_keys().await } else { Ok(()) };
+        self.purge(record.purge_revision).await?;
+        fetched?;
+        Ok(self.check_keys(&record)?)
+    }
+
+    /// Checks that this server can decrypt all Secrets, and has the keys that `record` names.
+    fn check_keys(&self, record: &Encryption) -> Result<(), StoreError> {
+        if let Some(secret) = self.cache.locked().first_in("") {
+            return Err(StoreError::locked(secret));
+        }
+        match record.key.into_iter().chain(record.next_key).find(|id| self.slot.keys.borrow().get(*id).is_none()) {
+            Some(id) => Err(StoreError::NoKey { action: format!("encrypt Secrets (key {id:016x})") }),
+            None => Ok(()),
+        }
+    }
+
+    /// Loads the keys for Secrets from this server's files, and adds those that the other API servers have.
+    async fn fetch_keys(&self) -> Result<(), ApiError> {
+        let loaded = self.load();
+        for files in self.files_of_peers().await {
+            let mut keys = self.slot.keys.borrow().clone();
+            if keys.add(&keys_of(&files)?) {
+                // Save a key before using it. A rotation encrypts Secrets with the key as soon as all servers use it,
+                // so by then it has to survive a restart.
+                warn_unsaved(self.directory().add_keys(&keys));
+                self.use_keys(&keys);
+            }
+        }
+        loaded
+    }
+
+    /// Rewrites the files of the embedded store without the values that were replaced up to `revision`. The file
+    /// [`PURGED`] prevents a second purge for the same revision.
+    async fn purge(&self, revision: i64) -> Result<(), ApiError> {
+        if let Some(mark) = self.store_dir.as_ref().map(|dir| dir.join(PURGED))
+            && revision != 0
+            && fs::read_to_string(&mark).ok() != Some(revision.to_string())
+        {
+            if let Some(error) = self.members.defragment().await.pop() {
+                return Err(ApiError::Unavailable(with_causes(&error)));
+            }
+            tracing::info!(revision, "the former values of Secrets have left this member's files");
+            if let Err(error) = fs::write(&mark, revision.to_string()) {
+                tracing::warn!(%error, file = %mark.display(), "this member will write its files anew once more");
+            }
+        }
+        self.slot.purged_revision.send_replace(revision);
+        Ok(())
+    }
+
+    /// The shared files, for a backup. This works without a quorum of the store, as a snapshot does.
+    ///
+    /// # Errors
+    /// When this server lacks the CA, or the key of a Secret.
+    pub fn export(&self) -> Result<SharedFiles, ApiError> {
+        self.check_keys(&Encryption::default())?;
+        self.slot.get().ok_or_else(|| self.no_authority())?;
+        Ok(self.slot.shared())
+    }
+}
+
+/// Logs a failure to save fetched keys. The server goes on with the keys in memory.
+fn warn_unsaved(saved: Result<(), FilesError>) {
+    if let Err(error) = saved {
+        tracing::warn!(%error, "the cluster's keys are only in memory; after a restart this server needs another one that has them");
+    }
+}

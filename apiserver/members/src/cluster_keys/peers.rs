@@ -1,0 +1,169 @@
+//! Finds the other API servers (*peers*), and asks them for their keys.
+//!
+//! Each server regularly writes a *summary* with its addresses into the store. The store is either an etcd, or
+//! *embedded*: then each API server runs one member of it. Servers of version 0.1.0, the *first release*, cannot read
+//! encrypted Secrets, so this module also detects them.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::future::join_all;
+use minipod_apiserver_cache::ReplicaSeen;
+use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
+use minipod_proto::Kind;
+use minipod_proto::v1::{
+    KeyStateResponse, SharedFilesRequest, SharedFilesResponse as SharedFiles, WhoAmIRequest,
+    identities_client::IdentitiesClient, key_peers_client::KeyPeersClient,
+};
+use prost::Message as _;
+use tonic::{Code, Response, Status, transport::Channel};
+
+use super::Keeper;
+use crate::peers::OLDER;
+
+/// Time limit for a call. The other server answers from memory.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// A running server writes its summary at least three times in this period, whatever its flags are.
+const LONGEST_SILENCE: Duration = Duration::from_secs(15);
+
+/// Another API server.
+pub(super) struct Peer {
+    id: String,
+    pub seen: ReplicaSeen,
+}
+
+impl Peer {
+    fn request(&self) -> SharedFilesRequest {
+        SharedFilesRequest { replica: self.id.clone(), key: self.seen.key.clone() }
+    }
+
+    fn is_of_first_release(&self) -> bool {
+        self.seen.relay.is_empty()
+    }
+}
+
+fn too_old(server: &str) -> ApiError {
+    ApiError::Precondition(format!(
+        "the API server {server} is of version 0.1.0, which cannot read encrypted Secrets: upgrade or stop it first"
+    ))
+}
+
+impl Keeper {
+    fn peers(&self) -> Vec<Peer> {
+        let others = self.cache.replicas().into_iter().filter(|(id, _)| *id != self.identity.id);
+        others.map(|(id, seen)| Peer { id, seen }).collect()
+    }
+
+    /// Writes this server's summary unless the store has one already, so that servers without nodes know of each other
+    /// too.
+    pub(super) async fn introduce(&self) {
+        let key = keys::replica(&self.identity.id);
+        let write = Write::Put(key.clone(), self.identity.summary(Vec::new()).encode_to_vec());
+        if !self.cache.replicas().contains_key(&self.identity.id)
+            && let Err(error) = self.storage.txn(vec![Guard::new(key, 0)], vec![write]).await
+        {
+            tracing::debug!(%error, "the other API servers do not know of this one yet");
+        }
+    }
+
+    async fn call<T, F>(&self, url: &str, call: impl FnOnce(Channel) -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let called = async { call(self.dialer.connect(url).await.map_err(Status::unavailable)?).await };
+        let answer = tokio::time::timeout(CALL_TIMEOUT, called).await;
+        Ok(answer.map_err(|_| Status::deadline_exceeded("it has not answered"))??.into_inner())
+    }
+
+    /// The shared files of all other servers that answer.
+    pub(super) async fn files_of_peers(&self) -> Vec<SharedFiles> {
+        let calls = self.peers().into_iter().map(|peer| async move {
+            let (server, request) = (&peer.seen.relay, peer.request());
+            let files = self.call(server, |channel| async { KeyPeersClient::new(channel).shared_files(request).await });
+            files.await.inspect_err(|status| tracing::debug!(server, %status, "this API server has sent no keys")).ok()
+        });
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    pub(super) async fn state_of(&self, peer: &Peer) -> Result<KeyStateResponse, Status> {
+        self.call(&peer.seen.relay, |channel| async { KeyPeersClient::new(channel).key_state(peer.request()).await })
+            .await
+    }
+
+    /// The other API servers that are running. Fails if one of them is unreachable or of version 0.1.0, because such a
+    /// server could not use a new key for Secrets.
+    pub(super) async fn running_peers(&self) -> Result<Vec<Peer>, ApiError> {
+        self.cache.reach(self.storage.revision().await?).await?;
+        self.check_sessions().await?;
+        let mut running = Vec::new();
+        for peer in self.peers() {
+            if peer.is_of_first_release() {
+                let url = format!("http://{}", peer.seen.address);
+                // With an embedded store, `absent_members` detects servers of version 0.1.0 instead.
+                if !self.members.is_own()
+                    && (self.answers_as_first_release(&url).await || self.writes_summaries(&peer).await)
+                {
+                    return Err(too_old(&peer.seen.address));
+                }
+                continue;
+            }
+            let Err(status) = self.state_of(&peer).await else {
+                running.push(peer);
+                continue;
+            };
+            if self.writes_summaries(&peer).await {
+                let (relay, why) = (&peer.seen.relay, status.message());
+                return Err(ApiError::Precondition(format!(
+                    "an API server runs, and is not reached at {relay} ({why}): correct its --advertise, give it the cluster's keys, or stop it"
+                )));
+            }
+        }
+        Ok(running)
+    }
+
+    /// Fails if a node is connected to a server of version 0.1.0 that has no summary yet. Such a server writes its
+    /// first summary some seconds after the first node connects. Until then, only the node's session record names it.
+    async fn check_sessions(&self) -> Result<(), ApiError> {
+        let replicas = self.cache.replicas();
+        let sessions = self.cache.all(Kind::Node).into_iter().filter_map(|node| self.cache.session_of(&node.key));
+        let unknown: BTreeSet<String> = sessions
+            .filter(|seen| !replicas.contains_key(&seen.record.replica))
+            .map(|seen| seen.record.relay.clone())
+            .collect();
+        // With an embedded store, `absent_members` checks these servers instead.
+        for relay in unknown.iter().filter(|_| !self.members.is_own()) {
+            if self.answers_as_first_release(relay).await {
+                return Err(too_old(relay));
+            }
+        }
+        Ok(())
+    }
+
+    async fn answers_as_first_release(&self, url: &str) -> bool {
+        let ask = |channel| async { IdentitiesClient::new(channel).who_am_i(WhoAmIRequest {}).await };
+        let answer = self.call(url, ask).await;
+        answer.is_err_and(|status| status.code() == Code::Unimplemented)
+    }
+
+    /// Finds out whether a peer is still running. Waits until the peer writes its next summary (returns true) or that
+    /// summary is overdue (returns false). An existing summary is no proof, because the summary of a killed server
+    /// stays for a while.
+    async fn writes_summaries(&self, peer: &Peer) -> bool {
+        loop {
+            match self.cache.replicas().get(&peer.id) {
+                Some(seen) if seen.revision != peer.seen.revision => return true,
+                Some(seen) if seen.at.elapsed() < self.grace.min(LONGEST_SILENCE) => {}
+                _ => return false,
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// The names of the embedded store's members that do not answer. Fails if a member is of version 0.1.0.
+    pub(super) async fn absent_members(&self) -> Result<Vec<String>, ApiError> {
+        let members = if self.members.is_own() { self.members.report().await? } else { Vec::new() };
+        if let Some(old) = members.iter().find(|member| member.problem == OLDER) {
+            return Err(too_old(&old.name));
+        }
+        Ok(members.into_iter().filter(|member| member.status.is_none()).map(|member| member.name).collect())
+    }
+}

@@ -1,0 +1,261 @@
+//! Lets an embedded store that began with one API server grow to several.
+//!
+//! A lone server has no port for other members. It opens the port when a second server shows a join token. From then on
+//! both servers are *joined members*: each has a [`MemberRecord`] in its data directory, and opens the port at every
+//! start. The store itself adds the new member, at first as a *learner*, which does not vote.
+
+use std::{
+    fs, io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use minipod_identity::{members, private_file};
+use minipod_proto::v1::store_peers_server::StorePeersServer;
+use minipod_store::{
+    machine::{MemberChange, Replicator as _},
+    members::host_and_port,
+    peer::tls::PeerTls,
+    remote::Remote,
+    replica::{run::Replica, wal_dir},
+    service::PeerServer,
+    wal,
+};
+use serde::{Deserialize, Serialize};
+use tokio::{net::TcpListener, sync::OnceCell};
+use tonic::service::Routes;
+
+use crate::peers::PeersApi;
+
+/// The name of the file with the [`MemberRecord`].
+const RECORD_FILE: &str = "member.json";
+/// The name of the file with the URLs of the other members, a JSON list. With it, `minictl uninstall` finds them while
+/// this server is down.
+const OTHERS_FILE: &str = "others.json";
+/// Interval at which that file is compared with the members.
+const OTHERS_CHECK: Duration = Duration::from_secs(2);
+/// Interval at which a new member checks whether it has become a voter.
+const VOTE_CHECK: Duration = Duration::from_millis(200);
+
+/// The record that a joined member keeps beside the store's own files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MemberRecord {
+    /// The member's name. Empty until its first start.
+    pub name: String,
+    /// The URL at which the other members reach it. Empty until its first start.
+    pub url: String,
+    /// The URLs of the existing members that this member asks to add it. Empty once this member votes, because its log
+    /// then lists the other members.
+    pub join_at: Vec<String>,
+}
+
+/// Why a server cannot work as a joined member.
+#[derive(Debug, thiserror::Error)]
+pub enum GrowthError {
+    /// The record cannot be read or written.
+    #[error("{}: {source}", path.display())]
+    Record {
+        /// The record's file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The port for other members cannot be opened.
+    #[error(
+        "listen on {address} for the other members of the store: {source}; name another address with --peer-listen"
+    )]
+    Listen {
+        /// The port's address.
+        address: SocketAddr,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The member's certificate cannot be made.
+    #[error("make the certificate for the other members of the store: {0}")]
+    Certificate(String),
+    /// The store has not recorded the member's address.
+    #[error("record this member's address in the store: {0}")]
+    Store(String),
+    /// The data directory is incomplete.
+    #[error(
+        "{} belongs to a member of a store, and has lost its {what}: make a token on another API server \
+         (minictl token create --for=apiserver), and run `minictl join TOKEN` here", dir.display()
+    )]
+    Lost {
+        /// The data directory.
+        dir: PathBuf,
+        /// The missing part.
+        what: &'static str,
+    },
+}
+
+impl MemberRecord {
+    /// Reads the record of a data directory; `None` if its server has always been alone.
+    ///
+    /// # Errors
+    /// When the file exists and cannot be read.
+    pub fn read(dir: &Path) -> Result<Option<MemberRecord>, GrowthError> {
+        let path = dir.join(RECORD_FILE);
+        if !path.exists() {
+            return Ok(None);
+        }
+        let record = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        record.map(Some).map_err(|source| GrowthError::Record { path, source })
+    }
+
+    /// Writes the record durably.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn write(&self, dir: &Path) -> Result<(), GrowthError> {
+        let path = dir.join(RECORD_FILE);
+        let write = || {
+            private_file::replace(&path, &path.with_extension("new"), &serde_json::to_vec(self)?)?;
+            fs::File::open(dir)?.sync_all()
+        };
+        write().map_err(|source| GrowthError::Record { path, source })
+    }
+}
+
+/// The URLs of the other members when this member last ran; `None` if it has not noted them.
+#[must_use]
+pub fn noted_others(dir: &Path) -> Option<Vec<String>> {
+    serde_json::from_slice(&fs::read(dir.join(OTHERS_FILE)).ok()?).ok()
+}
+
+/// Whether a data directory has the log of a store.
+#[must_use]
+pub fn has_log(dir: &Path) -> bool {
+    let mut files = fs::read_dir(wal_dir(dir)).into_iter().flatten().flatten();
+    files.any(|file| file.file_name().to_str().and_then(wal::segment_sequence).is_some())
+}
+
+/// This server's settings as a member of the store. They are known before the store is open.
+pub struct Seat {
+    /// The data directory.
+    pub dir: PathBuf,
+    /// The member's name and URL.
+    pub record: MemberRecord,
+    /// The address of the port for other members.
+    pub listen: SocketAddr,
+    /// The URLs that the member publishes for clients. If the store has them, it knows that the member has run before.
+    pub client_urls: Vec<String>,
+    /// The member's certificates. [`Seat::take`] fills them in.
+    pub tls: PeerTls,
+}
+
+impl Seat {
+    /// Binds the port, makes the member's certificate, and saves the record. `cluster_key` is the key of the cluster's
+    /// CA.
+    ///
+    /// # Errors
+    /// When one of these steps fails.
+    pub async fn take(&self, cluster_key: &str) -> Result<TcpListener, GrowthError> {
+        let listener = TcpListener::bind(self.listen).await;
+        let listener = listener.map_err(|source| GrowthError::Listen { address: self.listen, source })?;
+        let host = host_and_port(&self.record.url).map_or("", |(host, _)| host);
+        let issued = members::issue(cluster_key, host, SystemTime::now());
+        let issued = issued.map_err(|error| GrowthError::Certificate(error.to_string()))?;
+        self.tls.set(&issued.own, &issued.authority).map_err(|error| GrowthError::Certificate(error.to_string()))?;
+        self.record.write(&self.dir)?;
+        Ok(listener)
+    }
+}
+
+/// An open store that can get more members.
+pub struct Growth {
+    seat: Seat,
+    replica: Replica,
+    server: PeerServer,
+    status: Remote,
+    /// Set when the port for other members is open.
+    is_serving: OnceCell<()>,
+}
+
+impl Growth {
+    /// `listener` is the result of [`Seat::take`] if the server is a joined member already. `status` is a client of the
+    /// store in this process.
+    pub fn new(
+        seat: Seat,
+        store: &minipod_store::service::Store,
+        status: Remote,
+        listener: Option<TcpListener>,
+    ) -> Self {
+        let (replica, server) = (store.replica().clone(), store.peer_server());
+        let is_serving = OnceCell::new_with(listener.as_ref().map(drop));
+        let growth = Growth { seat, replica, server, status, is_serving };
+        if let Some(listener) = listener {
+            growth.serve(listener);
+        }
+        if !growth.seat.record.join_at.is_empty() {
+            tokio::spawn(note_vote(growth.replica.clone(), growth.seat.record.clone(), growth.seat.dir.clone()));
+        }
+        growth
+    }
+
+    fn serve(&self, listener: TcpListener) {
+        let status = Routes::new(StorePeersServer::new(PeersApi(self.status.clone())));
+        tokio::spawn(self.server.clone().serve(listener, status));
+        tokio::spawn(note_others(self.replica.clone(), self.seat.dir.clone()));
+    }
+
+    /// Makes this member reachable for a new one, and returns the URLs of all members that vote.
+    ///
+    /// # Errors
+    /// When the port cannot be opened, or the store cannot change.
+    pub async fn admit(&self, cluster_key: &str) -> Result<Vec<String>, GrowthError> {
+        let open = || async { self.seat.take(cluster_key).await.map(|listener| self.serve(listener)) };
+        self.is_serving.get_or_try_init(open).await?;
+        let (id, Seat { record, client_urls, .. }) = (self.replica.identity().member_id, &self.seat);
+        let peer_urls = vec![record.url.clone()];
+        if self.replica.members().iter().any(|member| member.id == id && member.peer_urls != peer_urls) {
+            let changed = self.replica.change_members(MemberChange::Update { id, peer_urls }).await;
+            changed.map_err(|error| GrowthError::Store(error.to_string()))?;
+        }
+        self.replica.publish(&record.name, client_urls.clone()).await;
+        let mut voters = self.replica.members();
+        voters.retain(|member| !member.is_learner);
+        // This member is known to be running, so the new member should try it first.
+        voters.sort_by_key(|member| member.id != id);
+        Ok(voters.into_iter().flat_map(|member| member.peer_urls).collect())
+    }
+}
+
+/// Keeps the file with the other members up to date, until the store ends.
+async fn note_others(replica: Replica, dir: PathBuf) {
+    let id = replica.identity().member_id;
+    let path = dir.join(OTHERS_FILE);
+    let mut noted = noted_others(&dir);
+    loop {
+        // Both arms are cancel safe.
+        tokio::select! {
+            () = tokio::time::sleep(OTHERS_CHECK) => {}
+            _ = replica.ended() => return,
+        }
+        let (own, others): (Vec<_>, Vec<_>) = replica.members().into_iter().partition(|member| member.id == id);
+        let urls: Vec<String> = others.into_iter().flat_map(|member| member.peer_urls).collect();
+        // A new member that still copies the log does not know the present members.
+        if own.is_empty() || noted.as_ref() == Some(&urls) {
+            continue;
+        }
+        let write = || private_file::replace(&path, &path.with_extension("new"), &serde_json::to_vec(&urls)?);
+        match write() {
+            Ok(()) => noted = Some(urls),
+            Err(error) => tracing::debug!(%error, "the other members are not noted yet"),
+        }
+    }
+}
+
+/// Waits until this new member votes, and then clears `join_at` in its record. At its next start, the member then need
+/// not wait for another member.
+async fn note_vote(replica: Replica, record: MemberRecord, dir: PathBuf) {
+    let id = replica.identity().member_id;
+    while !replica.members().iter().any(|member| member.id == id && !member.is_learner) {
+        tokio::time::sleep(VOTE_CHECK).await;
+    }
+    if let Err(error) = (MemberRecord { join_at: Vec::new(), ..record }).write(&dir) {
+        tracing::warn!(%error, "this member will ask the others again at its next start");
+    }
+}

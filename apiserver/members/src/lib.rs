@@ -1,0 +1,394 @@
+//! The members of the store: their status, changes of the membership, and snapshots of the data. The store is either
+//! embedded in the API servers, or an etcd. It is replicated, and a *member* is one replica.
+#![forbid(unsafe_code)]
+
+mod addresses;
+mod change;
+pub mod cluster_keys;
+pub mod growth;
+pub mod peers;
+mod quota;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use etcd_client::{ConnectOptions, SnapshotStreaming};
+use futures_util::future::join_all;
+use growth::Growth;
+use minipod_apiserver_storage::{EtcdAccess, error::ApiError};
+use minipod_apiserver_tunnels::relay::Dialer;
+use minipod_proto::v1;
+use minipod_store::{
+    members::Members as PeerMembers,
+    remote::{Known, MemberStatus, Remote, RemoteError},
+    replica::run::with_causes,
+};
+use quota::Quota;
+use tokio::sync::OnceCell;
+
+/// A store elects a leader within this time, if a majority of its members are running.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The members that this server can reach.
+#[derive(Clone)]
+pub struct Members(Arc<Backend>);
+
+enum Backend {
+    /// The embedded store: the member in this process, and those in other API servers.
+    Own(Box<Own>),
+    /// The members of an etcd.
+    Etcd(Vec<Etcd>),
+}
+
+/// A member of an etcd.
+struct Etcd {
+    address: String,
+    access: EtcdAccess,
+    /// The connection. It is opened by the first request.
+    remote: OnceCell<Remote>,
+    quota: Quota,
+}
+
+impl Etcd {
+    async fn connected(&self) -> Result<&Remote, RemoteError> {
+        let connect = || {
+            Remote::when_connected(
+                self.access.client(&self.address, ConnectOptions::new()),
+                self.access.url(&self.address),
+            )
+        };
+        self.remote.get_or_try_init(connect).await
+    }
+
+    async fn status(&self) -> Result<MemberStatus, RemoteError> {
+        let mut reply = self.connected().await?.status().await?;
+        if reply.quota_bytes == 0 && !reply.is_ours() {
+            reply.quota_bytes = self.quota.get(&self.address, &self.access).await;
+        }
+        Ok(reply)
+    }
+}
+
+struct Own {
+    store: Remote,
+    /// `--peers`; empty without that flag.
+    listed: PeerMembers,
+    dialer: Dialer,
+    /// `None` with `--peers`, whose list is fixed.
+    growth: Option<Growth>,
+}
+
+/// The member that this server has asked for its status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum QueryTarget {
+    /// The member with this id.
+    Member(u64),
+    /// The member at this address. Its id is not known yet.
+    Address(String),
+}
+
+/// The id and status of a member, or the reason why it did not answer.
+type Answer = Result<(u64, v1::StoreMemberStatus), String>;
+
+impl Members {
+    /// The embedded store of this process. `listed` has all its members.
+    pub fn listed(store: Remote, listed: PeerMembers, dialer: Dialer) -> Members {
+        Members(Arc::new(Backend::Own(Box::new(Own { store, listed, dialer, growth: None }))))
+    }
+
+    /// The embedded store of this process, which other API servers can join.
+    pub fn growing(store: Remote, growth: Growth, dialer: Dialer) -> Members {
+        let own = Own { store, listed: PeerMembers::default(), dialer, growth: Some(growth) };
+        Members(Arc::new(Backend::Own(Box::new(own))))
+    }
+
+    /// The `Growth` through which other API servers join the store.
+    ///
+    /// # Errors
+    /// The reason why they cannot join this store, with what to do instead.
+    pub fn growth(&self) -> Result<&Growth, &'static str> {
+        match &*self.0 {
+            Backend::Own(own) => own.growth.as_ref().ok_or(
+                "the members of this cluster's store are fixed by --peers (MINIPOD_PEERS); a new API server needs that \
+                 list and a place in it",
+            ),
+            Backend::Etcd(_) => Err(
+                "this cluster's store is an etcd; a new API server needs the same --store (MINIPOD_STORE) as the others",
+            ),
+        }
+    }
+
+    /// The members of an etcd, at these `host:port` addresses.
+    pub fn etcd(addresses: &[String], access: &EtcdAccess) -> Members {
+        let member = |address: &String| Etcd {
+            address: address.clone(),
+            access: access.clone(),
+            remote: OnceCell::new(),
+            quota: Quota::default(),
+        };
+        let members = addresses.iter().map(member);
+        Members(Arc::new(Backend::Etcd(members.collect())))
+    }
+
+    /// Whether the store is embedded in this process.
+    pub fn is_own(&self) -> bool {
+        matches!(*self.0, Backend::Own(_))
+    }
+
+    /// The status of the member in this process, or of all members of an etcd, each with its address. The members are
+    /// asked concurrently.
+    pub async fn statuses(&self) -> Vec<(String, Result<MemberStatus, RemoteError>)> {
+        match &*self.0 {
+            Backend::Own(own) => vec![(own.store.endpoint().to_owned(), own.store.status().await)],
+            Backend::Etcd(members) => {
+                join_all(members.iter().map(async |member| (member.address.clone(), member.status().await))).await
+            }
+        }
+    }
+
+    /// All members, each with its status or the reason why it did not answer.
+    ///
+    /// # Errors
+    /// When no member answers with the list of members.
+    pub async fn report(&self) -> Result<Vec<v1::StoreMember>, ApiError> {
+        let (first, own) = tokio::join!(self.first(), self.statuses());
+        let (_, known) = first.map_err(|error| ApiError::Unavailable(with_causes(&error)))?;
+        let own_ids: Vec<u64> = own.iter().filter_map(|(_, reply)| Some(reply.as_ref().ok()?.member_id)).collect();
+        let mut replies: Vec<(QueryTarget, Answer)> = own
+            .into_iter()
+            .map(|(address, reply)| {
+                let reply = reply.map(|reply| (reply.member_id, reply.into()));
+                (QueryTarget::Address(address), reply.map_err(|error| with_causes(&error)))
+            })
+            .collect();
+        if let Backend::Own(own) = &*self.0 {
+            let others = known.iter().filter(|member| !own_ids.contains(&member.id));
+            replies.extend(
+                join_all(others.map(async |member| {
+                    let reply = peers::ask(&own.dialer, member).await;
+                    (QueryTarget::Member(member.id), reply.map(|reply| (member.id, reply)))
+                }))
+                .await,
+            );
+        }
+        Ok(join_answers(known, replies))
+    }
+
+    /// The hash of each member's content up to a revision, or the reason why the member has given none. `members` is
+    /// the result of [`Members::report`]. With an etcd, only the members whose addresses this server was given are
+    /// asked.
+    pub async fn hashes(&self, members: &[v1::StoreMember], revision: i64) -> Vec<v1::MemberHash> {
+        let named = |name: &str, hash: Result<v1::MemberHash, String>| v1::MemberHash {
+            member: name.to_owned(),
+            ..hash.unwrap_or_else(|problem| v1::MemberHash { problem, ..v1::MemberHash::default() })
+        };
+        match &*self.0 {
+            Backend::Own(own) => {
+                let own_id = own.store.status().await.ok().map(|reply| reply.member_id);
+                join_all(members.iter().map(async |member| {
+                    let hash = if own_id == Some(member.id) {
+                        peers::hash_of(&own.store, revision).await
+                    } else {
+                        peers::ask_hash(&own.dialer, member, revision).await
+                    };
+                    named(&member.name, hash)
+                }))
+                .await
+            }
+            Backend::Etcd(etcds) => {
+                join_all(etcds.iter().map(async |etcd| {
+                    let hash = match etcd.connected().await {
+                        Ok(remote) => peers::hash_of(remote, revision).await,
+                        Err(error) => Err(with_causes(&error)),
+                    };
+                    named(&etcd.address, hash)
+                }))
+                .await
+            }
+        }
+    }
+
+    /// Begins a snapshot of all data, from the first member that answers.
+    ///
+    /// # Errors
+    /// When no member answers: the error of the last one.
+    pub async fn snapshot(&self) -> Result<SnapshotStreaming, RemoteError> {
+        self.first().await?.0.snapshot().await
+    }
+
+    /// Defragments the member in this process, or all members of an etcd: rewrites their files without the values that
+    /// a compaction has dropped. An etcd member does not answer meanwhile, so only one is defragmented at a time.
+    /// Returns the errors.
+    pub async fn defragment(&self) -> Vec<RemoteError> {
+        let mut errors = Vec::new();
+        match &*self.0 {
+            Backend::Own(own) => errors.extend(own.store.defragment().await.err()),
+            Backend::Etcd(members) => {
+                for member in members {
+                    errors.extend(async { member.connected().await?.defragment().await }.await.err());
+                }
+            }
+        }
+        errors
+    }
+
+    /// Adds a member, which is given as [`v1::StoreAddMemberRequest`] describes. Returns the members after the change.
+    ///
+    /// # Errors
+    /// When the member cannot be added. The error says what to do instead.
+    pub async fn add(&self, member: &str) -> Result<Vec<v1::StoreMember>, ApiError> {
+        let listed = match &*self.0 {
+            Backend::Own(own) => Some(&own.listed),
+            Backend::Etcd(_) => None,
+        };
+        let urls = change::addition(&self.report().await?, member, listed).map_err(ApiError::Precondition)?;
+        let add = |remote: Remote| {
+            let urls = urls.clone();
+            async move { remote.add_member(urls).await }
+        };
+        self.change_membership(add).await
+    }
+
+    /// Removes a member, which is given as [`v1::StoreRemoveMemberRequest`] describes. Returns the members after the
+    /// change.
+    ///
+    /// # Errors
+    /// When the member cannot be removed. The error says what to do instead.
+    pub async fn remove(&self, member: &str) -> Result<Vec<v1::StoreMember>, ApiError> {
+        let own = match &*self.0 {
+            Backend::Own(own) => own.store.status().await.ok().map(|reply| reply.member_id),
+            Backend::Etcd(_) => None,
+        };
+        let id = change::removal(&self.report().await?, own, member).map_err(ApiError::Precondition)?;
+        self.change_membership(|remote| async move { remote.remove_member(id).await }).await
+    }
+
+    /// Changes the membership, and returns the members after the change. A store without a leader refuses changes, so
+    /// this retries for up to `ELECTION_TIMEOUT` during an election. An election happens, for example, when the member
+    /// to remove was the leader and has stopped.
+    async fn change_membership<F>(&self, alter: impl Fn(Remote) -> F) -> Result<Vec<v1::StoreMember>, ApiError>
+    where
+        F: Future<Output = Result<Vec<Known>, RemoteError>>,
+    {
+        let begun = Instant::now();
+        loop {
+            let changed = async { alter(self.first().await?.0).await };
+            match changed.await {
+                Err(error) if change::has_no_leader(&error) && begun.elapsed() < ELECTION_TIMEOUT => {
+                    tokio::time::sleep(ELECTION_TIMEOUT / 20).await;
+                }
+                changed => return changed.map(|known| join_answers(known, Vec::new())).map_err(change::failed),
+            }
+        }
+    }
+
+    /// The member in this process, or the first member of an etcd that answers, with the list of members that it knows.
+    async fn first(&self) -> Result<(Remote, Vec<Known>), RemoteError> {
+        let members = match &*self.0 {
+            Backend::Own(own) => return Ok((own.store.clone(), own.store.members().await?)),
+            Backend::Etcd(members) => members,
+        };
+        let mut last = RemoteError::Address { endpoint: String::new(), problem: "no address is given".to_owned() };
+        for member in members {
+            let query = async {
+                let remote = member.connected().await?;
+                Ok((remote.clone(), remote.members().await?))
+            };
+            match query.await {
+                Ok(found) => return Ok(found),
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+}
+
+/// Joins the list of members with their answers.
+fn join_answers(known: Vec<Known>, replies: Vec<(QueryTarget, Answer)>) -> Vec<v1::StoreMember> {
+    let urls: Vec<(u64, Vec<String>)> = known.iter().map(|known| (known.id, known.client_urls.clone())).collect();
+    let member_id_at = |address: &str| {
+        let is_at = |url: &String| url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/') == address);
+        urls.iter().find(|(_, urls)| urls.iter().any(is_at)).map(|(id, _)| *id)
+    };
+    let mut members: Vec<v1::StoreMember> = known
+        .into_iter()
+        .map(|Known { id, name, is_learner, peer_urls, .. }| v1::StoreMember {
+            id,
+            name,
+            is_learner,
+            peer_urls,
+            ..v1::StoreMember::default()
+        })
+        .collect();
+    for (query, reply) in replies {
+        let id = match (&reply, &query) {
+            (Ok((id, _)), _) | (Err(_), QueryTarget::Member(id)) => Some(*id),
+            (Err(_), QueryTarget::Address(address)) => member_id_at(address),
+        };
+        let (status, problem) = match reply {
+            Ok((_, status)) => (Some(status), String::new()),
+            Err(problem) => (None, problem),
+        };
+        let member = id.and_then(|id| members.iter_mut().find(|member| member.id == id));
+        match (member, query) {
+            (Some(member), _) => (member.status, member.problem) = (status, problem),
+            (None, _) if status.is_some() => members.push(v1::StoreMember {
+                id: id.unwrap_or_default(),
+                status,
+                problem: "no other member knows it".to_owned(),
+                ..v1::StoreMember::default()
+            }),
+            // No member in the list has this address.
+            (None, QueryTarget::Address(name)) => {
+                members.push(v1::StoreMember { name, problem, ..v1::StoreMember::default() })
+            }
+            (None, QueryTarget::Member(_)) => {}
+        }
+    }
+    members
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_and_their_words_are_put_together() {
+        let known = |id, name: &str, client: &str| Known {
+            id,
+            name: name.into(),
+            client_urls: vec![client.into()],
+            ..Known::default()
+        };
+        let answers = |id| Ok((id, v1::StoreMemberStatus::default()));
+        let silent = || Err("no answer within 10 s".to_owned());
+        let by_address = |address: &str| QueryTarget::Address(address.into());
+        let replies = vec![
+            (by_address("a:1"), answers(1)),
+            (by_address("b:1"), silent()),
+            (by_address("x:1"), silent()),
+            (by_address("c:1"), answers(9)),
+            (QueryTarget::Member(3), silent()),
+        ];
+        let known =
+            vec![known(1, "a", "http://a:1"), known(2, "b", "http://b:1/"), known(3, "c", ""), known(4, "d", "")];
+        let members = join_answers(known, replies);
+        let seen: Vec<_> = members
+            .iter()
+            .map(|member| (member.id, member.name.as_str(), member.status.is_some(), member.problem.as_str()))
+            .collect();
+        assert_eq!(
+            seen,
+            [
+                (1, "a", true, ""),
+                (2, "b", false, "no answer within 10 s"),
+                (3, "c", false, "no answer within 10 s"),
+                (4, "d", false, ""),
+                (0, "x:1", false, "no answer within 10 s"),
+                (9, "", true, "no other member knows it"),
+            ]
+        );
+    }
+}

@@ -1,0 +1,72 @@
+//! Chooses a node's range of the cluster's pod addresses. No I/O.
+//!
+//! The ranges are numbered from 0: in 10.42.0.0/16, range 3 is 10.42.3.0/24. Each assigned range has a key in the store
+//! with the name of its node, the *owner*.
+
+use std::collections::BTreeMap;
+
+use minipod_apiserver_write::settings::ClusterCidr;
+
+/// The range for a node that registers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Choice {
+    /// The node has this range already.
+    Has(u32),
+    /// This range has no owner.
+    Free(u32),
+    /// This range belongs to a node that no longer exists. The second field is the revision of the range's key.
+    Reclaim(u32, i64),
+    /// No range is left.
+    Full,
+}
+
+/// Chooses a range for a node. `had` is the number of the range that the node had before the store was lost or
+/// restored. `given` has the owner of each range, with the revision of the range's key, by number. `alive` says whether
+/// an owner still exists or has pods.
+pub fn choose(
+    cidr: ClusterCidr,
+    (node, had): (&str, Option<u32>),
+    given: &BTreeMap<u32, (String, i64)>,
+    alive: impl Fn(&str) -> bool,
+) -> Choice {
+    if let Some((index, _)) = given.iter().find(|(index, (owner, _))| owner == node && **index < cidr.capacity()) {
+        return Choice::Has(*index);
+    }
+    if let Some(had) = had.filter(|had| !given.contains_key(had)) {
+        return Choice::Free(had);
+    }
+    // `given` is sorted by number. The first number that differs from its position shows a free range.
+    let mut numbers = (0..cidr.capacity()).zip(given.keys().map(Some).chain(std::iter::repeat(None)));
+    if let Some((free, _)) = numbers.find(|(index, given)| *given != Some(index)) {
+        return Choice::Free(free);
+    }
+    let gone = given.iter().find(|(index, (owner, _))| **index < cidr.capacity() && !alive(owner));
+    gone.map_or(Choice::Full, |(index, (_, revision))| Choice::Reclaim(*index, *revision))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn choices() {
+        let cidr: ClusterCidr = "10.0.0.0/23".parse().expect("good");
+        let given = |owners: &[(u32, &str)]| {
+            owners.iter().map(|(index, owner)| (*index, ((*owner).to_owned(), i64::from(*index) + 10))).collect()
+        };
+        let alive = |node: &str| node != "gone";
+        for (had, owners, choice) in [
+            (None, &[][..], Choice::Free(0)),
+            (None, &[(0, "b")], Choice::Free(1)),
+            (None, &[(0, "b"), (1, "a")], Choice::Has(1)),
+            (None, &[(0, "b"), (1, "gone")], Choice::Reclaim(1, 11)),
+            (None, &[(0, "b"), (1, "c")], Choice::Full),
+            // A node gets its former range back, unless another node has it or the node has one already.
+            (Some(1), &[], Choice::Free(1)),
+            (Some(0), &[(0, "b")], Choice::Free(1)),
+            (Some(0), &[(1, "a")], Choice::Has(1)),
+        ] {
+            assert_eq!(choose(cidr, ("a", had), &given(owners), alive), choice, "{had:?} {owners:?}");
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Registers nodes and talks to their agents. `minipod_apiserver::tasks::contact` notices nodes that are silent.
+//!
+//! An agent first registers its node. Then it opens a session: one stream on which the API server sends the node's
+//! pods, and the agent reports their states. One API server holds the session. The next session may go to another
+//! server.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
+//! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
+//! | [`reports`] | the agent's reports while they wait for the store |
+//! | [`routes`] | the table of routes between the nodes, and the messages that send it to the agents |
+//! | `network` | the table of Services and NetworkPolicies, and the messages that send it to the agents |
+//! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
+//! | [`outage`] | records events about silent nodes |
+//! | [`shutdown`] | records the shutdown of a machine, and moves its pods |
+//! | [`labels`] | refuses the labels that a node may not give itself |
+//! | [`copies`] | refuses a second machine with the name of a node |
+//! | [`other_cluster`] | detects a node whose pods belong to another cluster |
+//! | [`pressure`] | taints nodes that run short of memory, disk space or process ids |
+#![forbid(unsafe_code)]
+
+pub mod cidr;
+pub mod copies;
+pub mod labels;
+mod lease;
+pub mod network;
+pub mod other_cluster;
+pub mod outage;
+pub mod policies;
+pub mod pressure;
+mod ranges;
+pub mod register;
+pub mod reports;
+mod routes;
+pub mod session;
+mod shutdown;
+pub mod sources;
+
+pub use self::routes::RouteTable;

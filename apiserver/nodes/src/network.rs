@@ -1,0 +1,165 @@
+//! The table of Services, and the messages that send it to the agents. An agent gets the whole table when its session
+//! begins, and then the changes.
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::{Arc, OnceLock},
+};
+
+use bytes::Bytes;
+use minipod_apiserver_cache::wire::EncodedMessage;
+use minipod_proto::v1::{NetworkRules, ReservedAddresses, ServiceRoute};
+use prost::Message;
+use tokio::sync::watch;
+
+/// The number of parts of a table. A change copies and compares one part: about 20 rows among 5,000 Services.
+const PARTS: usize = 256;
+
+/// The newest table; `None` until the cache has caught up with the store.
+pub type RuleTables = watch::Receiver<Option<Arc<RuleTable>>>;
+
+type Part = BTreeMap<Arc<str>, Bytes>;
+
+/// One row for each Service, by its key: an encoded [`NetworkRules`] message that contains only that Service. Protobuf
+/// merges concatenated messages, so rows can be joined without decoding them. Clones share the unchanged parts.
+#[derive(Clone)]
+pub struct Rows {
+    parts: Vec<Arc<Part>>,
+    /// A message with only the reserved addresses.
+    reserved: Bytes,
+}
+
+impl Default for Rows {
+    fn default() -> Rows {
+        Rows { parts: (0..PARTS).map(|_| Arc::default()).collect(), reserved: Bytes::new() }
+    }
+}
+
+impl Rows {
+    /// The keys of all Services.
+    pub fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.parts.iter().flat_map(|part| part.keys())
+    }
+
+    /// Sets or removes the row of a Service. Returns whether that has changed anything.
+    pub fn set(&mut self, key: Arc<str>, route: Option<ServiceRoute>) -> bool {
+        let row = route.map(|route| NetworkRules { services: vec![route], ..NetworkRules::default() });
+        let row = row.map(|row| Bytes::from(row.encode_to_vec()));
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&key);
+        let part = &mut self.parts[hash as usize % PARTS];
+        if part.get(&key) == row.as_ref() {
+            return false;
+        }
+        match row {
+            Some(row) => Arc::make_mut(part).insert(key, row),
+            None => Arc::make_mut(part).remove(&key),
+        };
+        true
+    }
+
+    /// Sets the reserved addresses. Returns whether they have changed.
+    pub fn set_reserved(&mut self, reserved: ReservedAddresses) -> bool {
+        let row = NetworkRules { reserved_addresses: Some(reserved), ..NetworkRules::default() }.encode_to_vec();
+        let old = std::mem::replace(&mut self.reserved, row.into());
+        old != self.reserved
+    }
+
+    /// The message that turns `old` into these rows; without `old`, a complete message.
+    fn changes_since(&self, old: Option<&Rows>) -> Bytes {
+        let mut head = NetworkRules { is_complete: old.is_none(), ..NetworkRules::default() };
+        let mut message = Vec::new();
+        let none = Arc::<Part>::default();
+        for (index, part) in self.parts.iter().enumerate() {
+            let before = old.map_or(&none, |old| &old.parts[index]);
+            if Arc::ptr_eq(before, part) {
+                continue;
+            }
+            head.removed_services
+                .extend(before.keys().filter(|key| !part.contains_key(*key)).map(|key| key.to_string()));
+            for (_, row) in part.iter().filter(|(key, row)| before.get(*key) != Some(row)) {
+                message.extend_from_slice(row);
+            }
+        }
+        if old.is_none_or(|old| old.reserved != self.reserved) {
+            message.extend_from_slice(&self.reserved);
+        }
+        message.extend(head.encode_to_vec());
+        message.into()
+    }
+}
+
+/// One state of the table.
+pub struct RuleTable {
+    /// The sequence number of this table on this server.
+    number: u64,
+    rows: Rows,
+    /// The encoded changes since the previous table. They are cached, because nearly all sessions need them.
+    last_changes: OnceLock<Bytes>,
+}
+
+impl RuleTable {
+    /// The table with this number.
+    #[must_use]
+    pub fn new(number: u64, rows: Rows) -> RuleTable {
+        RuleTable { number, rows, last_changes: OnceLock::new() }
+    }
+}
+
+/// Tracks which table a session has sent to its agent.
+pub(super) struct AgentRules {
+    tables: RuleTables,
+    sent: Option<Arc<RuleTable>>,
+}
+
+impl AgentRules {
+    pub(super) fn new(tables: RuleTables) -> AgentRules {
+        AgentRules { tables, sent: None }
+    }
+
+    /// Waits for a table that the agent lacks, and returns the message for it. Cancel safe.
+    pub(super) async fn next(&mut self) -> EncodedMessage {
+        let sent = self.sent.as_ref().map(|sent| sent.number);
+        let table = self.tables.wait_for(|table| table.as_ref().map(|table| table.number) != sent).await;
+        // The sender of the tables is dropped only when the server shuts down.
+        let Some(table) = table.ok().and_then(|table| table.clone()) else { return std::future::pending().await };
+        EncodedMessage::NetworkRules(match self.sent.replace(Arc::clone(&table)) {
+            Some(old) if old.number + 1 == table.number => {
+                table.last_changes.get_or_init(|| table.rows.changes_since(Some(&old.rows))).clone()
+            }
+            old => table.rows.changes_since(old.as_ref().map(|old| &old.rows)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_copies_one_part_and_sends_one_row() {
+        let route = |key: &str, ip: &str| ServiceRoute { key: key.into(), cluster_ip: ip.into(), ..Default::default() };
+        let decode = |bytes: Bytes| NetworkRules::decode(bytes).expect("a message");
+        let mut rows = Rows::default();
+        for key in (0..5_000).map(|number| format!("n/{number}")) {
+            assert!(rows.set(key.as_str().into(), Some(route(&key, "old"))));
+        }
+        let reserved = ReservedAddresses { service_cidr: "10.43.0.0/16".into(), ..Default::default() };
+        assert_eq!((rows.set_reserved(reserved.clone()), rows.set_reserved(reserved.clone())), (true, false));
+        let whole = decode(rows.changes_since(None));
+        assert_eq!((whole.services.len(), whole.is_complete, whole.reserved_addresses), (5_000, true, Some(reserved)));
+
+        let old = rows.clone();
+        assert!(!rows.set("n/1".into(), Some(route("n/1", "old"))));
+        assert!(rows.set("n/2".into(), Some(route("n/2", "new"))));
+        let copied = rows.parts.iter().zip(&old.parts).filter(|(new, old)| !Arc::ptr_eq(new, old));
+        assert!(copied.map(|(part, _)| part.len()).sum::<usize>() < 100);
+        assert!(rows.set("n/3".into(), None));
+        let want = NetworkRules {
+            services: vec![route("n/2", "new")],
+            removed_services: vec!["n/3".into()],
+            ..NetworkRules::default()
+        };
+        assert_eq!(decode(rows.changes_since(Some(&old))), want);
+    }
+}

@@ -1,0 +1,89 @@
+//! Tells users when a node was silent: by events, and by the transition times of the node's conditions.
+//!
+//! A node is *silent* when no API server hears from its agent. An API server *marks* it by setting its Ready condition
+//! to `Unknown`.
+
+use minipod_apiserver_write::events::Recorder;
+use minipod_proto::{
+    node_loss::is_marked_silent,
+    v1::{Node, NodeStatus, ObjectMeta, Time},
+};
+
+/// Reason and message of the Ready condition of a node whose agent is connected.
+pub const CONNECTED: (&str, &str) = ("AgentReady", "the node's agent is connected");
+
+/// For how many seconds the node has been marked as silent; `None` if it is not marked.
+pub fn end(node: &Node, now: Time) -> Option<i64> {
+    let since = node.condition("Ready").filter(|_| is_marked_silent(node))?.last_transition_time?;
+    Some(now.seconds.saturating_sub(since.seconds).max(0))
+}
+
+/// Records the event that a node was marked as silent.
+pub fn tell_begin(recorder: &Recorder, node: &ObjectMeta, message: &str) {
+    recorder.of_node(node, ("Warning", "NodeSilent", message.to_owned()));
+}
+
+/// Records the event that a silent node is connected again. `seconds` is how long the node was marked; with `None`,
+/// nothing is recorded.
+pub fn tell_end(recorder: &Recorder, node: &ObjectMeta, seconds: Option<i64>) {
+    if let Some(seconds) = seconds {
+        let message = format!("the node's agent is connected again, {seconds} s after the node was marked as silent");
+        tracing::info!(node = node.name, seconds, "the node was marked as silent and is connected again");
+        recorder.of_node(node, ("Normal", "NodeConnected", message));
+    }
+}
+
+/// Corrects the transition times in an agent's report. The agent does not know which conditions API servers have
+/// written meanwhile, for example that the node was silent.
+pub fn date_transitions(reported: &mut NodeStatus, before: &NodeStatus, now: Time) {
+    let order = |time: Option<Time>| time.map(|time| (time.seconds, time.nanos));
+    for condition in &mut reported.conditions {
+        let Some(old) = before.conditions.iter().find(|old| old.r#type == condition.r#type) else { continue };
+        if old.status == condition.status {
+            condition.last_transition_time = old.last_transition_time.or(condition.last_transition_time);
+        } else if order(condition.last_transition_time) <= order(old.last_transition_time) {
+            condition.last_transition_time = Some(now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each row has the status and transition time in the store, those in the agent's report, and the right transition
+    /// time. The present time is 100.
+    #[test]
+    fn a_condition_is_dated_by_its_last_change() {
+        let at = |seconds| Time::from_unix(seconds, 0);
+        for (old, reported, right) in [
+            // The agent was stopped for a while, and does not know that the node was marked as silent.
+            (("Unknown", 90), ("True", 5), 100),
+            // The agent has restarted so quickly that the node was not marked.
+            (("True", 5), ("True", 95), 5),
+            // The agent reports a change some seconds later.
+            (("False", 5), ("True", 95), 95),
+            (("True", 5), ("False", 5), 100),
+        ] {
+            let status = |(status, seconds)| {
+                let mut all = NodeStatus::default();
+                all.set_condition("Ready", status, "", "", at(seconds));
+                all
+            };
+            let mut new = status(reported);
+            date_transitions(&mut new, &status(old), at(100));
+            assert_eq!(new.conditions[0].last_transition_time, Some(at(right)), "{old:?} {reported:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_node_that_was_marked_comes_back() {
+        let node = |status: &str| {
+            let mut node = Node::default();
+            node.status_mut().set_condition("Ready", status, "", "", Time::from_unix(80, 0));
+            node
+        };
+        let found = ["Unknown", "True", "False"].map(|status| end(&node(status), Time::from_unix(100, 0)));
+        assert_eq!(found, [Some(20), None, None]);
+    }
+}

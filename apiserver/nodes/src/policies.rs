@@ -1,0 +1,178 @@
+//! The table of NetworkPolicies, and the messages that send it to the agents. An agent gets the whole table when its
+//! session begins, and then the changes. Each message is an encoded [`NetworkRules`].
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use minipod_apiserver_cache::{Cache, Follower};
+use minipod_controllers::policies::resolved;
+use minipod_proto::{
+    policies::PolicySet,
+    v1::{NetworkRules, Pod, PolicyChanges},
+};
+use prost::Message;
+use sha2::{Digest, Sha256};
+use tokio::{sync::watch, time::Instant};
+
+/// Limits of the changes that the table keeps. A session that is further behind sends the whole table again.
+const MAX_RECENT: usize = 1024;
+const MAX_RECENT_BYTES: usize = 8 << 20;
+/// The least time between two changes of the table for an agent of version 0.1.1. Its session has to resolve all of
+/// the node's policies each time.
+const OLD_AGENT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The table, and the follower that it is made from.
+#[derive(Clone)]
+pub struct PolicyTables {
+    /// The present table.
+    pub table: watch::Receiver<PolicyTable>,
+    /// Says how many changes of policies the cache has seen.
+    pub follower: Arc<Follower>,
+}
+
+/// The policies and their last changes.
+#[derive(Default)]
+pub struct PolicyTable {
+    set: PolicySet,
+    /// The number of changes of `set` so far.
+    number: u64,
+    /// The value of [`Follower::policy_changes`] up to which the table has all policies.
+    policy_changes: u64,
+    recent: VecDeque<Change>,
+    recent_bytes: usize,
+    /// The message with the whole table. It is cached, because many sessions begin at the same time.
+    complete: OnceLock<Bytes>,
+}
+
+struct Change {
+    message: Bytes,
+    removes_policies: bool,
+}
+
+impl PolicyTable {
+    /// Applies changes. Returns whether the sessions have to look at the table.
+    pub fn advance(&mut self, changes: PolicyChanges, policy_changes: u64) -> bool {
+        let has_new_count = std::mem::replace(&mut self.policy_changes, policy_changes) != policy_changes;
+        if changes == PolicyChanges::default() {
+            return has_new_count;
+        }
+        let change =
+            Change { removes_policies: !changes.removed_policies.is_empty(), message: encode(changes.clone()) };
+        self.set.apply(changes);
+        self.number += 1;
+        self.complete.take();
+        self.recent_bytes += change.message.len();
+        self.recent.push_back(change);
+        while self.recent.len() > MAX_RECENT || self.recent_bytes > MAX_RECENT_BYTES {
+            self.recent_bytes -= self.recent.pop_front().map_or(0, |oldest| oldest.message.len());
+        }
+        true
+    }
+
+    /// The changes after the table with this number; `None` if some are forgotten.
+    fn since(&self, number: u64) -> Option<impl Iterator<Item = &Change>> {
+        let first = self.recent.len().checked_sub(usize::try_from(self.number - number).ok()?)?;
+        Some(self.recent.range(first..))
+    }
+}
+
+fn encode(changes: PolicyChanges) -> Bytes {
+    NetworkRules { policy_changes: Some(changes), ..NetworkRules::default() }.encode_to_vec().into()
+}
+
+/// Tracks what a session has sent to its agent.
+pub(super) struct AgentPolicies {
+    tables: PolicyTables,
+    /// The number of the table that the agent has.
+    sent: Option<u64>,
+    /// Whether the agent waits for `hasSentPods`.
+    owes_mark: bool,
+    old_agent: Option<OldAgent>,
+}
+
+/// An agent of version 0.1.1, which does not select pods.
+pub(super) struct OldAgent {
+    cache: Arc<Cache>,
+    node: String,
+    /// The digest of each policy that the agent has, by key.
+    sent: BTreeMap<String, [u8; 32]>,
+    resolved_at: Instant,
+}
+
+impl OldAgent {
+    pub(super) fn new(cache: Arc<Cache>, node: String) -> OldAgent {
+        OldAgent { cache, node, sent: BTreeMap::new(), resolved_at: Instant::now() }
+    }
+
+    fn message(&mut self, set: &PolicySet) -> Option<Bytes> {
+        self.resolved_at = Instant::now();
+        let entries = if set.is_empty() { Vec::new() } else { self.cache.pods_of(&self.node) };
+        let pods: Vec<&Pod> = entries.iter().filter_map(|entry| entry.object.as_pod()).collect();
+        let mut before = std::mem::take(&mut self.sent);
+        let mut message = NetworkRules::default();
+        for policy in resolved(set, &pods) {
+            let digest: [u8; 32] = Sha256::digest(policy.encode_to_vec()).into();
+            self.sent.insert(policy.key.clone(), digest);
+            if before.remove(&policy.key) != Some(digest) {
+                message.policies.push(policy);
+            }
+        }
+        message.removed_policies = before.into_keys().collect();
+        Some(Bytes::from(message.encode_to_vec())).filter(|message| !message.is_empty())
+    }
+}
+
+impl AgentPolicies {
+    pub(super) fn new(tables: PolicyTables, old_agent: Option<OldAgent>) -> AgentPolicies {
+        AgentPolicies { tables, sent: None, owes_mark: false, old_agent }
+    }
+
+    /// The messages that must go before the pods that the session has got from the cache. They have all policies that
+    /// the cache has seen by now. This waits only if a policy has changed a moment ago.
+    pub(super) async fn before_pods(&mut self) -> Vec<Bytes> {
+        let wanted = self.tables.follower.policy_changes();
+        // The sender is dropped only when the server shuts down.
+        if self.tables.table.wait_for(|table| table.policy_changes >= wanted).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        self.messages()
+    }
+
+    /// Waits for the next messages. The caller must prefer changes of pods that are ready. Cancel safe.
+    pub(super) async fn next(&mut self) -> Vec<Bytes> {
+        if self.owes_mark {
+            // A task that has used up its budget finds no queue ready, although changes of pods may wait there.
+            tokio::task::coop::consume_budget().await;
+            self.owes_mark = false;
+            return vec![encode(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() })];
+        }
+        if let Some(old) = &self.old_agent {
+            tokio::time::sleep_until(old.resolved_at + OLD_AGENT_PAUSE).await;
+        }
+        if self.tables.table.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        self.messages()
+    }
+
+    fn messages(&mut self) -> Vec<Bytes> {
+        let table = self.tables.table.borrow_and_update();
+        if let Some(old) = &mut self.old_agent {
+            return old.message(&table.set).into_iter().collect();
+        }
+        let Some(changes) = self.sent.replace(table.number).and_then(|sent| table.since(sent)) else {
+            self.owes_mark = true;
+            return vec![table.complete.get_or_init(|| encode(table.set.complete())).clone()];
+        };
+        let mut messages = Vec::new();
+        for change in changes {
+            self.owes_mark |= change.removes_policies;
+            messages.push(change.message.clone());
+        }
+        messages
+    }
+}

@@ -1,0 +1,129 @@
+//! Remembers which node owns each range of pod addresses. So when many nodes register at once, this server reads the
+//! ranges from the store only once, and proposes a different range to each node. The remembered state is only a hint:
+//! the transaction that claims a range fails if the range's key in the store has changed.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use crate::cidr::{self, Choice};
+use minipod_apiserver_write::settings::ClusterCidr;
+
+/// The owner of each range and the revision of the range's key, by number.
+pub type Given = BTreeMap<u32, (String, i64)>;
+
+/// The ranges with an owner, as this server remembers them.
+#[derive(Debug, Default)]
+pub struct Ranges {
+    /// `None` if the store must be read first.
+    known: Mutex<Option<Given>>,
+}
+
+/// The chosen range for a node.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Chosen {
+    /// The range, or the result that no range is left.
+    pub choice: Choice,
+    /// The revision of the chosen range's key; 0: the key does not exist.
+    pub revision: i64,
+    /// The former owner of the range, if it is taken over from a node that does not exist any more.
+    pub owner: Option<String>,
+}
+
+impl Ranges {
+    /// Whether the ranges are in memory, so that the caller of [`Ranges::choose`] need not read the store first.
+    pub fn is_known(&self) -> bool {
+        self.known().is_some()
+    }
+
+    /// The number of the range that this server remembers for a node. In the store, that range may still be free, or
+    /// may belong to another node.
+    pub fn remembered(&self, node: &str) -> Option<u32> {
+        self.known().as_ref()?.iter().find(|(_, (owner, _))| owner == node).map(|(index, _)| *index)
+    }
+
+    /// Forgets all ranges, after they have turned out to be outdated.
+    pub fn forget(&self) {
+        *self.known() = None;
+    }
+
+    /// Chooses a range from memory. If the memory is empty, it is first filled from `read`, the ranges that the caller
+    /// has just read from the store. Returns `None` if the caller must read the store and call again.
+    ///
+    /// A free range is reserved in memory, so that no other node gets it. If the memory is outdated, the transaction
+    /// that claims the range fails, so no two nodes get the same range. Any other choice is made only from a fresh
+    /// `read`.
+    pub fn choose(
+        &self,
+        cidr: ClusterCidr,
+        (node, previous_index): (&str, Option<u32>),
+        read: Option<Given>,
+        alive: impl Fn(&str) -> bool,
+    ) -> Option<Chosen> {
+        let mut known = self.known();
+        let is_from_store = known.is_none();
+        let given = match read {
+            Some(read) => known.get_or_insert(read),
+            None => known.as_mut()?,
+        };
+        let choice = cidr::choose(cidr, (node, previous_index), given, alive);
+        if let Choice::Free(index) = choice {
+            given.insert(index, (node.to_owned(), 0));
+            return Some(Chosen { choice, revision: 0, owner: None });
+        }
+        if !is_from_store {
+            *known = None;
+            return None;
+        }
+        let index = match choice {
+            Choice::Has(index) | Choice::Reclaim(index, _) => Some(index),
+            Choice::Free(_) | Choice::Full => None,
+        };
+        let (owner, revision) = index.and_then(|index| given.get(&index)).cloned().unwrap_or_default();
+        let owner = matches!(choice, Choice::Reclaim(..)).then_some(owner);
+        Some(Chosen { choice, revision, owner })
+    }
+
+    fn known(&self) -> MutexGuard<'_, Option<Given>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn given(owners: &[(u32, &str)]) -> Given {
+        owners.iter().map(|(index, owner)| (*index, ((*owner).to_owned(), i64::from(*index) + 10))).collect()
+    }
+
+    #[test]
+    fn a_fleet_reads_once_and_asks_for_different_ranges() {
+        let cidr: ClusterCidr = "10.0.0.0/21".parse().expect("good");
+        let ranges = Ranges::default();
+        let choose = |node: &str, read| ranges.choose(cidr, (node, None), read, |node| node != "gone");
+        let chosen =
+            |choice, revision, owner: Option<&str>| Some(Chosen { choice, revision, owner: owner.map(str::to_owned) });
+        assert_eq!(choose("a", None), None, "nothing is known yet");
+        let read = given(&[(0, "old"), (2, "gone")]);
+        assert_eq!(choose("a", Some(read.clone())), chosen(Choice::Free(1), 0, None));
+        assert_eq!(choose("b", None), chosen(Choice::Free(3), 0, None));
+        assert_eq!(
+            choose("c", Some(read)),
+            chosen(Choice::Free(4), 0, None),
+            "two read at once: what is set aside stays"
+        );
+        assert_eq!((ranges.remembered("b"), ranges.remembered("new")), (Some(3), None));
+        assert_eq!(choose("old", None), None, "the range that it had may be another's by now");
+        assert!(!ranges.is_known());
+        let read = given(&[(0, "old"), (1, "a"), (2, "gone"), (3, "b"), (4, "c"), (5, "d"), (6, "e"), (7, "f")]);
+        assert_eq!(choose("old", Some(read)), chosen(Choice::Has(0), 10, None));
+        ranges.forget();
+        let read = given(&[(0, "old"), (1, "a"), (2, "gone"), (3, "b"), (4, "c"), (5, "d"), (6, "e"), (7, "f")]);
+        assert_eq!(choose("g", Some(read)), chosen(Choice::Reclaim(2, 12), 12, Some("gone")));
+        ranges.forget();
+        let full = (0..8).map(|index| (index, ("a".to_owned(), 1))).collect();
+        assert_eq!(choose("g", Some(full)), chosen(Choice::Full, 0, None));
+    }
+}

@@ -1,0 +1,310 @@
+//! Registers nodes: creates or refreshes the Node object, and gives each node a range of pod addresses of its own.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
+use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
+use minipod_apiserver_write::{
+    events::Recorder,
+    registry::{Registry, Verdict},
+    settings::ClusterCidr,
+};
+use minipod_proto::{
+    Kind, Resource,
+    conditions::{OTHER_CLUSTER, OUTSIDE_OF_RANGE, of_other_cluster},
+    v1::{CreateRequest, Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
+};
+
+use crate::{
+    cidr::Choice,
+    copies::{self, AgentContact},
+    other_cluster::is_of_other_cluster,
+    outage,
+    pressure::follow_pressure,
+    ranges::{Given, Ranges},
+    shutdown,
+};
+
+/// Maximum number of attempts to claim a range while other nodes register at the same time.
+const ATTEMPTS: u32 = 64;
+
+/// Registers nodes.
+pub struct Registrar {
+    registry: Arc<Registry>,
+    sessions: Arc<Sessions>,
+    recorder: Recorder,
+    heartbeat_interval_ms: i64,
+    ranges: Ranges,
+    /// Held while a registration reads all ranges, so that the others wait for its result and do not read them too.
+    reading_ranges: tokio::sync::Mutex<()>,
+}
+
+impl Registrar {
+    /// A registrar that gives nodes parts of the cluster's pod addresses.
+    pub fn new(
+        registry: Arc<Registry>,
+        (sessions, recorder): (Arc<Sessions>, Recorder),
+        heartbeat_interval_ms: i64,
+    ) -> Registrar {
+        Registrar {
+            registry,
+            sessions,
+            recorder,
+            heartbeat_interval_ms,
+            ranges: Ranges::default(),
+            reading_ranges: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Creates the Node object of an agent, or refreshes it.
+    ///
+    /// # Errors
+    /// When the node is invalid, another machine has its name, no range is left, or the store cannot be written.
+    pub async fn register(&self, request: RegisterRequest) -> Result<RegisterResponse, ApiError> {
+        let given = request.node.as_ref().ok_or_else(|| ApiError::Invalid("node: missing".into()))?;
+        let name = given.meta().name.clone();
+        keys::object_key(Kind::Node, "", &name)?;
+        let cluster = self.registry.storage.cluster().await?;
+        let cidr = self.registry.settings.known().await?.pods;
+        let (node, is_of_other_cluster) = self.create_or_refresh(&name, &request, cluster.as_deref(), cidr).await?;
+        let node = Node::try_from(node)
+            .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
+        let pod_cidr = node.spec().pod_cidr.clone();
+        Ok(RegisterResponse {
+            api_servers: None,
+            node: Some(node),
+            pod_cidr,
+            heartbeat_interval_ms: self.heartbeat_interval_ms,
+            cluster_cidr: cidr.to_string(),
+            cluster_id: cluster.unwrap_or_default(),
+            is_of_other_cluster,
+        })
+    }
+
+    /// Creates or refreshes the Node object. Returns it, and whether the node's pods belong to another cluster. The
+    /// node gets its former range back, unless another node has that range. So pods keep their addresses after the
+    /// store was lost or restored.
+    async fn create_or_refresh(
+        &self,
+        name: &str,
+        request: &RegisterRequest,
+        cluster: Option<&str>,
+        cidr: ClusterCidr,
+    ) -> Result<(Object, bool), ApiError> {
+        let previous_index = cidr.index(&request.pod_cidr);
+        for _ in 0..ATTEMPTS {
+            let existing = self.registry.read(Kind::Node, name).await?;
+            let known = existing.as_ref().and_then(|entry| entry.object.as_node());
+            if let Some(known) = known
+                && let Some(refusal) = copies::refusal(known, request, self.agent_contact(name))
+            {
+                self.recorder.of_node(known.meta(), ("Warning", "NameTaken", refusal.clone()));
+                return Err(ApiError::Precondition(refusal));
+            }
+            self.sessions.note_contact(name);
+            let is_other = is_of_other_cluster(cluster, known, request);
+            let given = node_from_request(request, is_other, self.registry.now());
+            if let Some(node) = known.filter(|node| !node.spec().pod_cidr.is_empty()) {
+                return Ok((self.refresh(name, &given, &node.spec().pod_cidr).await?, is_other));
+            }
+            let (range, claim) = self.range(cidr, name, previous_index).await?;
+            if existing.is_some() {
+                return Ok((self.refresh(name, &given, &range).await?, is_other));
+            }
+            match self.create(&given, &range, claim).await {
+                // Another call has created the node first, or another node has taken over the range because this node
+                // did not exist yet.
+                Err(ApiError::Exists { .. } | ApiError::Stale { .. }) => self.ranges.forget(),
+                done => return Ok((done?, is_other)),
+            }
+        }
+        Err(ApiError::Unavailable("too many nodes register at the same time; try again".into()))
+    }
+
+    /// The last contact with the node's present agent. A connected agent sends a heartbeat in each interval.
+    fn agent_contact(&self, name: &str) -> AgentContact {
+        let interval = Duration::from_millis(u64::try_from(self.heartbeat_interval_ms).unwrap_or(0));
+        AgentContact {
+            lately: self.sessions.silence(name, Instant::now()) < interval * 2,
+            has_session: self.sessions.locate(name) == SessionLocation::Here,
+        }
+    }
+
+    /// Creates the Node object. The guard `claim` makes the write fail if another node has taken over the range.
+    async fn create(&self, given: &Node, range: &str, claim: Guard) -> Result<Object, ApiError> {
+        let mut node = given.clone();
+        let meta = node.metadata.get_or_insert_default();
+        meta.resource_version.clear();
+        // With a finalizer, a node could keep its certificate after its deletion.
+        meta.finalizers.clear();
+        node.spec_mut().pod_cidr = range.to_owned();
+        node.spec_mut().pod_cidrs = vec![range.to_owned()];
+        node.status = Some(connected_status(node.status.take().unwrap_or_default(), None, self.registry.now()));
+        let request = CreateRequest { object: Some(node.into()), dry_run: false };
+        self.registry.create_while(request, Some(claim)).await
+    }
+
+    async fn refresh(&self, name: &str, given: &Node, range: &str) -> Result<Object, ApiError> {
+        let now = self.registry.now();
+        let (mut silent_seconds, mut was_shut_down) = (None, false);
+        let written = self.registry.modify(Kind::Node, name, |old| {
+            let Some(old_node) = old.as_node() else { return Ok(Verdict::Keep) };
+            silent_seconds = outage::end(old_node, now);
+            was_shut_down = minipod_proto::node_loss::is_shut_down(old_node);
+            let mut node = old_node.clone();
+            // Labels and annotations that users have added stay.
+            let meta = node.metadata.get_or_insert_default();
+            meta.labels.extend(given.meta().labels.clone());
+            meta.annotations.extend(given.meta().annotations.clone());
+            if node.spec().pod_cidr.is_empty() {
+                node.spec_mut().pod_cidr = range.to_owned();
+                node.spec_mut().pod_cidrs = vec![range.to_owned()];
+            }
+            mark_if_outside(&mut node, self.registry.settings.get().pods);
+            node.status =
+                Some(connected_status(given.status.clone().unwrap_or_default(), Some(old_node.status()), now));
+            minipod_proto::node_loss::clear_unreachable(&mut node);
+            follow_pressure(&mut node, now);
+            let object = Object::from(node);
+            minipod_apiserver_write::registry::admission::validate_update(old, &object)?;
+            Ok(Verdict::put(object))
+        });
+        let object = written.await?.object;
+        outage::tell_end(&self.recorder, object.meta(), silent_seconds);
+        shutdown::tell_change(&self.recorder, was_shut_down, &object);
+        Ok(object)
+    }
+
+    /// Claims a range for the node, and returns the range with a guard on its key. The key is written only if the range
+    /// has no owner, or if the owner no longer exists. The transaction itself checks that the owner is gone, because
+    /// the cache may not show a new node yet.
+    async fn range(
+        &self,
+        cidr: ClusterCidr,
+        name: &str,
+        previous_index: Option<u32>,
+    ) -> Result<(String, Guard), ApiError> {
+        if let Some(claimed) = self.remembered_range(cidr, name).await? {
+            return Ok(claimed);
+        }
+        for _ in 0..ATTEMPTS {
+            let reading = self.reading_ranges.lock().await;
+            let read = if self.ranges.is_known() { None } else { Some(self.given().await?) };
+            let cache = &self.registry.cache;
+            let exists_or_has_pods = |node: &str| {
+                cache.get(Kind::Node, node).is_some()
+                    || cache.ledgers(std::iter::once(node)).into_iter().flatten().next().is_some()
+            };
+            let Some(chosen) = self.ranges.choose(cidr, (name, previous_index), read, exists_or_has_pods) else {
+                continue;
+            };
+            drop(reading);
+            let index = match chosen.choice {
+                Choice::Has(index) => {
+                    return Ok((cidr.range(index), Guard::new(keys::pod_cidr(index), chosen.revision)));
+                }
+                Choice::Free(index) | Choice::Reclaim(index, _) => index,
+                Choice::Full => {
+                    let count = cidr.capacity();
+                    return Err(ApiError::TooLarge(format!(
+                        "--cluster-cidr {cidr} has room for {count} nodes, and all are taken"
+                    )));
+                }
+            };
+            let mut guards = vec![Guard::new(keys::pod_cidr(index), chosen.revision)];
+            if let Some(owner) = &chosen.owner {
+                guards.extend([Guard::new(keys::object(Kind::Node, owner), 0), Guard::new(keys::ledger(owner), 0)]);
+            }
+            let write = Write::Put(keys::pod_cidr(index), name.as_bytes().to_vec());
+            match self.registry.storage.txn(guards, vec![write]).await? {
+                Outcome::Done { revision } => {
+                    return Ok((cidr.range(index), Guard::new(keys::pod_cidr(index), revision)));
+                }
+                // Another server has changed one of these keys. Before the next attempt, the cache must show that
+                // change.
+                Outcome::Lost { present } => {
+                    self.ranges.forget();
+                    if let Some(newest) = present.iter().flatten().map(|item| item.revision).max() {
+                        self.registry.cache.reach(newest).await?;
+                    }
+                }
+            }
+        }
+        Err(ApiError::Unavailable("too many nodes register at the same time; try again".into()))
+    }
+
+    /// Claims the range that an earlier registration attempt of this node has chosen, unless another node has it now.
+    /// An agent repeats its call when a busy server answers late, and that must not make the server read all ranges
+    /// again.
+    async fn remembered_range(&self, cidr: ClusterCidr, name: &str) -> Result<Option<(String, Guard)>, ApiError> {
+        let Some(index) = self.ranges.remembered(name).filter(|index| *index < cidr.capacity()) else {
+            return Ok(None);
+        };
+        let key = keys::pod_cidr(index);
+        let write = Write::Put(key.clone(), name.as_bytes().to_vec());
+        let revision = match self.registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![write]).await? {
+            Outcome::Done { revision } => Some(revision),
+            Outcome::Lost { present } => {
+                present.iter().flatten().find(|item| item.value[..] == *name.as_bytes()).map(|item| item.revision)
+            }
+        };
+        Ok(revision.map(|revision| (cidr.range(index), Guard::new(key, revision))))
+    }
+
+    /// Reads all ranges with an owner.
+    async fn given(&self) -> Result<Given, ApiError> {
+        let (items, _) = self.registry.storage.all(&keys::pod_cidr_prefix(), 0).await?;
+        let mut given = Given::new();
+        for item in items {
+            if let keys::Parsed::PodCidr(index) = keys::parse(&item.key)
+                && let Ok(index) = index.parse::<u32>()
+            {
+                given.insert(index, (String::from_utf8_lossy(&item.value).into_owned(), item.revision));
+            }
+        }
+        Ok(given)
+    }
+}
+
+/// Sets or removes the annotation from which `minictl why` learns that the node's part is not in the range `pods`.
+fn mark_if_outside(node: &mut Node, pods: ClusterCidr) {
+    let first = node.spec().pod_cidr.split('/').next().and_then(|address| address.parse().ok());
+    let annotations = &mut node.meta_mut().annotations;
+    if first.is_some_and(|address| !pods.contains(address)) {
+        annotations.insert(OUTSIDE_OF_RANGE.to_owned(), pods.to_string());
+    } else {
+        annotations.remove(OUTSIDE_OF_RANGE);
+    }
+}
+
+/// The node as its agent describes it, with the agent's id. With `is_other`, the node's pods belong to another cluster.
+/// The agent cannot know that yet, so this function marks the node as not ready.
+fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> Node {
+    let mut node = request.node.clone().unwrap_or_default();
+    if !request.agent_id.is_empty() {
+        node.meta_mut().annotations.insert(copies::AGENT.to_owned(), request.agent_id.clone());
+    }
+    if is_other {
+        let message = of_other_cluster(&node.meta().name);
+        node.status_mut().set_condition("Ready", "False", OTHER_CLUSTER, &message, now);
+    }
+    node
+}
+
+/// The new status of a node whose agent has just reported the status `reported`. If the agent reports no Ready
+/// condition, the node is ready.
+pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeStatus>, now: Time) -> NodeStatus {
+    if !reported.conditions.iter().any(|condition| condition.r#type == "Ready") {
+        // Keeps the transition time of the stored condition.
+        let known = before.and_then(|status| status.conditions.iter().find(|condition| condition.r#type == "Ready"));
+        reported.conditions.extend(known.cloned());
+        reported.set_condition("Ready", "True", outage::CONNECTED.0, outage::CONNECTED.1, now);
+    }
+    if let Some(before) = before {
+        outage::date_transitions(&mut reported, before, now);
+    }
+    reported
+}

@@ -1,0 +1,155 @@
+//! The table of routes between the nodes, and the messages that send it to the agents.
+//!
+//! With 5,000 nodes, sending the whole table to every node would take a gigabyte. So an agent gets the whole table only
+//! if it lacks the current table when its session begins. After that it gets the changes.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use minipod_apiserver_cache::wire::EncodedMessage;
+use minipod_proto::v1::{Routes, routes::Route};
+use prost::Message;
+use sha2::{Digest, Sha256};
+
+/// The routes to all nodes.
+pub struct RouteTable {
+    /// In the order of the nodes' names.
+    routes: Vec<Route>,
+    /// A digest of the routes, so all API servers give equal tables the same version.
+    version: String,
+    /// The encoded message with all routes and the version.
+    encoded: Bytes,
+    /// The position of each route in `encoded`, and the position after the last one.
+    offsets: Vec<usize>,
+    /// Caches the first message with changes that any session has needed, as (version of the older table, message).
+    /// Nearly all sessions need the same message.
+    usual_changes: OnceLock<(String, Bytes)>,
+}
+
+impl RouteTable {
+    /// A table of routes that are sorted by their nodes' names.
+    #[must_use]
+    pub fn new(routes: Vec<Route>) -> RouteTable {
+        let (mut encoded, mut offsets) = (Vec::new(), vec![0]);
+        for route in &routes {
+            prost::encoding::message::encode(1, route, &mut encoded);
+            offsets.push(encoded.len());
+        }
+        let version: String = Sha256::digest(&encoded).iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+        encoded.extend(Routes { version: version.clone(), ..Routes::default() }.encode_to_vec());
+        RouteTable { routes, version, encoded: encoded.into(), offsets, usual_changes: OnceLock::new() }
+    }
+
+    /// All routes.
+    pub fn routes(&self) -> &[Route] {
+        &self.routes
+    }
+
+    fn position(&self, node: &str) -> Option<usize> {
+        self.routes.binary_search_by(|route| route.node.as_str().cmp(node)).ok()
+    }
+
+    /// The message with the routes to all nodes except `node`, in two pieces that share the memory of `encoded`.
+    fn all_but(&self, node: &str) -> [Bytes; 2] {
+        let (start, end) = self.position(node).map_or((0, 0), |at| (self.offsets[at], self.offsets[at + 1]));
+        [self.encoded.slice(..start), self.encoded.slice(end..)]
+    }
+
+    /// The message with the changes since an older table.
+    fn changes_since(&self, old: &RouteTable) -> Bytes {
+        let compare = || {
+            let is_new = |route: &&Route| old.position(&route.node).is_none_or(|at| old.routes[at] != **route);
+            let removed = old.routes.iter().filter(|route| self.position(&route.node).is_none());
+            let changes = Routes {
+                routes: self.routes.iter().filter(is_new).cloned().collect(),
+                removed: removed.map(|route| route.node.clone()).collect(),
+                version: self.version.clone(),
+                since: old.version.clone(),
+            };
+            Bytes::from(changes.encode_to_vec())
+        };
+        let (since, usual) = self.usual_changes.get_or_init(|| (old.version.clone(), compare()));
+        if *since == old.version { usual.clone() } else { compare() }
+    }
+}
+
+/// The session's record of the routes that its agent has.
+pub(super) enum AgentRoutes {
+    /// The agent cannot apply changes, and always needs the whole table. Agents of version 0.1.0 are like this.
+    NeedsAll,
+    /// The version of the table that the agent has named in its `Hello`, the first message of the session.
+    Version(String),
+    /// The table that this session has sent last.
+    Table(Arc<RouteTable>),
+}
+
+impl AgentRoutes {
+    /// The state after a `Hello` with this version.
+    pub(super) fn new(version: Option<String>) -> AgentRoutes {
+        version.map_or(AgentRoutes::NeedsAll, AgentRoutes::Version)
+    }
+
+    /// Returns the message that brings the agent of `node` up to `table`, and records that the agent has this table.
+    pub(super) fn update(&mut self, table: Arc<RouteTable>, node: &str) -> EncodedMessage {
+        let pieces = match self {
+            AgentRoutes::NeedsAll => return EncodedMessage::Routes(table.all_but(node)),
+            AgentRoutes::Version(version) if *version == table.version => {
+                let same = Routes { version: version.clone(), since: version.clone(), ..Routes::default() };
+                [same.encode_to_vec().into(), Bytes::new()]
+            }
+            AgentRoutes::Version(_) => table.all_but(node),
+            AgentRoutes::Table(old) => [table.changes_since(old), Bytes::new()],
+        };
+        *self = AgentRoutes::Table(table);
+        EncodedMessage::Routes(pieces)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{ServerMessage, server_message};
+
+    use super::*;
+
+    /// A table from words like `a1`: the node `a` has the address `1`.
+    fn table(words: &str) -> Arc<RouteTable> {
+        let route = |word: &str| Route { node: word[..1].into(), via: word[1..].into(), ..Route::default() };
+        Arc::new(RouteTable::new(words.split_whitespace().map(route).collect()))
+    }
+
+    /// The message to node `b`, as words. `had` is the table that the changes must start from.
+    fn sent(agent: &mut AgentRoutes, had: &str, new: &Arc<RouteTable>) -> String {
+        let message: ServerMessage =
+            minipod_apiserver_cache::wire::decoded(&agent.update(Arc::clone(new), "b")).expect("decodes");
+        let Some(server_message::Message::Routes(routes)) = message.message else { panic!("{message:?}") };
+        assert_eq!(routes.version, new.version);
+        assert!(routes.since.is_empty() || routes.since == table(had).version, "{routes:?}");
+        let mut words = vec![if routes.since.is_empty() { "all" } else { "changes" }.to_owned()];
+        words.extend(routes.routes.iter().map(|route| format!("{}{}", route.node, route.via)));
+        words.extend(routes.removed.iter().map(|node| format!("-{node}")));
+        words.join(" ")
+    }
+
+    #[test]
+    fn an_agent_gets_all_routes_only_if_it_needs_them() {
+        let (first, second) = ("a1 b2 c3", "b2 c4 d5");
+        for (hello, want) in [
+            (None, ["all a1 c3", "all c4 d5"]),
+            (Some(String::new()), ["all a1 c3", "changes c4 d5 -a"]),
+            (Some(table("a1 b2 c9").version.clone()), ["all a1 c3", "changes c4 d5 -a"]),
+            (Some(table(first).version.clone()), ["changes", "changes c4 d5 -a"]),
+        ] {
+            let mut agent = AgentRoutes::new(hello.clone());
+            let got = [sent(&mut agent, first, &table(first)), sent(&mut agent, first, &table(second))];
+            assert_eq!(got, want, "{hello:?}");
+        }
+    }
+
+    #[test]
+    fn sessions_that_have_sent_different_tables_send_different_changes() {
+        let new = table("a1 c3");
+        for (had, want) in [("a1", "changes c3"), ("", "changes a1 c3"), ("a1", "changes c3")] {
+            assert_eq!(sent(&mut AgentRoutes::Table(table(had)), had, &new), want);
+        }
+    }
+}

@@ -1,0 +1,714 @@
+//! The session of one node's agent: the API server sends the node's pods, and the agent reports their states.
+//!
+//! One task runs these loops. When one of them ends, the session ends:
+//! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
+//! - `store` writes the agent's reports into the store.
+//! - `send` sends pods (from the cache's watch), their NetworkPolicies, and acknowledgements.
+//! - `send_tables` sends routes, Services and the addresses of API servers.
+//! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
+//! - `grant` grants resizes of pods that wait for free resources.
+
+use std::{
+    collections::HashMap,
+    pin::pin,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures_util::{
+    StreamExt,
+    future::{BoxFuture, OptionFuture},
+    stream::FuturesUnordered,
+};
+use minipod_apiserver_cache::{Cut, Delivery, Filter, Subscription, wire::EncodedMessage};
+use minipod_apiserver_storage::{Guard, StoreError, Write, error::ApiError, keys};
+use minipod_apiserver_tunnels::sessions::{Ending, SessionSlot, Sessions};
+use minipod_apiserver_write::{
+    events::Recorder,
+    registry::{Registry, UsualReport, Verdict, delete, merge_report},
+};
+use minipod_component_base::backoff::Backoff;
+use minipod_proto::{
+    Kind,
+    node_loss::{is_marked_silent, is_stopped_by_shutdown},
+    v1::{
+        AgentHello, ApiServers, Heartbeat, Node, NodeStatus, Object, Pod, PodGone, PodStatus, PodStatusAck,
+        ServerMessage, agent_message, server_message, watch_event::Type,
+    },
+};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use crate::{
+    RouteTable,
+    lease::Renewals,
+    network::{AgentRules, RuleTables},
+    outage::{self, CONNECTED},
+    policies::{AgentPolicies, OldAgent, PolicyTables},
+    pressure::follow_pressure,
+    register::connected_status,
+    reports::{Inbound, InboundStream, Report, Reports, decode_status},
+    routes::AgentRoutes,
+    shutdown,
+    sources::Sources,
+};
+
+/// The messages to the agent.
+pub type MessageStream = ReceiverStream<Result<EncodedMessage, Status>>;
+
+/// Maximum number of messages that wait for the connection to the agent. Further changes of pods wait in the cache's
+/// bounded queue.
+const MAX_QUEUED_MESSAGES: usize = 32;
+/// Maximum number of a node's reports that are written at the same time.
+const MAX_CONCURRENT_WRITES: usize = 8;
+/// Pause between two checks whether a waiting resize fits now.
+const GRANT_PAUSE: Duration = Duration::from_millis(200);
+/// Maximum time for which the acknowledgement of a report waits for the pod's change, see [`Session::until_sent`].
+const ACK_DELAY: Duration = Duration::from_millis(50);
+/// Time limit for the first message of a session.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The parts of the server that every session uses.
+pub struct Shared {
+    /// Writes the reports.
+    pub registry: Arc<Registry>,
+    /// All sessions on this server.
+    pub sessions: Arc<Sessions>,
+    /// Records events.
+    pub recorder: Recorder,
+    /// Routes to all nodes.
+    pub routes: watch::Receiver<Arc<RouteTable>>,
+    /// The Services.
+    pub rules: RuleTables,
+    /// The NetworkPolicies.
+    pub policies: PolicyTables,
+    /// A session ends when its agent is silent for this long.
+    pub grace: Duration,
+}
+
+impl Shared {
+    /// How agents and pods reach the API now.
+    pub fn api_servers(&self) -> ApiServers {
+        ApiServers {
+            addresses: self.sessions.servers.borrow().clone(),
+            service_address: self.registry.settings.get().services.api_address().to_string(),
+        }
+    }
+}
+
+/// Begins a session. `is_node`: the agent has authenticated with the node's certificate, so the session must end when
+/// that certificate is revoked.
+///
+/// # Errors
+/// When the first message is not a hello from a registered node, or the cache does not have the newest pods.
+pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool) -> Result<MessageStream, ApiError> {
+    let hello = match tokio::time::timeout(HELLO_TIMEOUT, inbound.next()).await {
+        Ok(Some(Ok(Inbound::Decoded(first)))) => first.message,
+        Ok(Some(Err(status))) => {
+            return Err(ApiError::Unavailable(format!("the session broke before its hello: {status}")));
+        }
+        _ => None,
+    };
+    let Some(agent_message::Message::Hello(hello)) = hello else {
+        return Err(ApiError::Invalid("message: a session begins with hello".into()));
+    };
+    let node = keys::object_key(Kind::Node, "", &hello.node)?;
+    // The session first sends a snapshot: the list of all pods of the node. The agent ends every pod that is not in it.
+    // So the cache must have caught up with the store before the snapshot is taken.
+    let now = shared.registry.storage.revision().await?;
+    shared.registry.cache.reach(now).await?;
+    let revoked_before_us = is_node.then(|| shared.registry.cache.revoked_before_us(&node));
+    if !shared.registry.cache.has(Kind::Node, &node) {
+        return Err(ApiError::Precondition(format!("node {node} is not registered; call Register first")));
+    }
+    let filter = Filter::parse(Kind::Pod, "", "", &format!("spec.nodeName={node}"))?;
+    let pods = shared.registry.cache.subscribe(Kind::Pod, filter, 0)?.without_bookmarks();
+    let guard = shared.sessions.write_record(&shared.registry, &node).await?;
+    let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
+    tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
+    let (out, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
+    tokio::spawn(run(shared, slot, guard, inbound, pods, out, hello));
+    Ok(ReceiverStream::new(receiver))
+}
+
+type Out = mpsc::Sender<Result<EncodedMessage, Status>>;
+
+async fn run(
+    shared: Arc<Shared>,
+    mut slot: SessionSlot,
+    guard: Guard,
+    inbound: InboundStream,
+    pods: Subscription,
+    out: Out,
+    hello: AgentHello,
+) {
+    let node = slot.node.clone();
+    let reports = Reports::default();
+    let resizes = WaitingResizes::default();
+    let control = slot.sender.clone();
+    let mut ended = slot.end.clone();
+    let overtaken = Notify::new();
+    let old_agent = (!hello.selects_pods).then(|| OldAgent::new(Arc::clone(&shared.registry.cache), node.clone()));
+    let tables = AgentTables {
+        routes: AgentRoutes::new(hello.routes_version),
+        rules: hello.wants_network_rules.then(|| AgentRules::new(shared.rules.clone())),
+        policies: hello.wants_network_rules.then(|| AgentPolicies::new(shared.policies.clone(), old_agent)),
+    };
+    let session = Session {
+        shared: &shared,
+        node: &node,
+        reports: &reports,
+        resizes: &resizes,
+        renewals: Renewals::new(hello.boot_id),
+        control,
+        guard: &guard,
+        overtaken: &overtaken,
+        sent_revision: watch::Sender::new(0),
+        out: &out,
+        has_sent_snapshot: AtomicBool::new(false),
+    };
+    let overtaken_by = async {
+        overtaken.notified().await;
+        Some(Status::aborted(format!("another session of node {node} has begun at another API server")))
+    };
+    let must_end = async {
+        Some(match must_end(&mut ended).await {
+            Ending::Replaced => Status::aborted(format!("another session of node {node} has begun")),
+            // The agent will try to register again. The API server refuses that, and the agent then ends its pods.
+            Ending::Revoked => Status::unauthenticated(format!("node {node} was deleted, and its certificate with it")),
+            Ending::NoStore => Status::unavailable("this API server cannot reach its store: try another one"),
+            Ending::NewRanges => Status::unavailable("the cluster's address ranges have changed: register again"),
+        })
+    };
+    // `FuturesUnordered` polls only the loop that was woken. There are thousands of sessions, and a new pod must not
+    // poll all loops of its session. When one loop ends, the others are dropped. A transaction that is under way then
+    // may or may not happen, so the agent repeats its reports in the next session.
+    let mut parts: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
+    parts.push(Box::pin(session.read(inbound)));
+    parts.push(Box::pin(session.send(&mut slot, pods, tables)));
+    parts.push(Box::pin(session.store()));
+    parts.push(Box::pin(session.grant()));
+    parts.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
+    parts.push(Box::pin(must_end));
+    parts.push(Box::pin(overtaken_by));
+    let end = parts.next().await.flatten();
+    drop(parts);
+    drop(slot);
+    tracing::info!(node, end = end.as_ref().map(Status::message), "session ended");
+    if let Some(status) = end {
+        // The server does not wait for an agent that does not read.
+        let _ = out.try_send(Err(status));
+    }
+    // Deletes the session's record, so that no API server relays requests for the node to this one. If another session
+    // has begun meanwhile, the guard fails, and the new record stays.
+    let gone = Write::Delete(guard.key.clone());
+    if let Err(error) = shared.registry.storage.txn(vec![guard], vec![gone]).await {
+        tracing::debug!(node, %error, "the session's end is not written");
+    }
+}
+
+/// Waits until the session must end, and returns the reason.
+async fn must_end(end: &mut watch::Receiver<Option<Ending>>) -> Ending {
+    match end.wait_for(Option::is_some).await {
+        Ok(why) => why.unwrap_or(Ending::Replaced),
+        // This does not happen, because the new session sends the reason before it drops the sender.
+        Err(_) => Ending::Replaced,
+    }
+}
+
+/// The state of each table that the session sends. An agent of version 0.1.0 gets only routes.
+struct AgentTables {
+    routes: AgentRoutes,
+    rules: Option<AgentRules>,
+    policies: Option<AgentPolicies>,
+}
+
+struct Session<'a> {
+    shared: &'a Shared,
+    node: &'a str,
+    reports: &'a Reports,
+    resizes: &'a WaitingResizes,
+    renewals: Renewals,
+    control: mpsc::Sender<Box<ServerMessage>>,
+    /// Holds until another session of the node begins on any API server. Reports are written only while it holds, so
+    /// that they cannot overwrite reports of the next session.
+    guard: &'a Guard,
+    /// Notified when `guard` does not hold any more.
+    overtaken: &'a Notify,
+    /// The revision of the last change of a pod that `send` has passed on.
+    sent_revision: watch::Sender<i64>,
+    /// The stream to the agent.
+    out: &'a Out,
+    /// Until this is set, only `send` may write to `out`.
+    has_sent_snapshot: AtomicBool,
+}
+
+impl Session<'_> {
+    async fn read(&self, mut inbound: InboundStream) -> Option<Status> {
+        // Moving one timer is cheaper than starting a new one for each message.
+        let mut silence = pin!(tokio::time::sleep(self.shared.grace));
+        loop {
+            // Both arms are cancel safe.
+            let message = tokio::select! {
+                biased;
+                message = inbound.next() => match message? {
+                    Ok(message) => message,
+                    Err(status) => {
+                        tracing::debug!(node = self.node, %status, "the session's stream broke");
+                        return None;
+                    }
+                },
+                () = &mut silence => {
+                    let seconds = self.shared.grace.as_secs_f64();
+                    return Some(Status::deadline_exceeded(format!("node {} was silent for {seconds} s", self.node)));
+                }
+            };
+            silence.as_mut().reset(tokio::time::Instant::now() + self.shared.grace);
+            self.shared.sessions.note_contact(self.node);
+            let outcome = match message {
+                Inbound::Report(report) => self.reports.pod(report),
+                Inbound::Decoded(decoded) => decoded.message.map_or(Ok(()), |message| self.receive(message)),
+            };
+            if let Err(status) = outcome {
+                return Some(status);
+            }
+        }
+    }
+
+    /// Handles one message of the agent. An error ends the session.
+    fn receive(&self, message: agent_message::Message) -> Result<(), Status> {
+        match message {
+            agent_message::Message::Heartbeat(Heartbeat { sequence }) => self.echo(sequence),
+            agent_message::Message::LeaseRequest(request) => self.renewals.submit(request),
+            agent_message::Message::PodStatus(report) => self.reports.pod(report.into())?,
+            agent_message::Message::NodeStatus(status) => self.reports.node(status),
+            agent_message::Message::Event(event) => match keys::object_key(Kind::Pod, &event.namespace, &event.pod) {
+                Ok(_) => self.shared.recorder.reported(event, self.node),
+                Err(error) => tracing::debug!(node = self.node, %error, "an event is refused"),
+            },
+            agent_message::Message::Hello(_) => {
+                return Err(Status::invalid_argument("message: hello comes once, first"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers a heartbeat. A full channel drops the answer, but then other messages show that the server is alive.
+    fn echo(&self, sequence: u64) {
+        let echo =
+            Box::new(ServerMessage { message: Some(server_message::Message::Heartbeat(Heartbeat { sequence })) });
+        if self.has_sent_snapshot.load(Relaxed) {
+            let _ = self.out.try_send(Ok(EncodedMessage::Plain(echo)));
+        } else {
+            let _ = self.control.try_send(echo);
+        }
+    }
+
+    /// Sends the snapshot of the node's pods, and then everything else.
+    async fn send(&self, slot: &mut SessionSlot, mut pods: Subscription, tables: AgentTables) -> Option<Status> {
+        let AgentTables { routes, mut rules, mut policies } = tables;
+        // The first pods must find the names of Services, and their policies.
+        if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
+            let mut first = rules.next().await;
+            // This message makes the agent forget all that it lacks, so it has both tables. Protobuf merges
+            // concatenated messages.
+            if let EncodedMessage::NetworkRules(message) = &mut first {
+                let mut parts = policies.before_pods().await;
+                parts.push(message.clone());
+                *message = parts.concat().into();
+            }
+            self.send_all([first]).await?;
+        }
+        let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
+        match self.messages_of(pods.next().await, &mut sources, true) {
+            Ok(snapshot) => self.send_all(snapshot).await?,
+            Err(error) => return Some(error.into()),
+        }
+        self.has_sent_snapshot.store(true, Relaxed);
+        // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
+        let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
+        loops.push(Box::pin(self.send_changes(slot, pods, sources, policies)));
+        loops.push(Box::pin(self.send_tables(routes, rules)));
+        loops.next().await.flatten()
+    }
+
+    /// Sends the changes of the pods, of their sources and of the policies, and the messages of other tasks.
+    async fn send_changes(
+        &self,
+        slot: &mut SessionSlot,
+        mut pods: Subscription,
+        mut sources: Sources,
+        mut policies: Option<AgentPolicies>,
+    ) -> Option<Status> {
+        loop {
+            // All arms are cancel safe.
+            let messages = tokio::select! {
+                biased;
+                next = pods.next() => {
+                    if let Some(policies) = &mut policies {
+                        let first = policies.before_pods().await;
+                        self.send_all(first.into_iter().map(EncodedMessage::NetworkRules)).await?;
+                    }
+                    self.messages_of(next, &mut sources, false)
+                }
+                changed = sources.changed() => changed.map_err(ApiError::from),
+                Some(message) = slot.control.recv() => Ok(vec![EncodedMessage::Plain(message)]),
+                Some(messages) = OptionFuture::from(policies.as_mut().map(AgentPolicies::next)) => {
+                    Ok(messages.into_iter().map(EncodedMessage::NetworkRules).collect())
+                }
+            };
+            match messages {
+                Ok(messages) => self.send_all(messages).await?,
+                Err(error) => return Some(error.into()),
+            }
+        }
+    }
+
+    async fn send_tables(&self, mut agent_routes: AgentRoutes, mut rules: Option<AgentRules>) -> Option<Status> {
+        // The clone reports the present table as changed, because nobody has read the original receiver. So each
+        // session sends the table at its start.
+        let mut routes = self.shared.routes.clone();
+        let mut servers = self.shared.sessions.servers.subscribe();
+        // The agent got the list of API servers when it registered. More servers may have started since then, so the
+        // session sends the list again unless this server is the only one.
+        if servers.borrow().len() > 1 {
+            servers.mark_changed();
+        }
+        loop {
+            // All arms are cancel safe.
+            let message = tokio::select! {
+                biased;
+                Ok(()) = routes.changed() => {
+                    let table = Arc::clone(&routes.borrow_and_update());
+                    agent_routes.update(table, self.node)
+                }
+                Some(message) = OptionFuture::from(rules.as_mut().map(AgentRules::next)) => message,
+                Ok(()) = servers.changed() => {
+                    let message = server_message::Message::ApiServers(self.shared.api_servers());
+                    EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))
+                }
+                () = self.out.closed() => return None,
+            };
+            self.send_all([message]).await?;
+        }
+    }
+
+    /// `None`: the stream has ended.
+    async fn send_all(&self, messages: impl IntoIterator<Item = EncodedMessage>) -> Option<()> {
+        for message in messages {
+            self.out.send(Ok(message)).await.ok()?;
+        }
+        Some(())
+    }
+
+    /// The messages for the next events of the pods' watch.
+    fn messages_of(
+        &self,
+        next: Result<Vec<Delivery>, Cut>,
+        sources: &mut Sources,
+        is_snapshot: bool,
+    ) -> Result<Vec<EncodedMessage>, ApiError> {
+        let deliveries = next?;
+        self.resizes.note(&deliveries);
+        self.sent_revision.send_replace(deliveries.last().map_or(0, |last| last.revision));
+        pod_messages(sources, deliveries, is_snapshot)
+    }
+
+    /// Writes the newest report of each pod. Runs until it is dropped.
+    async fn store(&self) -> Option<Status> {
+        if !self.is_stored_as_connected().await {
+            // Writes of the node are rare. They are boxed, so that no session keeps memory for them.
+            Box::pin(self.retry_write(|| self.store_node(None))).await;
+        }
+        loop {
+            let (node, pods) = self.reports.take().await;
+            if let Some(status) = node {
+                Box::pin(self.retry_write(|| self.store_node(Some(&status)))).await;
+            }
+            futures_util::stream::iter(pods)
+                .for_each_concurrent(MAX_CONCURRENT_WRITES, |report| self.store_pod(report))
+                .await;
+        }
+    }
+
+    /// Whether the Node object had a Ready condition and no mark of silence after the session's record was
+    /// written. A mark that another server has prepared before then cannot be written any more.
+    async fn is_stored_as_connected(&self) -> bool {
+        let cache = &self.shared.registry.cache;
+        let is_connected = |node: &Node| node.condition("Ready").is_some() && !is_marked_silent(node);
+        cache.reach(self.guard.revision).await.is_ok()
+            && cache.get(Kind::Node, self.node).is_some_and(|entry| entry.object.as_node().is_some_and(is_connected))
+    }
+
+    /// Grants resizes that wait for free resources, by the priority of their pods. It tries again when the waiting
+    /// resizes or the node's ledger (the store's record of its used resources) have changed. Runs until it is dropped.
+    async fn grant(&self) -> Option<Status> {
+        let registry = &self.shared.registry;
+        let mut last_attempt = (0, 0);
+        loop {
+            let (resizes, version) = self.resizes.wait().await;
+            let ledger = registry.cache.ledgers(std::iter::once(self.node)).into_iter().flatten().next();
+            let now = (ledger.map_or(0, |(_, revision)| revision), version);
+            if now != last_attempt {
+                for key in resizes {
+                    match Box::pin(registry.grant_resize(&key)).await {
+                        Ok(true) => self.resizes.forget(&key),
+                        Ok(false) => {}
+                        Err(error) => tracing::debug!(node = self.node, key, %error, "a resize waits on"),
+                    }
+                }
+                last_attempt = now;
+            }
+            tokio::time::sleep(GRANT_PAUSE).await;
+        }
+    }
+
+    /// Repeats a write until it succeeds. Returns an error only if another attempt would give the same error.
+    async fn retry_write<F: Future<Output = Result<(), ApiError>>>(&self, write: impl Fn() -> F) -> Option<ApiError> {
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+        loop {
+            match write().await {
+                Ok(()) => return None,
+                Err(
+                    ApiError::Unavailable(_)
+                    | ApiError::Stale { .. }
+                    // A full store will have space again, and then the report must be written.
+                    | ApiError::Store(
+                        StoreError::Unavailable { .. } | StoreError::Uncertain { .. } | StoreError::Full { .. },
+                    ),
+                ) => tokio::time::sleep(backoff.next_wait()).await,
+                Err(ApiError::Overtaken(_)) => {
+                    self.overtaken.notify_one();
+                    // The session ends now, which drops this call.
+                    std::future::pending::<()>().await;
+                }
+                Err(error) => {
+                    tracing::debug!(node = self.node, %error, "a report is refused");
+                    return Some(error);
+                }
+            }
+        }
+    }
+
+    async fn store_node(&self, reported: Option<&NodeStatus>) -> Result<(), ApiError> {
+        let now = self.shared.registry.now();
+        let (mut silent_seconds, mut was_shut_down) = (None, false);
+        let written = self.shared.registry.modify_while(Kind::Node, self.node, Some(self.guard), |object| {
+            let Some(old) = object.as_node() else { return Ok(Verdict::Keep) };
+            silent_seconds = outage::end(old, now);
+            was_shut_down = minipod_proto::node_loss::is_shut_down(old);
+            let mut node = old.clone();
+            let status = match reported {
+                Some(reported) => connected_status(reported.clone(), Some(old.status()), now),
+                // A session has begun. The node's last status still holds, but the node is not silent any more.
+                None => {
+                    let mut status = old.status().clone();
+                    if is_marked_silent(old) {
+                        status.set_condition("Ready", "True", CONNECTED.0, CONNECTED.1, now);
+                    }
+                    connected_status(status, Some(old.status()), now)
+                }
+            };
+            if same_but_for_heartbeats(&status, old.status()) {
+                return Ok(Verdict::Keep);
+            }
+            node.status = Some(status);
+            minipod_proto::node_loss::clear_unreachable(&mut node);
+            follow_pressure(&mut node, now);
+            Ok(Verdict::put(node))
+        });
+        let node = written.await?.object;
+        outage::tell_end(&self.shared.recorder, node.meta(), silent_seconds);
+        shutdown::tell_change(&self.shared.recorder, was_shut_down, &node);
+        Ok(())
+    }
+
+    async fn store_pod(&self, report: Report) {
+        let refused = match keys::object_key(Kind::Pod, &report.namespace, &report.name) {
+            Ok(key) => self.retry_write(|| self.write_report(&key, &report)).await,
+            Err(error) => Some(error),
+        };
+        let ack = PodStatusAck {
+            uid: report.uid,
+            sequence: report.sequence,
+            error: refused.map(|error| error.to_string()).unwrap_or_default(),
+        };
+        // If the stream has ended, `send` notices it.
+        let message = Box::new(ServerMessage { message: Some(server_message::Message::PodStatusAck(ack)) });
+        let _ = self.control.send(message).await;
+    }
+
+    async fn write_report(&self, key: &str, report: &Report) -> Result<(), ApiError> {
+        if let Some(usual) = self.as_usual(key, report)
+            && let Some(revision) = self.shared.registry.write_usual_report(usual, self.guard).await?
+        {
+            self.until_sent(revision).await;
+            return Ok(());
+        }
+        // The future is boxed, because otherwise its size would add to every report.
+        Box::pin(self.write_any_report(key, report)).await
+    }
+
+    /// `None` if the report needs [`Session::write_any_report`], which also finds the reason to refuse it.
+    fn as_usual(&self, key: &str, report: &Report) -> Option<UsualReport> {
+        let pod = self.shared.registry.cache.get_brief(Kind::Pod, key)?;
+        if report.finished || *pod.outline.uid != report.uid || pod.node() != self.node {
+            return None;
+        }
+        let status = decode_status(report.status.as_ref()?).ok().filter(|status| !is_stopped_by_shutdown(status))?;
+        UsualReport::new(&pod, status)
+    }
+
+    async fn write_any_report(&self, key: &str, report: &Report) -> Result<(), ApiError> {
+        let registry = &self.shared.registry;
+        let mut is_stopped = false;
+        if let Some(status) = &report.status {
+            let written = registry.modify_while(Kind::Pod, key, Some(self.guard), |object| {
+                let pod = self.reported_pod(object, report)?;
+                let status = decode_status(status)?;
+                is_stopped = is_stopped_by_shutdown(&status);
+                let status = merge_report(pod, status);
+                Ok(if pod.status.as_ref() == Some(&status) {
+                    Verdict::Keep
+                } else {
+                    Verdict::put(with_status(pod, status))
+                })
+            });
+            self.until_sent(written.await?.revision).await;
+        }
+        if !report.finished {
+            let session = (self.node, self.guard, self.renewals.boot_id.as_str());
+            if is_stopped {
+                shutdown::move_pod((registry, &self.shared.recorder), session, key, &report.uid).await?;
+            }
+            return Ok(());
+        }
+        // The agent reports the end of a pod only once, so this decision must not rest on a cache that lacks the pod's
+        // deletion mark. `modify_while` ensures that: before it accepts `Keep`, it checks the pod in the store.
+        let removed = registry.modify_while(Kind::Pod, key, Some(self.guard), |object| {
+            let pod = self.reported_pod(object, report)?;
+            Ok(if pod.is_terminating() { delete::give_up(object, None, registry.now()) } else { Verdict::Keep })
+        });
+        removed.await.map(drop)
+    }
+
+    /// Waits up to `ACK_DELAY` until the session sends the pod's change with this revision to the agent. The change and
+    /// the report's acknowledgement can then share one packet.
+    async fn until_sent(&self, revision: i64) {
+        // After the time limit the acknowledgement goes alone.
+        let _ =
+            tokio::time::timeout(ACK_DELAY, self.sent_revision.subscribe().wait_for(|sent| *sent >= revision)).await;
+    }
+
+    /// The pod of the report, if it still exists and is bound to this node.
+    fn reported_pod<'p>(&self, object: &'p Object, report: &Report) -> Result<&'p Pod, ApiError> {
+        let pod = object.as_pod().filter(|_| object.meta().uid == report.uid);
+        let pod = pod.ok_or_else(|| {
+            let (key, uid) = (object.key(), &object.meta().uid);
+            ApiError::Precondition(format!("pod {key} has the uid {uid}, not {}: the one reported is gone", report.uid))
+        })?;
+        if pod.node_name() != Some(self.node) {
+            let (key, node) = (object.key(), pod.node_name().unwrap_or("no node"));
+            return Err(ApiError::Precondition(format!("pod {key} is bound to {node}, not to {}", self.node)));
+        }
+        Ok(pod)
+    }
+}
+
+/// The messages for changes of pods. Objects that a pod refers to come before the pod. Removals of objects that no pod
+/// needs any more come last.
+fn pod_messages(
+    sources: &mut Sources,
+    deliveries: Vec<Delivery>,
+    snapshot: bool,
+) -> Result<Vec<EncodedMessage>, ApiError> {
+    let mut messages = Vec::new();
+    for delivery in &deliveries {
+        let Some(entry) = &delivery.entry else { continue };
+        if delivery.kind == Type::Deleted {
+            sources.pod_gone(&entry.outline.uid);
+        } else {
+            messages.extend(sources.before(entry)?);
+        }
+    }
+    if snapshot {
+        messages.push(EncodedMessage::Snapshot(deliveries.into_iter().filter_map(|one| one.entry).collect()));
+    } else {
+        messages.extend(deliveries.into_iter().filter_map(pod_message));
+    }
+    messages.extend(sources.unneeded());
+    Ok(messages)
+}
+
+fn pod_message(delivery: Delivery) -> Option<EncodedMessage> {
+    let entry = delivery.entry?;
+    if delivery.kind != Type::Deleted {
+        return Some(EncodedMessage::Upsert(entry));
+    }
+    let meta = entry.object.meta();
+    let gone = PodGone { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
+    Some(EncodedMessage::Plain(Box::new(ServerMessage { message: Some(server_message::Message::PodGone(gone)) })))
+}
+
+/// A copy of the pod with another status.
+fn with_status(pod: &Pod, status: PodStatus) -> Pod {
+    let (api_version, kind) = (pod.api_version.clone(), pod.kind.clone());
+    Pod { api_version, kind, metadata: pod.metadata.clone(), spec: pod.spec.clone(), status: Some(status) }
+}
+
+fn same_but_for_heartbeats(new: &NodeStatus, old: &NodeStatus) -> bool {
+    let without_heartbeats = |status: &NodeStatus| {
+        let mut status = status.clone();
+        status.conditions.iter_mut().for_each(|condition| condition.last_heartbeat_time = None);
+        status
+    };
+    without_heartbeats(new) == without_heartbeats(old)
+}
+
+/// The node's pods whose resize waits for free resources.
+#[derive(Default)]
+struct WaitingResizes {
+    /// The priority of each pod, by key, and a number that grows when the watch reports a waiting pod.
+    waiting: Mutex<(HashMap<String, i32>, u64)>,
+    more: Notify,
+}
+
+impl WaitingResizes {
+    fn note(&self, deliveries: &[Delivery]) {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        for delivery in deliveries {
+            let Some(pod) = &delivery.entry else { continue };
+            if let Some(priority) = pod.outline.waiting_resize_priority.filter(|_| delivery.kind != Type::Deleted) {
+                waiting.0.insert(pod.key.clone(), priority);
+                waiting.1 += 1;
+                self.more.notify_one();
+            } else if !waiting.0.is_empty() {
+                waiting.0.remove(&pod.key);
+            }
+        }
+    }
+
+    fn forget(&self, key: &str) {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).0.remove(key);
+    }
+
+    /// Waits until there are waiting pods. Returns their keys, by descending priority, and the number of changes.
+    async fn wait(&self) -> (Vec<String>, u64) {
+        loop {
+            {
+                let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+                if !waiting.0.is_empty() {
+                    let mut all: Vec<(i32, &String)> =
+                        waiting.0.iter().map(|(key, priority)| (priority.saturating_neg(), key)).collect();
+                    all.sort();
+                    return (all.into_iter().map(|(_, key)| key.clone()).collect(), waiting.1);
+                }
+            }
+            self.more.notified().await;
+        }
+    }
+}

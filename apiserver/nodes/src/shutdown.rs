@@ -1,0 +1,60 @@
+//! Handles the shutdown of a node's machine: records events about it, and moves the movable pods at once, without
+//! waiting until the node counts as lost.
+//!
+//! A *movable* pod must never run twice. Its agent reports that the pod is stopped only after it has given up the pod's
+//! *lease*, the permission to run, and that agent never starts the pod again. A later agent needs a new lease, and gets
+//! one only in a new *session*. The transaction of the move fails once such a session has begun.
+
+use minipod_apiserver_storage::{Guard, error::ApiError};
+use minipod_apiserver_write::{
+    events::Recorder,
+    registry::{Registry, Verdict, successor},
+};
+use minipod_proto::{
+    Kind, Resource,
+    node_loss::{self, SHUTDOWN},
+    v1::{Node, Object, Pod},
+};
+
+/// Records an event if a write of the node has begun or ended its shutdown.
+pub(super) fn tell_change(recorder: &Recorder, was_shut_down: bool, node: &Object) {
+    let (reason, message) = match (was_shut_down, node.as_node().is_some_and(node_loss::is_shut_down)) {
+        (false, true) => (SHUTDOWN, "the machine shuts down: the node takes no new pods and ends its pods"),
+        (true, false) => ("NodeConnected", "the node's agent is connected again after the shutdown"),
+        _ => return,
+    };
+    recorder.of_node(node.meta(), ("Normal", reason, message.to_owned()));
+}
+
+/// Replaces a pod that its agent has reported as stopped with a new pod that has no node, if the pod may leave at once.
+/// `session` is the guard of the session that brought the report, and `boot_id` identifies the agent's machine.
+pub(super) async fn move_pod(
+    (registry, recorder): (&Registry, &Recorder),
+    (node, session, boot_id): (&str, &Guard, &str),
+    key: &str,
+    uid: &str,
+) -> Result<(), ApiError> {
+    // Another machine with the same node name may hold the lease and run the pod. Earlier sessions cannot change the
+    // lease once this session has begun, so it is enough that the cache reaches this session's revision.
+    registry.cache.reach(session.revision).await?;
+    if registry.cache.lease_of(node).is_none_or(|lease| lease.boot_id != boot_id) {
+        return Ok(());
+    }
+    let Some(entry) = registry.cache.get(Kind::Node, node) else { return Ok(()) };
+    let now = registry.now();
+    let leaves = |pod: &Pod, node: &Node| node_loss::leaves_at_shutdown(pod, node, now) == Ok(true);
+    let mut is_moved = false;
+    let written = registry.modify_while(Kind::Pod, key, Some(session), |object| {
+        // A pod that is being deleted is not moved. It is removed when the agent reports that it has ended.
+        let pod = object.as_pod().filter(|pod| pod.uid() == uid && !pod.is_terminating());
+        let pod = pod.filter(|pod| entry.object.as_node().is_some_and(|node| leaves(pod, node)));
+        is_moved = pod.is_some();
+        pod.map_or(Ok(Verdict::Keep), |pod| successor(pod, now).map(|(new, _span)| Verdict::put(new)))
+    });
+    let new = written.await?.object;
+    if is_moved {
+        let message = format!("node {node} shuts down: this pod replaces the one with the uid {uid}");
+        recorder.of_pod(new.meta(), ("Normal", "Moved", message));
+    }
+    Ok(())
+}

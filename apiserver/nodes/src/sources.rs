@@ -1,0 +1,157 @@
+//! Sends a node the *sources* of its pods: the ConfigMaps, Secrets and volume claims that they refer to. A source is
+//! sent before its pod, and again whenever it changes.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use futures_util::future::select_all;
+use minipod_apiserver_cache::{Cache, Cut, Delivery, Filter, Subscription, entry::Entry, wire::EncodedMessage};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{
+    Kind,
+    references::Reference,
+    v1::{ServerMessage, SourceGone, object, server_message, watch_event::Type},
+};
+
+/// The kind and `namespace/name` of an object.
+type Source = (Kind, String);
+
+/// The sources that one session has sent, and the watches for their changes. Only the kinds and namespaces that the
+/// node's pods refer to are watched.
+pub struct Sources {
+    cache: Arc<Cache>,
+    /// The objects that each pod refers to, by the pod's uid.
+    wanted: HashMap<String, BTreeSet<Source>>,
+    /// The objects that were sent, with their revisions.
+    sent_revision: BTreeMap<Source, i64>,
+    /// The watches, by kind and namespace.
+    watches: BTreeMap<(Kind, String), Subscription>,
+}
+
+impl Sources {
+    /// The state of a session that has sent nothing yet.
+    pub fn new(cache: Arc<Cache>) -> Sources {
+        Sources { cache, wanted: HashMap::new(), sent_revision: BTreeMap::new(), watches: BTreeMap::new() }
+    }
+
+    /// Records which sources a pod needs, and starts to watch them. Returns the messages that must be sent before the
+    /// pod.
+    ///
+    /// # Errors
+    /// When the objects cannot be watched.
+    pub fn before(&mut self, pod: &Entry) -> Result<Vec<EncodedMessage>, ApiError> {
+        let (namespace, uid) = (pod.namespace(), &*pod.outline.uid);
+        let source = |reference: &Reference| match reference {
+            Reference::ConfigMap(name) => (Kind::ConfigMap, format!("{namespace}/{name}")),
+            Reference::Secret(name) => (Kind::Secret, format!("{namespace}/{name}")),
+            Reference::Claim(name) => (Kind::PersistentVolumeClaim, format!("{namespace}/{name}")),
+        };
+        let wanted: BTreeSet<Source> = pod.outline.references.iter().map(source).collect();
+        let mut messages = Vec::new();
+        for (kind, key) in &wanted {
+            let watch_key = (*kind, namespace.to_owned());
+            if !self.watches.contains_key(&watch_key) {
+                // The watch begins before the object is read, so that no change in between is lost.
+                let filter = Filter::parse(*kind, namespace, "", "")?;
+                let changes = self.cache.subscribe(*kind, filter, self.cache.revision())?;
+                self.watches.insert(watch_key, changes);
+            }
+            if let Some(entry) = self.cache.get(*kind, key) {
+                messages.extend(self.message_if_newer(*kind, &entry));
+            }
+        }
+        if wanted.is_empty() {
+            self.wanted.remove(uid);
+        } else {
+            self.wanted.insert(uid.to_owned(), wanted);
+        }
+        Ok(messages)
+    }
+
+    /// Records that a pod is gone. [`Sources::unneeded`] then removes the sources that only this pod needed.
+    pub fn pod_gone(&mut self, uid: &str) {
+        self.wanted.remove(uid);
+    }
+
+    /// Forgets the sources that were sent and that no pod needs any more, and ends unneeded watches. Returns the
+    /// messages that tell the agent to drop these sources.
+    pub fn unneeded(&mut self) -> Vec<EncodedMessage> {
+        if self.sent_revision.is_empty() && self.watches.is_empty() {
+            return Vec::new();
+        }
+        let wanted: BTreeSet<&Source> = self.wanted.values().flatten().collect();
+        let gone: Vec<Source> = self.sent_revision.keys().filter(|source| !wanted.contains(source)).cloned().collect();
+        self.watches.retain(|(kind, namespace), _| {
+            wanted.iter().any(|(other, key)| other == kind && namespace_of(key) == namespace)
+        });
+        self.sent_revision.retain(|source, _| !gone.contains(source));
+        gone.into_iter().map(|(kind, key)| gone_message(kind, &key)).collect()
+    }
+
+    /// Waits for the next changes of needed objects. Cancel safe, as [`Subscription::next`] is.
+    pub async fn changed(&mut self) -> Result<Vec<EncodedMessage>, Cut> {
+        if self.watches.is_empty() {
+            return std::future::pending().await;
+        }
+        let (kind, deliveries) = {
+            let waiting = self.watches.iter_mut().map(|((kind, _), changes)| {
+                let kind = *kind;
+                Box::pin(async move { changes.next().await.map(|deliveries| (kind, deliveries)) })
+            });
+            select_all(waiting).await.0?
+        };
+        Ok(deliveries.into_iter().filter_map(|delivery| self.change(kind, delivery)).collect())
+    }
+
+    fn change(&mut self, kind: Kind, delivery: Delivery) -> Option<EncodedMessage> {
+        let entry = delivery.entry?;
+        let source = (kind, entry.key.clone());
+        if !self.wanted.values().any(|wanted| wanted.contains(&source)) {
+            return None;
+        }
+        if delivery.kind == Type::Deleted {
+            // If the deletion is older than the object that was sent, the object was created again in the meantime.
+            if self.sent_revision.get(&source).is_some_and(|sent_revision| *sent_revision > entry.revision) {
+                return None;
+            }
+            return self.sent_revision.remove(&source).map(|_| gone_message(kind, &source.1));
+        }
+        self.message_if_newer(kind, &entry)
+    }
+
+    fn message_if_newer(&mut self, kind: Kind, entry: &Entry) -> Option<EncodedMessage> {
+        let source = (kind, entry.key.clone());
+        if self.sent_revision.get(&source).is_some_and(|sent_revision| *sent_revision >= entry.revision) {
+            return None;
+        }
+        self.sent_revision.insert(source, entry.revision);
+        let message = match &entry.object.kind {
+            Some(object::Kind::ConfigMap(map)) => server_message::Message::ConfigMap(map.clone()),
+            Some(object::Kind::Secret(secret)) => server_message::Message::Secret(secret.clone()),
+            Some(object::Kind::PersistentVolumeClaim(claim)) => {
+                let mut claim = claim.clone();
+                // Agents before 0.1.2 would make an empty directory for a lost claim. Without the uid they cannot.
+                if claim.is_lost() {
+                    claim.metadata.get_or_insert_default().uid.clear();
+                }
+                server_message::Message::Claim(claim)
+            }
+            _ => return None,
+        };
+        Some(plain(message))
+    }
+}
+
+fn namespace_of(key: &str) -> &str {
+    key.split_once('/').map_or("", |(namespace, _)| namespace)
+}
+
+fn gone_message(kind: Kind, key: &str) -> EncodedMessage {
+    let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+    let gone = SourceGone { kind: kind.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() };
+    plain(server_message::Message::SourceGone(gone))
+}
+
+fn plain(message: server_message::Message) -> EncodedMessage {
+    EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))
+}

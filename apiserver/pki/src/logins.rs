@@ -1,0 +1,121 @@
+//! The kubeconfig files that an API server keeps for its own machine: for the administrator, and for a scheduler.
+
+use std::{
+    error::Error,
+    path::Path,
+    sync::{Mutex, PoisonError},
+    time::SystemTime,
+};
+
+use minipod_identity::{
+    Certificate,
+    authority::{Authority, Subject, YEAR},
+    kubeconfig::{Kubeconfig, ResolvedContext},
+    tls::Trust,
+    user::{MASTERS, SCHEDULER},
+};
+
+use crate::Directory;
+
+/// For each kubeconfig: the file's name, the user, and the user's group (empty: none).
+const LOGINS: [(&str, &str, &str); 2] = [("admin.conf", "admin", MASTERS), ("scheduler.conf", SCHEDULER, "")];
+
+/// Two tasks read the files and write them again. Neither may undo the change of the other.
+static CHANGE: Mutex<()> = Mutex::new(());
+
+/// Writes the files that are missing or outdated. `server` is the URL of this API server. A file keeps its other
+/// servers.
+///
+/// # Errors
+/// When a certificate cannot be issued, or a file cannot be written.
+pub fn renew(
+    authority: &Authority,
+    directory: &Directory,
+    server: &str,
+    now: SystemTime,
+) -> Result<(), Box<dyn Error>> {
+    let _changing = CHANGE.lock().unwrap_or_else(PoisonError::into_inner);
+    for (file, user, group) in LOGINS {
+        let present = read(&directory.0.join(file), authority);
+        if present.as_ref().is_some_and(|present| is_current(present, server, now)) {
+            continue;
+        }
+        let others = present.into_iter().flat_map(|present| present.other_servers).filter(|other| other != server);
+        let servers: Vec<String> = std::iter::once(server.to_owned()).chain(others).collect();
+        let subject = Subject { name: user.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime: YEAR };
+        let login = Kubeconfig::new(&servers, authority.certificate(), user, &authority.issue(&subject, now)?);
+        directory.write_login(file, &login.to_yaml())?;
+    }
+    Ok(())
+}
+
+/// Makes the existing files name the cluster's API servers, which have these URLs. The server of this machine stays
+/// the first one, and the certificates stay too.
+///
+/// # Errors
+/// When a file cannot be written.
+pub fn set_servers(authority: &Authority, directory: &Directory, servers: &[String]) -> Result<(), Box<dyn Error>> {
+    let _changing = CHANGE.lock().unwrap_or_else(PoisonError::into_inner);
+    for (file, user, _) in LOGINS {
+        let Some(mut context) = read(&directory.0.join(file), authority) else { continue };
+        let before = std::mem::take(&mut context.other_servers);
+        context.add_servers(servers.iter().cloned());
+        if let Some(own) = &context.login.certificate
+            && context.other_servers != before
+        {
+            let login = Kubeconfig::new(&context.servers(), authority.certificate(), user, own);
+            directory.write_login(file, &login.to_yaml())?;
+        }
+    }
+    Ok(())
+}
+
+/// The current context of a file, if the file is a kubeconfig of this CA.
+fn read(path: &Path, authority: &Authority) -> Option<ResolvedContext> {
+    let context = Kubeconfig::read(path).and_then(|file| file.resolve(None, path, None)).ok()?;
+    (context.login.trust == Trust::Authorities(authority.certificate().to_owned())).then_some(context)
+}
+
+/// Whether a context is for this server, and need not be renewed yet.
+fn is_current(context: &ResolvedContext, server: &str, now: SystemTime) -> bool {
+    let certificate = context.login.certificate.as_ref().and_then(|own| Certificate::from_pem(&own.certificate).ok());
+    context.login.server == server && certificate.is_some_and(|certificate| certificate.renew_at() > now)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_administrators_login_is_renewed_after_two_thirds_of_a_year() {
+        let (dir, now) = (tempfile::tempdir().expect("a directory"), SystemTime::now());
+        let (authority, directory) = (Authority::create(now).expect("a CA"), Directory(dir.path().to_owned()));
+        let [first, early, late] = [0, 230, 250].map(|days| {
+            let then = now + Duration::from_secs(days * 86_400);
+            renew(&authority, &directory, "https://localhost:1", then).expect("written");
+            std::fs::read(dir.path().join("admin.conf")).expect("the file")
+        });
+        assert!(first == early && first != late);
+    }
+
+    #[test]
+    fn the_login_names_the_other_servers_also_after_a_renewal() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let now = SystemTime::now();
+        let authority = Authority::create(now).expect("a CA");
+        let directory = Directory(dir.path().to_owned());
+        let present = || read(&dir.path().join("admin.conf"), &authority).expect("a login");
+        renew(&authority, &directory, "https://b:1", now).expect("written");
+        let alone = present();
+
+        set_servers(&authority, &directory, &["https://a:1", "https://b:1"].map(str::to_owned)).expect("written");
+        assert_eq!(present().servers(), ["https://b:1", "https://a:1"]);
+        assert_eq!(present().login, alone.login);
+        renew(&authority, &directory, "https://moved:1", now).expect("written");
+        assert_eq!(present().servers(), ["https://moved:1", "https://a:1"]);
+        set_servers(&authority, &directory, &[]).expect("written");
+        assert_eq!(present().servers(), ["https://moved:1"]);
+    }
+}

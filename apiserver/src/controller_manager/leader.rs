@@ -1,0 +1,87 @@
+//! Elects the *leader*: the one API server that performs the controllers' writes.
+//!
+//! A server that has something to write puts its name into one key of the store, and renews the key as long as it has
+//! more to write. So an idle cluster writes nothing. Another server takes over when it has seen no renewal for one
+//! *term*, measured by its own clock.
+//!
+//! A server that freezes in the middle of a plan may finish it later. This does no lasting harm:
+//!
+//! - Each change compares the object's revision or uid.
+//! - Pods of Jobs and StatefulSets have fixed names, so a second creation fails.
+//! - The other controllers delete their surplus pods.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::LeaderSeen;
+use minipod_apiserver_storage::{Guard, Outcome, Write, keys};
+use minipod_apiserver_tunnels::sessions::Identity;
+use minipod_apiserver_write::registry::Registry;
+use tokio::sync::Mutex;
+
+/// The minimum and maximum of the term: the time after a renewal during which no other server takes over.
+const TERM: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
+
+pub(super) struct Leader {
+    registry: Arc<Registry>,
+    /// This server's id and address, with a blank between them.
+    name: String,
+    term: Duration,
+    /// The revision that the leader key had when this server first looked at it; 0 if the key did not exist.
+    found: OnceLock<i64>,
+    /// When this server has sent its last renewal that succeeded.
+    renewed: Mutex<Option<Instant>>,
+}
+
+impl Leader {
+    pub fn new(registry: Arc<Registry>, server: &Identity, node_grace: Duration) -> Leader {
+        let (name, term) = (format!("{} {}", server.id, server.relay), (node_grace * 2 / 3).clamp(TERM.0, TERM.1));
+        Leader { registry, name, term, found: OnceLock::new(), renewed: Mutex::default() }
+    }
+
+    /// Whether no other server leads, as far as the cache knows.
+    pub fn may_lead(&self) -> bool {
+        self.registry.cache.trouble().is_none() && self.is_free(self.registry.cache.leader().as_ref())
+    }
+
+    fn is_free(&self, seen: Option<&LeaderSeen>) -> bool {
+        let found = *self.found.get_or_init(|| seen.map_or(0, |seen| seen.revision));
+        seen.is_none_or(|seen| {
+            // If the key is unchanged since this server's start and has this server's address, the previous process of
+            // this server wrote it. That process has ended, so there is no need to wait.
+            let is_predecessor = seen.revision == found && seen.holder.split(' ').nth(1) == self.name.split(' ').nth(1);
+            seen.holder == self.name || is_predecessor || seen.at.elapsed() > self.term
+        })
+    }
+
+    /// Takes or renews the lead if that is needed. Returns whether a plan that was made just now may be performed.
+    pub async fn confirm(&self) -> bool {
+        let mut renewed = self.renewed.lock().await;
+        let seen = self.registry.cache.leader();
+        let is_ours = seen.as_ref().is_some_and(|seen| seen.holder == self.name);
+        if is_ours && renewed.is_some_and(|at| at.elapsed() < self.term / 3) {
+            return true;
+        } else if !self.is_free(seen.as_ref()) {
+            return false;
+        }
+        let (sent, guard) = (Instant::now(), Guard::new(keys::leader(), seen.map_or(0, |seen| seen.revision)));
+        let written =
+            self.registry.storage.txn(vec![guard], vec![Write::Put(keys::leader(), self.name.clone().into())]).await;
+        let Ok(Outcome::Done { revision }) = written else { return false };
+        *renewed = self.registry.cache.reach(revision).await.ok().map(|()| sent);
+        // Right after a takeover this returns false, because the plan may have missed the previous leader's last
+        // writes.
+        is_ours && renewed.is_some()
+    }
+
+    /// Lets the next server take over at once.
+    pub async fn resign(&self) {
+        if let Some(own) = self.registry.cache.leader().filter(|seen| seen.holder == self.name) {
+            let (guard, gone) = (Guard::new(keys::leader(), own.revision), Write::Delete(keys::leader()));
+            // If this fails, the next server only waits longer.
+            let _ = self.registry.storage.txn(vec![guard], vec![gone]).await;
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Runs the controllers of the crate minipod-controllers on this server's cache and registry.
+//!
+//! ```text
+//!  cache ──changes──▶ Triggers ──tasks──▶ queue ──▶ plan ──▶ brake ──writes──▶ perform ──▶ store ──▶ cache
+//! ```
+//!
+//! Every API server collects the tasks, but only the [`leader`] performs them. So another server can take over without
+//! reading all objects again. A task counts as *running* until the cache shows its writes, so that the task's next plan
+//! sees these writes.
+
+mod leader;
+mod perform;
+mod queue;
+mod setup;
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use leader::Leader;
+use minipod_apiserver_cache::{Cache, States, entry::Entry};
+use minipod_apiserver_grpc::usage::UsageApi;
+use minipod_apiserver_tunnels::sessions::Identity;
+use minipod_apiserver_write::chain::Writes;
+use minipod_component_base::shutdown::Shutdown;
+use minipod_controllers::{Moment, Plan, Task, Triggers, View, autoscaler, brake::Brake};
+use minipod_identity::{User, user::MASTERS};
+use minipod_proto::{
+    Kind,
+    v1::{Time, UsageRequest, usage_server::Usage},
+};
+use queue::{Outcome, Queue};
+use tokio::task::JoinSet;
+
+/// The user that webhooks see in the controllers' writes. It has the same name as in Kubernetes, because some webhooks
+/// check for that name.
+const USER: &str = "system:kube-controller-manager";
+/// Maximum number of tasks that run at the same time: about as many writes fit into one transaction of the store.
+const TASKS_AT_ONCE: usize = 128;
+/// Pause between two checks whether this server may take over.
+const STANDBY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The parts that all tasks use.
+pub struct Controllers {
+    writes: Arc<Writes>,
+    usage: UsageApi,
+    user: Arc<User>,
+    leader: Leader,
+    started: Time,
+    /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
+    histories: Mutex<HashMap<String, autoscaler::History>>,
+    /// The brakes that know of writes without effect. A running task takes its brake out.
+    brakes: Mutex<HashMap<Task, Brake>>,
+}
+
+impl Controllers {
+    /// Creates the controllers. Another server takes over within `node_grace` after this server has stopped.
+    pub fn new(writes: Arc<Writes>, usage: UsageApi, server: &Identity, node_grace: Duration) -> Arc<Controllers> {
+        let leader = Leader::new(Arc::clone(&writes.registry), server, node_grace);
+        let user = Arc::new(User::new(USER, [MASTERS.to_owned()]));
+        Arc::new(Controllers {
+            started: writes.registry.now(),
+            writes,
+            usage,
+            user,
+            leader,
+            histories: Mutex::default(),
+            brakes: Mutex::default(),
+        })
+    }
+
+    fn cache(&self) -> &Cache {
+        &self.writes.registry.cache
+    }
+
+    /// Writes the objects that every cluster needs, see [`setup`]. If `is_on` is true, it then runs the controllers
+    /// until the shutdown.
+    pub async fn run(self: Arc<Self>, is_on: bool, shutdown: Shutdown) {
+        let work = async {
+            setup::run(&self.writes.registry, self.started).await;
+            if is_on {
+                self.work().await;
+            }
+        };
+        tokio::select! {
+            () = work => {}
+            () = shutdown.asked() => self.leader.resign().await,
+        }
+    }
+
+    async fn work(self: &Arc<Self>) {
+        let follower = self.cache().follow(|_, _| true);
+        let (mut triggers, mut queue, mut running) = (Triggers::default(), Queue::default(), JoinSet::new());
+        loop {
+            let may_lead = self.leader.may_lead();
+            while may_lead
+                && running.len() < TASKS_AT_ONCE
+                && let Some((task, refusal)) = queue.start_next(Instant::now())
+            {
+                let controllers = Arc::clone(self);
+                running.spawn(async move { (controllers.step(&task, refusal).await, task) });
+            }
+            let wake = match may_lead {
+                true => queue.next_timer().filter(|_| running.len() < TASKS_AT_ONCE),
+                false => Some(Instant::now() + STANDBY_PAUSE),
+            };
+            // All arms are cancel safe.
+            tokio::select! {
+                changes = follower.next() => self.note(changes, &mut triggers, &mut queue).await,
+                Some(Ok((outcome, task))) = running.join_next() => queue.finish(task, outcome, Instant::now()),
+                () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => {}
+            }
+        }
+    }
+
+    /// Queues the tasks that follow from changes. If `changes` is `None`, all objects count as new.
+    async fn note(&self, changes: Option<Vec<States>>, triggers: &mut Triggers, queue: &mut Queue) {
+        let changes = changes.unwrap_or_else(|| {
+            *triggers = Triggers::default();
+            let all = self.cache().in_namespace("").into_iter().flat_map(|(_, entries)| entries);
+            let all = all.filter(|entry| has_own_task(entry));
+            all.map(|entry| (None, Some(entry))).collect()
+        });
+        for (before, after) in changes {
+            let [old, new] = [&before, &after].map(|state| state.as_ref().map(|entry| entry.object.peek_head()));
+            if let (Some(gone), None) = (&before, &after)
+                && let Some(kind) = old.as_ref().and_then(|object| object.kind_of())
+            {
+                queue.forget(kind, &gone.key);
+                self.brakes().remove(&Task::Control(kind, gone.key.clone()));
+                if kind == Kind::HorizontalPodAutoscaler {
+                    self.histories.lock().unwrap_or_else(PoisonError::into_inner).remove(&gone.key);
+                }
+            }
+            if let Some(entry) = after.as_ref().or(before.as_ref()) {
+                self.after_extension(entry).into_iter().for_each(|task| queue.push(task));
+            }
+            triggers.after(self.cache(), old.as_deref(), new.as_deref()).into_iter().for_each(|task| queue.push(task));
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// The tasks that follow from a change of a webhook or a custom kind.
+    fn after_extension(&self, changed: &Entry) -> Vec<Task> {
+        match changed.object.stored_kind() {
+            // The writes that were held back may have an effect now.
+            Kind::MutatingWebhookConfiguration => self.brakes().drain().map(|(task, _)| task).collect(),
+            // An object that named its owner before the owner's kind was defined has no other trigger.
+            Kind::CustomResourceDefinition if changed.outline.is_terminating => {
+                let dependents = self.cache().dependents_of_definition(&changed.key).unwrap_or_default();
+                dependents.iter().map(|entry| Task::Collect(entry.object.stored_kind(), entry.key.clone())).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn brakes(&self) -> MutexGuard<'_, HashMap<Task, Brake>> {
+        self.brakes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the plan of a task and performs it.
+    async fn step(&self, task: &Task, refusal: Option<String>) -> Outcome {
+        let mut brake = self.brakes().remove(task).unwrap_or_default();
+        let refusal = refusal.or_else(|| brake.refusal().map(str::to_owned));
+        let outcome = self.step_with(task, refusal.as_deref(), &mut brake).await;
+        if let Task::Control(kind, key) = task
+            && !brake.is_idle()
+            && self.cache().get_brief(*kind, key).is_some()
+        {
+            self.brakes().insert(task.clone(), brake);
+        }
+        outcome
+    }
+
+    async fn step_with(&self, task: &Task, refusal: Option<&str>, brake: &mut Brake) -> Outcome {
+        let registry = &self.writes.registry;
+        let moment = || Moment { view: self.cache(), now: registry.now(), refusal };
+        let mut plan = match task {
+            Task::Control(Kind::HorizontalPodAutoscaler, key) => self.plan_autoscaler(key).await,
+            _ => minipod_controllers::plan(task, &moment()),
+        };
+        // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
+        if let Task::Control(kind, key) = task
+            && let Some(subject) = View::get(self.cache(), *kind, key)
+        {
+            brake.hold(&mut plan, &subject, &moment());
+        }
+        let wait_ms = |at: Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
+        let again_at = plan.again_at.map(|at| Instant::now() + Duration::from_millis(wait_ms(at).min(3_600_000) + 1));
+        if plan.writes.is_empty() && plan.events.is_empty() && plan.warning.is_none() {
+            return Outcome::Done { again_at };
+        }
+        if !self.leader.confirm().await {
+            return Outcome::Outdated;
+        }
+        let outcome = self.perform(task, plan, brake).await;
+        while registry.catch_up().await.is_err() {
+            tokio::time::sleep(STANDBY_PAUSE).await;
+        }
+        outcome.err().unwrap_or(Outcome::Done { again_at })
+    }
+
+    async fn plan_autoscaler(&self, key: &str) -> Plan {
+        let mut usage = Vec::new();
+        if let Some(label_selector) = autoscaler::selector(key, self.cache()) {
+            let namespace = key.split_once('/').unwrap_or_default().0.to_owned();
+            let request = tonic::Request::new(UsageRequest { namespace, label_selector, ..UsageRequest::default() });
+            // Without usage data the autoscaler changes nothing, and reports that in its status.
+            let nodes = self.usage.pods(request).await.map(|report| report.into_inner().nodes).unwrap_or_default();
+            usage.extend(nodes.into_iter().flat_map(|node| node.containers));
+        }
+        let mut histories = self.histories.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = histories.remove(key).unwrap_or_default();
+        let moment = Moment { view: self.cache(), now: self.writes.registry.now(), refusal: None };
+        let plan = autoscaler::plan(key, (&usage, &mut history), &moment);
+        histories.extend(plan.again_at.map(|_| (key.to_owned(), history)));
+        plan
+    }
+}
+
+/// Whether an object may need a task that no other object triggers. A new node or pod triggers the tasks of workloads
+/// and Services, but these trigger their own tasks too. So only the garbage collector may have to look at it.
+fn has_own_task(entry: &Entry) -> bool {
+    !matches!(entry.object.stored_kind(), Kind::Node | Kind::Pod)
+        || !entry.outline.owners.is_empty()
+        || entry.outline.is_terminating
+}

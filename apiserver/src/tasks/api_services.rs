@@ -1,0 +1,133 @@
+//! Checks the servers of APIServices. It fetches their resources for the discovery, and writes the condition
+//! `Available`. It also publishes the CAs with which these servers check their callers.
+
+use std::{error::Error, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use minipod_apiserver_cache::{Follower, States, entry::Entry};
+use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_write::{
+    extensions::{
+        Extensions,
+        aggregated::{Backend, EXTRA_HEADERS, GROUP_HEADER, Offer, USER_HEADER},
+    },
+    registry::{ANY_WRITE, Changed, Registry},
+};
+use minipod_controllers::Conditions;
+use minipod_identity::{authority::Authority, front_proxy};
+use minipod_proto::{
+    Kind,
+    v1::{ConfigMap, Document, Object, ObjectMeta},
+};
+use serde_json::{Value as Json, json};
+
+/// Pause between two checks while all servers answer.
+const PAUSE: Duration = Duration::from_secs(15);
+/// Pause between two checks while a server does not answer, or a write fails.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// Time limit for the check of one server.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The namespace and the name of the ConfigMap with the CAs. Kubernetes' library for API servers reads it.
+const SETTINGS: (&str, &str) = ("kube-system", "extension-apiserver-authentication");
+
+/// Checks all APIServices again and again. A cluster without any costs nothing.
+pub async fn run(registry: Arc<Registry>, extensions: Arc<Extensions>, pki: PkiSlot) {
+    let (pki, follower) = (pki.wait().await, registry.cache.follow(|kind, _| kind == Kind::APIService));
+    loop {
+        let entries = registry.cache.all(Kind::APIService);
+        let services: Vec<Json> = entries.iter().map(|entry| entry.object.to_json()).collect();
+        let backends: Vec<_> = services.iter().map(Backend::read).collect();
+        let mut writes = Vec::new();
+        if services.iter().any(|json| json["spec"]["service"].is_object()) {
+            writes.push(publish_authorities(&registry, &pki.authority).await);
+        }
+        let checks = join_all(backends.iter().map(|backend| check(&extensions, backend.as_ref()))).await;
+        let conditions: Vec<_> = checks.iter().map(condition).collect();
+        let mut is_well = checks.iter().flatten().all(Result::is_ok);
+        let offers = backends.into_iter().zip(checks).filter_map(|(it, check)| Some((it?.api_version, check?.ok()?)));
+        // A client that has waited for the condition must find the resources, so the offers come first.
+        extensions.set_offers(offers.collect());
+        for (service, condition) in entries.iter().zip(services).zip(conditions) {
+            writes.push(write_condition(&registry, service, condition).await);
+        }
+        for error in writes.into_iter().filter_map(Result::err) {
+            tracing::debug!(%error, "a write for APIServices has failed");
+            is_well = false;
+        }
+        // Both arms are cancel safe.
+        tokio::select! {
+            () = until_spec_changes(&follower) => {}
+            () = tokio::time::sleep(if is_well { PAUSE } else { RETRY_PAUSE }), if !entries.is_empty() => {}
+        }
+    }
+}
+
+/// Ignores changes of the status. Otherwise two API servers that disagree would overwrite each other without a pause.
+async fn until_spec_changes(follower: &Follower) {
+    let spec_revision = |state: &Option<Arc<Entry>>| state.as_ref().map(|entry| entry.spec_revision);
+    let is_of_status = |(before, after): &States| spec_revision(before) == spec_revision(after);
+    while follower.next().await.is_some_and(|changes| changes.iter().all(is_of_status)) {}
+}
+
+/// The result of asking a server; `None` for an APIService that has no server of its own.
+type Check = Option<Result<Offer, String>>;
+
+async fn check(extensions: &Extensions, backend: Option<&Backend>) -> Check {
+    let fetched = tokio::time::timeout(TIMEOUT, extensions.fetch_offer(backend?)).await;
+    Some(fetched.unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs()))))
+}
+
+/// The status, the reason and the message of the condition `Available`.
+fn condition(check: &Check) -> (&'static str, &'static str, String) {
+    match check {
+        None => ("True", "Local", "the API server serves this group itself".to_owned()),
+        Some(Ok(_)) => ("True", "Passed", "the Service answers".to_owned()),
+        Some(Err(why)) => ("False", "FailedDiscoveryCheck", why.clone()),
+    }
+}
+
+type Written = Result<(), Box<dyn Error + Send + Sync>>;
+
+async fn write_condition(
+    registry: &Registry,
+    (entry, mut json): (&Arc<Entry>, Json),
+    (status, reason, message): (&str, &str, String),
+) -> Written {
+    let mut conditions = Conditions::of(&json["status"], registry.now(), None);
+    conditions.set("Available", status, reason, &message);
+    let status = json!({"conditions": conditions.into_json()});
+    if json["status"] != status {
+        json["status"] = status;
+        let mut new = entry.object.clone();
+        new.as_document_mut().into_iter().zip([json]).for_each(|(document, json)| document.set_content(json));
+        registry
+            .rewrite((Kind::APIService, &entry.key, Changed::Status), (false, ANY_WRITE), |_| Ok(new.clone()))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Writes the ConfigMap [`SETTINGS`], and the Role for reading it, which charts bind to their service accounts.
+async fn publish_authorities(registry: &Registry, cluster: &Authority) -> Written {
+    let (namespace, name) = SETTINGS;
+    let list = |text: &str| json!([text]).to_string();
+    let data = [
+        ("client-ca-file", cluster.certificate().to_owned()),
+        ("requestheader-client-ca-file", front_proxy::authority(cluster)?.certificate().to_owned()),
+        ("requestheader-allowed-names", list(front_proxy::CLIENT)),
+        ("requestheader-username-headers", list(USER_HEADER)),
+        ("requestheader-group-headers", list(GROUP_HEADER)),
+        ("requestheader-extra-headers-prefix", list(EXTRA_HEADERS)),
+    ];
+    let meta = ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
+    let data = data.map(|(key, value)| (key.to_owned(), value)).into();
+    registry.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await?;
+    let rule = json!({"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": ["get", "list", "watch"]});
+    let metadata = json!({"namespace": namespace, "name": format!("{name}-reader")});
+    let role = Object::from(Document::from_json(json!({"kind": "Role", "metadata": metadata, "rules": [rule]}))?);
+    if registry.cache.get(Kind::Role, &role.key()).is_none() {
+        registry.create_if_missing(role).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,333 @@
+//! Marks nodes whose agents are silent: sets their Ready condition to `Unknown`, taints them as unreachable, and sets
+//! their pods to not ready. [`super::lost`] then moves pods to other nodes.
+//!
+//! Heartbeats are not written into the store. Each API server knows when it last heard from the nodes that are
+//! connected to it. Every few seconds it writes one key with their names (its *summary*). The other servers count that
+//! write as a contact with these nodes, and take its time from their own clocks. They see the write through their
+//! *feed*, the watch that copies the store's changes into their cache.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_nodes::outage::{self, CONNECTED};
+use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
+use minipod_apiserver_tunnels::sessions::{Ending, SessionLocation, Sessions};
+use minipod_apiserver_write::{
+    events::Recorder,
+    registry::{Registry, Verdict, delete::ORPHAN_GRACE},
+};
+use minipod_component_base::shutdown::Shutdown;
+use minipod_proto::{
+    Kind,
+    node_loss::{self, is_marked_silent},
+    v1::{Node, Object, Pod},
+};
+use prost::Message;
+
+use super::lost::Remover;
+
+/// Another server's summary is deleted when it has not been renewed for this many write intervals.
+const SUMMARY_INTERVALS: u32 = 20;
+
+/// The cleanup after deleted nodes iterates over all nodes several times. So the pause between two cleanups is this
+/// time multiplied by the number of nodes. That bounds the cleanup's share of the CPU in a cluster of any size.
+const TIDY_PAUSE_PER_NODE: Duration = Duration::from_millis(2);
+
+/// Longest pause after a failed attempt to write a summary.
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Watches the nodes and writes this server's summary, until the shutdown. A node is marked when it has been silent for
+/// `grace`.
+pub async fn run(
+    registry: Arc<Registry>,
+    sessions: Arc<Sessions>,
+    recorder: Recorder,
+    grace: Duration,
+    shutdown: Shutdown,
+) {
+    let watcher = Watcher { registry: &registry, sessions: &sessions, recorder: &recorder, grace };
+    // The two loops run concurrently, because it can take long to mark many nodes and their pods. If this server wrote
+    // no summary in the meantime, the other servers would consider its nodes silent.
+    tokio::join!(watcher.watch_nodes(&shutdown), publish_summaries(&registry, &sessions, grace, &shutdown));
+    // Deletes this server's summary, so that the others do not look for nodes here.
+    let gone = Write::Delete(keys::replica(&sessions.identity().id));
+    if let Err(error) = registry.storage.txn(Vec::new(), vec![gone]).await {
+        tracing::debug!(%error, "the summary of sessions stays behind");
+    }
+}
+
+/// Writes this server's summary regularly, until the shutdown.
+async fn publish_summaries(registry: &Registry, sessions: &Sessions, grace: Duration, shutdown: &Shutdown) {
+    let every = (grace / 3).clamp(Duration::from_millis(100), Duration::from_secs(5));
+    loop {
+        // While the feed from the store is broken, a write would fail too.
+        let outcome = match registry.cache.trouble() {
+            None => write_summary(registry, sessions, every).await,
+            Some(trouble) => Err(ApiError::Unavailable(trouble)),
+        };
+        if let Err(error) = &outcome {
+            tracing::debug!(%error, "the summary of sessions is not written");
+        }
+        // Cancel safe: a sleep.
+        tokio::select! {
+            () = tokio::time::sleep(if outcome.is_ok() { every } else { every.min(MAX_RETRY_PAUSE) }) => {}
+            () = shutdown.asked() => return,
+        }
+    }
+}
+
+/// Checks the nodes for silence.
+struct Watcher<'a> {
+    registry: &'a Registry,
+    sessions: &'a Sessions,
+    recorder: &'a Recorder,
+    /// How long a node may be silent.
+    grace: Duration,
+}
+
+impl Watcher<'_> {
+    /// Marks silent nodes, and removes pods from lost, tainted and deleted nodes, until the shutdown.
+    async fn watch_nodes(&self, shutdown: &Shutdown) {
+        let Watcher { registry, sessions, grace, .. } = *self;
+        let every = (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1));
+        let mut tick = tokio::time::interval(every);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut remover = Remover::new(registry, sessions, self.recorder, grace);
+        // When the feed from the store broke; `None` while it runs.
+        let mut broken_since = None::<Instant>;
+        let mut tidied = Instant::now();
+        loop {
+            let waiting = Instant::now();
+            // Cancel safe: a tick that is not consumed comes again.
+            tokio::select! {
+                _ = tick.tick() => {}
+                () = shutdown.asked() => return,
+            }
+            // While the feed is broken, this server does not hear of contacts at other servers.
+            if registry.cache.trouble().is_some() {
+                if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {
+                    // This makes agents and watchers connect to another API server, which may still reach the store.
+                    sessions.end_all(Ending::NoStore);
+                    registry.cache.send_watchers_away();
+                }
+                continue;
+            }
+            // After the feed was broken or this process was paused, the known contact times are outdated. They would
+            // make live nodes look silent.
+            if broken_since.take().is_some() || waiting.elapsed() > every + grace / 2 {
+                sessions.reset_contacts();
+            }
+            for gone in sessions.tell_servers() {
+                let own = &sessions.identity().secure;
+                let message = format!("the API server at {gone} has stopped or is silent, as seen from {own}");
+                tracing::warn!(server = gone, "another API server has stopped or is silent");
+                self.recorder.of_cluster(("Warning", "APIServerGone", message));
+            }
+            let (cache, mut nodes) = (&registry.cache, Vec::new());
+            if tidied.elapsed() < TIDY_PAUSE_PER_NODE * u32::try_from(cache.count(Kind::Node)).unwrap_or(u32::MAX) {
+                // Between two cleanups, only the nodes that have missed a heartbeat are checked.
+                let quiet = sessions.quiet_nodes(grace / 3, Instant::now());
+                nodes.extend(quiet.iter().filter_map(|name| cache.get(Kind::Node, name)));
+            } else {
+                (tidied, nodes) = (Instant::now(), cache.all(Kind::Node));
+                if let Err(error) = self.forget_deleted().await.and(remover.empty_deleted().await) {
+                    tracing::warn!(%error, "what a deleted node has left cannot be removed yet");
+                }
+            }
+            if let Err(error) = self.mark_silent(&nodes).await {
+                tracing::warn!(%error, "a silent node cannot be marked yet");
+            }
+            remover.check().await;
+        }
+    }
+
+    /// Tells the agents of deleted nodes about the deletion, and forgets the contacts and sessions of these nodes.
+    async fn forget_deleted(&self) -> Result<(), ApiError> {
+        let Watcher { registry, sessions, .. } = *self;
+        sessions.end_revoked();
+        sessions.forget(|name| registry.cache.has(Kind::Node, name));
+        sessions.tell_deleted(|name| !registry.cache.has(Kind::Node, name), ORPHAN_GRACE);
+        forget_sessions(registry, sessions).await
+    }
+
+    async fn mark_silent(&self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
+        let Watcher { registry, sessions, grace, .. } = *self;
+        let now = Instant::now();
+        for entry in registry.cache.troubled_nodes() {
+            // Another server may have marked the node because it learned of the contact too late. The agent does not
+            // correct the mark, because its session continues and it reports only changes.
+            if sessions.silence(&entry.key, now) < grace
+                && entry.object.as_node().is_some_and(|node| self.has_outdated_mark(&entry.key, node))
+            {
+                self.unmark_node(&entry.key).await?;
+            }
+        }
+        for entry in nodes {
+            // The usual case: the node is not silent.
+            if sessions.silence(&entry.key, now) < grace {
+                continue;
+            }
+            // If a session begins meanwhile on any server, the agent is alive, and the writes of the marks must fail.
+            // So this guard is made before the silence is checked for the last time.
+            let session_revision = registry.cache.session_of(&entry.key).map_or(0, |seen| seen.revision);
+            let no_new_session = Guard::new(keys::session(&entry.key), session_revision);
+            if sessions.silence(&entry.key, now) < grace {
+                continue;
+            }
+            if entry.object.as_node().is_some_and(lacks_mark) {
+                self.mark_node(&entry.key, &no_new_session).await?;
+            }
+            // This also runs if the node is marked already, because the server that marked it may have ended before it
+            // marked the pods.
+            mark_pods(registry, sessions, &entry.key, grace, &no_new_session).await?;
+        }
+        Ok(())
+    }
+
+    async fn mark_node(&self, name: &str, no_new_session: &Guard) -> Result<(), ApiError> {
+        let Watcher { registry, sessions, grace, .. } = *self;
+        let message = format!("the node has not been heard from for more than {} s", grace.as_secs_f64());
+        let mut is_marked = false;
+        let written = registry.modify_while(Kind::Node, name, Some(no_new_session), |object| {
+            // The agent may have sent a message while this server waited for the store.
+            let silent = |node: &&Node| lacks_mark(node) && sessions.silence(name, Instant::now()) >= grace;
+            let silent = object.as_node().filter(silent);
+            is_marked = silent.is_some();
+            Ok(silent.map_or(Verdict::Keep, |node| {
+                let mut node = node.clone();
+                // A node that is not ready for another reason keeps that reason.
+                if may_be_used(&node) {
+                    node.status_mut().set_condition("Ready", "Unknown", "NodeSilent", &message, registry.now());
+                }
+                node_loss::set_unreachable(&mut node, registry.now());
+                Verdict::put(node)
+            }))
+        });
+        match written.await {
+            // If another API server has marked the node first, that server records the event.
+            Ok(written) if is_marked => {
+                tracing::warn!(node = name, "the node is silent: not ready");
+                outage::tell_begin(self.recorder, written.object.meta(), &message);
+            }
+            Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Overtaken(_)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Whether a node that is not silent has a mark that this server should remove.
+    fn has_outdated_mark(&self, name: &str, node: &Node) -> bool {
+        let is_marked = is_marked_silent(node) || node_loss::unreachable(node).is_some();
+        // Normally the server with the node's session removes the marks. But version 0.1.0 makes a node ready and
+        // leaves the taint, so any server may remove the taint of a ready node.
+        is_marked && (node.is_ready() || self.sessions.locate(name) == SessionLocation::Here)
+    }
+
+    /// Removes the marks of a node whose agent is connected.
+    async fn unmark_node(&self, name: &str) -> Result<(), ApiError> {
+        let registry = self.registry;
+        let mut silent_seconds = None;
+        let written = registry.modify(Kind::Node, name, |object| {
+            let marked = object.as_node().filter(|node| self.has_outdated_mark(name, node));
+            silent_seconds = marked.and_then(|node| outage::end(node, registry.now()));
+            Ok(marked.map_or(Verdict::Keep, |node| {
+                let mut node = node.clone();
+                if is_marked_silent(&node) {
+                    node.status_mut().set_condition("Ready", "True", CONNECTED.0, CONNECTED.1, registry.now());
+                }
+                node_loss::clear_unreachable(&mut node);
+                Verdict::put(node)
+            }))
+        });
+        match written.await {
+            Ok(written) => outage::tell_end(self.recorder, written.object.meta(), silent_seconds),
+            Err(ApiError::NotFound { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+async fn write_summary(registry: &Registry, sessions: &Sessions, interval: Duration) -> Result<(), ApiError> {
+    let (ours, nodes) = (sessions.identity(), sessions.nodes());
+    let replicas = registry.cache.replicas();
+    let mut writes = Vec::new();
+    // A lone server without nodes writes nothing, so that an idle store stays idle.
+    let is_alone = replicas.keys().all(|id| *id == ours.id);
+    let had_nodes = replicas.get(&ours.id).is_some_and(|seen| !seen.nodes.is_empty());
+    if !nodes.is_empty() || had_nodes || !is_alone {
+        writes.push(Write::Put(keys::replica(&ours.id), ours.summary(nodes).encode_to_vec()));
+    }
+    let old =
+        replicas.into_iter().filter(|(id, seen)| *id != ours.id && seen.at.elapsed() > interval * SUMMARY_INTERVALS);
+    writes.extend(old.map(|(id, _)| Write::Delete(keys::replica(&id))));
+    if writes.is_empty() {
+        return Ok(());
+    }
+    writes.truncate(registry.storage.max_ops());
+    registry.storage.txn(Vec::new(), writes).await?;
+    Ok(())
+}
+
+/// Deletes the session records of deleted nodes that have no session on any server.
+async fn forget_sessions(registry: &Registry, sessions: &Sessions) -> Result<(), ApiError> {
+    let orphaned = registry.cache.orphaned_sessions();
+    if orphaned.is_empty() {
+        return Ok(());
+    }
+    let replicas = registry.cache.replicas();
+    for (node, revision) in orphaned {
+        if sessions.locate(&node) == SessionLocation::Here || replicas.values().any(|seen| seen.nodes.contains(&node)) {
+            continue;
+        }
+        let key = keys::session(&node);
+        // The guard keeps the record of a session that has begun meanwhile.
+        registry.storage.txn(vec![Guard::new(key.clone(), revision)], vec![Write::Delete(key)]).await?;
+    }
+    Ok(())
+}
+
+/// Whether a silent node still needs its condition or its taint.
+fn lacks_mark(node: &Node) -> bool {
+    may_be_used(node) || node_loss::unreachable(node).is_none()
+}
+
+/// Whether the node is ready, or has no Ready condition yet.
+fn may_be_used(node: &Node) -> bool {
+    node.condition("Ready").is_none_or(|ready| ready.status == "True")
+}
+
+/// Marks the pods of a silent node as not ready. Their node and phase do not change.
+async fn mark_pods(
+    registry: &Registry,
+    sessions: &Sessions,
+    node: &str,
+    grace: Duration,
+    no_new_session: &Guard,
+) -> Result<(), ApiError> {
+    for entry in registry.cache.pods_of(node) {
+        let needs_mark =
+            |pod: &Pod| !pod.is_terminal() && pod.condition("Ready").is_none_or(|ready| ready.status != "False");
+        if !entry.object.as_pod().is_some_and(needs_mark) {
+            continue;
+        }
+        let marked = registry.modify_while(Kind::Pod, &entry.key, Some(no_new_session), |object: &Object| {
+            let Some(pod) = object.as_pod().filter(|pod| !pod.is_terminal()) else { return Ok(Verdict::Keep) };
+            if sessions.silence(node, Instant::now()) < grace {
+                return Ok(Verdict::Keep);
+            }
+            let mut pod = pod.clone();
+            let message = format!("node {node} is silent");
+            let changed = pod.status_mut().set_condition("Ready", "False", "NodeNotReady", &message, registry.now());
+            Ok(if changed { Verdict::put(pod) } else { Verdict::Keep })
+        });
+        match marked.await {
+            Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Overtaken(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! Writes the events that `minipod_apiserver_write::events` has queued. Equal events are counted in one object, and old events are
+//! deleted.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::{StreamExt, stream};
+use minipod_apiserver_cache::Filter;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::{
+    events::{PendingEvent, Queue},
+    registry::{Registry, Verdict},
+};
+use minipod_proto::{
+    Kind,
+    v1::{CreateRequest, Event, EventSource, Object, ObjectReference, object},
+};
+
+/// Maximum number of events that are written in a burst. After a burst, at most [`PER_SECOND`] events are written each
+/// second. Both limits are a small part of what the store can write.
+const BURST: f64 = 200.0;
+const PER_SECOND: f64 = 50.0;
+/// An event that precedes a pod's start waits this long, so that its write does not slow down the start.
+const START_DELAY: Duration = Duration::from_millis(50);
+/// Such an event waits only if no other event came for this long. In a burst, the waits would add up.
+const QUIET: Duration = Duration::from_millis(100);
+/// Events are kept this long after they were last seen (Kubernetes: `--event-ttl`).
+const EVENT_TTL: Duration = Duration::from_secs(3_600);
+/// Pause between two deletions of old events.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of old events that are deleted at the same time: about as many as fit into one transaction of the
+/// store.
+const SWEPT_AT_ONCE: usize = 128;
+/// Longest message, in characters; longer ones are cut.
+const MESSAGE_LIMIT: usize = 1_024;
+
+/// Writes the events of a queue.
+pub async fn run(registry: Arc<Registry>, mut queue: Queue) {
+    let mut last_event = Instant::now();
+    let mut tokens = TokenBucket { level: BURST, at: last_event };
+    let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
+    loop {
+        // Both arms are cancel safe: `recv` and `tick` lose nothing.
+        tokio::select! {
+            pending = queue.receiver.recv() => {
+                let Some(pending) = pending else { return };
+                if pending.precedes_start && last_event.elapsed() > QUIET {
+                    tokio::time::sleep(START_DELAY).await;
+                }
+                last_event = Instant::now();
+                if !tokens.take(last_event) {
+                    queue.dropped.increment();
+                } else if let Err(error) = store(&registry, &pending).await {
+                    tracing::debug!(%error, "an event is lost");
+                }
+            }
+            _ = sweep.tick() => {
+                if let Err(error) = sweep_old(&registry).await {
+                    tracing::debug!(%error, "old events stay for now");
+                }
+            }
+        }
+    }
+}
+
+/// A token bucket, which limits the rate of writes. `level` is the number of tokens at the time `at`.
+struct TokenBucket {
+    level: f64,
+    at: Instant,
+}
+
+impl TokenBucket {
+    fn take(&mut self, now: Instant) -> bool {
+        self.level = (self.level + now.saturating_duration_since(self.at).as_secs_f64() * PER_SECOND).min(BURST);
+        self.at = now;
+        let has_token = self.level >= 1.0;
+        if has_token {
+            self.level -= 1.0;
+        }
+        has_token
+    }
+}
+
+async fn store(registry: &Registry, pending: &PendingEvent) -> Result<(), ApiError> {
+    let report = &pending.report;
+    let now = registry.now();
+    let name = name_of(pending);
+    let counted = registry
+        .modify(Kind::Event, &format!("{}/{name}", report.namespace), |old| {
+            let mut object = old.clone();
+            if let Some(object::Kind::Event(event)) = &mut object.kind {
+                event.count = event.count.saturating_add(1);
+                event.last_timestamp = Some(now);
+            }
+            Ok(Verdict::put(object))
+        })
+        .await;
+    match counted {
+        Err(ApiError::NotFound { .. }) => {}
+        done => return done.map(drop),
+    }
+    let mut event = Event {
+        involved_object: Some(ObjectReference {
+            kind: pending.kind.name().into(),
+            namespace: if pending.kind.namespaced() { report.namespace.clone() } else { String::new() },
+            name: report.pod.clone(),
+            uid: report.uid.clone(),
+            api_version: pending.kind.api_version().into(),
+            field_path: report.field_path.clone(),
+            ..ObjectReference::default()
+        }),
+        reason: report.reason.clone(),
+        message: report.message.chars().take(MESSAGE_LIMIT).collect(),
+        source: Some(EventSource { component: pending.component.clone(), host: pending.host.clone() }),
+        first_timestamp: Some(now),
+        last_timestamp: Some(now),
+        count: 1,
+        r#type: if report.r#type == "Warning" { "Warning".into() } else { "Normal".into() },
+        reporting_component: pending.component.clone(),
+        reporting_instance: pending.host.clone(),
+        ..Event::default()
+    };
+    let meta = event.metadata.get_or_insert_default();
+    meta.namespace.clone_from(&report.namespace);
+    meta.name = name;
+    registry.create(CreateRequest { object: Some(Object::from(event)), dry_run: false }).await.map(drop)
+}
+
+/// The name of the Event object. Equal events get the same name, so that they are counted in one object.
+fn name_of(pending: &PendingEvent) -> String {
+    let report = &pending.report;
+    let parts = [&report.uid, &report.reason, &report.message, &report.field_path, &pending.component, &pending.host];
+    // FNV-1a gives the same result after restarts and in other builds, which the standard hasher does not promise. A
+    // collision only merges the counts of two events.
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    for byte in parts.into_iter().flat_map(|part| part.bytes().chain([0])) {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    }
+    let stem: String = report.pod.chars().take(200).collect();
+    format!("{}.{hash:016x}", stem.trim_end_matches(['.', '-']))
+}
+
+/// Deletes old events. No new events are written meanwhile, so the deletions run concurrently to finish quickly.
+async fn sweep_old(registry: &Registry) -> Result<(), ApiError> {
+    let limit = i64::try_from(EVENT_TTL.as_millis()).unwrap_or(i64::MAX);
+    let oldest = registry.now().unix_ms().saturating_sub(limit);
+    let (mut old, _) = registry.cache.list(Kind::Event, &Filter::everything(Kind::Event)?);
+    old.retain(|entry| seen_at(&entry.object.peek()) < oldest);
+    let gone = stream::iter(old).map(|entry| registry.delete_seen(Kind::Event, entry)).buffer_unordered(SWEPT_AT_ONCE);
+    let errors: Vec<ApiError> = gone.filter_map(std::future::ready).collect().await;
+    errors.into_iter().next().map_or(Ok(()), Err)
+}
+
+/// When the event last happened, in milliseconds since the epoch.
+fn seen_at(object: &Object) -> i64 {
+    let Some(object::Kind::Event(event)) = &object.kind else { return i64::MAX };
+    let at = event.last_timestamp.or(event.first_timestamp).or(object.meta().creation_timestamp);
+    at.map_or(0, |at| at.unix_ms())
+}

@@ -1,0 +1,32 @@
+//! Keeps the list of all API servers in `admin.conf`, so that the file still works when this server is down.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_apiserver_pki::logins;
+use tokio::sync::watch;
+
+/// The record of a dead server is deleted some time after `running` has changed, so the task also looks regularly.
+const CHECK_EVERY: Duration = Duration::from_secs(60);
+
+/// Runs for ever. `running` changes when an API server comes or goes.
+pub async fn run(keeper: Arc<Keeper>, mut running: watch::Receiver<Vec<String>>) {
+    let pki = keeper.slot.wait().await;
+    loop {
+        // The records in the store count, not `running`. A server that is cut off hears none of the others, and just
+        // then its administrator needs their addresses.
+        if keeper.cache.trouble().is_none() {
+            let secure = keeper.cache.replicas().into_values().map(|seen| seen.secure);
+            let addresses: BTreeSet<String> = secure.filter(|address| !address.is_empty()).collect();
+            let servers: Vec<String> = addresses.iter().map(|address| format!("https://{address}")).collect();
+            if let Err(error) = logins::set_servers(&pki.authority, &keeper.directory(), &servers) {
+                tracing::warn!(%error, "the administrator's kubeconfig does not name all API servers");
+            }
+        }
+        // Both arms are cancel safe. A closed channel leaves only the timer.
+        tokio::select! {
+            Ok(()) = running.changed() => {}
+            () = tokio::time::sleep(CHECK_EVERY) => {}
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Removes pods from nodes that are lost, tainted or deleted. [`minipod_proto::node_loss`] decides about each pod.
+//!
+//! To *move* a pod is to replace it with a new one that has no node yet. A node runs movable pods only while it has a
+//! *lease*, which `minipod_apiserver_nodes` renews. A node is *lost* when its agent is silent and its lease has expired. A pod
+//! that is not movable, but has a controller that replaces it, is only removed. Pods leave lost nodes only while at
+//! least half of all nodes are *heard*, that is, not silent.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys, planted::Bug};
+use minipod_apiserver_tunnels::sessions::Sessions;
+use minipod_apiserver_write::{
+    events::Recorder,
+    registry::{Registry, Verdict, delete::ORPHAN_GRACE},
+};
+use minipod_controllers::View as _;
+use minipod_proto::{
+    Kind, Resource,
+    node_loss::{self, MOVE_AFTER_GRACE},
+    v1::{Node, Pod},
+};
+
+/// Moves or deletes the pods that must leave their nodes.
+pub(super) struct Remover<'a> {
+    registry: &'a Registry,
+    sessions: &'a Sessions,
+    recorder: &'a Recorder,
+    /// How long a node may be silent.
+    grace: Duration,
+    /// Deleted nodes that have pods, each with the time at which this server noticed that.
+    deleted: HashMap<String, Instant>,
+    /// Lost nodes whose pods cannot move because too few nodes are heard. The set prevents repeated `MoveHeld` events.
+    blocked_nodes: HashSet<String>,
+}
+
+impl<'a> Remover<'a> {
+    pub(super) fn new(registry: &'a Registry, sessions: &'a Sessions, recorder: &'a Recorder, grace: Duration) -> Self {
+        Remover { registry, sessions, recorder, grace, deleted: HashMap::new(), blocked_nodes: HashSet::new() }
+    }
+
+    /// Moves or deletes all pods that must leave existing nodes now. The next call retries after a failure.
+    pub(super) async fn check(&mut self) {
+        let nodes = self.registry.cache.troubled_nodes();
+        let outcomes = [self.empty_lost(&nodes).await, self.empty_tainted(&nodes).await];
+        for error in outcomes.into_iter().filter_map(Result::err) {
+            tracing::warn!(%error, "a pod cannot be taken from its node yet");
+        }
+    }
+
+    /// Moves the pods of the lost nodes.
+    async fn empty_lost(&mut self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
+        let already_reported = std::mem::take(&mut self.blocked_nodes);
+        let mut heard = None;
+        for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node()?))) {
+            let Some(taint) = node_loss::unreachable(node) else { continue };
+            let silence = self.sessions.silence(&entry.key, Instant::now());
+            let Some(guards) = self.guards_if_lost(&entry.key, entry.revision, silence) else { continue };
+            let now_ms = self.registry.now().unix_ms();
+            let is_due = |pod: &Pod| {
+                let is_replaced = silence >= self.grace + MOVE_AFTER_GRACE && self.is_replaceable(pod);
+                let due = if is_replaced {
+                    node_loss::replaced_at(pod, taint)
+                } else {
+                    node_loss::leaves_at(pod, node, taint)
+                };
+                due.is_ok_and(|at| at.unix_ms() <= now_ms)
+            };
+            let mut pods = self.registry.cache.pods_of(&entry.key);
+            pods.retain(|pod| pod.object.as_pod().is_some_and(is_due));
+            let (heard, all) = *heard.get_or_insert_with(|| self.count_heard(nodes));
+            for pod in pods {
+                if node_loss::are_enough_heard(heard, all) {
+                    self.move_pod(&pod, &guards, "is lost").await?;
+                    continue;
+                }
+                self.blocked_nodes.insert(entry.key.clone());
+                if !already_reported.contains(&entry.key) {
+                    let message = format!("only {heard} of {all} nodes are heard: the pod moves when half of them are");
+                    self.recorder.of_pod(pod.object.meta(), ("Warning", "MoveHeld", message));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the pod may be removed although it may still be running: it is not movable, and either its controller
+    /// will replace it, or it is being deleted together with its controller.
+    fn is_replaceable(&self, pod: &Pod) -> bool {
+        let Some((kind, owner)) = node_loss::replacer(pod).filter(|_| !node_loss::is_movable(pod)) else {
+            return false;
+        };
+        let stored = self.registry.cache.get(kind, &format!("{}/{}", pod.namespace(), owner.name));
+        match stored.filter(|stored| stored.object.meta().uid == owner.uid) {
+            Some(job) if kind == Kind::Job => job.object.to_json()["spec"]["podReplacementPolicy"] != "Failed",
+            Some(_) => true,
+            // The owner is gone, so the pod needs no replacement if the garbage collector is deleting it too.
+            None => pod.is_terminating() && self.registry.cache.obeys_owners(pod.uid()),
+        }
+    }
+
+    /// The number of heard nodes, and of all nodes. `troubled` is sorted by name, and has all tainted nodes.
+    fn count_heard(&self, troubled: &[Arc<Entry>]) -> (usize, usize) {
+        let (now, all) = (Instant::now(), self.registry.cache.all(Kind::Node));
+        let is_tainted = |name: &String| {
+            let found = troubled.binary_search_by(|entry| entry.key.cmp(name));
+            found.is_ok_and(|at| troubled[at].object.as_node().and_then(node_loss::unreachable).is_some())
+        };
+        let is_heard =
+            |entry: &&Arc<Entry>| !is_tainted(&entry.key) && self.sessions.silence(&entry.key, now) < self.grace;
+        (all.iter().filter(is_heard).count(), all.len())
+    }
+
+    /// If the node is lost, returns guards that make a move fail when the lease or the Node object changes meanwhile.
+    /// `revision` is that of the Node object, or 0 for a deleted node.
+    fn guards_if_lost(&self, node: &str, revision: i64, silence: Duration) -> Option<[Guard; 2]> {
+        let lease = self.registry.cache.lease_of(node);
+        let rest =
+            lease.as_ref().map(|seen| if Bug::MoveBeforeDeadline.is_planted() { Duration::ZERO } else { seen.rest() });
+        is_lost(rest, silence, self.grace).then(|| {
+            let no_new_lease = Guard::new(keys::node_lease(node), lease.map_or(0, |seen| seen.revision));
+            [no_new_lease, Guard::new(keys::object(Kind::Node, node), revision)]
+        })
+    }
+
+    async fn move_pod(&self, pod: &Arc<Entry>, guards: &[Guard], why: &str) -> Result<(), ApiError> {
+        let (old, node) = (pod.object.meta(), pod.node());
+        let written = match pod.object.as_pod().is_some_and(node_loss::is_movable) {
+            true => self.registry.move_pod(pod, guards).await?,
+            false => self.registry.give_up_pod(pod, guards).await?,
+        };
+        match written {
+            Verdict::Put(new) if new.meta().uid != old.uid => {
+                tracing::warn!(pod = pod.key, node, "the pod is made anew, because its node {why}");
+                let message = format!("node {node} {why}: this pod replaces the one with the uid {}", old.uid);
+                self.recorder.of_pod(new.meta(), ("Warning", "Moved", message));
+            }
+            Verdict::Remove => {
+                let message = format!("node {node} {why}: the pod is removed without the node's report");
+                self.recorder.of_pod(old, ("Normal", "Removed", message));
+            }
+            Verdict::Put(_) | Verdict::Keep => {}
+        }
+        Ok(())
+    }
+
+    /// Deletes the pods that do not tolerate a `NoExecute` taint that an operator has put on their node.
+    async fn empty_tainted(&self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
+        let evicts = |node: &&Node| node_loss::evicting_taints(node).next().is_some();
+        for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node().filter(evicts)?))) {
+            let now_ms = self.registry.now().unix_ms();
+            for pod in self.registry.cache.pods_of(&entry.key) {
+                let eviction = pod.object.as_pod().and_then(|pod| node_loss::eviction(pod, node));
+                let Some((taint, _)) = eviction.filter(|(_, at)| at.unix_ms() <= now_ms) else { continue };
+                let message = format!("the taint {}:NoExecute of node {} ends the pod", taint.key, node.name());
+                let same_taints = Guard::new(keys::object(Kind::Node, &entry.key), entry.revision);
+                if !matches!(self.registry.end_tainted(&pod, &message, same_taints).await?, Verdict::Keep) {
+                    self.recorder.of_pod(pod.object.meta(), ("Normal", "TaintManagerEviction", message));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves or removes the pods of nodes that were deleted some time ago, and then deletes the nodes' leases. No agent
+    /// will report the end of these pods.
+    pub(super) async fn empty_deleted(&mut self) -> Result<(), ApiError> {
+        let Registry { cache, storage, .. } = self.registry;
+        let mut deleted = cache.nodes_with_pods();
+        deleted.retain(|node| !cache.has(Kind::Node, node));
+        self.deleted.retain(|node, _| deleted.contains(node));
+        for node in deleted {
+            let since = self.deleted.entry(node.clone()).or_insert_with(Instant::now).elapsed();
+            if since < ORPHAN_GRACE {
+                continue;
+            }
+            for pod in cache.pods_of(&node) {
+                if !pod.object.as_pod().is_some_and(|pod| node_loss::is_movable(pod) && !pod.is_terminal()) {
+                    self.registry.remove_without_node(&pod).await?;
+                } else if let Some(guards) = self.guards_if_lost(&node, 0, since) {
+                    self.move_pod(&pod, &guards, "was deleted").await?;
+                }
+            }
+        }
+        for (node, revision) in cache.orphaned_leases() {
+            let key = keys::node_lease(&node);
+            storage.txn(vec![Guard::new(key.clone(), revision)], vec![Write::Delete(key)]).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a node is silent and its lease has expired. `lease` is the remaining time of the lease in the store.
+fn is_lost(lease: Option<Duration>, silence: Duration, grace: Duration) -> bool {
+    match lease {
+        Some(rest) => rest.is_zero() && silence >= grace,
+        // Without a stored lease, wait as long as a lease lasts. The node may still hold one if the store was restored
+        // from an older snapshot.
+        None => silence >= grace + MOVE_AFTER_GRACE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_lost_when_it_is_silent_and_its_lease_is_over() {
+        let s = Duration::from_secs;
+        for (lease, silence, want) in
+            [(Some(1), 999, false), (Some(0), 15, true), (Some(0), 14, false), (None, 26, false), (None, 27, true)]
+        {
+            assert_eq!(is_lost(lease.map(s), s(silence), s(15)), want, "{lease:?} {silence}");
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Gives unused memory back to the operating system. Many small changes of objects leave more than half of the heap
+//! unused, in pieces that the allocator keeps.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_apiserver_cache::Cache;
+use minipod_component_base::memory;
+
+/// Interval between two calls. A call takes milliseconds, in which other threads may wait for memory.
+const GIVE_BACK_EVERY: Duration = Duration::from_secs(60);
+
+/// Gives memory back again and again.
+pub async fn run(cache: Arc<Cache>) {
+    memory::release_code_after_start().await;
+    loop {
+        tokio::time::sleep(GIVE_BACK_EVERY).await;
+        let cache = Arc::clone(&cache);
+        let give_back = move || {
+            cache.drop_decoded();
+            memory::release_unused();
+        };
+        // This fails only at the end of the process.
+        let _ = tokio::task::spawn_blocking(give_back).await;
+    }
+}

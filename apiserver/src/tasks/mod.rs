@@ -1,0 +1,65 @@
+//! The tasks that run for the life of the process. [`crate::serve`] starts them.
+//!
+//! | task | what it does |
+//! |---|---|
+//! | [`namespaces`] | creates the namespace `default`, and empties deleted namespaces and custom kinds |
+//! | [`budgets`] | keeps the status of disruption budgets up to date |
+//! | [`claims`] | removes deleted volume claims and their data |
+//! | [`claim_directories`] | marks volume claims as `Lost` while their node is gone or lacks their directory |
+//! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |
+//! | [`lost`] | moves or ends the pods of lost, tainted and deleted nodes |
+//! | [`routes`] | keeps the table of routes between the nodes |
+//! | [`network`] | keeps the table of Services for the nodes |
+//! | [`policies`] | keeps the table of NetworkPolicies for the nodes |
+//! | [`events`] | writes Event objects, and deletes old ones |
+//! | [`space`] | checks how full the store is |
+//! | [`snapshots`] | saves snapshots of the store by a schedule |
+//! | [`compaction`] | makes the store drop old history |
+//! | [`health`] | tells the gRPC health service whether this server can serve |
+//! | [`roles`] | writes the default roles, and follows the changes of all roles |
+//! | [`accounts`] | gives each namespace the service account `default`, and a ConfigMap with the CA's certificate |
+//! | [`api_services`] | checks whether the servers of APIServices answer |
+//! | [`settings`] | stores the settings that all API servers share, and follows their changes |
+//! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
+//! | [`logins`] | keeps the list of all API servers in `admin.conf` |
+//! | [`memory`] | gives unused memory back to the operating system |
+//!
+//! Every API server runs all of these tasks. So each step must be harmless if another server performs it too. The task
+//! that fills the cache is in `minipod_apiserver_cache::feed`, because nothing else may write to the cache.
+
+pub mod accounts;
+pub mod api_services;
+pub mod budgets;
+pub mod claim_directories;
+pub mod claims;
+pub mod compaction;
+pub mod contact;
+pub mod events;
+pub mod health;
+pub mod logins;
+pub mod lost;
+pub mod memory;
+pub mod namespaces;
+pub mod network;
+pub mod pki;
+pub mod policies;
+mod retry;
+pub mod roles;
+pub mod routes;
+pub mod settings;
+pub mod snapshots;
+pub mod space;
+
+use minipod_component_base::shutdown::Shutdown;
+
+/// Runs a task until the shutdown, which may drop the task at any `await`. So each write of the task must leave a
+/// consistent state on its own. A task that has to clean up gets the [`Shutdown`] and is started without this function.
+pub fn spawn(task: impl Future<Output = ()> + Send + 'static, shutdown: &Shutdown) {
+    let shutdown = shutdown.clone();
+    tokio::spawn(async move {
+        tokio::select! {
+            () = task => {}
+            () = shutdown.asked() => {}
+        }
+    });
+}

@@ -1,0 +1,82 @@
+//! Gets the cluster's CA and its keys for Secrets, and renews this server's certificate and `admin.conf`.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use super::retry::retry;
+use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_apiserver_pki::{Pki, logins};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::settings::SettingsSlot;
+
+/// Interval at which the certificates are checked.
+const CHECK_EVERY: Duration = Duration::from_secs(60);
+/// The server's certificate is valid for a year, and is renewed after this time.
+const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
+
+/// Gets the CA, hands it to the rest of this server through `keeper.slot`, and then renews certificates for ever.
+/// `hosts` returns the present names and addresses of the server. `url` is its address for users; `None` without a TLS
+/// port.
+pub async fn run(
+    keeper: Arc<Keeper>,
+    settings: SettingsSlot,
+    hosts: impl Fn() -> Vec<String> + Send,
+    url: Option<String>,
+) {
+    // The certificate has the first address of the cluster's range of Services.
+    let mut services = settings.until(|_| true).await.services;
+    let mut certified_hosts = hosts();
+    let mut issued = SystemTime::now();
+    let get = || async { Ok::<_, ApiError>(Pki::new(keeper.agree().await?, certified_hosts.clone())?) };
+    let pki = retry("the secure port and the tokens of pods wait for the cluster's CA", get).await;
+    let renew_logins = |pki: &Pki| {
+        let Some(url) = &url else { return };
+        if let Err(error) = logins::renew(&pki.authority, &keeper.directory(), url, SystemTime::now()) {
+            tracing::warn!(%error, "the kubeconfig files of the administrator and the scheduler are not written");
+        }
+    };
+    renew_logins(&pki);
+    keeper.slot.set(pki);
+    let pki = keeper.slot.wait().await;
+    loop {
+        if let Ok(changed) = tokio::time::timeout(CHECK_EVERY, settings.until(|now| now.services != services)).await {
+            services = changed.services;
+        }
+        renew_logins(&pki);
+        let present_hosts = hosts();
+        let now = SystemTime::now();
+        if present_hosts != certified_hosts || is_due(issued, now) {
+            match pki.renew(present_hosts.clone()) {
+                Ok(()) => (certified_hosts, issued) = (present_hosts, now),
+                Err(error) => tracing::warn!(%error, "this server's certificate is not renewed"),
+            }
+        }
+    }
+}
+
+/// Whether a certificate must be renewed. Clients judge it by the wall clock, which may have been wrong at its issue.
+/// If that clock has gone back, the certificate may not be valid yet.
+fn is_due(issued: SystemTime, now: SystemTime) -> bool {
+    !now.duration_since(issued).is_ok_and(|age| age <= RENEW_AFTER)
+}
+
+/// Fetches the keys for Secrets that this server lacks, and takes part in rotations.
+pub async fn follow_keys(keeper: Arc<Keeper>) {
+    loop {
+        keeper.cache.encryption_changed().await;
+        retry("this server is behind with the encryption of Secrets", || keeper.follow()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wall_clock_decides_on_the_renewal() {
+        let day = |number: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(number * 86_400);
+        assert_eq!([1_000, 1_240, 1_241, 999].map(|now| is_due(day(1_000), day(now))), [false, false, true, true]);
+    }
+}

@@ -1,0 +1,70 @@
+//! Keeps the table of NetworkPolicies that the sessions send to the nodes.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::{Follower, States, entry::Entry};
+use minipod_apiserver_nodes::policies::{PolicyTable, PolicyTables};
+use minipod_apiserver_write::registry::Registry;
+use minipod_component_base::shutdown::Shutdown;
+use minipod_controllers::policies::{Resolver, address_of};
+use minipod_proto::Kind;
+use tokio::sync::watch;
+
+/// The minimum pause between two updates of the table, because each update sends a message to every node.
+const SETTLE: Duration = Duration::from_millis(5);
+
+/// Starts the task that keeps the table up to date.
+pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
+    let follower = registry.cache.follow(|kind, has_policies| match kind {
+        Kind::NetworkPolicy => true,
+        Kind::Pod | Kind::Namespace => has_policies,
+        _ => false,
+    });
+    let (sender, table) = watch::channel(PolicyTable::default());
+    super::spawn(run(registry, Arc::clone(&follower), sender), shutdown);
+    PolicyTables { table, follower }
+}
+
+async fn run(registry: Arc<Registry>, follower: Arc<Follower>, table: watch::Sender<PolicyTable>) {
+    let cache = &*registry.cache;
+    super::routes::caught_up(cache, &registry.storage).await;
+    let mut resolver = Resolver::default();
+    loop {
+        let (changes, policy_changes) = follower.next_counted().await;
+        let start = Instant::now();
+        match changes {
+            Some(changes) => {
+                let stale: BTreeSet<(Kind, &str)> = changes.iter().filter_map(concerned).collect();
+                for (kind, key) in stale {
+                    resolver.refresh(kind, key, cache);
+                    tokio::task::coop::consume_budget().await;
+                }
+            }
+            None => resolver.refresh_all(cache),
+        }
+        let changes = resolver.take_changes();
+        table.send_if_modified(|table| table.advance(changes, policy_changes));
+        // The pause is at least as long as the work, so the task takes at most half of a core.
+        tokio::time::sleep(start.elapsed().max(SETTLE)).await;
+    }
+}
+
+/// The object of a change, if the change may matter to a policy.
+fn concerned((before, after): &States) -> Option<(Kind, &str)> {
+    fn selected_by(entry: Option<&Arc<Entry>>) -> Option<impl PartialEq> {
+        let object = &entry?.object;
+        let address = match object.as_pod() {
+            Some(pod) => Some(address_of(pod)?),
+            None => None,
+        };
+        Some((&object.meta().labels, address))
+    }
+    let entry = after.as_ref().or(before.as_ref())?;
+    let kind = entry.object.kind_of()?;
+    let matters = kind == Kind::NetworkPolicy || selected_by(before.as_ref()) != selected_by(after.as_ref());
+    matters.then_some((kind, entry.key.as_str()))
+}

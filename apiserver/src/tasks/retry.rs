@@ -1,0 +1,36 @@
+//! Repeats a task's step until it succeeds, for example while the store has no leader.
+
+use std::{
+    fmt::Display,
+    time::{Duration, Instant},
+};
+
+use minipod_component_base::backoff::Backoff;
+
+/// The first and the longest pause between two attempts.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// Failures are not logged for this long, because a store that starts has no leader yet.
+const QUIET_START: Duration = Duration::from_secs(1);
+
+/// Repeats an attempt until it succeeds. Logs `warning` with each error that differs from the last logged one.
+pub(super) async fn retry<T, E, F>(warning: &str, attempt: impl Fn() -> F) -> T
+where
+    E: Display,
+    F: Future<Output = Result<T, E>>,
+{
+    let begun = Instant::now();
+    let mut logged = String::new();
+    let mut pauses = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+    loop {
+        match attempt().await.map_err(|error| error.to_string()) {
+            Ok(value) => return value,
+            Err(reason) if reason != logged && begun.elapsed() > QUIET_START => {
+                tracing::warn!(reason, "{warning}");
+                logged = reason;
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(pauses.next_wait()).await;
+    }
+}

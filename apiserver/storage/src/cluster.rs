@@ -1,0 +1,53 @@
+//! The id of the cluster in the store. Node agents compare it, so that they do not end their pods when the store has
+//! been replaced by an empty one.
+
+use crate::{Guard, Item, Outcome, PREFIX, Storage, StoreError, Write};
+
+/// The key of the id. Snapshots of the store carry it, so a restored store is the same cluster.
+fn key() -> Vec<u8> {
+    format!("{PREFIX}cluster").into_bytes()
+}
+
+fn text(item: Item) -> String {
+    String::from_utf8_lossy(&item.value).into_owned()
+}
+
+impl Storage {
+    /// The cluster's id. If the store has none yet, this writes a random id; servers that start together agree on one.
+    /// `None`: the store has no id yet and is too full to store one.
+    ///
+    /// # Errors
+    /// [`StoreError::Replaced`] if the store held another cluster before, and all errors of reads and writes.
+    pub async fn cluster(&self) -> Result<Option<String>, StoreError> {
+        // This line must come before the read. In the opposite order, another task could store and remember the first
+        // id between the two steps. This task would then see a remembered id but none in the store, and report a
+        // replaced store.
+        let known = self.cluster.get();
+        let found = match (self.get(key()).await?.0, known) {
+            (Some(item), _) => text(item),
+            (None, Some(known)) => return Err(StoreError::Replaced { known: known.clone(), found: None }),
+            (None, None) => match self.name_cluster().await {
+                Err(StoreError::Full { .. }) => return Ok(None),
+                named => named?,
+            },
+        };
+        let known = self.cluster.get_or_init(|| found.clone());
+        if *known == found {
+            return Ok(Some(found));
+        }
+        Err(StoreError::Replaced { known: known.clone(), found: Some(found) })
+    }
+
+    /// Writes a random id and returns it. If another API server has just written an id, returns that id instead.
+    async fn name_cluster(&self) -> Result<String, StoreError> {
+        let id = uuid::Uuid::new_v4().to_string();
+        let write = Write::Put(key(), id.clone().into_bytes());
+        match self.txn(vec![Guard::new(key(), 0)], vec![write]).await? {
+            Outcome::Done { .. } => Ok(id),
+            Outcome::Lost { present } => present.into_iter().flatten().next().map(text).ok_or_else(|| {
+                let detail = "the cluster's id was there and is gone again".to_owned();
+                StoreError::Unavailable { operation: "read the cluster's id", detail }
+            }),
+        }
+    }
+}

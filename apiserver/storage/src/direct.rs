@@ -1,0 +1,78 @@
+//! Translates transactions into the types of the embedded store, and its answers back. The translated transactions
+//! borrow keys and values, so nothing is copied before it is encoded.
+
+use minipod_store::{
+    direct::{Answer, Done, Found},
+    wire::{Compare, DeleteRange, Op, Put, Range, Target, Txn},
+};
+
+use crate::{Guard, Item, Outcome, Part, Write};
+
+/// A guard compares the revision of a key's last write. In etcd's rpc.proto, `MOD` is the value of
+/// `Compare.CompareTarget.MOD`, and `MOD_REVISION` is the number of the field `Compare.mod_revision`.
+const MOD: i64 = 2;
+const MOD_REVISION: u64 = 6;
+
+/// Translates one transaction. If a guard fails, the transaction reads the keys of all guards.
+pub fn txn(part: &Part) -> Txn<'_> {
+    Txn {
+        compare: part.guards.iter().map(compare).collect(),
+        success: part.writes.iter().map(change).collect(),
+        failure: part.guards.iter().map(|guard| read(&guard.key)).collect(),
+    }
+}
+
+fn compare(guard: &Guard) -> Compare<'_> {
+    let against = Target::Number(MOD_REVISION, guard.revision);
+    Compare { target: MOD, key: &guard.key, against, ..Compare::default() }
+}
+
+fn read(key: &[u8]) -> Op<'_> {
+    Op::Range(Range { key, ..Range::default() })
+}
+
+/// A transaction that reads one key.
+pub fn get(key: &[u8]) -> Txn<'_> {
+    Txn { success: vec![read(key)], ..Txn::default() }
+}
+
+fn change(write: &Write) -> Op<'_> {
+    match write {
+        Write::Put(key, value) => Op::Put(Put { key, value, ..Put::default() }),
+        Write::Delete(key) => Op::DeleteRange(DeleteRange { key, ..DeleteRange::default() }),
+    }
+}
+
+/// Nests several transactions in one. Each nested transaction succeeds or fails by itself.
+pub fn each(parts: &[Part]) -> Txn<'_> {
+    Txn { success: parts.iter().map(|part| Op::Txn(txn(part))).collect(), ..Txn::default() }
+}
+
+/// Translates the store's answer. `revision` is the revision of the transaction.
+pub fn outcome(answer: Answer, revision: i64) -> Outcome {
+    if answer.succeeded {
+        return Outcome::Done { revision };
+    }
+    Outcome::Lost { present: items(answer).collect() }
+}
+
+/// The item that each read of a transaction has found.
+pub fn items(answer: Answer) -> impl Iterator<Item = Option<Item>> {
+    answer.done.into_iter().map(|done| match done {
+        Done::Found(found) => found.into_iter().next().map(item),
+        Done::Changed | Done::Txn(_) => None,
+    })
+}
+
+/// Translates the answer to a transaction that [`each`] made.
+pub fn outcomes(answer: Answer, revision: i64) -> impl Iterator<Item = Outcome> {
+    answer.done.into_iter().filter_map(move |done| match done {
+        Done::Txn(answer) => Some(outcome(answer, revision)),
+        Done::Found(_) | Done::Changed => None,
+    })
+}
+
+fn item(found: Found) -> Item {
+    let Found { key, value, mod_revision: revision } = found;
+    Item { key, value, revision }
+}

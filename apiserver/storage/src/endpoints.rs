@@ -1,0 +1,201 @@
+//! The addresses of the store's members. All requests go to one member. When that member cannot be reached, they go to
+//! the next member.
+//!
+//! etcd-client can spread requests over several addresses by itself, but it also sends requests to addresses that
+//! refuse connections.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
+
+use etcd_client::{Client, ConnectOptions, KvClient, WatchClient};
+use tokio::{
+    sync::OnceCell,
+    time::{Instant, timeout_at},
+};
+
+use crate::{
+    ANSWER_LIMIT_BYTES, EtcdAccess, PATIENCE, StoreError,
+    error::{read_error, write_error},
+};
+
+/// Whether a request changes the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Request {
+    /// A read, which may be sent again.
+    Read,
+    /// A write, which may be repeated only if the first attempt did not reach the store.
+    Write,
+}
+
+/// One member of the store.
+struct Endpoint {
+    address: String,
+    access: EtcdAccess,
+    /// Created by the first request and not at the start, because creating a client may log in, which needs a running
+    /// member.
+    clients: OnceCell<Clients>,
+}
+
+struct Clients {
+    /// The client for reads and writes.
+    kv: KvClient,
+    /// The client for watches.
+    follower: Client,
+}
+
+impl Clients {
+    fn new(client: &Client, follower: Client) -> Clients {
+        Clients { kv: client.kv_client().max_decoding_message_size(ANSWER_LIMIT_BYTES), follower }
+    }
+}
+
+impl Endpoint {
+    /// The clients of the member. An error means that the caller's request was not sent.
+    async fn clients(&self, deadline: Instant) -> Result<&Clients, StoreError> {
+        if let Some(clients) = self.clients.get() {
+            return Ok(clients);
+        }
+        let make = || async {
+            let client = self.access.client(&self.address, ConnectOptions::new()).await?;
+            let follower = self.access.client(&self.address, ConnectOptions::new().with_require_leader(true)).await?;
+            Ok(Clients::new(&client, follower))
+        };
+        // Boxed, because this large future is rarely needed and would otherwise enlarge the future of every request.
+        let made = timeout_at(deadline, Box::pin(self.clients.get_or_try_init(make))).await;
+        made.map_err(|_| late("log in", Request::Read))?.map_err(|error| read_error("log in", &error))
+    }
+}
+
+struct Shared {
+    /// The endpoints, at least one.
+    endpoints: Vec<Endpoint>,
+    /// Index of the endpoint in use.
+    current: AtomicUsize,
+}
+
+/// All endpoints. Clones share the connections and the choice of the endpoint.
+#[derive(Clone)]
+pub struct Endpoints(Arc<Shared>);
+
+impl Endpoints {
+    /// Endpoints for `host:port` addresses. The first request makes the connections.
+    ///
+    /// # Errors
+    /// When an address is invalid.
+    pub fn connect(addresses: &[String], access: &EtcdAccess) -> Result<Endpoints, StoreError> {
+        let mut endpoints = Vec::with_capacity(addresses.len());
+        for address in addresses {
+            if let Err(error) = access.url(address).parse::<tonic::transport::Uri>() {
+                return Err(StoreError::Refused { operation: "connect", detail: format!("{address:?}: {error}") });
+            }
+            endpoints.push(Endpoint { address: address.clone(), access: access.clone(), clients: OnceCell::new() });
+        }
+        if endpoints.is_empty() {
+            let detail = "no address is given".to_owned();
+            return Err(StoreError::Refused { operation: "connect", detail });
+        }
+        // A random first member, so that several API servers do not all use the same one.
+        let first = uuid::Uuid::new_v4().as_u128() % endpoints.len() as u128;
+        Ok(Endpoints(Arc::new(Shared { endpoints, current: AtomicUsize::new(first as usize) })))
+    }
+
+    /// One endpoint with clients that exist already: `client` reads and writes, and `follower` watches.
+    pub fn of(client: &Client, follower: &Client) -> Endpoints {
+        let clients = Clients::new(client, follower.clone()).into();
+        let endpoints = vec![Endpoint { address: String::new(), access: EtcdAccess::default(), clients }];
+        Endpoints(Arc::new(Shared { endpoints, current: AtomicUsize::new(0) }))
+    }
+
+    /// Sends a request that reads or writes keys.
+    ///
+    /// # Errors
+    /// When no endpoint can be reached, or the endpoint refuses the request.
+    pub async fn keys<T, F>(
+        &self,
+        operation: &'static str,
+        request: Request,
+        call: impl Fn(KvClient) -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, etcd_client::Error>>,
+    {
+        self.call(operation, request, |clients| call(clients.kv.clone())).await.map(|(answer, _)| answer)
+    }
+
+    /// Opens a watch. Also returns the index of its endpoint, for [`Endpoints::switch_from`].
+    ///
+    /// # Errors
+    /// As [`Endpoints::keys`].
+    pub async fn watch<T, F>(&self, call: impl Fn(WatchClient) -> F) -> Result<(T, usize), StoreError>
+    where
+        F: Future<Output = Result<T, etcd_client::Error>>,
+    {
+        let open = |clients: &Clients| {
+            let follower = clients.follower.clone();
+            let watch = call(follower.watch_client().max_decoding_message_size(ANSWER_LIMIT_BYTES));
+            async move {
+                // Renew the login token first. etcd reports an expired one inside the watch stream, where etcd-client
+                // does not notice it.
+                follower.refresh_token().await?;
+                watch.await
+            }
+        };
+        self.call("watch", Request::Read, open).await
+    }
+
+    async fn call<T, F>(
+        &self,
+        operation: &'static str,
+        request: Request,
+        call: impl Fn(&Clients) -> F,
+    ) -> Result<(T, usize), StoreError>
+    where
+        F: Future<Output = Result<T, etcd_client::Error>>,
+    {
+        let deadline = Instant::now() + PATIENCE;
+        let mut attempts_left = self.0.endpoints.len();
+        loop {
+            let index = self.0.current.load(Ordering::Relaxed);
+            let error = match self.0.endpoints[index].clients(deadline).await {
+                Err(error) => error,
+                Ok(clients) => match timeout_at(deadline, call(clients)).await {
+                    Ok(Ok(answer)) => return Ok((answer, index)),
+                    Ok(Err(error)) if request == Request::Write => write_error(operation, &error),
+                    Ok(Err(error)) => read_error(operation, &error),
+                    Err(_) => late(operation, request),
+                },
+            };
+            attempts_left -= 1;
+            match error {
+                // Nothing was written, so the next endpoint may get the request.
+                StoreError::Unavailable { .. } => self.switch_from(index),
+                StoreError::Uncertain { .. } => {
+                    self.switch_from(index);
+                    return Err(error);
+                }
+                _ => return Err(error),
+            }
+            if attempts_left == 0 || Instant::now() >= deadline {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Makes later requests go to the endpoint after the one at `index`.
+    pub fn switch_from(&self, index: usize) {
+        let next = (index + 1) % self.0.endpoints.len();
+        // Several requests may fail at the same endpoint. Only the first of them changes the choice.
+        let _ = self.0.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
+    }
+}
+
+/// The error for a request that got no answer in time.
+pub fn late(operation: &'static str, request: Request) -> StoreError {
+    let detail = format!("no answer within {} s", PATIENCE.as_secs());
+    match request {
+        Request::Read => StoreError::Unavailable { operation, detail },
+        Request::Write => StoreError::Uncertain { operation, detail },
+    }
+}

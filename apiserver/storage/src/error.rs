@@ -1,0 +1,147 @@
+//! The errors of the API, and their gRPC status codes.
+
+use minipod_proto::Kind;
+use tonic::{Code, Status};
+
+use crate::StoreError;
+
+/// Why a request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    /// The object or a parameter is invalid. The text has one problem in each line.
+    #[error("{0}")]
+    Invalid(String),
+    /// The object does not exist.
+    #[error("{kind} {key} does not exist")]
+    NotFound {
+        /// The object's kind.
+        kind: Kind,
+        /// `namespace/name` or `name`.
+        key: String,
+    },
+    /// An object of this name exists already.
+    #[error("{kind} {key} exists already")]
+    Exists {
+        /// The object's kind.
+        kind: Kind,
+        /// `namespace/name` or `name`.
+        key: String,
+    },
+    /// The state of the object, or the uid in the request, does not allow the request.
+    #[error("{0}")]
+    Precondition(String),
+    /// The caller may not do this. For example, the pod violates the policy of its namespace, or a role would grant
+    /// rights that the caller lacks.
+    #[error("{0}")]
+    Forbidden(String),
+    /// A webhook has refused the request or has failed, or the request is malformed.
+    #[error("{message}")]
+    Refused {
+        /// The HTTP code.
+        code: u16,
+        /// The text for the user.
+        message: String,
+    },
+    /// A server-side apply would change fields that other field managers own.
+    #[error("the apply would change fields that others own")]
+    Conflicts(Vec<minipod_kube_schema::owners::Conflict>),
+    /// A disruption budget does not allow the eviction of a pod now.
+    #[error("cannot evict pod {pod} as it would violate the pod's disruption budget: {detail}")]
+    Budget {
+        /// `namespace/name` or `name`.
+        pod: String,
+        /// The budgets and their counts.
+        detail: String,
+    },
+    /// The resourceVersion in the request is outdated, or other writers have changed the object again and again.
+    #[error("{kind} {key} has changed: {detail}; read it again and retry")]
+    Stale {
+        /// The object's kind.
+        kind: Kind,
+        /// `namespace/name` or `name`.
+        key: String,
+        /// The reason.
+        detail: String,
+    },
+    /// Something newer has replaced the writer, such as a later session of the same node.
+    #[error("{0}")]
+    Overtaken(String),
+    /// The error of another API server, to which the request was relayed.
+    #[error("{}", .0.message())]
+    Relayed(Box<Status>),
+    /// The revision is too old to be watched or read.
+    #[error("{0}")]
+    Expired(String),
+    /// The server has ended a watch that was too slow. All events up to this revision were delivered.
+    #[error("the watch was too slow and was ended; resume from revision {0}")]
+    Stalled(i64),
+    /// The pod's node has too few free resources for a resize.
+    #[error("node {node} has no room: {short}")]
+    NoRoom {
+        /// The name of the node.
+        node: String,
+        /// How much of each resource is missing.
+        short: String,
+        /// Whether the pod would be too large even if it were alone on the node.
+        never: bool,
+    },
+    /// The request exceeds a limit on size or number.
+    #[error("{0}")]
+    TooLarge(String),
+    /// The store has no space for new objects.
+    #[error("{0}")]
+    StoreFull(String),
+    /// Something that the request needs cannot be reached now.
+    #[error("{0}")]
+    Unavailable(String),
+    /// An object in the store cannot be decoded.
+    #[error("{kind} {key} in the store cannot be decoded: {source}")]
+    Corrupt {
+        /// The object's kind.
+        kind: &'static str,
+        /// `namespace/name` or `name`.
+        key: String,
+        /// The decoder's error.
+        source: prost::DecodeError,
+    },
+    /// An error of the store.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl ApiError {
+    fn code(&self) -> Code {
+        match self {
+            ApiError::Invalid(_) => Code::InvalidArgument,
+            ApiError::NotFound { .. } => Code::NotFound,
+            ApiError::Exists { .. } => Code::AlreadyExists,
+            ApiError::Forbidden(_) | ApiError::Refused { code: 401 | 403, .. } => Code::PermissionDenied,
+            // Not UNAVAILABLE, because a client would then retry the request at other servers.
+            ApiError::Refused { .. } | ApiError::Conflicts(_) => Code::FailedPrecondition,
+            ApiError::Precondition(_) | ApiError::NoRoom { .. } => Code::FailedPrecondition,
+            ApiError::Stale { .. } | ApiError::Stalled(_) | ApiError::Overtaken(_) => Code::Aborted,
+            ApiError::Relayed(status) => status.code(),
+            ApiError::Expired(_) | ApiError::Store(StoreError::Compacted { .. }) => Code::OutOfRange,
+            ApiError::TooLarge(_)
+            | ApiError::StoreFull(_)
+            | ApiError::Store(StoreError::TooLarge { .. } | StoreError::Full { .. }) => Code::ResourceExhausted,
+            // The equivalent of HTTP's status 429, with which Kubernetes refuses an eviction.
+            ApiError::Budget { .. } => Code::ResourceExhausted,
+            ApiError::Unavailable(_)
+            | ApiError::Store(
+                StoreError::Unavailable { .. }
+                | StoreError::Uncertain { .. }
+                | StoreError::Replaced { .. }
+                | StoreError::NoKey { .. },
+            ) => Code::Unavailable,
+            ApiError::Corrupt { .. } => Code::DataLoss,
+            ApiError::Store(StoreError::Refused { .. }) => Code::Internal,
+        }
+    }
+}
+
+impl From<ApiError> for Status {
+    fn from(error: ApiError) -> Status {
+        Status::new(error.code(), error.to_string())
+    }
+}

@@ -1,0 +1,111 @@
+//! The store's watch: all changes in the order of their revisions.
+
+use etcd_client::{ConnectOptions, EventType, WatchOptions, WatchStream};
+use minipod_apiserver_pki::keyring::SharedKeyring;
+
+use crate::{Storage, StoreError, encryption::decrypt, endpoints::Endpoints, error::read_error};
+
+/// A change of a key, as the store's watch reports it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RawEvent {
+    /// The whole key.
+    pub key: Vec<u8>,
+    /// The new value; `None` if the key was deleted.
+    pub value: Option<Vec<u8>>,
+    /// The revision of the change.
+    pub revision: i64,
+}
+
+/// Changes that arrive together.
+#[derive(Debug)]
+pub struct Batch {
+    /// In the order of their revisions.
+    pub events: Vec<RawEvent>,
+    /// With this batch, the feed has delivered all changes up to this revision.
+    pub revision: i64,
+}
+
+/// A running watch.
+pub struct Feed {
+    stream: WatchStream,
+    endpoints: Endpoints,
+    /// The index of the endpoint that serves the watch.
+    index: usize,
+    keys: SharedKeyring,
+}
+
+/// Options for a client that watches the store: the watch ends when its member has no leader. Otherwise a member that
+/// is cut off from the majority would stay silent, as if nothing changed. Clients for reads and writes do not set this
+/// option, so that they wait while a leader is elected.
+pub fn following() -> ConnectOptions {
+    ConnectOptions::new().with_require_leader(true)
+}
+
+impl Storage {
+    /// Watches all changes of the store, beginning with this revision.
+    ///
+    /// # Errors
+    /// When the store cannot be reached. If the revision has been compacted, the first [`Feed::next`] says so.
+    pub async fn feed(&self, from: i64) -> Result<Feed, StoreError> {
+        // The watch covers all keys, not only minipod's. So the revisions of its events and progress reports follow the
+        // store's revision, even if another program writes to the store.
+        let options = WatchOptions::new().with_all_keys().with_start_revision(from).with_progress_notify();
+        let watch = self.endpoints.watch(|mut watch| {
+            let options = options.clone();
+            async move { watch.watch(Vec::new(), Some(options)).await }
+        });
+        let (stream, index) = watch.await?;
+        Ok(Feed { stream, endpoints: self.endpoints.clone(), index, keys: self.keys.clone() })
+    }
+}
+
+impl Feed {
+    /// The next changes.
+    ///
+    /// # Errors
+    /// [`StoreError::Compacted`] if the first revision is not kept any more. After any other error the feed is broken,
+    /// and the caller must open a new one after the last revision that it got.
+    pub async fn next(&mut self) -> Result<Batch, StoreError> {
+        let next = self.batch().await;
+        if matches!(next, Err(StoreError::Unavailable { .. })) {
+            // This member may have lost its leader while another member still has one.
+            self.endpoints.switch_from(self.index);
+        }
+        next
+    }
+
+    async fn batch(&mut self) -> Result<Batch, StoreError> {
+        loop {
+            let answer = self.stream.message().await.map_err(|error| read_error("watch", &error))?;
+            let Some(answer) = answer else {
+                return Err(StoreError::Unavailable { operation: "watch", detail: "the stream has ended".into() });
+            };
+            if answer.compact_revision() > 0 {
+                return Err(StoreError::Compacted { operation: "watch" });
+            }
+            if answer.canceled() {
+                let detail = format!("the watch was cancelled: {}", answer.cancel_reason());
+                return Err(StoreError::Unavailable { operation: "watch", detail });
+            }
+            if answer.created() {
+                continue;
+            }
+            let revision = answer.header().map_or(0, |header| header.revision());
+            let events: Vec<RawEvent> =
+                answer.events().iter().filter_map(|event| raw_event(event, &self.keys)).collect();
+            // The header has the store's revision. But if the watch is behind, the store has sent only the changes up
+            // to the last event.
+            let sent = events.last().map_or(revision, |event| event.revision);
+            return Ok(Batch { events, revision: sent });
+        }
+    }
+}
+
+fn raw_event(event: &etcd_client::Event, keys: &SharedKeyring) -> Option<RawEvent> {
+    let kv = event.kv()?;
+    let mut value = (event.event_type() == EventType::Put).then(|| kv.value().to_vec());
+    if let Some(value) = &mut value {
+        decrypt(keys, kv.key(), value);
+    }
+    Some(RawEvent { key: kv.key().to_vec(), value, revision: kv.mod_revision() })
+}

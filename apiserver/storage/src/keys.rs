@@ -1,0 +1,341 @@
+//! Builds and parses the keys of the store. Names are checked before they become part of a key.
+
+use minipod_proto::Kind;
+
+use crate::{PREFIX, error::ApiError};
+
+/// Longest name (Kubernetes: a DNS subdomain).
+const NAME_LIMIT: usize = 253;
+/// Longest name of a namespace (Kubernetes: a DNS label).
+const LABEL_LIMIT: usize = 63;
+
+/// The first part of the keys of objects that are stored as JSON, after the store's common prefix.
+const DOCUMENTS: &str = "documents";
+/// Stands for the empty API group in a key.
+const CORE: &str = "core";
+
+/// Key of the cluster's settings, see `minipod_apiserver_write::settings`.
+pub const SETTINGS: &str = "/minipod/settings";
+
+/// The meaning of a key. In each variant, the text is the rest of the key, such as a node's name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Parsed<'a> {
+    /// An object: its kind, and `namespace/name` or `name`. A custom resource has `GROUP/PLURAL/` before that.
+    Object(Kind, &'a str),
+    /// A node's ledger (its allocatable and used resources); the node's name.
+    Ledger(&'a str),
+    /// An API server's summary (its addresses and connected nodes); the server's id.
+    Replica(&'a str),
+    /// The record of a node's session; the node's name.
+    Session(&'a str),
+    /// The lease of a node; the node's name.
+    NodeLease(&'a str),
+    /// The identity of a node, see `minipod_apiserver_cache::NodeIdentity`; the node's name.
+    NodeIdentity(&'a str),
+    /// A range of pod addresses; its number.
+    PodCidr(&'a str),
+    /// The list of the rules between pods, such as anti-affinity, see `minipod_apiserver_cache::rules::registered_rules`.
+    RegisteredRules,
+    /// A conflict key; its number. Two bindings that could break a rule together use the same conflict key, so that one
+    /// of their transactions fails.
+    ConflictKey(&'a str),
+    /// The record that says which API server runs the controllers.
+    Leader,
+    /// A key that this version does not know.
+    Unknown,
+}
+
+/// Prefix of all objects of a kind. Objects that are stored as JSON have a prefix of their own with the API group,
+/// because kinds of different groups may have the same plural name.
+pub fn kind_prefix(kind: Kind) -> String {
+    if !kind.is_document() {
+        return format!("{PREFIX}{}/", kind.plural());
+    }
+    if kind == Kind::Custom {
+        return format!("{PREFIX}{DOCUMENTS}/");
+    }
+    let group = if kind.group().is_empty() { CORE } else { kind.group() };
+    format!("{PREFIX}{DOCUMENTS}/{group}/{}/", kind.plural())
+}
+
+/// Key of an object. `key` is `namespace/name` or `name`, and the names must have been checked.
+pub fn object(kind: Kind, key: &str) -> Vec<u8> {
+    (kind_prefix(kind) + key).into_bytes()
+}
+
+/// Key of the certificate of the cluster's CA, PEM.
+pub fn authority() -> Vec<u8> {
+    format!("{PREFIX}ca").into_bytes()
+}
+
+/// Store key of the private key that signs tokens. The value is encrypted, and reading it needs the CA's key.
+pub fn token_key() -> Vec<u8> {
+    format!("{PREFIX}tokenkey").into_bytes()
+}
+
+/// Prefix of all ledgers.
+pub fn ledger_prefix() -> String {
+    format!("{PREFIX}ledger/")
+}
+
+/// Key of a node's ledger.
+pub fn ledger(node: &str) -> Vec<u8> {
+    format!("{PREFIX}ledger/{node}").into_bytes()
+}
+
+/// Key of an API server's summary.
+pub fn replica(id: &str) -> Vec<u8> {
+    format!("{PREFIX}replicas/{id}").into_bytes()
+}
+
+/// Key of the record that says which API server holds a node's session.
+pub fn session(node: &str) -> Vec<u8> {
+    format!("{PREFIX}sessions/{node}").into_bytes()
+}
+
+/// Key of a node's lease, see `minipod_apiserver_cache::LeaseRecord`.
+pub fn node_lease(node: &str) -> Vec<u8> {
+    format!("{PREFIX}nodeleases/{node}").into_bytes()
+}
+
+/// Key of the record that says which machine is a node, and which of its certificates are revoked.
+pub fn node_identity(node: &str) -> Vec<u8> {
+    format!("{PREFIX}identities/{node}").into_bytes()
+}
+
+/// Prefix of the tokens with which machines join.
+pub fn join_token_prefix() -> String {
+    format!("{PREFIX}jointokens/")
+}
+
+/// Key of a token with which machines join. `id`: letters and digits.
+pub fn join_token(id: &str) -> Vec<u8> {
+    format!("{PREFIX}jointokens/{id}").into_bytes()
+}
+
+/// Prefix of the ranges of pod addresses.
+pub fn pod_cidr_prefix() -> String {
+    format!("{PREFIX}podcidrs/")
+}
+
+/// Key of a range of pod addresses. The number is padded, so that the keys sort by number.
+pub fn pod_cidr(index: u32) -> Vec<u8> {
+    format!("{PREFIX}podcidrs/{index:05}").into_bytes()
+}
+
+/// Key of the list of the rules between pods.
+pub fn registered_rules() -> Vec<u8> {
+    format!("{PREFIX}rules/announced").into_bytes()
+}
+
+/// Key of the conflict key with this number.
+pub fn conflict_key(number: usize) -> Vec<u8> {
+    format!("{PREFIX}turns/{number:02}").into_bytes()
+}
+
+/// Key of the record that says which API server runs the controllers.
+pub fn leader() -> Vec<u8> {
+    format!("{PREFIX}controllers/leader").into_bytes()
+}
+
+/// Key of the list of objects that had `ownerReferences` before the cluster got a garbage collector. The garbage
+/// collector ignores their owners.
+pub fn old_dependents() -> Vec<u8> {
+    format!("{PREFIX}controllers/old-dependents").into_bytes()
+}
+
+/// Key that exists once the cluster has the right for `externalIPs`, and an upgraded cluster has given it to all users.
+pub fn external_ips_decided() -> Vec<u8> {
+    format!("{PREFIX}upgrades/external-ips").into_bytes()
+}
+
+/// Key that reserves a cluster IP or a node port for one Service.
+pub fn service_address(address: &str) -> Vec<u8> {
+    format!("{PREFIX}addresses/{address}").into_bytes()
+}
+
+/// Parses a key of the store.
+pub fn parse(key: &[u8]) -> Parsed<'_> {
+    let text = std::str::from_utf8(key).ok().and_then(|text| text.strip_prefix(PREFIX));
+    let Some((group, rest)) = text.and_then(|text| text.split_once('/')) else { return Parsed::Unknown };
+    match group {
+        "ledger" => Parsed::Ledger(rest),
+        "replicas" => Parsed::Replica(rest),
+        "sessions" => Parsed::Session(rest),
+        "nodeleases" => Parsed::NodeLease(rest),
+        "identities" => Parsed::NodeIdentity(rest),
+        "podcidrs" => Parsed::PodCidr(rest),
+        "rules" if rest == "announced" => Parsed::RegisteredRules,
+        "controllers" if rest == "leader" => Parsed::Leader,
+        "turns" => Parsed::ConflictKey(rest),
+        DOCUMENTS => {
+            let Some((group, (plural, key))) =
+                rest.split_once('/').and_then(|(group, rest)| Some((group, rest.split_once('/')?)))
+            else {
+                return Parsed::Unknown;
+            };
+            let group = if group == CORE { "" } else { group };
+            let is_it = |kind: &Kind| kind.is_document() && (kind.group(), kind.plural()) == (group, plural);
+            match Kind::ALL.into_iter().find(is_it) {
+                Some(kind) => Parsed::Object(kind, key),
+                None if Kind::is_custom_group(group) => Parsed::Object(Kind::Custom, rest),
+                None => Parsed::Unknown,
+            }
+        }
+        _ => {
+            let kind = Kind::ALL.into_iter().find(|kind| !kind.is_document() && kind.plural() == group);
+            kind.map_or(Parsed::Unknown, |kind| Parsed::Object(kind, rest))
+        }
+    }
+}
+
+/// Parses the kind of a request.
+///
+/// # Errors
+/// When there is no such kind.
+pub fn kind(name: &str) -> Result<Kind, ApiError> {
+    Kind::from_name(name).ok_or_else(|| {
+        ApiError::Invalid(format!(
+            "kind: {name:?} is not known; it is one of Pod, Node and the other kinds of Kubernetes"
+        ))
+    })
+}
+
+/// Builds `namespace/name` or `name` from the names in a request. Checks the names first, so that a caller cannot use
+/// them to reach other keys.
+///
+/// # Errors
+/// When a name is missing, superfluous or invalid.
+pub fn object_key(kind: Kind, namespace: &str, name: &str) -> Result<String, ApiError> {
+    check_object_name(kind, name)?;
+    match (kind.namespaced(), namespace) {
+        (true, "") => {
+            Err(ApiError::Invalid(format!("namespace: empty, but a {kind} lives in one, such as \"default\"")))
+        }
+        (true, _) => {
+            check_namespace(namespace)?;
+            Ok(format!("{namespace}/{name}"))
+        }
+        (false, "") => Ok(name.to_owned()),
+        (false, _) => {
+            Err(ApiError::Invalid(format!("namespace: {namespace:?}, but a {kind} lives in none; leave it empty")))
+        }
+    }
+}
+
+/// As [`object_key`], for a custom resource. `collection` is `GROUP/PLURAL/`. `namespace` is empty for a cluster-scoped
+/// resource.
+///
+/// # Errors
+/// When a name is invalid.
+pub fn custom_key(collection: &str, namespace: &str, name: &str) -> Result<String, ApiError> {
+    check_name("name", name)?;
+    check_range(Kind::Custom, namespace)?;
+    Ok(if namespace.is_empty() { format!("{collection}{name}") } else { format!("{collection}{namespace}/{name}") })
+}
+
+/// The namespace in the key of an object; `None` if the object has none.
+pub fn namespace_of(kind: Kind, key: &str) -> Option<&str> {
+    let before_it = if kind == Kind::Custom { 2 } else { 0 };
+    let mut parts = key.split('/').skip(before_it);
+    parts.next().filter(|_| parts.next().is_some())
+}
+
+/// Checks the name of an object of this kind.
+fn check_object_name(kind: Kind, name: &str) -> Result<(), ApiError> {
+    if kind.is_document() {
+        kind.check_name(name).map_err(|wanted| ApiError::Invalid(format!("name: found {name:?}: {wanted}")))
+    } else {
+        check_name("name", name)
+    }
+}
+
+/// Checks the namespace of a list or watch. Empty means all namespaces.
+///
+/// # Errors
+/// When the name is invalid, or the kind is cluster-scoped and a namespace is given.
+pub fn check_range(kind: Kind, namespace: &str) -> Result<(), ApiError> {
+    if namespace.is_empty() {
+        return Ok(());
+    }
+    if !kind.namespaced() {
+        return Err(ApiError::Invalid(format!("namespace: {namespace:?}, but a {kind} lives in none; leave it empty")));
+    }
+    check_namespace(namespace)
+}
+
+fn check_namespace(namespace: &str) -> Result<(), ApiError> {
+    check_name("namespace", namespace)?;
+    if namespace.len() > LABEL_LIMIT || namespace.contains('.') {
+        return Err(ApiError::Invalid(format!(
+            "namespace: {namespace:?} is no DNS label: at most {LABEL_LIMIT} characters, and no dots"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks one name (an RFC 1123 subdomain).
+///
+/// # Errors
+/// When the name is invalid.
+pub fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
+    let alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let label = |part: &str| part.starts_with(alphanumeric) && part.ends_with(alphanumeric);
+    let good = name.len() <= NAME_LIMIT
+        && name.chars().all(|c| alphanumeric(c) || c == '-' || c == '.')
+        && name.split('.').all(label);
+    if good {
+        return Ok(());
+    }
+    let shown: String = name.chars().take(64).collect();
+    Err(ApiError::Invalid(format!(
+        "{field}: {shown:?} is no name: it has 1 to {NAME_LIMIT} lower case letters, digits, '-' or '.', and begins and ends \
+         with a letter or digit"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_there_and_back() {
+        let key = object(Kind::Pod, "default/a");
+        assert_eq!(parse(&key), Parsed::Object(Kind::Pod, "default/a"));
+        assert_eq!(parse(&object(Kind::Node, "n")), Parsed::Object(Kind::Node, "n"));
+        assert_eq!(object(Kind::Lease, "a/b"), b"/minipod/documents/coordination.k8s.io/leases/a/b");
+        for (kind, key) in [(Kind::ServiceAccount, "default/a"), (Kind::ClusterRole, "system:node")] {
+            assert_eq!(parse(&object(kind, key)), Parsed::Object(kind, key));
+        }
+        let custom = custom_key("example.com/widgets/", "a", "b").expect("a key");
+        assert_eq!(parse(b"/minipod/documents/example.com/widgets/a/b"), Parsed::Object(Kind::Custom, &custom));
+        assert_eq!((namespace_of(Kind::Custom, &custom), namespace_of(Kind::Custom, "a.b/c/d")), (Some("a"), None));
+        assert_eq!(parse(b"/minipod/roles/a/b"), Parsed::Unknown);
+        assert_eq!(parse(b"/minipod/documents/core/roles/a/b"), Parsed::Unknown);
+        assert_eq!(parse(&ledger("n")), Parsed::Ledger("n"));
+        assert_eq!(parse(&session("n")), Parsed::Session("n"));
+        assert_eq!(parse(&node_identity("n")), Parsed::NodeIdentity("n"));
+        assert_eq!(parse(&registered_rules()), Parsed::RegisteredRules);
+        assert_eq!(parse(&conflict_key(7)), Parsed::ConflictKey("07"));
+        assert_eq!(parse(b"/minipod/rules/else"), Parsed::Unknown);
+        assert_eq!(parse(b"/minipod/widgets/a"), Parsed::Unknown);
+        assert_eq!(parse(b"/minipod/"), Parsed::Unknown);
+        assert_eq!(parse(&[0xff, 0xfe]), Parsed::Unknown);
+    }
+
+    #[test]
+    fn names_cannot_walk() {
+        for bad in
+            ["", ".", "..", "../x", "a/b", "a/../b", "A", "-a", "a-", "a..b", ".a", "a\0", "ä", "a b", &"a".repeat(254)]
+        {
+            let error = object_key(Kind::Pod, "default", bad).expect_err(bad).to_string();
+            assert!(error.starts_with("name: "), "{error}");
+            let error = object_key(Kind::Pod, bad, "a").expect_err(bad).to_string();
+            assert!(error.starts_with("namespace: "), "{error}");
+        }
+        assert!(object_key(Kind::Pod, &"a".repeat(64), "a").is_err());
+        assert!(object_key(Kind::Node, "default", "a").is_err());
+        assert_eq!(object_key(Kind::Pod, "default", "a.b-c").expect("good"), "default/a.b-c");
+        assert_eq!(object_key(Kind::Node, "", "a").expect("good"), "a");
+    }
+}

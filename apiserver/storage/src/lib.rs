@@ -1,0 +1,340 @@
+//! Reads, writes and watches the keys of the store. All other modules do this through [`Storage`]. It uses an etcd
+//! client, both for an etcd and for the embedded store. Only transactions and reads of one key bypass the client,
+//! if the store is embedded ([`direct`]).
+//!
+//! A transaction has guards and writes. A guard ([`Guard`]) demands that a key has not changed since a revision. If all
+//! guards hold, the store carries out all writes, and otherwise none.
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod direct;
+mod encryption;
+mod endpoints;
+pub mod error;
+mod etcd_access;
+mod feed;
+pub mod keys;
+pub mod ledger;
+pub mod planted;
+pub mod space;
+mod store_error;
+mod transaction;
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use etcd_client::{Client, CompactionOptions, Error, GetOptions, Txn, TxnOp, TxnOpResponse, TxnResponse};
+use minipod_apiserver_pki::keyring::SharedKeyring;
+use minipod_store::direct::Transactor;
+
+pub use encryption::{ENCRYPTION, Encryption, SECRETS, is_locked};
+use endpoints::{Endpoints, Request, late};
+pub use etcd_access::EtcdAccess;
+pub use feed::{Batch, Feed, RawEvent, following};
+use store_error::read_error;
+pub use store_error::{ADVICE, ETCD_ADVICE, StoreError};
+pub use transaction::{Guard, Outcome, Part, Write};
+
+/// The prefix of all of minipod's keys.
+pub const PREFIX: &str = "/minipod/";
+
+/// Maximum number of comparisons, and of operations, in one transaction: etcd's default for `--max-txn-ops`.
+pub const DEFAULT_MAX_OPS: usize = 128;
+
+/// The maximum number of comparisons, and of operations, in one transaction of the embedded store. It is high enough to
+/// bind a scheduler's whole batch of pods in one transaction. That saves work: a transaction costs a log entry, a disk
+/// sync and three wake-ups, whether it binds one pod or hundreds.
+pub const EMBEDDED_MAX_OPS: usize = 1_024;
+
+/// The time limit of a read or a write.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The largest answer that is accepted from the store: a page of the largest objects, or a burst of changes on the
+/// watch.
+const ANSWER_LIMIT_BYTES: usize = 512 * 1024 * 1024;
+
+/// A key with its value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Item {
+    /// The whole key.
+    pub key: Vec<u8>,
+    /// The value.
+    pub value: Vec<u8>,
+    /// The revision of the key's last write.
+    pub revision: i64,
+}
+
+/// One page of a range of keys.
+#[derive(Debug)]
+pub struct Page {
+    /// In the order of their keys.
+    pub items: Vec<Item>,
+    /// The store's revision when the page was read.
+    pub revision: i64,
+    /// Whether the range has more items after this page.
+    pub more: bool,
+    /// The number of items in the whole range.
+    pub count: i64,
+}
+
+/// A connection to the store. Clones are cheap and share the connections.
+#[derive(Clone)]
+pub struct Storage {
+    endpoints: Endpoints,
+    /// The embedded store, if there is one. Transactions and reads of one key go straight to it.
+    own: Option<Transactor>,
+    max_ops: usize,
+    /// The id of the cluster that the store held at the first call of [`Storage::cluster`].
+    cluster: Arc<OnceLock<String>>,
+    /// The keys for Secrets.
+    keys: SharedKeyring,
+}
+
+impl Storage {
+    /// Connects to a store at `host:port` addresses. While one address cannot be reached, requests go to the next one.
+    /// This call does not wait for a connection. The first request connects.
+    ///
+    /// # Errors
+    /// When an address is invalid.
+    pub fn connect(addresses: &[String], access: &EtcdAccess, max_ops: usize) -> Result<Storage, StoreError> {
+        let endpoints = Endpoints::connect(addresses, access)?;
+        Ok(Storage {
+            endpoints,
+            own: None,
+            max_ops: max_ops.max(2),
+            cluster: Arc::default(),
+            keys: SharedKeyring::default(),
+        })
+    }
+
+    /// Uses clients that exist already, for a store that is not reached over TCP: `client` reads and writes, and
+    /// `follower` watches. `follower` needs the options of [`following`].
+    pub fn from_clients(client: &Client, follower: &Client, max_ops: usize) -> Storage {
+        Storage {
+            endpoints: Endpoints::of(client, follower),
+            own: None,
+            max_ops: max_ops.max(2),
+            cluster: Arc::default(),
+            keys: SharedKeyring::default(),
+        }
+    }
+
+    /// Sends transactions straight to the embedded store, and not through a client.
+    #[must_use]
+    pub fn with_own(self, own: Transactor) -> Storage {
+        Storage { own: Some(own), ..self }
+    }
+
+    /// Maximum number of guards, and of writes, in one transaction.
+    pub fn max_ops(&self) -> usize {
+        self.max_ops
+    }
+
+    /// Reads a key and the store's revision. The read is linearizable: it sees every write that has completed before.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<(Option<Item>, i64), StoreError> {
+        let (item, revision) = self.read_key("get", key.into()).await?;
+        Ok((item.map(|item| self.decrypted(item)), revision))
+    }
+
+    async fn read_key(&self, operation: &'static str, key: Vec<u8>) -> Result<(Option<Item>, i64), StoreError> {
+        if let Some(own) = &self.own {
+            let read = tokio::time::timeout(PATIENCE, own.txn(&direct::get(&key))).await;
+            let read = read.map_err(|_| late(operation, Request::Read))?;
+            let (revision, answer) = read.map_err(|status| read_error(operation, &Error::GRpcStatus(status)))?;
+            return Ok((direct::items(answer).next().flatten(), revision));
+        }
+        let get = self.endpoints.keys(operation, Request::Read, |mut kv| {
+            let key = key.clone();
+            async move { kv.get(key, None).await }
+        });
+        // Boxed, so that the etcd client's large future does not enlarge each read of the embedded store.
+        let mut answer = Box::pin(get).await?;
+        let revision = answer.header().map_or(0, |header| header.revision());
+        Ok((answer.take_kvs().into_iter().next().map(item), revision))
+    }
+
+    /// Reads several keys, and returns their items in the same order. The reads are linearizable. One request reads up
+    /// to [`Storage::max_ops`] keys.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn get_many(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Item>>, StoreError> {
+        let mut items = Vec::with_capacity(keys.len());
+        for chunk in keys.chunks(self.max_ops) {
+            let gets: Vec<TxnOp> = chunk.iter().map(|key| TxnOp::get(key.clone(), None)).collect();
+            let answer = self.send("get", Request::Read, Txn::new().and_then(gets)).await?;
+            items.extend(answer.op_responses().into_iter().map(|read| Some(self.decrypted(read_item(read)?))));
+        }
+        Ok(items)
+    }
+
+    /// Reads the store's revision. The read is linearizable.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn revision(&self) -> Result<i64, StoreError> {
+        // This key does not exist.
+        Ok(self.read_key("read the revision", PREFIX.into()).await?.1)
+    }
+
+    /// The revision of the last write of each key with this prefix.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn last_writes(&self, prefix: &'static str) -> Result<Vec<i64>, StoreError> {
+        let get = self.endpoints.keys("list", Request::Read, |mut kv| async move {
+            kv.get(prefix, Some(GetOptions::new().with_prefix().with_keys_only())).await
+        });
+        Ok(get.await?.kvs().iter().map(etcd_client::KeyValue::mod_revision).collect())
+    }
+
+    /// Reads up to `limit` items of the range `from..end` at `revision` (0: the current revision).
+    ///
+    /// # Errors
+    /// When the store cannot be read, or the revision is compacted away.
+    pub async fn page(
+        &self,
+        from: impl Into<Vec<u8>>,
+        end: impl Into<Vec<u8>>,
+        limit: i64,
+        revision: i64,
+    ) -> Result<Page, StoreError> {
+        let from: Vec<u8> = from.into();
+        let options = GetOptions::new().with_range(end).with_limit(limit).with_revision(revision);
+        let get = self.endpoints.keys("list", Request::Read, |mut kv| {
+            let (from, options) = (from.clone(), options.clone());
+            async move { kv.get(from, Some(options)).await }
+        });
+        let mut answer = get.await?;
+        let read_at = answer.header().map_or(0, |header| header.revision());
+        let (more, count) = (answer.more(), answer.count());
+        let items = answer.take_kvs().into_iter().map(|kv| self.decrypted(item(kv))).collect();
+        Ok(Page { items, revision: read_at, more, count })
+    }
+
+    /// Reads all items under a prefix, page by page, at one revision (0: the present one). Returns that revision too.
+    ///
+    /// # Errors
+    /// When the store cannot be read, or the revision is compacted away.
+    pub async fn all(&self, prefix: &str, revision: i64) -> Result<(Vec<Item>, i64), StoreError> {
+        let mut items = Vec::new();
+        let revision = self.each_page(prefix, revision, |page| items.extend(page)).await?;
+        Ok((items, revision))
+    }
+
+    /// As [`Storage::all`], but passes each page to `take` as soon as it is read.
+    ///
+    /// # Errors
+    /// As [`Storage::all`].
+    pub async fn each_page(
+        &self,
+        prefix: &str,
+        revision: i64,
+        mut take: impl FnMut(Vec<Item>),
+    ) -> Result<i64, StoreError> {
+        // Items of one page: thousands of pods need few requests, and each answer stays within the store's limits.
+        const PAGE: i64 = 2_000;
+        // For each page the store counts all remaining keys. So a long range gets larger pages, and not more of them.
+        const MAX_PAGES: i64 = 16;
+        let end = prefix_end(prefix);
+        let (mut at, mut from, mut limit) = (revision, prefix.as_bytes().to_vec(), PAGE);
+        loop {
+            let page = self.page(from, end.clone(), limit, at).await?;
+            limit = limit.max(page.count / MAX_PAGES);
+            if at == 0 {
+                at = page.revision;
+            }
+            let next = page.items.last().filter(|_| page.more).map(|last| after(&last.key));
+            take(page.items);
+            match next {
+                Some(next) => from = next,
+                None => return Ok(at),
+            }
+        }
+    }
+
+    /// Makes the store drop the history before a revision. Compacting twice is no error.
+    ///
+    /// # Errors
+    /// When the store cannot be reached.
+    pub async fn compact(&self, revision: i64) -> Result<(), StoreError> {
+        self.compact_with(revision, CompactionOptions::new()).await
+    }
+
+    /// As [`Storage::compact`], and waits until the answering member has removed the history from its database.
+    ///
+    /// # Errors
+    /// When the store cannot be reached.
+    pub async fn compact_now(&self, revision: i64) -> Result<(), StoreError> {
+        self.compact_with(revision, CompactionOptions::new().with_physical()).await
+    }
+
+    async fn compact_with(&self, revision: i64, options: CompactionOptions) -> Result<(), StoreError> {
+        let compact = self.endpoints.keys("compact", Request::Read, |mut kv| {
+            let options = options.clone();
+            async move { kv.compact(revision, Some(options)).await }
+        });
+        match compact.await {
+            Ok(_) | Err(StoreError::Compacted { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn send(&self, operation: &'static str, request: Request, txn: Txn) -> Result<TxnResponse, StoreError> {
+        let send = self.endpoints.keys(operation, request, |mut kv| {
+            let txn = txn.clone();
+            async move { kv.txn(txn).await }
+        });
+        send.await
+    }
+}
+
+/// The item that a read inside a transaction found.
+fn read_item(response: TxnOpResponse) -> Option<Item> {
+    match response {
+        TxnOpResponse::Get(mut get) => get.take_kvs().into_iter().next().map(item),
+        _ => None,
+    }
+}
+
+fn item(kv: etcd_client::KeyValue) -> Item {
+    let revision = kv.mod_revision();
+    let (key, value) = kv.into_key_value();
+    Item { key, value, revision }
+}
+
+/// The smallest key that is larger than every key with the prefix.
+pub fn prefix_end(prefix: &str) -> Vec<u8> {
+    let mut end = prefix.as_bytes().to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return end;
+        }
+    }
+    vec![0]
+}
+
+/// The smallest key that is larger than `key`.
+pub fn after(key: &[u8]) -> Vec<u8> {
+    let mut next = key.to_vec();
+    next.push(0);
+    next
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ends_of_ranges() {
+        assert_eq!(prefix_end("/a/"), b"/a0");
+        assert_eq!(after(b"/a"), b"/a\0");
+        assert_eq!(prefix_end("\u{7f}"), [0x80]);
+    }
+}

@@ -1,0 +1,166 @@
+//! Tracks how full the store is. When the store is nearly full, the server refuses new objects, so that enough space
+//! remains to change and delete existing objects.
+//!
+//! A store that has used up its quota refuses every write of a key. The deletion of a pod needs several writes (the
+//! deletion mark, the status, the node's ledger). So the last twentieth of the quota is reserved for changes and
+//! deletions.
+
+use std::sync::{PoisonError, RwLock};
+
+use minipod_proto::quantity::Quantity;
+use minipod_store::remote::MemberStatus;
+
+use crate::{ADVICE, ETCD_ADVICE, error::ApiError};
+
+/// The reserve for changes and deletions: the quota divided by this number.
+const RESERVE_DIVISOR: u64 = 20;
+/// The reserve for the file size of an etcd: the quota divided by this number. An etcd uses the free pages of its file
+/// before the file grows, so a large file is a problem only when very little of the quota is left.
+const FILE_RESERVE_DIVISOR: u64 = 100;
+
+/// How much space the store has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum StoreSpace {
+    /// Enough, or unknown.
+    #[default]
+    Enough,
+    /// Only the reserve for changes and deletions is left.
+    Scarce {
+        /// Advice for the user.
+        advice: &'static str,
+        /// Bytes in use.
+        used_bytes: u64,
+        /// The quota in bytes.
+        quota_bytes: u64,
+    },
+    /// No space is left. The store refuses all writes.
+    None {
+        /// Advice for the user.
+        advice: &'static str,
+    },
+}
+
+/// Derives the store's space from the status of its members. The store counts as full if any one member is full.
+pub fn judge<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreSpace {
+    let mut space = StoreSpace::Enough;
+    for member in statuses {
+        let advice = if member.is_ours() { ADVICE } else { ETCD_ADVICE };
+        if member.alarms.iter().any(|alarm| alarm.kind == "NOSPACE") {
+            return StoreSpace::None { advice };
+        }
+        let MemberStatus { size_bytes, used_bytes, quota_bytes, .. } = *member;
+        if quota_bytes == 0 {
+            continue;
+        }
+        if !member.is_ours() && size_bytes >= quota_bytes - quota_bytes / FILE_RESERVE_DIVISOR {
+            space = StoreSpace::Scarce { advice, used_bytes: size_bytes, quota_bytes };
+        } else if used_bytes >= quota_bytes - quota_bytes / RESERVE_DIVISOR {
+            space = StoreSpace::Scarce { advice, used_bytes, quota_bytes };
+        }
+    }
+    space
+}
+
+/// The last known space. Everything that creates objects shares it.
+#[derive(Debug, Default)]
+pub struct Space(RwLock<StoreSpace>);
+
+impl Space {
+    /// Records the current space, and logs it if it has changed.
+    pub fn set(&self, space: StoreSpace) {
+        let mut seen = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *seen, space) != space {
+            drop(seen);
+            match self.trouble() {
+                Some(trouble) => tracing::warn!("{trouble}"),
+                None => tracing::info!("the store has room"),
+            }
+        }
+    }
+
+    /// The problem and advice, if the store is full or nearly full.
+    pub fn trouble(&self) -> Option<String> {
+        match *self.0.read().unwrap_or_else(PoisonError::into_inner) {
+            StoreSpace::Enough => None,
+            StoreSpace::Scarce { advice, used_bytes, quota_bytes } => Some(format!(
+                "the store is nearly full ({} of {}), and what is left is kept for changes and deletions: {advice}",
+                amount(used_bytes),
+                amount(quota_bytes)
+            )),
+            StoreSpace::None { advice } => Some(format!("the store is full, nothing can be written: {advice}")),
+        }
+    }
+
+    /// Checks whether new objects may be created.
+    ///
+    /// # Errors
+    /// [`ApiError::StoreFull`] if they may not, with advice.
+    pub fn admit(&self) -> Result<(), ApiError> {
+        self.trouble().map_or(Ok(()), |trouble| Err(ApiError::StoreFull(trouble)))
+    }
+}
+
+fn amount(bytes: u64) -> String {
+    // Large amounts are rounded down to mebibytes, so that they stay readable.
+    let rounded = if bytes >= 1 << 24 { bytes >> 20 << 20 } else { bytes };
+    Quantity::from_size(rounded).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_store::remote::Alarm;
+
+    use super::*;
+
+    fn status_of(member_id: u64, used_bytes: u64, quota_bytes: u64) -> MemberStatus {
+        let version = "3.5.13+minipod".to_owned();
+        MemberStatus { member_id, used_bytes, quota_bytes, version, ..MemberStatus::default() }
+    }
+
+    /// A member of an etcd with half of its file in use.
+    fn etcd(size_bytes: u64, quota_bytes: u64) -> MemberStatus {
+        let used_bytes = size_bytes / 2;
+        MemberStatus { member_id: 7, size_bytes, used_bytes, quota_bytes, ..MemberStatus::default() }
+    }
+
+    #[test]
+    fn room_is_what_the_fullest_member_has() {
+        let full =
+            MemberStatus { alarms: vec![Alarm { member_id: 1, kind: "NOSPACE".into() }], ..status_of(2, 1, 100) };
+        let corrupt =
+            MemberStatus { alarms: vec![Alarm { member_id: 1, kind: "CORRUPT".into() }], ..status_of(2, 1, 100) };
+        let scarce = StoreSpace::Scarce { advice: ADVICE, used_bytes: 95, quota_bytes: 100 };
+        let alarmed = MemberStatus { alarms: full.alarms.clone(), ..etcd(40, 100) };
+        for (what, members, space) in [
+            ("nobody answers", vec![], StoreSpace::Enough),
+            ("room", vec![status_of(1, 94, 100)], StoreSpace::Enough),
+            ("little room", vec![status_of(1, 95, 100)], scarce),
+            ("one of three", vec![status_of(1, 10, 100), status_of(2, 95, 100), status_of(3, 10, 100)], scarce),
+            ("no limit", vec![status_of(1, 1 << 50, 0)], StoreSpace::Enough),
+            ("an alarm", vec![status_of(1, 95, 100), full], StoreSpace::None { advice: ADVICE }),
+            ("an etcd with free pages", vec![etcd(98, 100)], StoreSpace::Enough),
+            (
+                "an etcd's file",
+                vec![etcd(99, 100)],
+                StoreSpace::Scarce { advice: ETCD_ADVICE, used_bytes: 99, quota_bytes: 100 },
+            ),
+            ("an etcd's alarm", vec![alarmed], StoreSpace::None { advice: ETCD_ADVICE }),
+            ("another alarm", vec![corrupt], StoreSpace::Enough),
+        ] {
+            assert_eq!(judge(&members), space, "{what}");
+        }
+    }
+
+    #[test]
+    fn trouble_says_how_full_it_is_and_what_to_do() {
+        let space = Space::default();
+        assert!(space.admit().is_ok());
+        space.set(StoreSpace::Scarce { advice: ADVICE, used_bytes: 1_992_294_400, quota_bytes: 2 << 30 });
+        let told = space.admit().expect_err("refused").to_string();
+        assert!(told.contains("(1900Mi of 2Gi)") && told.contains("--store-quota"), "{told}");
+        space.set(StoreSpace::None { advice: ETCD_ADVICE });
+        assert!(space.admit().expect_err("refused").to_string().contains("nothing can be written"));
+        space.set(StoreSpace::Enough);
+        assert!(space.admit().is_ok());
+    }
+}

@@ -1,0 +1,159 @@
+//! Transactions: defines their guards and writes, and sends them to an etcd or to the embedded store.
+
+use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse, TxnResponse};
+use minipod_store::{
+    direct::{Answer, Transactor},
+    wire,
+};
+
+use crate::{
+    ADVICE, Item, PATIENCE, Storage, StoreError, direct,
+    endpoints::{Request, late},
+    error::write_error,
+    read_item,
+};
+
+/// A condition of a transaction: the key was last written at this revision. 0 means that the key does not exist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Guard {
+    /// The whole key.
+    pub key: Vec<u8>,
+    /// The revision of the last write, 0 for none.
+    pub revision: i64,
+}
+
+impl Guard {
+    /// A guard on a key.
+    pub fn new(key: impl Into<Vec<u8>>, revision: i64) -> Guard {
+        Guard { key: key.into(), revision }
+    }
+}
+
+/// A change of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Write {
+    /// Sets a key (the first field) to a value (the second field).
+    Put(Vec<u8>, Vec<u8>),
+    /// Deletes a key.
+    Delete(Vec<u8>),
+}
+
+/// A transaction, or a part of a larger one ([`Storage::txn_each`]). It writes everything if all guards hold, and
+/// otherwise nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Part {
+    /// The conditions, which must all hold.
+    pub guards: Vec<Guard>,
+    /// The changes, which are written together.
+    pub writes: Vec<Write>,
+}
+
+/// How a transaction ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// All guards held, and everything was written.
+    Done {
+        /// The revision of the writes.
+        revision: i64,
+    },
+    /// A guard did not hold, and nothing was written.
+    Lost {
+        /// The present items of the guards' keys, in the order of the guards.
+        present: Vec<Option<Item>>,
+    },
+}
+
+impl Storage {
+    /// Writes everything if all guards hold, and otherwise nothing.
+    ///
+    /// # Errors
+    /// [`StoreError::Uncertain`] if the writes may have happened. After any other error they have not.
+    pub async fn txn(&self, guards: Vec<Guard>, writes: Vec<Write>) -> Result<Outcome, StoreError> {
+        let part = Part { guards, writes };
+        if let Some(own) = &self.own {
+            let (revision, answer) = transact_embedded(own, &direct::txn(&part)).await?;
+            return Ok(self.decrypted_outcome(direct::outcome(answer, revision)));
+        }
+        let answer = self.send("write", Request::Write, transaction(part)).await?;
+        let revision = answer.header().map_or(0, |header| header.revision());
+        Ok(self.decrypted_outcome(outcome(&answer, revision)))
+    }
+
+    /// Writes without conditions. Returns the revision of the writes.
+    ///
+    /// # Errors
+    /// As [`Storage::txn`].
+    pub async fn put(&self, writes: Vec<Write>) -> Result<i64, StoreError> {
+        match self.txn(Vec::new(), writes).await? {
+            Outcome::Done { revision } => Ok(revision),
+            // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
+            // guards.
+            Outcome::Lost { .. } => {
+                let detail = "a transaction without a condition did not hold".to_owned();
+                Err(StoreError::Refused { operation: "write", detail })
+            }
+        }
+    }
+
+    /// Sends several transactions as one transaction of the store, which costs one log entry, one revision and one
+    /// answer. Each part succeeds or fails by itself. The guards of all parts see the state before the whole
+    /// transaction, so no part may write a key that another part compares or writes.
+    ///
+    /// # Errors
+    /// As [`Storage::txn`], for all parts together.
+    pub async fn txn_each(&self, parts: &[Part]) -> Result<Vec<Outcome>, StoreError> {
+        let outcomes: Vec<Outcome> = if let Some(own) = &self.own {
+            let (revision, answer) = transact_embedded(own, &direct::each(parts)).await?;
+            direct::outcomes(answer, revision).collect()
+        } else {
+            let each: Vec<TxnOp> = parts.iter().map(|part| TxnOp::txn(transaction(part.clone()))).collect();
+            let answer = self.send("write", Request::Write, Txn::new().and_then(each)).await?;
+            let revision = answer.header().map_or(0, |header| header.revision());
+            let answers = answer.op_responses().into_iter();
+            let inner = answers.filter_map(|response| match response {
+                TxnOpResponse::Txn(answer) => Some(outcome(&answer, revision)),
+                _ => None,
+            });
+            inner.collect()
+        };
+        if outcomes.len() == parts.len() {
+            return Ok(outcomes.into_iter().map(|outcome| self.decrypted_outcome(outcome)).collect());
+        }
+        let detail = format!("{} answers to {} transactions", outcomes.len(), parts.len());
+        Err(StoreError::Uncertain { operation: "write", detail })
+    }
+}
+
+async fn transact_embedded(own: &Transactor, txn: &wire::Txn<'_>) -> Result<(i64, Answer), StoreError> {
+    match tokio::time::timeout(PATIENCE, own.txn(txn)).await {
+        Ok(answer) => answer.map_err(|status| match write_error("write", &etcd_client::Error::GRpcStatus(status)) {
+            StoreError::Full { operation, .. } => StoreError::Full { operation, advice: ADVICE },
+            other => other,
+        }),
+        Err(_) => Err(late("write", Request::Write)),
+    }
+}
+
+fn transaction(part: Part) -> Txn {
+    let Part { guards, writes } = part;
+    let compares: Vec<Compare> =
+        guards.iter().map(|g| Compare::mod_revision(g.key.clone(), CompareOp::Equal, g.revision)).collect();
+    let present: Vec<TxnOp> = guards.into_iter().map(|g| TxnOp::get(g.key, None)).collect();
+    let writes: Vec<TxnOp> = writes
+        .into_iter()
+        .map(|write| match write {
+            Write::Put(key, value) => TxnOp::put(key, value, None),
+            Write::Delete(key) => TxnOp::delete(key, None),
+        })
+        .collect();
+    Txn::new().when(compares).and_then(writes).or_else(present)
+}
+
+/// Translates the store's answer. `revision` is the revision of the transaction.
+fn outcome(answer: &TxnResponse, revision: i64) -> Outcome {
+    if answer.succeeded() {
+        return Outcome::Done { revision };
+    }
+    Outcome::Lost { present: answer.op_responses().into_iter().map(read_item).collect() }
+}

@@ -1,0 +1,265 @@
+//! Opens tunnels: streams from a node's agent that carry a user's request, such as exec or logs.
+//!
+//! A node does not listen for API servers. So the API server makes a random id, and sends it on the node's *session*,
+//! the stream that the agent keeps open to one API server. The agent then opens a new stream that begins with this id.
+//! Frames flow through small bounded queues, so that a slow side slows down the other. If another API server holds the
+//! node's session, this server relays the request to that server ([`relay`]).
+#![forbid(unsafe_code)]
+
+mod party;
+pub mod relay;
+pub mod servers;
+pub mod sessions;
+pub mod streams;
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{
+    Kind,
+    v1::{OpenStream, TunnelEnd, TunnelFrame, open_stream, tunnel_frame::Frame},
+};
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming};
+
+use crate::sessions::{Identity, SessionLocation, Sessions};
+pub use party::Party;
+use relay::{Dialer, RelayError};
+
+/// Time limit for an agent to open its stream.
+const ARRIVAL: Duration = Duration::from_secs(10);
+/// Maximum number of frames that wait to be sent to an agent. A frame has up to 64 KiB, so the queue holds up to 1 MiB.
+const FRAMES: usize = 16;
+/// How long a request waits for a node without a session. An agent whose API server has died opens its next session in
+/// a fraction of this time.
+const SESSION_WAIT: Duration = Duration::from_secs(3);
+/// How long a request waits for a node that this server's cache lacks. The node may have just registered.
+const CACHE_DELAY: Duration = Duration::from_millis(500);
+/// Pause between two attempts to find the node's session.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Maximum number of requests that wait for agents at the same time.
+const WAITING: usize = 1_024;
+/// So many requests of each party may wait even beyond [`WAITING`]. One party's requests to a node that hangs then
+/// lock nobody else out.
+const WAITING_FOR_EACH: usize = 128;
+
+/// A stream from an agent, with both directions.
+#[derive(Debug)]
+pub struct Tunnel {
+    inbound: Streaming<TunnelFrame>,
+    /// Frames to the agent.
+    pub outbound: mpsc::Sender<Result<TunnelFrame, Status>>,
+    /// The name of the node, for error messages.
+    pub node: String,
+}
+
+/// Opens tunnels to nodes, and accepts the agents' streams.
+pub struct Tunnels {
+    sessions: Arc<Sessions>,
+    cache: Arc<Cache>,
+    dialer: Dialer,
+    /// The requests that wait for an agent's stream, by the id with which the stream begins.
+    waiting: Mutex<HashMap<String, Expected>>,
+}
+
+/// A stream that an agent is about to open.
+struct Expected {
+    node: String,
+    party: String,
+    /// Passes the stream to the request.
+    sender: oneshot::Sender<Ends>,
+}
+
+/// Whether one more request of this party may wait.
+fn has_room(waiting: &HashMap<String, Expected>, party: &str) -> bool {
+    waiting.len() < WAITING || waiting.values().filter(|expected| expected.party == party).count() < WAITING_FOR_EACH
+}
+
+/// The frames from an agent, and the sender of frames to the agent.
+type Ends = (Streaming<TunnelFrame>, mpsc::Sender<Result<TunnelFrame, Status>>);
+
+/// Removes the id of a request when dropped, so that the agent's stream is refused if it comes too late.
+struct Waiting<'a> {
+    tunnels: &'a Tunnels,
+    id: String,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.tunnels.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.id);
+    }
+}
+
+impl Tunnels {
+    /// Requests reach the agents through `sessions` on this server, and through `dialer` on other servers.
+    pub fn new(sessions: Arc<Sessions>, cache: Arc<Cache>, dialer: Dialer) -> Arc<Tunnels> {
+        Arc::new(Tunnels { sessions, cache, dialer, waiting: Mutex::default() })
+    }
+
+    /// The identity of this server.
+    pub fn identity(&self) -> &Identity {
+        self.sessions.identity()
+    }
+
+    /// Opens a tunnel for [`Party::SERVER`]. A tunnel that a user can keep open needs [`Tunnels::open_for`].
+    ///
+    /// # Errors
+    /// As [`Tunnels::open_for`].
+    pub async fn open(&self, node: &str, request: open_stream::Request, pod_uid: &str) -> Result<Tunnel, ApiError> {
+        self.open_for(Party::SERVER, node, request, pod_uid).await
+    }
+
+    /// Opens a tunnel to a node, whichever API server holds the node's session. If the node has no session at the
+    /// moment, this waits a short time for the next one.
+    ///
+    /// # Errors
+    /// When the node has no session anywhere, or does not open a stream.
+    pub async fn open_for(
+        &self,
+        party: Party,
+        node: &str,
+        request: open_stream::Request,
+        pod_uid: &str,
+    ) -> Result<Tunnel, ApiError> {
+        let begun = Instant::now();
+        let open = OpenStream {
+            stream_id: String::new(),
+            request: Some(request),
+            pod_uid: pod_uid.to_owned(),
+            party: party.0,
+        };
+        loop {
+            let missed = match self.sessions.locate(node) {
+                SessionLocation::Here => match self.open_here(node, open.clone()).await? {
+                    Some(tunnel) => return Ok(tunnel),
+                    None => "its session has just ended".to_owned(),
+                },
+                SessionLocation::There(record) => match self.dialer.relay(&record, node, open.clone()).await {
+                    Ok(tunnel) => return Ok(tunnel),
+                    Err(RelayError::Failed(status)) => return Err(ApiError::Relayed(Box::new(status))),
+                    Err(RelayError::Elsewhere(why)) => format!("its agent is not connected any more: {why}"),
+                },
+                SessionLocation::Nowhere => "its agent is not connected".to_owned(),
+            };
+            if begun.elapsed() >= self.session_wait(node) {
+                return Err(ApiError::Unavailable(format!("node {node} has no session: {missed}")));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// The longest time to wait for a node's next session. There is no wait if the node's Ready condition is `Unknown`
+    /// or missing, because the agent is then silent. If the condition is `False`, the agent still runs and will
+    /// reconnect.
+    fn session_wait(&self, node: &str) -> Duration {
+        let Some(entry) = self.cache.get(Kind::Node, node) else { return CACHE_DELAY };
+        let ready = entry.object.as_node().and_then(|node| node.condition("Ready"));
+        if ready.is_none_or(|ready| ready.status == "Unknown") { Duration::ZERO } else { SESSION_WAIT }
+    }
+
+    /// Opens a tunnel to a node whose session is on this server. Returns `None` if the session is not here.
+    ///
+    /// # Errors
+    /// When the node does not open a stream.
+    async fn open_here(&self, node: &str, open: OpenStream) -> Result<Option<Tunnel>, ApiError> {
+        let id = uuid::Uuid::new_v4().to_string();
+        let (sender, receiver) = oneshot::channel();
+        {
+            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            if !has_room(&waiting, &open.party) {
+                return Err(ApiError::TooLarge(format!("{WAITING} requests wait for nodes already; try again later")));
+            }
+            waiting.insert(id.clone(), Expected { node: node.to_owned(), party: open.party.clone(), sender });
+        }
+        let _registration = Waiting { tunnels: self, id: id.clone() };
+        let open = OpenStream { stream_id: id, ..open };
+        if !self.sessions.ask(node, open).await {
+            return Ok(None);
+        }
+        match tokio::time::timeout(ARRIVAL, receiver).await {
+            Ok(Ok((inbound, outbound))) => Ok(Some(Tunnel { inbound, outbound, node: node.to_owned() })),
+            _ => {
+                Err(ApiError::Unavailable(format!("node {node} did not open a stream within {} s", ARRIVAL.as_secs())))
+            }
+        }
+    }
+
+    /// Accepts a stream from an agent, and passes it to the request that waits for it. `caller`: the node in the
+    /// agent's certificate; `None` for an administrator, who may act for every node.
+    ///
+    /// # Errors
+    /// When no request waits for the stream, or the request is for another node.
+    pub async fn arrive(
+        &self,
+        mut inbound: Streaming<TunnelFrame>,
+        caller: Option<&str>,
+    ) -> Result<ReceiverStream<Result<TunnelFrame, Status>>, ApiError> {
+        let first = tokio::time::timeout(ARRIVAL, inbound.message()).await;
+        let Ok(Ok(Some(TunnelFrame { frame: Some(Frame::Open(id)) }))) = first else {
+            return Err(ApiError::Invalid("frame: a tunnel begins with open and the id of the OpenStream".into()));
+        };
+        let mut all = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(caller) = caller.filter(|caller| all.get(&id).is_some_and(|expected| expected.node != *caller)) {
+            return Err(ApiError::Forbidden(format!("open: the request is for another node than {caller}")));
+        }
+        let waiting = all.remove(&id).map(|expected| expected.sender);
+        let nobody = || ApiError::Precondition("open: nobody waits for this stream (any more)".into());
+        let (outbound, receiver) = mpsc::channel(FRAMES);
+        waiting.ok_or_else(nobody)?.send((inbound, outbound)).map_err(|_| nobody())?;
+        Ok(ReceiverStream::new(receiver))
+    }
+}
+
+impl Tunnel {
+    /// The agent's next frame; `None` when the agent has ended the request without an error. Cancel safe.
+    ///
+    /// # Errors
+    /// When the agent ends the request with an error, or the stream breaks.
+    pub async fn next(&mut self) -> Result<Option<Frame>, Status> {
+        loop {
+            match self.inbound.message().await {
+                Ok(Some(TunnelFrame { frame: Some(Frame::End(TunnelEnd { code, message })) })) => {
+                    return if code == 0 { Ok(None) } else { Err(Status::new(Code::from_i32(code), message)) };
+                }
+                Ok(Some(TunnelFrame { frame: Some(frame) })) => return Ok(Some(frame)),
+                Ok(Some(TunnelFrame { frame: None })) => {}
+                Ok(None) => {
+                    return Err(Status::unavailable(format!("the stream from node {} has ended early", self.node)));
+                }
+                Err(status) => {
+                    let text = status.message();
+                    return Err(Status::unavailable(format!("the stream from node {} broke: {text}", self.node)));
+                }
+            }
+        }
+    }
+}
+
+/// Wraps a frame for sending.
+pub fn frame(frame: Frame) -> Result<TunnelFrame, Status> {
+    Ok(TunnelFrame { frame: Some(frame) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_waiting_requests_of_one_party_lock_no_other_party_out() {
+        let mut waiting = HashMap::new();
+        for (party, wanted) in [("ann", WAITING), ("bob", WAITING_FOR_EACH), ("ann", 0), ("", WAITING_FOR_EACH)] {
+            let before = waiting.len();
+            while has_room(&waiting, party) && waiting.len() - before <= wanted {
+                let expected = Expected { node: "a".into(), party: party.into(), sender: oneshot::channel().0 };
+                waiting.insert(waiting.len().to_string(), expected);
+            }
+            assert_eq!(waiting.len() - before, wanted, "{party:?}");
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The running API servers: the addresses at which agents and pods reach them, and their flags.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use minipod_apiserver_cache::Cache;
+use minipod_proto::v1::ServerFlags;
+
+use crate::sessions::Identity;
+
+/// Each API server writes its addresses into the store at least every five seconds. A server counts as gone when it has
+/// not done so for this long.
+const SILENCE: Duration = Duration::from_secs(15);
+
+/// The addresses of the secure ports of all running API servers. This server's address comes first.
+pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
+    let is_other = |address: &String| *address != own.secure;
+    let fresh = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SILENCE);
+    let others: BTreeSet<String> = fresh.map(|seen| seen.secure).filter(is_other).collect();
+    std::iter::once(own.secure.clone()).chain(others).filter(|address| !address.is_empty()).collect()
+}
+
+/// The flags of all running API servers, of those that should be equal on all. This server comes first.
+pub fn flags_of_running(own: &Identity, cache: &Cache) -> Vec<ServerFlags> {
+    let mut others = BTreeMap::new();
+    // A server that was killed and has started again has two summaries for a while. The newer one counts.
+    let mut fresh: Vec<_> = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SILENCE).collect();
+    fresh.sort_by_key(|seen| seen.revision);
+    let shown = |secure: String, address: String| if secure.is_empty() { address } else { secure };
+    for seen in fresh {
+        others.insert(shown(seen.secure, seen.address), seen.flags);
+    }
+    let own_address = shown(own.secure.clone(), own.address.clone());
+    others.remove(&own_address);
+    let all = std::iter::once((own_address, own.flags.clone())).chain(others);
+    all.map(|(address, flags)| ServerFlags { address, flags }).collect()
+}

@@ -1,0 +1,345 @@
+//! The list of the node sessions that this API server holds. A *session* is the stream between a node's agent and an
+//! API server. Other tasks use the list to reach an agent, and to learn when a node was last heard.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::{Cache, ReplicaSummary, SessionRecord};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_component_base::metrics::{Gauge, Registry as Metrics};
+use minipod_proto::v1::{NodeDeleted, OpenStream, ServerMessage, server_message};
+use tokio::sync::{mpsc, watch};
+
+use crate::servers;
+
+/// Maximum number of acknowledgements and other messages that wait to be sent to one agent. A burst of status reports
+/// needs many acknowledgements. Messages about pods have a queue of their own.
+const CONTROL: usize = 256;
+
+/// A session with its connection takes as much memory as so many objects in the cache.
+const OBJECTS_PER_SESSION: usize = 25;
+
+/// How clients and other API servers find this API server.
+#[derive(Debug, Clone)]
+pub struct Identity {
+    /// The server's id. It is generated anew at every start.
+    pub id: String,
+    /// The address at which clients reach this server.
+    pub address: String,
+    /// The address to which other API servers relay requests.
+    pub relay: String,
+    /// The secret that other API servers send with relayed requests. It is generated anew at every start.
+    pub key: String,
+    /// The address of the secure port, `HOST:PORT`; empty if there is none.
+    pub secure: String,
+    /// See [`ReplicaSummary::flags`].
+    pub flags: Vec<String>,
+}
+
+impl Identity {
+    /// This server's summary: the record in the store from which other API servers learn its addresses. `nodes` are the
+    /// nodes whose sessions it holds.
+    #[must_use]
+    pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
+        let Identity { address, relay, key, secure, flags, .. } = self.clone();
+        ReplicaSummary { address, nodes, relay, key, secure, flags }
+    }
+}
+
+impl Identity {
+    /// The identity of a starting server, with a random id and a random secret.
+    #[must_use]
+    pub fn new(address: String, relay: String) -> Identity {
+        let random = || uuid::Uuid::new_v4().to_string();
+        Identity { id: random(), address, relay, key: random(), secure: String::new(), flags: Vec::new() }
+    }
+}
+
+/// The sessions that this server holds, and the time of the last contact with each node.
+pub struct Sessions {
+    identity: Identity,
+    cache: Arc<Cache>,
+    /// The open sessions, by node. A node has at most one.
+    open: Mutex<HashMap<String, Handle>>,
+    /// The time of the last contact, by node. The clock is monotonic.
+    contacts: Mutex<HashMap<String, Instant>>,
+    /// The addresses of the secure ports of all running API servers. Sessions send them to the agents.
+    servers: watch::Sender<Vec<String>>,
+    count: Arc<Gauge>,
+}
+
+/// An open session, as the other tasks of this server use it.
+struct Handle {
+    /// The revision at which the session began. The next session of the node has a higher one.
+    revision: i64,
+    /// Whether the agent knows that its Node object was deleted.
+    is_told_deleted: bool,
+    /// The time before which the node's certificates were revoked ([`Cache::revoked_before_us`]), as read when the
+    /// session began. If that time changes, the session must end. `None`: the agent has shown no node certificate.
+    revoked_before_us: Option<i64>,
+    control: mpsc::Sender<Box<ServerMessage>>,
+    /// Receives the reason when the session must end.
+    end: watch::Sender<Option<Ending>>,
+}
+
+/// Why this server ends a session whose agent is still connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// Another session of the node has begun here.
+    Replaced,
+    /// This server cannot reach the store. Another API server may reach it.
+    NoStore,
+    /// The cluster's address ranges have changed, so the agent must register again.
+    NewRanges,
+    /// The agent's certificate was revoked.
+    Revoked,
+}
+
+/// A session's slot in the list of open sessions ([`Sessions`]). The session's task holds it, and dropping it removes
+/// the session from the list.
+pub struct SessionSlot {
+    sessions: Arc<Sessions>,
+    /// The name of the node.
+    pub node: String,
+    revision: i64,
+    /// Messages that other tasks send on the session's stream. They are boxed, because a channel preallocates space for
+    /// 32 messages, and an unboxed message is as large as a pod.
+    pub control: mpsc::Receiver<Box<ServerMessage>>,
+    /// The sender for `control`.
+    pub sender: mpsc::Sender<Box<ServerMessage>>,
+    /// Gets the reason when the session must end.
+    pub end: watch::Receiver<Option<Ending>>,
+}
+
+impl Sessions {
+    /// A list without sessions.
+    pub fn new(identity: Identity, cache: Arc<Cache>, metrics: &Metrics) -> Arc<Sessions> {
+        Arc::new(Sessions {
+            servers: watch::Sender::new(servers::running(&identity, &cache)),
+            identity,
+            cache,
+            open: Mutex::default(),
+            contacts: Mutex::default(),
+            count: metrics.gauge("minipod_node_sessions", &[], "Sessions of node agents held by this server."),
+        })
+    }
+
+    /// Adds the session that began at this revision to the list. An earlier session of the node ends.
+    ///
+    /// # Errors
+    /// When a later session of the node is in the list.
+    pub fn open(
+        self: &Arc<Sessions>,
+        node: &str,
+        revision: i64,
+        revoked_before_us: Option<i64>,
+    ) -> Result<SessionSlot, ApiError> {
+        let (sender, control) = mpsc::channel(CONTROL);
+        let (end, receiver) = watch::channel(None);
+        let handle = Handle { revision, is_told_deleted: false, revoked_before_us, control: sender.clone(), end };
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if open.get(node).is_some_and(|other| other.revision > revision) {
+            return Err(ApiError::Overtaken(format!("another session of node {node} has begun")));
+        }
+        if let Some(old) = open.insert(node.to_owned(), handle) {
+            old.end.send_replace(Some(Ending::Replaced));
+        }
+        self.count.set(i64::try_from(open.len()).unwrap_or(i64::MAX));
+        minipod_component_base::memory::choose_allocator(open.len() * OBJECTS_PER_SESSION);
+        drop(open);
+        self.note_contact(node);
+        Ok(SessionSlot { sessions: Arc::clone(self), node: node.to_owned(), revision, control, sender, end: receiver })
+    }
+
+    /// Notes a contact with the node.
+    pub fn note_contact(&self, node: &str) {
+        let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        match contacts.get_mut(node) {
+            Some(at) => *at = Instant::now(),
+            None => drop(contacts.insert(node.to_owned(), Instant::now())),
+        }
+    }
+
+    /// How long ago any API server last heard from a node. A node that this server sees for the first time counts as
+    /// just heard.
+    pub(crate) fn silence(&self, node: &str, now: Instant) -> Duration {
+        let elsewhere = self.cache.contact_elsewhere(node, &self.identity.id);
+        let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = match contacts.get_mut(node) {
+            Some(last) => last,
+            None => contacts.entry(node.to_owned()).or_insert(now),
+        };
+        // Remember the other server's contact here, because that server's next summary leaves out a node whose session
+        // has ended. Otherwise the node would seem silent at once, for example while its agent restarts.
+        *last = elsewhere.map_or(*last, |at| at.max(*last));
+        now.saturating_duration_since(*last)
+    }
+
+    /// The known nodes whose last noted contact is older than `age`, in the order of their names. Another server may
+    /// have heard from them since, which [`Sessions::silence`] finds out.
+    pub(crate) fn quiet_nodes(&self, age: Duration, now: Instant) -> Vec<String> {
+        let contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        let quiet = contacts.iter().filter(|(_, last)| now.saturating_duration_since(**last) > age);
+        let mut names: Vec<String> = quiet.map(|(name, _)| name.clone()).collect();
+        names.sort_unstable();
+        names
+    }
+
+    /// Ends all sessions, so that their agents connect to other API servers.
+    pub(crate) fn end_all(&self, why: Ending) {
+        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        for handle in open.values() {
+            handle.end.send_replace(Some(why));
+        }
+    }
+
+    /// Ends the sessions whose certificates were revoked after they began.
+    pub(crate) fn end_revoked(&self) {
+        for (node, handle) in self.open.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            if handle.revoked_before_us.is_some_and(|then| then != self.cache.revoked_before_us(node)) {
+                handle.end.send_replace(Some(Ending::Revoked));
+            }
+        }
+    }
+
+    /// Follows the addresses of the running API servers.
+    pub(crate) fn watch_servers(&self) -> watch::Receiver<Vec<String>> {
+        self.servers.subscribe()
+    }
+
+    /// If the set of running API servers has changed, sends it to all agents with a session here. Returns the addresses
+    /// of the servers that are no longer running.
+    pub(crate) fn tell_servers(&self) -> Vec<String> {
+        let running = servers::running(&self.identity, &self.cache);
+        if *self.servers.borrow() == running {
+            return Vec::new();
+        }
+        let mut gone = self.servers.send_replace(running.clone());
+        gone.retain(|address| !running.contains(address));
+        gone
+    }
+
+    /// Sets the last contact with every node to now. Call it after a period in which this server could not notice
+    /// contacts, because the old times would make all nodes seem silent.
+    pub(crate) fn reset_contacts(&self) {
+        let now = Instant::now();
+        self.contacts.lock().unwrap_or_else(PoisonError::into_inner).values_mut().for_each(|at| *at = now);
+    }
+
+    /// Forgets the last contact with each node for which `keep` returns false.
+    pub(crate) fn forget(&self, keep: impl Fn(&str) -> bool) {
+        self.contacts.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| keep(node));
+    }
+
+    /// Nodes with a session here.
+    pub fn nodes(&self) -> Vec<String> {
+        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes: Vec<String> = open.keys().cloned().collect();
+        nodes.sort();
+        nodes
+    }
+
+    /// If the Node object of an agent with a session here was deleted, tells that agent, once in each session.
+    pub(crate) fn tell_deleted(&self, is_deleted: impl Fn(&str) -> bool, pods_removed_after: Duration) {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        for (node, handle) in open.iter_mut().filter(|(node, handle)| !handle.is_told_deleted && is_deleted(node)) {
+            let seconds = i64::try_from(pods_removed_after.as_secs()).unwrap_or(i64::MAX);
+            let deleted = server_message::Message::NodeDeleted(NodeDeleted { pods_removed_after_seconds: seconds });
+            // If the channel is full, the next call tries again.
+            handle.is_told_deleted =
+                handle.control.try_send(Box::new(ServerMessage { message: Some(deleted) })).is_ok();
+            tracing::warn!(node, "the Node object was deleted while its agent is connected");
+        }
+    }
+
+    /// Which API server holds a node's session, as far as this server knows.
+    pub fn locate(&self, node: &str) -> SessionLocation {
+        let here = {
+            let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+            open.get(node).map(|handle| handle.revision)
+        };
+        let stored = self.cache.session_of(node).map(|seen| (seen.record, seen.revision));
+        locate(here, stored, &self.identity.id)
+    }
+
+    /// Asks a node's agent to open a stream. Returns `false` if the node has no session here.
+    pub async fn ask(&self, node: &str, open: OpenStream) -> bool {
+        let control = {
+            let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+            open.get(node).map(|handle| handle.control.clone())
+        };
+        let message = ServerMessage { message: Some(server_message::Message::OpenStream(open)) };
+        match control {
+            Some(control) => control.send(Box::new(message)).await.is_ok(),
+            None => false,
+        }
+    }
+
+    /// The identity of this server.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+}
+
+/// Which API server holds a node's session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SessionLocation {
+    /// This server holds it.
+    Here,
+    /// Another server holds it, or held it last.
+    There(Arc<SessionRecord>),
+    /// No server holds it.
+    Nowhere,
+}
+
+/// Compares the session that is open here (`here` is the revision at which it began) with the record in the store. The
+/// later of the two is the node's session. `stored` comes from the cache, so it may lag. `own` is this server's id.
+fn locate(here: Option<i64>, stored: Option<(Arc<SessionRecord>, i64)>, own: &str) -> SessionLocation {
+    match (here, stored) {
+        (Some(here), Some((_, stored))) if here >= stored => SessionLocation::Here,
+        (_, Some((record, _))) if record.replica != own => SessionLocation::There(record),
+        (Some(_), _) => SessionLocation::Here,
+        (None, _) => SessionLocation::Nowhere,
+    }
+}
+
+impl Drop for SessionSlot {
+    fn drop(&mut self) {
+        let mut open = self.sessions.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if open.get(&self.node).is_some_and(|handle| handle.revision == self.revision) {
+            open.remove(&self.node);
+        }
+        self.sessions.count.set(i64::try_from(open.len()).unwrap_or(i64::MAX));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_later_begin_is_where_the_session_is() {
+        let record = |replica: &str| Arc::new(SessionRecord { replica: replica.into(), ..SessionRecord::default() });
+        let there = || SessionLocation::There(record("other"));
+        for (here, stored, found) in [
+            (None, None, SessionLocation::Nowhere),
+            // The session has ended. Its record stays in the store and still names this server.
+            (None, Some(("own", 5)), SessionLocation::Nowhere),
+            (None, Some(("other", 5)), there()),
+            // The session began here, and the cache does not show its record yet.
+            (Some(5), None, SessionLocation::Here),
+            (Some(5), Some(("other", 4)), SessionLocation::Here),
+            (Some(5), Some(("own", 5)), SessionLocation::Here),
+            // The node has a later session on another server, and this server has not noticed the end of its own.
+            (Some(5), Some(("other", 6)), there()),
+            // The node's next session on this server is about to replace this one.
+            (Some(5), Some(("own", 6)), SessionLocation::Here),
+        ] {
+            let stored = stored.map(|(replica, revision)| (record(replica), revision));
+            assert_eq!(locate(here, stored.clone(), "own"), found, "{here:?} {stored:?}");
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Carries messages between a user's stream and the tunnel to a node's agent, so that a slow side slows down the other.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_proto::v1::{
+    CopyFrame, ExecFrame, PortFrame, TunnelEnd, TunnelFrame, copy_frame, exec_frame, port_frame, tunnel_frame::Frame,
+};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
+use tonic::Status;
+
+use crate::{Tunnel, frame};
+
+/// Maximum number of messages that wait for a user in this server. Additional messages wait in the buffers of the
+/// connections, and finally on the node.
+pub const READY: usize = 16;
+/// Time limit for the first message of a user's stream. That message must be the `start` message.
+pub const FIRST_MESSAGE: Duration = Duration::from_secs(10);
+/// Maximum number of bytes of a user's input that the agent has not passed on to the program yet. The agent's stream
+/// buffers more than this (1 MiB). So the end of the stream reaches the agent even if the program reads nothing.
+const INPUT_BYTES: usize = 256 << 10;
+
+/// The stream of messages from a user. An error ends the stream.
+pub trait Input<T>: Stream<Item = Result<T, Status>> + Send + Unpin + 'static {}
+
+impl<T, S: Stream<Item = Result<T, Status>> + Send + Unpin + 'static> Input<T> for S {}
+
+/// The stream of messages for a user. Dropping it ends the request on the node.
+pub type Output<T> = ReceiverStream<Result<T, Status>>;
+
+/// A type of message that flows in both directions between a user and an agent.
+pub trait TwoWay: Sized + Send + 'static {
+    /// Takes the message out of a tunnel's frame, if the frame has one of this type.
+    fn from_agent(frame: Frame) -> Option<Self>;
+    /// Makes a frame for the tunnel, if users may send this message.
+    fn into_frame(self) -> Option<Frame>;
+    /// Number of input bytes in the message.
+    fn weight(&self) -> usize;
+    /// The frame that tells the agent that the user sends nothing more.
+    fn closed() -> Frame;
+}
+
+impl TwoWay for ExecFrame {
+    fn from_agent(frame: Frame) -> Option<Self> {
+        if let Frame::Exec(exec) = frame { Some(exec) } else { None }
+    }
+
+    fn into_frame(self) -> Option<Frame> {
+        use exec_frame::Frame::{Resize, Stdin, StdinClosed};
+        matches!(self.frame, Some(Stdin(_) | StdinClosed(_) | Resize(_))).then_some(Frame::Exec(self))
+    }
+
+    fn weight(&self) -> usize {
+        if let Some(exec_frame::Frame::Stdin(data)) = &self.frame { data.len() } else { 0 }
+    }
+
+    fn closed() -> Frame {
+        Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::StdinClosed(true)) })
+    }
+}
+
+impl TwoWay for PortFrame {
+    fn from_agent(frame: Frame) -> Option<Self> {
+        if let Frame::Port(port) = frame { Some(port) } else { None }
+    }
+
+    fn into_frame(self) -> Option<Frame> {
+        use port_frame::Frame::{Closed, Data};
+        matches!(self.frame, Some(Data(_) | Closed(_))).then_some(Frame::Port(self))
+    }
+
+    fn weight(&self) -> usize {
+        if let Some(port_frame::Frame::Data(data)) = &self.frame { data.len() } else { 0 }
+    }
+
+    fn closed() -> Frame {
+        Frame::Port(PortFrame { frame: Some(port_frame::Frame::Closed(true)) })
+    }
+}
+
+impl TwoWay for CopyFrame {
+    fn from_agent(frame: Frame) -> Option<Self> {
+        if let Frame::Copy(copy) = frame { Some(copy) } else { None }
+    }
+
+    fn into_frame(self) -> Option<Frame> {
+        use copy_frame::Frame::{Complete, Data, Entry, Left};
+        matches!(self.frame, Some(Entry(_) | Data(_) | Left(_) | Complete(_))).then_some(Frame::Copy(self))
+    }
+
+    fn weight(&self) -> usize {
+        prost::Message::encoded_len(self)
+    }
+
+    /// Returns `End` and not `Complete`: the user may have aborted, and the agent must not treat a partial copy as
+    /// complete.
+    fn closed() -> Frame {
+        Frame::End(TunnelEnd::default())
+    }
+}
+
+/// Sends the data of a tunnel to a user, until the tunnel ends or the user leaves. `chunk_of` converts a frame to the
+/// user's message, and returns `None` for frames that are not for the user.
+pub async fn pump_data<T>(mut tunnel: Tunnel, out: mpsc::Sender<Result<T, Status>>, chunk_of: fn(Frame) -> Option<T>) {
+    loop {
+        // Both arms are cancel safe. When the user leaves, the tunnel ends, and the agent notices that.
+        let next = tokio::select! {
+            next = tunnel.next() => next,
+            () = out.closed() => return,
+        };
+        let chunk = match next {
+            Ok(Some(frame)) => match chunk_of(frame) {
+                Some(chunk) => Ok(chunk),
+                None => continue,
+            },
+            Ok(None) => return,
+            Err(status) => Err(status),
+        };
+        let last = chunk.is_err();
+        if out.send(chunk).await.is_err() || last {
+            return;
+        }
+    }
+}
+
+/// Starts a task that carries messages in both directions, until the agent or the user ends the request.
+pub fn connect<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>) -> Output<T> {
+    let (out, receiver) = mpsc::channel(READY);
+    tokio::spawn(pump(tunnel, input, out));
+    ReceiverStream::new(receiver)
+}
+
+async fn pump<T: TwoWay>(mut tunnel: Tunnel, inbound: impl Input<T>, out: mpsc::Sender<Result<T, Status>>) {
+    let to_agent = tunnel.outbound.clone();
+    // The input has its own task, so that a process that does not read its input does not block its output. `credit`
+    // counts the input bytes that may still be sent to the agent.
+    let credit = Arc::new(Semaphore::new(INPUT_BYTES));
+    let input = tokio::spawn(pump_input(inbound, to_agent, Arc::clone(&credit)));
+    loop {
+        // Both arms are cancel safe.
+        let next = tokio::select! {
+            next = tunnel.next() => next,
+            () = out.closed() => break,
+        };
+        let sent = match next {
+            Ok(Some(Frame::Taken(bytes))) => {
+                // The credit never exceeds `INPUT_BYTES`, whatever the agent reports.
+                let missing = INPUT_BYTES.saturating_sub(credit.available_permits());
+                credit.add_permits(usize::try_from(bytes).unwrap_or(usize::MAX).min(missing));
+                Ok(())
+            }
+            Ok(Some(frame)) => match T::from_agent(frame) {
+                Some(content) => out.send(Ok(content)).await,
+                None => Ok(()),
+            },
+            Ok(None) => break,
+            Err(status) => {
+                // This fails if the user is gone, which is no problem.
+                let _ = out.send(Err(status)).await;
+                break;
+            }
+        };
+        if sent.is_err() {
+            break;
+        }
+    }
+    input.abort();
+}
+
+async fn pump_input<T: TwoWay>(
+    mut inbound: impl Input<T>,
+    to_agent: mpsc::Sender<Result<TunnelFrame, Status>>,
+    credit: Arc<Semaphore>,
+) {
+    while let Some(Ok(content)) = inbound.next().await {
+        let weight = u32::try_from(content.weight().min(INPUT_BYTES)).unwrap_or(0);
+        // Nobody closes the semaphore. This waits until the agent has passed on more input, or until the task is
+        // aborted.
+        let Ok(permit) = credit.acquire_many(weight).await else { return };
+        permit.forget();
+        if let Some(content) = content.into_frame()
+            && to_agent.send(frame(content)).await.is_err()
+        {
+            return;
+        }
+    }
+    // The user sends nothing more, or is gone. A process that still runs gets the end of its input.
+    let _ = to_agent.send(frame(T::closed())).await;
+}

@@ -1,0 +1,225 @@
+//! Checks the PersistentVolumeClaims of a *batch*: the pods that one transaction binds to nodes. The data of a claim is
+//! on one node. The first pod that is bound with a claim chooses that node, in the transaction that binds the pod.
+//!
+//! Only one pod may use a claim with the access mode ReadWriteOncePod. Each binding with such a claim also writes the
+//! claim. So if the claim's revision has not changed, no other pod has been bound with the claim in the meantime.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_apiserver_cache::{Filter, entry::Entry};
+use minipod_apiserver_storage::{Guard, StoreError, error::ApiError, keys};
+use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim};
+
+use super::{Binder, execute::Candidate};
+
+/// A claim in the store.
+#[derive(Debug, Clone)]
+pub struct ClaimState {
+    /// The revision of the claim's last write.
+    pub revision: i64,
+    /// The claim itself.
+    pub claim: PersistentVolumeClaim,
+    /// For a ReadWriteOncePod claim: the pod that uses it, if any.
+    pub user: Option<User>,
+}
+
+/// A pod that uses a claim, or wants to.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct User {
+    /// The pod's `metadata.uid`.
+    pub uid: String,
+    /// The pod's `metadata.name`.
+    pub name: String,
+}
+
+/// The claims of a batch, and the nodes that they allow.
+#[derive(Debug, Default)]
+pub struct Claims {
+    /// The claims by `namespace/name`. A claim that does not exist has no entry.
+    known: BTreeMap<String, ClaimState>,
+    /// Each pod with the keys of its claims, in the order of the batch.
+    pod_claims: Vec<(User, Vec<String>)>,
+    /// The node of each claim that the transaction writes, by the claim's key. The transaction writes a claim that gets
+    /// its first node, and a claim that only one pod may use.
+    nodes_to_write: BTreeMap<String, String>,
+}
+
+impl Claims {
+    /// `pod_claims` has the pods of the batch, each with the keys of its claims. `known` has the claims that exist.
+    pub fn new(pod_claims: Vec<(User, Vec<String>)>, known: BTreeMap<String, ClaimState>) -> Claims {
+        Claims { known, pod_claims, nodes_to_write: BTreeMap::new() }
+    }
+
+    /// Checks whether the claims of the pod at `position` in the batch allow this node.
+    ///
+    /// # Errors
+    /// The reason, if they do not.
+    pub fn admits(&self, position: usize, node: &str) -> Result<(), String> {
+        let Some((pod, keys)) = self.pod_claims.get(position) else { return Ok(()) };
+        for key in keys {
+            let name = key.split_once('/').map_or(key.as_str(), |(_, name)| name);
+            let Some(ClaimState { claim, user, .. }) = self.known.get(key) else {
+                return Err(format!("persistentvolumeclaim {name:?} not found"));
+            };
+            if claim.meta().deletion_timestamp.is_some() {
+                return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
+            }
+            if let Some(data_node) = claim.node().filter(|_| claim.is_lost()) {
+                return Err(claims::lost(name, data_node));
+            }
+            // The user may be this very pod, if an earlier transaction of unknown outcome has bound it.
+            if let Some(user) = user.as_ref().filter(|user| user.uid != pod.uid) {
+                return Err(claims::taken(name, &user.name));
+            }
+            match self.nodes_to_write.get(key).map(String::as_str).or_else(|| claim.node()) {
+                Some(data_node) if data_node != node => {
+                    return Err(format!("the data of persistentvolumeclaim {name:?} is on node {data_node}"));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that the pod at `position` is placed on `node`. Claims of the pod that have no node yet get this node.
+    pub fn place(&mut self, position: usize, node: &str) {
+        let Some((pod, keys)) = self.pod_claims.get(position) else { return };
+        for key in keys {
+            let Some(known) = self.known.get_mut(key) else { continue };
+            let is_for_one = known.claim.is_for_one_pod();
+            if is_for_one {
+                known.user = Some(pod.clone());
+            }
+            if is_for_one || known.claim.node().is_none() {
+                self.nodes_to_write.insert(key.clone(), node.to_owned());
+            }
+        }
+    }
+
+    /// Guards that make the transaction fail if a claim has changed since it was read: for example, if the claim was
+    /// deleted, or got a node or another pod.
+    pub(super) fn guards(&self) -> impl Iterator<Item = Guard> {
+        self.known.iter().map(|(key, known)| Guard::new(keys::object(Kind::PersistentVolumeClaim, key), known.revision))
+    }
+
+    /// The claims that the transaction writes, by key, in their new state.
+    pub(super) fn placed(&self) -> impl Iterator<Item = (&str, PersistentVolumeClaim)> {
+        self.nodes_to_write.iter().filter_map(|(key, node)| {
+            let mut claim = self.known.get(key)?.claim.clone();
+            claim.bind(node);
+            claim.meta_mut().resource_version.clear();
+            Some((key.as_str(), claim))
+        })
+    }
+}
+
+impl Binder {
+    /// Reads the claims of a batch from the store. Most batches have no claims and need no read.
+    pub(super) async fn claims(&self, batch: &[Candidate]) -> Result<Claims, StoreError> {
+        let mut all: Vec<&String> = batch.iter().flat_map(|candidate| &candidate.needs.claims).collect();
+        if all.is_empty() {
+            return Ok(Claims::default());
+        }
+        all.sort();
+        all.dedup();
+        let store_keys = all.iter().map(|key| keys::object(Kind::PersistentVolumeClaim, key)).collect();
+        let items = self.registry.storage.get_many(store_keys).await?;
+        let known = all.into_iter().zip(items).filter_map(|(key, item)| {
+            let item = item?;
+            // A claim that cannot be decoded counts as missing.
+            let claim = <PersistentVolumeClaim as prost::Message>::decode(item.value.as_ref()).ok()?;
+            Some((key.clone(), ClaimState { revision: item.revision, claim, user: None }))
+        });
+        let mut known: BTreeMap<String, ClaimState> = known.collect();
+        if known.values().any(|known| known.claim.is_for_one_pod()) {
+            // `user_of` searches the server's cache, which may lag. So wait until the cache has the store's current
+            // revision. It then shows every pod that was bound, or had ended, when the claims were read.
+            self.reach(self.registry.storage.revision().await?).await?;
+            for (key, known) in known.iter_mut().filter(|(_, known)| known.claim.is_for_one_pod()) {
+                known.user = self.user_of(key)?;
+            }
+        }
+        let pod = |candidate: &Candidate| {
+            let meta = candidate.pod.object.meta();
+            (User { uid: meta.uid.clone(), name: meta.name.clone() }, candidate.needs.claims.clone())
+        };
+        Ok(Claims::new(batch.iter().map(pod).collect(), known))
+    }
+
+    /// The pod that uses a claim: a bound pod that has not ended.
+    fn user_of(&self, key: &str) -> Result<Option<User>, StoreError> {
+        let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+        let filter = Filter::parse(Kind::Pod, namespace, "", "");
+        let filter = filter.map_err(|error: ApiError| StoreError::Unavailable {
+            operation: "look for the pod of a volume claim",
+            detail: error.to_string(),
+        })?;
+        let (pods, _) = self.registry.cache.list(Kind::Pod, &filter);
+        let as_user = |entry: &Arc<Entry>| {
+            let pod = entry.object.as_pod().filter(|pod| pod.node_name().is_some() && !pod.is_terminal())?;
+            let user = || User { uid: pod.uid().to_owned(), name: pod.name().to_owned() };
+            claims::of_pod(pod).contains(name).then(user)
+        };
+        Ok(pods.iter().find_map(as_user))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use minipod_proto::v1::Time;
+
+    fn known(node: Option<&str>, ending: bool) -> ClaimState {
+        let mut claim = PersistentVolumeClaim::default();
+        claim.place(node);
+        claim.meta_mut().deletion_timestamp = ending.then(|| Time::from_unix(1, 0));
+        ClaimState { revision: 7, claim, user: None }
+    }
+
+    fn user(name: &str) -> User {
+        User { uid: format!("uid-{name}"), name: name.to_owned() }
+    }
+
+    #[test]
+    fn a_claims_first_pod_chooses_for_all_others() {
+        let there =
+            [("n/free", known(None, false)), ("n/on-a", known(Some("a"), false)), ("n/ends", known(None, true))];
+        let there = there.map(|(key, known)| (key.to_owned(), known)).into();
+        let pods: [&[&str]; 6] = [&[], &["n/free"], &["n/free", "n/on-a"], &["n/on-a"], &["n/ends"], &["n/none"]];
+        let pod_claims = pods.map(|keys| (User::default(), keys.iter().map(|key| (*key).to_owned()).collect())).into();
+        let mut claims = Claims::new(pod_claims, there);
+        let refusals = |claims: &Claims, node: &str| -> Vec<String> {
+            (0..6).map(|position| claims.admits(position, node).err().unwrap_or_default()).collect()
+        };
+        let on_a = "the data of persistentvolumeclaim \"on-a\" is on node a";
+        let (ends, none) =
+            ("persistentvolumeclaim \"ends\" is being deleted", "persistentvolumeclaim \"none\" not found");
+        assert_eq!(refusals(&claims, "a"), ["", "", "", "", ends, none]);
+        assert_eq!(refusals(&claims, "b"), ["", "", on_a, on_a, ends, none]);
+        claims.place(0, "a");
+        assert_eq!(claims.placed().count(), 0);
+        claims.place(1, "b");
+        let on_b = "the data of persistentvolumeclaim \"free\" is on node b";
+        assert_eq!(refusals(&claims, "a"), ["", on_b, on_b, "", ends, none]);
+        assert_eq!(refusals(&claims, "b"), ["", "", on_a, on_a, ends, none]);
+        let placed: Vec<_> =
+            claims.placed().map(|(key, claim)| (key.to_owned(), claim.node().map(str::to_owned))).collect();
+        assert_eq!(placed, [("n/free".to_owned(), Some("b".to_owned()))]);
+    }
+    #[test]
+    fn a_claim_for_one_pod_is_written_with_each_pod_that_gets_it() {
+        let mut one = known(Some("a"), false);
+        one.claim.spec.get_or_insert_default().access_modes = vec![claims::ONE_POD.to_owned()];
+        let pod_claims: Vec<_> = ["x", "y"].map(|name| (user(name), vec!["n/one".to_owned()])).into();
+        let mut claims = Claims::new(pod_claims.clone(), [("n/one".to_owned(), one.clone())].into());
+        assert_eq!(claims.admits(1, "a"), Ok(()));
+        claims.place(0, "a");
+        assert_eq!(claims.placed().count(), 1, "its node is known, and still it is written");
+        assert_eq!(claims.admits(0, "a"), Ok(()), "it is this pod that has it");
+        let why = claims.admits(1, "a").expect_err("another one has it");
+        assert!(why.contains("is used by pod \"x\"") && why.contains("ReadWriteOncePod"), "{why}");
+        one.user = Some(user("z"));
+        let claims = Claims::new(pod_claims, [("n/one".to_owned(), one)].into());
+        assert!(claims.admits(0, "a").is_err_and(|why| why.contains("\"z\"")));
+    }
+}

@@ -1,0 +1,131 @@
+//! Creates pods that name their node (`spec.nodeName`). No scheduler takes part: the transaction that creates the pod
+//! also binds it.
+//!
+//! As in Kubernetes, the node may be cordoned or not ready, and the pod's rules about other pods are not checked. In
+//! Kubernetes the kubelet refuses a pod that does not fit, and a failed pod remains. Here the API server knows the free
+//! resources of the node and refuses the pod at once.
+
+use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_storage::{StoreError, error::ApiError};
+use minipod_proto::{
+    Kind, Resource, scheduling,
+    v1::{BindResult, CreateRequest, Node, Object, Pod, bind_result::Code},
+};
+
+use super::{
+    Binder, decide,
+    execute::{Candidate, Lane},
+};
+use crate::registry::{NAME_ATTEMPTS, Stored, encode};
+
+impl Binder {
+    /// Creates a pod on the node that its spec names.
+    ///
+    /// # Errors
+    /// When the pod is invalid, its name is taken, or the node cannot take it.
+    pub async fn create(&self, request: CreateRequest) -> Result<Stored, ApiError> {
+        self.registry.space.admit()?;
+        let given = request.object.unwrap_or_default();
+        let is_generated = given.meta().name.is_empty();
+        for _ in 1..NAME_ATTEMPTS {
+            match self.create_once(given.clone(), request.dry_run).await {
+                Err(ApiError::Exists { .. }) if is_generated => {}
+                done => return done,
+            }
+        }
+        self.create_once(given, request.dry_run).await
+    }
+
+    async fn create_once(&self, given: Object, dry_run: bool) -> Result<Stored, ApiError> {
+        let (kind, key, object) = self.registry.admitted(given).await?;
+        let Some((pod, node)) = object.as_pod().and_then(|pod| Some((pod, pod.node_name()?))) else {
+            return Err(ApiError::Invalid("spec.nodeName: missing".into()));
+        };
+        let found = self.registry.read(Kind::Node, node).await?.ok_or_else(|| no_node(node))?;
+        if let Some(why) = found.object.as_node().and_then(|node| refusal(pod, node)) {
+            return Err(ApiError::Precondition(format!("spec.nodeName: {why}")));
+        }
+        // The transaction fails unless the namespace has the revision that the cache shows. So wait until the cache has
+        // caught up with the store.
+        self.reach(self.registry.storage.revision().await?).await?;
+        let namespace = self.registry.namespace_guard(kind, &key).await?;
+        let (uid, value) = (pod.uid().to_owned(), encode(kind, &key, &object)?);
+        if dry_run {
+            return Ok(Stored::pod(key, uid, value, 0));
+        }
+        let needs = decide::needs_of(pod, &key).map_err(|result| ApiError::Invalid(result.message))?;
+        let needs = decide::PodNeeds {
+            charge: minipod_apiserver_storage::ledger::Charge { names_node: true, ..needs.charge },
+            ..needs
+        };
+        let candidate = Candidate::new(Entry::decode(kind, &key, &value, 0)?, node, needs, namespace);
+        let conflict_keys = self.conflict_keys_for(&self.registry.cache.rule_keys(), &candidate);
+        let results = self.bind_lane(Lane { batches: vec![vec![candidate]], conflict_keys }, false).await;
+        let Some((_, result)) = results.into_iter().next() else {
+            return Err(ApiError::Unavailable("the binding has no result".into()));
+        };
+        outcome(&result, &key, node)?;
+        Ok(Stored::pod(key, uid, value, result.revision))
+    }
+}
+
+fn no_node(node: &str) -> ApiError {
+    ApiError::Precondition(format!("spec.nodeName: node {node:?} does not exist"))
+}
+
+/// Translates the result of the binding into that of the creation.
+fn outcome(result: &BindResult, key: &str, node: &str) -> Result<(), ApiError> {
+    let message = &result.message;
+    match result.code() {
+        // `AlreadyBound` means that an earlier attempt created the pod, but the store's answer was lost. A different
+        // pod with the same name has another uid, and leads to the next arm.
+        Code::Bound | Code::AlreadyBound => Ok(()),
+        Code::PodGone | Code::PodTerminating | Code::PodChanged => {
+            Err(ApiError::Exists { kind: Kind::Pod, key: key.to_owned() })
+        }
+        Code::NodeGone => Err(no_node(node)),
+        Code::NoFit | Code::NodeUnschedulable | Code::RuleBroken | Code::Gang => {
+            Err(ApiError::Precondition(format!("spec.nodeName: the pod cannot be on {message}")))
+        }
+        Code::UnknownOutcome => {
+            Err(StoreError::Uncertain { operation: "create a pod", detail: message.clone() }.into())
+        }
+        Code::Conflict => Err(ApiError::Unavailable(message.clone())),
+    }
+}
+
+/// The reason why a node refuses a pod that names it, apart from resources. It checks what a kubelet checks: the node
+/// selector, the node affinity and the taints with the effect NoExecute.
+fn refusal(pod: &Pod, node: &Node) -> Option<String> {
+    let (spec, name) = (pod.spec(), node.name());
+    if !scheduling::node_matches(spec, &node.meta().labels, name) {
+        return Some(format!("node {name:?} is none that the pod's nodeSelector and node affinity allow"));
+    }
+    let taints = node.spec().taints.iter().filter(|taint| taint.effect == scheduling::NO_EXECUTE);
+    let taint = taints.into_iter().find(|taint| !scheduling::tolerates(&spec.tolerations, taint))?;
+    Some(format!("the pod does not tolerate the taint {}={}:{} of node {name:?}", taint.key, taint.value, taint.effect))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_node_is_asked_what_a_kubelet_asks() {
+        let node = "{apiVersion: v1, kind: Node, metadata: {name: a, labels: {disk: ssd}}, spec: {taints: [TAINT]}}";
+        let refused = |spec: &str, taint: &str| {
+            let text = format!(
+                "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{{spec}}}}}\n---\n{}",
+                node.replace("TAINT", taint)
+            );
+            let objects = minipod_proto::manifest::parse(&text).unwrap_or_else(|problems| panic!("{problems}"));
+            refusal(objects[0].as_pod().expect("a pod"), objects[1].as_node().expect("a node")).unwrap_or_default()
+        };
+        assert_eq!(refused("nodeSelector: {disk: ssd}", ""), "");
+        assert!(refused("nodeSelector: {disk: hdd}", "").contains("nodeSelector"));
+        assert_eq!(refused("", "{key: k, effect: NoSchedule}"), "", "only schedulers look at it");
+        let ends = "{key: k, value: v, effect: NoExecute}";
+        assert!(refused("", ends).contains("k=v:NoExecute"));
+        assert_eq!(refused("tolerations: [{key: k, operator: Exists}]", ends), "");
+    }
+}

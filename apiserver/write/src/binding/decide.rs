@@ -1,0 +1,174 @@
+//! Decides which pods of a batch may be bound to the nodes that a scheduler has proposed. A proposal is a node, with
+//! the resources that the pod would take there ([`Charge`]). It must fit the node's [`Ledger`], the record of its
+//! resources in use. No I/O: the caller passes in the state and writes the result.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_apiserver_cache::{
+    entry::Entry,
+    rules::{PodRules, batch_rules::BatchRules},
+};
+use minipod_apiserver_storage::ledger::{self, Charge, Ledger, Refusal};
+use minipod_proto::{
+    Resource, claims,
+    v1::{BindResult, Pod, bind_batch_request::Item, bind_result::Code},
+};
+
+use super::claims::Claims;
+
+/// The needs of a pod. They do not depend on the node.
+#[derive(Debug, Clone)]
+pub struct PodNeeds {
+    /// The pod's resource requests and host ports.
+    pub charge: Charge,
+    /// The pod's rules about other pods, if it has any.
+    pub pod_rules: Option<Arc<PodRules>>,
+    /// The keys of the pod's volume claims, as `namespace/name`.
+    pub claims: Vec<String>,
+}
+
+/// A result that names no node.
+pub fn result(code: Code, message: impl Into<String>) -> BindResult {
+    BindResult { code: code as i32, message: message.into(), ..BindResult::default() }
+}
+
+/// Checks whether a pod may be bound at all, and returns its needs. `entry` is the pod's newest known state.
+///
+/// # Errors
+/// The refusal to send to the scheduler, if the pod may not be bound.
+pub fn judge_pod(item: &Item, entry: Option<&Entry>) -> Result<PodNeeds, Box<BindResult>> {
+    let refuse = |code, message: String| Err(Box::new(result(code, message)));
+    let Some((entry, pod)) = entry.and_then(|entry| Some((entry, entry.object.as_pod()?))) else {
+        return refuse(Code::PodGone, format!("pod {}/{} does not exist", item.namespace, item.pod));
+    };
+    let meta = entry.object.meta();
+    if meta.uid != item.uid {
+        return refuse(Code::PodGone, format!("pod {} is another one now, with the uid {}", entry.key, meta.uid));
+    }
+    if let Some(node) = pod.node_name() {
+        let mut bound = result(Code::AlreadyBound, format!("pod {} is bound to {node}", entry.key));
+        bound.node = node.to_owned();
+        bound.revision = entry.revision;
+        return Err(Box::new(bound));
+    }
+    if pod.is_terminating() {
+        return refuse(Code::PodTerminating, format!("pod {} is being deleted", entry.key));
+    }
+    if pod.is_terminal() {
+        return refuse(Code::PodChanged, format!("pod {} has ended: {}", entry.key, pod.phase()));
+    }
+    if item.revision != 0 && item.revision < entry.spec_revision {
+        let (decided, now) = (item.revision, entry.spec_revision);
+        return refuse(
+            Code::PodChanged,
+            format!("the spec of pod {} is of revision {now}, not of {decided}", entry.key),
+        );
+    }
+    if let Some(gate) = pod.spec().scheduling_gates.first() {
+        return refuse(Code::PodChanged, format!("pod {} waits for its scheduling gate {}", entry.key, gate.name));
+    }
+    needs_of(pod, &entry.key)
+}
+
+/// Whether a refusal stays true whatever is written later: a binding and a deletion mark are never undone.
+pub fn is_final(result: &BindResult) -> bool {
+    matches!(result.code(), Code::AlreadyBound | Code::PodTerminating)
+}
+
+/// The needs of a pod.
+///
+/// # Errors
+/// The refusal to send to the scheduler, if the pod's requests or rules are invalid. Validation normally keeps such a
+/// pod out of the store.
+pub fn needs_of(pod: &Pod, key: &str) -> Result<PodNeeds, Box<BindResult>> {
+    let cannot = |what: &str, error: &dyn std::fmt::Display| {
+        Box::new(result(Code::PodChanged, format!("the {what} of pod {key} cannot be {error}")))
+    };
+    let charge = ledger::charge(pod).map_err(|error| cannot("requests", &format!("summed: {error}")))?;
+    let pod_rules = PodRules::of(pod).map_err(|error| cannot("rules", &format!("understood: {error}")))?;
+    let claims = claims::of_pod(pod).into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect();
+    Ok(PodNeeds { charge, pod_rules, claims })
+}
+
+/// Converts the refusal of a node's ledger into the result for the scheduler.
+pub fn refused(node: &str, refusal: Refusal) -> BindResult {
+    match refusal {
+        Refusal::Gone => result(Code::NodeGone, format!("node {node} does not exist")),
+        Refusal::Unschedulable(why) => result(Code::NodeUnschedulable, format!("node {node} takes no pods: {why}")),
+        Refusal::NoFit(short) => result(Code::NoFit, format!("{node}: {short}")),
+    }
+}
+
+/// The decision on a batch.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Positions of the granted proposals.
+    pub granted: Vec<usize>,
+    /// Positions of the refused proposals, each with the reason.
+    pub refused: Vec<(usize, BindResult)>,
+    /// New ledgers of the nodes that get pods.
+    pub ledgers: BTreeMap<String, Ledger>,
+}
+
+impl Plan {
+    /// Whether a rule between pods refused any proposal.
+    pub fn rules_refuse(&self) -> bool {
+        self.refused.iter().any(|(_, result)| result.code() == Code::RuleBroken)
+    }
+}
+
+/// Goes through the proposals in order, and grants each one that still fits.
+///
+/// - `ledger_of` returns the known ledger of a node.
+/// - `batch_rules` has the rules between pods, such as anti-affinity; `None` if no rule concerns the batch.
+/// - `claims` knows the nodes that have the data of the pods' volumes.
+/// - With `all_or_none`, one refused proposal makes the plan refuse all the others too.
+pub fn plan<'a, 'l>(
+    proposals: impl IntoIterator<Item = (&'a str, &'a Charge)>,
+    ledger_of: impl Fn(&str) -> Option<&'l Ledger>,
+    (mut batch_rules, claims): (Option<BatchRules>, &mut Claims),
+    all_or_none: bool,
+) -> Plan {
+    let mut plan = Plan::default();
+    for (position, (node, charge)) in proposals.into_iter().enumerate() {
+        let present = plan.ledgers.get(node).or_else(|| ledger_of(node));
+        let by_ledger = present.map_or(Err(Refusal::Gone), |ledger| ledger.admits(charge));
+        let by_rules = || batch_rules.as_ref().map_or(Ok(()), |batch_rules| batch_rules.admits(position, node));
+        let admitted = by_ledger
+            .map_err(|refusal| refused(node, refusal))
+            .and_then(|()| claims.admits(position, node).map_err(|why| result(Code::NoFit, format!("{node}: {why}"))))
+            .and_then(|()| by_rules().map_err(|why| result(Code::RuleBroken, format!("{node}: {why}"))));
+        match admitted {
+            Ok(()) => {
+                if let Some(batch_rules) = &mut batch_rules {
+                    batch_rules.place(position, node);
+                }
+                claims.place(position, node);
+                if let Some(ledger) = plan.ledgers.get_mut(node) {
+                    ledger.take(charge);
+                } else if let Some(ledger) = ledger_of(node) {
+                    let mut ledger = ledger.clone();
+                    ledger.take(charge);
+                    plan.ledgers.insert(node.to_owned(), ledger);
+                }
+                plan.granted.push(position);
+            }
+            Err(refusal) => plan.refused.push((position, refusal)),
+        }
+    }
+    if all_or_none && !plan.refused.is_empty() {
+        let others = std::mem::take(&mut plan.granted);
+        plan.ledgers.clear();
+        plan.refused.extend(others.into_iter().map(|position| (position, gang())));
+    }
+    plan
+}
+
+/// The result of a pod that fails only because another pod of its all-or-none batch (a gang) cannot be bound.
+pub fn gang() -> BindResult {
+    result(Code::Gang, "another pod of the batch could not be bound")
+}
+
+#[cfg(test)]
+#[path = "decide_tests.rs"]
+mod tests;

@@ -1,0 +1,555 @@
+//! Carries out bindings: reads the state, asks [`super::decide`] for a plan, and writes it in a transaction. If the
+//! state has changed meanwhile, the transaction fails, and the server plans again.
+//!
+//! - An *item* is a scheduler's request to bind one pod to one node. A *batch* is the items of one transaction.
+//! - A node's *ledger* is the store's record of its resources in use.
+//! - A *guard* makes the transaction fail if a key has changed since it was read: the transaction *compares* the key.
+//! - A *conflict key* stands for rules between pods, such as anti-affinity. All bindings that a rule concerns compare
+//!   and write its key, so only one of two concurrent bindings succeeds.
+//! - The *cache* is this server's copy of the store, and may lag.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream};
+use minipod_apiserver_cache::{
+    DecodedValue, WriteNote,
+    entry::Entry,
+    rules::registered_rules::{self, ConflictKeys},
+};
+use minipod_apiserver_storage::{
+    Guard, Outcome, Part, StoreError, Write, error::ApiError, keys, ledger::Ledger, planted::Bug,
+};
+use minipod_component_base::{
+    backoff::Backoff,
+    trace::{self, Span},
+};
+use minipod_proto::{
+    Kind,
+    v1::{BindResult, Object, Pod, bind_batch_request::Item, bind_result::Code},
+};
+use prost::Message;
+
+use super::{
+    Binder,
+    batches::{self, Load, TransactionLimits},
+    decide::{self, Plan, PodNeeds},
+    hold::Contention,
+    rule_snapshot::MinRevision,
+};
+use crate::registry::decode_ledger;
+
+/// Maximum number of attempts for a transaction. After that, its items go back to their scheduler.
+pub(super) const ATTEMPTS: u32 = 16;
+
+/// Maximum number of transactions that one call runs concurrently. This is enough to keep the store's disk busy while
+/// other transactions wait for their answers.
+const IN_FLIGHT: usize = 4;
+
+/// Maximum number of bytes of pods and ledgers in one transaction: half of etcd's limit for a request, as in
+/// [`crate::registry`].
+const BATCH_BYTES: usize = 768 * 1024;
+
+/// Bytes that a binding adds to the pod's size: the node's name, the condition, and the pod's share of the node's
+/// ledger.
+const BINDING_BYTES: usize = 512;
+
+/// An item that may still be bound.
+pub(super) struct Candidate {
+    /// The item's position in the request.
+    index: usize,
+    item: Arc<Item>,
+    /// The pod's state in the store. A pod that does not exist yet has the revision 0.
+    pub(super) pod: Arc<Entry>,
+    pub(super) needs: PodNeeds,
+    /// For a new pod: a guard that fails the transaction if the namespace has been deleted meanwhile.
+    namespace: Option<Guard>,
+}
+
+impl Candidate {
+    /// A new pod that names its node.
+    pub(super) fn new(pod: Entry, node: &str, needs: PodNeeds, namespace: Option<Guard>) -> Candidate {
+        let meta = pod.object.meta();
+        let (uid, name) = (meta.uid.clone(), meta.name.clone());
+        let item = Item { namespace: meta.namespace.clone(), pod: name, uid, revision: 0, node: node.to_owned() };
+        Candidate { index: 0, item: Arc::new(item), pod: Arc::new(pod), needs, namespace }
+    }
+
+    fn is_new(&self) -> bool {
+        self.pod.revision == 0
+    }
+
+    /// The proposed node.
+    pub(super) fn node(&self) -> &str {
+        &self.item.node
+    }
+}
+
+/// Batches that are written one after the other, because each may change the decision on the next. Different lanes are
+/// written concurrently.
+pub(super) struct Lane {
+    pub(super) batches: Vec<Vec<Candidate>>,
+    pub(super) conflict_keys: ConflictKeys,
+}
+
+type Results = Vec<(usize, BindResult)>;
+
+/// The known ledgers of a transaction's nodes, with their revisions.
+type KnownLedgers = BTreeMap<String, (Option<Arc<Ledger>>, i64)>;
+
+impl Binder {
+    pub(super) async fn execute(
+        &self,
+        items: &[Arc<Item>],
+        keys: Vec<String>,
+        all_or_none: bool,
+    ) -> Result<Vec<BindResult>, ApiError> {
+        let (candidates, mut done) = self.candidates(items, &keys).await?;
+        let lanes = if all_or_none { vec![self.one_lane(items, candidates)?] } else { self.lanes(candidates) };
+        if all_or_none && !done.is_empty() {
+            let rest = lanes.iter().flat_map(|lane| lane.batches.iter().flatten());
+            done.extend(rest.map(|candidate| (candidate.index, decide::gang())));
+        } else {
+            // The lanes may end in any order, because each result carries its position.
+            let lanes = lanes.into_iter();
+            let mut lanes =
+                stream::iter(lanes).map(|lane| self.bind_lane(lane, all_or_none)).buffer_unordered(IN_FLIGHT);
+            while let Some(results) = lanes.next().await {
+                done.extend(results);
+            }
+        }
+        let mut results = vec![BindResult::default(); items.len()];
+        for (index, result) in done {
+            if let Some(slot) = results.get_mut(index) {
+                *slot = result;
+            }
+        }
+        Ok(results)
+    }
+
+    /// Returns the items that may still be bound, and the refusals of the other items, for example for a deleted pod.
+    /// The cache may lag, so a refusal whose reason could change is first checked against the store.
+    async fn candidates(&self, items: &[Arc<Item>], keys: &[String]) -> Result<(Vec<Candidate>, Results), ApiError> {
+        let cached = self.registry.cache.get_many(Kind::Pod, keys.iter().map(String::as_str));
+        let candidate = |index, item: &Arc<Item>, pod, needs| {
+            let (item, namespace) = (Arc::clone(item), None);
+            Candidate { index, item, pod, needs, namespace }
+        };
+        let (mut candidates, mut done, mut to_reread) = (Vec::with_capacity(items.len()), Results::new(), Vec::new());
+        for (index, ((item, key), cached)) in items.iter().zip(keys).zip(cached).enumerate() {
+            match (decide::judge_pod(item, cached.as_deref()), cached) {
+                (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
+                (Err(result), _) if decide::is_final(&result) => done.push((index, *result)),
+                (_, cached) => to_reread.push((index, item, key, cached)),
+            }
+        }
+        let reads = to_reread.iter().map(|(_, _, key, _)| keys::object(Kind::Pod, key)).collect();
+        let reads = self.registry.storage.get_many(reads).await?;
+        for ((index, item, key, cached), read) in to_reread.into_iter().zip(reads) {
+            let read = read.map(|read| Entry::decode(Kind::Pod, key, &read.value, read.revision)).transpose()?;
+            let fresh = read.map(|read| Arc::new(with_known_spec_revision(read, cached.as_deref())));
+            match (decide::judge_pod(item, fresh.as_deref()), fresh) {
+                (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
+                (Err(result), _) => done.push((index, *result)),
+                (Ok(_), None) => {}
+            }
+        }
+        Ok((candidates, done))
+    }
+
+    /// Distributes items over lanes. Pods that are not affected by any rule between pods may be written concurrently.
+    /// The other pods share one lane and keep the scheduler's order, because the scheduler chose each pod's node as if
+    /// the earlier pods were already placed.
+    fn lanes(&self, candidates: Vec<Candidate>) -> Vec<Lane> {
+        let rule_keys = self.registry.cache.rule_keys();
+        let limit = self.registry.storage.max_ops();
+        let (mut without_rules, mut with_rules, mut conflict_keys) = (Vec::new(), Vec::new(), 0);
+        for candidate in candidates {
+            let own = self.conflict_keys_for(&rule_keys, &candidate);
+            conflict_keys |= own;
+            if own == 0 { without_rules.push(candidate) } else { with_rules.push(candidate) }
+        }
+        // Some keys of each transaction are reserved for the rules between pods: one for the store's list of all rules,
+        // and the conflict keys if a rule applies.
+        let limits =
+            |reserved_keys: usize| TransactionLimits { keys: limit.saturating_sub(reserved_keys), bytes: BATCH_BYTES };
+        let without_rules = batches::by_node(without_rules, load, limits(1)).into_iter();
+        let mut lanes: Vec<Lane> = without_rules.map(|batch| Lane { batches: vec![batch], conflict_keys: 0 }).collect();
+        if !with_rules.is_empty() {
+            let batches = batches::in_order(with_rules, load, limits(1 + registered_rules::CONFLICT_KEYS));
+            // This lane takes longest, so it starts first.
+            lanes.insert(0, Lane { batches, conflict_keys });
+        }
+        lanes
+    }
+
+    /// Puts an all-or-none request into one transaction. A request that does not fit is an error, even if its items
+    /// would be refused anyway.
+    fn one_lane(&self, items: &[Arc<Item>], candidates: Vec<Candidate>) -> Result<Lane, ApiError> {
+        let rule_keys = self.registry.cache.rule_keys();
+        let limit = self.registry.storage.max_ops();
+        let conflict_keys = candidates
+            .iter()
+            .fold(0, |conflict_keys, candidate| conflict_keys | self.conflict_keys_for(&rule_keys, candidate));
+        let nodes: BTreeSet<&str> = items.iter().map(|item| item.node.as_str()).collect();
+        let claims: BTreeSet<&String> = candidates.iter().flat_map(|candidate| &candidate.needs.claims).collect();
+        let (pods, nodes, rules) = (items.len(), nodes.len(), 1 + conflict_keys.count_ones() as usize);
+        let (claims, keys) = (claims.len(), pods + nodes + rules + claims.len());
+        if keys > limit {
+            return Err(ApiError::Invalid(format!(
+                "items: an ALL batch is one transaction; {pods} pods on {nodes} nodes with {claims} volume claims and {rules} keys for \
+                 rules between pods are {keys} keys, but the store takes {limit}"
+            )));
+        }
+        Ok(Lane { batches: vec![candidates], conflict_keys })
+    }
+
+    pub(super) async fn bind_lane(&self, lane: Lane, all_or_none: bool) -> Results {
+        let mut done = Results::new();
+        // A lane locks its conflict keys before its nodes, each in a fixed order, so that two lanes cannot deadlock.
+        // Correctness needs neither kind of lock. The locks only keep the calls of one server from making each other's
+        // transactions fail.
+        let mut locks = Vec::new();
+        for conflict_key in registered_rules::numbers(lane.conflict_keys) {
+            if let Some(lock) = self.conflict_key_locks.get(conflict_key) {
+                locks.push(lock.lock().await);
+            }
+        }
+        for batch in lane.batches {
+            done.extend(self.bind_batch(batch, all_or_none).await);
+        }
+        done
+    }
+
+    /// Writes one batch in a transaction. Retries until each item is bound or refused, with at most `ATTEMPTS`
+    /// attempts.
+    async fn bind_batch(&self, batch: Vec<Candidate>, all_or_none: bool) -> Results {
+        let mut contention = Contention::default();
+        let spans = begin_spans(&batch);
+        let done = self.bind_with_retries(batch, &mut contention, all_or_none).await;
+        end_spans(spans, &done);
+        self.release(contention).await;
+        done
+    }
+
+    async fn bind_with_retries(
+        &self,
+        mut batch: Vec<Candidate>,
+        contention: &mut Contention,
+        all_or_none: bool,
+    ) -> Results {
+        let nodes: BTreeSet<String> = batch.iter().map(|candidate| candidate.item.node.clone()).collect();
+        // Locked in the order of their names, so that two batches cannot deadlock.
+        let mut writers = Vec::with_capacity(nodes.len());
+        for node in &nodes {
+            writers.push(self.registry.writers.take(node).await);
+        }
+        let mut known = self.known_ledgers(&nodes);
+        let (mut min_revision, mut done) = (MinRevision::default(), Results::new());
+        let mut backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
+        let mut failure = decide::result(Code::Conflict, format!("the store was contended {ATTEMPTS} times"));
+        for attempt in 0..ATTEMPTS {
+            if batch.is_empty() {
+                return done;
+            }
+            match self.attempt(&mut batch, &mut known, (&mut min_revision, contention), &mut done, all_or_none).await {
+                Ok(()) => {}
+                // The guards make a second attempt safe. If the first transaction was written after all, the guards
+                // fail, and the server then sees that the pods are bound.
+                Err(error @ StoreError::Uncertain { .. }) if attempt < 3 => {
+                    failure = decide::result(Code::UnknownOutcome, error.to_string());
+                }
+                Err(error @ StoreError::Unavailable { .. }) if attempt < 3 => {
+                    if failure.code != Code::UnknownOutcome as i32 {
+                        failure = decide::result(Code::Conflict, format!("nothing was done: {error}"));
+                    }
+                }
+                Err(error) => {
+                    let uncertain =
+                        matches!(error, StoreError::Uncertain { .. }) || failure.code == Code::UnknownOutcome as i32;
+                    let code = if uncertain { Code::UnknownOutcome } else { Code::Conflict };
+                    failure = decide::result(code, error.to_string());
+                    break;
+                }
+            }
+            if attempt > 0 && !batch.is_empty() {
+                self.retries.increment();
+                tokio::time::sleep(backoff.next_wait()).await;
+            }
+        }
+        done.extend(batch.iter().map(|candidate| (candidate.index, failure.clone())));
+        done
+    }
+
+    /// The newest ledgers that this server knows.
+    fn known_ledgers(&self, nodes: &BTreeSet<String>) -> KnownLedgers {
+        let cached = self.registry.cache.ledgers(nodes.iter().map(String::as_str));
+        let newest = nodes.iter().zip(cached).map(|(node, cached)| {
+            let newest = self.registry.writers.newest(node, cached);
+            (node.clone(), newest.map_or((None, 0), |(ledger, revision)| (Some(ledger), revision)))
+        });
+        newest.collect()
+    }
+
+    /// Plans with the known state and writes the plan. Items that are bound or refused move to `done`. The others stay
+    /// in `batch`, and `known` has the newer state for the next attempt.
+    async fn attempt(
+        &self,
+        batch: &mut Vec<Candidate>,
+        known: &mut KnownLedgers,
+        (min_revision, contention): (&mut MinRevision, &mut Contention),
+        done: &mut Results,
+        all_or_none: bool,
+    ) -> Result<(), StoreError> {
+        let mut rule_snapshot = self.snapshot_rules(batch, min_revision.next_attempt).await?;
+        if rule_snapshot.batch_rules.is_some() {
+            let newer = self.newer_cached_pods(batch);
+            if !newer.is_empty() {
+                self.recheck_pods(batch, newer, done, all_or_none);
+                return Ok(());
+            }
+        }
+        // In Kubernetes only the scheduler checks rules between pods, and no scheduler handles a pod that names its
+        // node. So such a pod is bound without the check. Its own rules do count for later pods.
+        let batch_rules = rule_snapshot.batch_rules.take().filter(|_| !batch.iter().any(Candidate::is_new));
+        let mut claims = self.claims(batch).await?;
+        let proposals = batch.iter().map(|candidate| (candidate.item.node.as_str(), &candidate.needs.charge));
+        let ledger_of = |node: &str| known.get(node).and_then(|(ledger, _)| ledger.as_deref());
+        let mut plan = decide::plan(proposals, ledger_of, (batch_rules, &mut claims), all_or_none);
+        // The cache may lag. It may still show a deleted pod that breaks a rule, or lack a new pod that a rule needs.
+        // So a refusal by a rule is final only if the cache has reached the revision that the store had during this
+        // call.
+        if plan.rules_refuse() && rule_snapshot.revision < min_revision.final_refusal {
+            min_revision.final_refusal = self.registry.storage.revision().await?;
+            min_revision.next_attempt = min_revision.next_attempt.max(min_revision.final_refusal);
+            return Ok(());
+        }
+        if plan.granted.is_empty() {
+            return self.confirm_refusals(batch, known, done, plan).await;
+        }
+        // The transaction also compares the ledgers of nodes that refuse a pod, so that no refusal is based on an
+        // outdated ledger.
+        let refusing: BTreeSet<&str> = plan
+            .refused
+            .iter()
+            .filter_map(|(position, _)| batch.get(*position))
+            .map(|candidate| candidate.item.node.as_str())
+            .collect();
+        let granted: Vec<&Candidate> = plan.granted.iter().filter_map(|position| batch.get(*position)).collect();
+        let guarded: Vec<String> = known
+            .keys()
+            .filter(|node| plan.ledgers.contains_key(*node) || refusing.contains(node.as_str()))
+            .filter(|_| !Bug::LedgerNotCompared.is_planted())
+            .cloned()
+            .collect();
+        let mut guards: Vec<Guard> =
+            granted.iter().map(|c| Guard::new(keys::object(Kind::Pod, &c.pod.key), c.pod.revision)).collect();
+        guards.extend(guarded.iter().filter_map(|node| Some(Guard::new(keys::ledger(node), known.get(node)?.1))));
+        guards.extend(rule_snapshot.guards());
+        guards.extend(claims.guards());
+        guards.extend(granted.iter().filter_map(|candidate| candidate.namespace.clone()));
+        let now = self.registry.now();
+        let (mut writes, mut notes) = (Vec::with_capacity(guards.len()), Vec::with_capacity(guards.len()));
+        let mut write = |key: Vec<u8>, value: Vec<u8>, decoded| {
+            notes.push(self.registry.cache.note(key.clone(), &value, decoded));
+            writes.push(Write::Put(key, value));
+        };
+        for candidate in &granted {
+            let Some(pod) = bound(&candidate.pod.object, &candidate.item.node, now) else { continue };
+            let (key, value) = (keys::object(Kind::Pod, &candidate.pod.key), pod.encode_to_vec());
+            write(key, value, DecodedValue::Object(Box::new(pod.into())));
+        }
+        for (key, claim) in claims.placed() {
+            let key = keys::object(Kind::PersistentVolumeClaim, key);
+            write(key, claim.encode_to_vec(), DecodedValue::Object(Box::new(claim.into())));
+        }
+        let ledgers = std::mem::take(&mut plan.ledgers).into_iter();
+        let ledgers: Vec<(String, Arc<Ledger>)> = ledgers.map(|(node, ledger)| (node, Arc::new(ledger))).collect();
+        for (node, ledger) in &ledgers {
+            write(keys::ledger(node), ledger.encode_to_vec(), DecodedValue::Ledger(Arc::clone(ledger)));
+        }
+        let conflict_keys = rule_snapshot.conflict_keys_of(&plan.granted);
+        writes.extend(
+            registered_rules::numbers(conflict_keys)
+                .map(|conflict_key| Write::Put(keys::conflict_key(conflict_key), Vec::new())),
+        );
+        let pods = granted.len();
+        match self.registry.write_batched(Part { guards, writes }).await? {
+            Outcome::Done { revision } => {
+                notes.into_iter().for_each(WriteNote::written);
+                self.note_written(conflict_keys, revision);
+                contention.note_written(conflict_keys);
+                for (node, ledger) in ledgers {
+                    self.registry.writers.wrote(&node, Some(ledger), revision);
+                }
+                self.record_results(batch, plan, revision, done);
+            }
+            Outcome::Lost { present } => {
+                let mut present = present.into_iter();
+                let fresh: Vec<_> = present.by_ref().take(pods).collect();
+                for (node, item) in guarded.into_iter().zip(present.by_ref()) {
+                    let ledger = item.as_ref().and_then(|item| decode_ledger(&node, item).ok().map(Arc::new));
+                    if item.is_none() {
+                        self.registry.writers.wrote(&node, None, 0);
+                    }
+                    known.insert(node, (ledger, item.map_or(0, |item| item.revision)));
+                }
+                // In `present`, the claims follow the keys of the rules. The claims are ignored here, because every
+                // attempt reads them again.
+                let present: Vec<_> = present.take(rule_snapshot.guards().count()).collect();
+                let conflict_revision = rule_snapshot.conflict_revision(&present);
+                min_revision.next_attempt = min_revision.next_attempt.max(conflict_revision);
+                if conflict_revision > 0 {
+                    min_revision.next_attempt = min_revision
+                        .next_attempt
+                        .max(self.handle_conflict(contention, &rule_snapshot, &present).await?);
+                }
+                let newer = plan.granted.iter().zip(fresh).filter_map(|(position, item)| {
+                    let known = &batch.get(*position)?.pod;
+                    let changed = item.as_ref().map_or(0, |item| item.revision) != known.revision;
+                    let read =
+                        item.and_then(|item| Entry::decode(Kind::Pod, &known.key, &item.value, item.revision).ok());
+                    changed.then(|| (*position, read.map(|read| Arc::new(with_known_spec_revision(read, Some(known))))))
+                });
+                let newer = newer.collect();
+                self.recheck_pods(batch, newer, done, all_or_none);
+            }
+        }
+        Ok(())
+    }
+
+    /// The pods that have a newer revision in the cache, each with its position in the batch. A transaction of unknown
+    /// outcome may have bound such a pod, and the rules would then count the pod against itself.
+    fn newer_cached_pods(&self, batch: &[Candidate]) -> Vec<(usize, Option<Arc<Entry>>)> {
+        let keys = batch.iter().map(|candidate| candidate.pod.key.as_str());
+        let cached = self.registry.cache.get_many(Kind::Pod, keys).into_iter().enumerate();
+        let known = |position: usize| batch.get(position).map_or(0, |candidate| candidate.pod.revision);
+        cached.filter(|(at, pod)| pod.as_ref().is_some_and(|pod| pod.revision > known(*at))).collect()
+    }
+
+    /// Handles a plan that grants nothing. If the store still has the known ledgers, the refusals are final. Otherwise
+    /// `known` gets the newer ledgers for the next attempt.
+    async fn confirm_refusals(
+        &self,
+        batch: &mut Vec<Candidate>,
+        known: &mut KnownLedgers,
+        done: &mut Results,
+        plan: Plan,
+    ) -> Result<(), StoreError> {
+        let mut changed = false;
+        let items = self.registry.storage.get_many(known.keys().map(|node| keys::ledger(node)).collect()).await?;
+        for ((node, (ledger, revision)), item) in known.iter_mut().zip(items) {
+            let now = item.as_ref().map_or(0, |item| item.revision);
+            if now != *revision {
+                changed = true;
+                *revision = now;
+                *ledger = item.and_then(|item| decode_ledger(node, &item).ok().map(Arc::new));
+            }
+        }
+        if !changed {
+            let refused = plan.refused.into_iter();
+            done.extend(refused.filter_map(|(position, result)| Some((batch.get(position)?.index, result))));
+            batch.clear();
+        }
+        Ok(())
+    }
+
+    fn record_results(&self, batch: &mut Vec<Candidate>, plan: Plan, revision: i64, done: &mut Results) {
+        for position in plan.granted {
+            let Some(candidate) = batch.get(position) else { continue };
+            let mut bound = decide::result(Code::Bound, "");
+            bound.node.clone_from(&candidate.item.node);
+            bound.revision = revision;
+            done.push((candidate.index, bound));
+        }
+        let refused = plan.refused.into_iter();
+        done.extend(refused.filter_map(|(position, result)| Some((batch.get(position)?.index, result))));
+        batch.clear();
+    }
+
+    /// Checks pods of the batch again, with their newer state. `newer` has the position and the state of each.
+    fn recheck_pods(
+        &self,
+        batch: &mut Vec<Candidate>,
+        newer: Vec<(usize, Option<Arc<Entry>>)>,
+        done: &mut Results,
+        all_or_none: bool,
+    ) {
+        let mut settled = BTreeSet::new();
+        for (position, pod) in newer {
+            let Some(candidate) = batch.get_mut(position) else { continue };
+            match (decide::judge_pod(&candidate.item, pod.as_deref()), pod) {
+                (Ok(needs), Some(pod)) => {
+                    candidate.needs = needs;
+                    candidate.pod = pod;
+                }
+                (Err(result), _) => {
+                    done.push((candidate.index, *result));
+                    settled.insert(candidate.index);
+                }
+                (Ok(_), None) => {}
+            }
+        }
+        if all_or_none && !settled.is_empty() {
+            done.extend(batch.iter().filter(|c| !settled.contains(&c.index)).map(|c| (c.index, decide::gang())));
+            batch.clear();
+        }
+        batch.retain(|candidate| !settled.contains(&candidate.index));
+    }
+}
+
+/// Begins a span for each pod; the span is empty if the pod has no trace. The key of the map is the position of the
+/// pod's item in the request.
+fn begin_spans(batch: &[Candidate]) -> BTreeMap<usize, Span> {
+    if !trace::is_on() {
+        return BTreeMap::new();
+    }
+    let begin = |candidate: &Candidate| {
+        let span = Span::child("bind", &candidate.pod.object.meta().traceparent);
+        span.set(trace::NODE, candidate.node());
+        (candidate.index, span)
+    };
+    batch.iter().map(begin).collect()
+}
+
+fn end_spans(spans: BTreeMap<usize, Span>, results: &Results) {
+    for (index, result) in results {
+        if let Some(span) = spans.get(index).filter(|_| result.code() != Code::Bound) {
+            span.fail(&format_args!("{}: {}", result.code().as_str_name(), result.message));
+        }
+    }
+}
+
+fn load(candidate: &Candidate) -> Load<'_> {
+    let keys = 1 + candidate.needs.claims.len();
+    Load { node: candidate.node(), keys, bytes: candidate.pod.inner.len() + BINDING_BYTES }
+}
+
+/// Sets `spec_revision`, the revision of the last change of the spec, in a pod that was just read. The store only knows
+/// the last write of any field. If `known` has the same uid and generation, the spec is unchanged, so
+/// `known.spec_revision` is still correct.
+fn with_known_spec_revision(mut read: Entry, known: Option<&Entry>) -> Entry {
+    if let Some(known) = known {
+        let (old, new) = (known.object.meta(), read.object.meta());
+        if old.uid == new.uid && old.generation == new.generation {
+            read.spec_revision = known.spec_revision;
+        }
+    }
+    read
+}
+
+/// The bound pod, as the store keeps it.
+fn bound(object: &Object, node: &str, now: minipod_proto::v1::Time) -> Option<Pod> {
+    let mut pod = object.as_pod()?.clone();
+    if let Some(meta) = &mut pod.metadata {
+        meta.resource_version.clear();
+    }
+    pod.spec_mut().node_name = node.to_owned();
+    // A nomination reserves resources for a pod that is not bound yet, so a bound pod needs none.
+    pod.status_mut().nominated_node_name.clear();
+    pod.status_mut().set_condition("PodScheduled", "True", "", "", now);
+    Some(pod)
+}

@@ -1,0 +1,143 @@
+//! Binds pods to nodes. Any number of schedulers propose nodes for pods. This module accepts or refuses each proposal.
+//!
+//! A binding writes the pod and the node's ledger (its resources in use, see `minipod_apiserver_storage::ledger`) in one transaction. The
+//! transaction also compares the revisions of all keys that the decision depends on. If one of them has changed,
+//! nothing is written, and the server decides again with the new state. So a proposal fails only if the pod does not
+//! fit, not because another server wrote first.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`execute`] | reads pods and ledgers, writes the transactions, and tries again |
+//! | [`decide`] | decides which pods fit their proposed nodes; pure |
+//! | [`batches`] | spreads the items of a call over transactions; pure |
+//! | [`rule_snapshot`] | collects the rules between pods that a batch could break, and their conflict keys |
+//! | [`hold`] | lets a server whose cache lags go first |
+//! | [`claims`] | keeps a pod on the node that has the data of its volume claims |
+//! | [`create`] | creates and binds pods that name their node, without a scheduler |
+//!
+//! Two servers that bind at the same moment do not see each other's pods, and could break a rule between pods together.
+//! *Conflict keys* prevent this: each rule has a key in the store, which both transactions compare and write. So the
+//! second transaction fails, and its server decides again (`minipod_apiserver_cache::rules::registered_rules`).
+
+mod batches;
+pub mod claims;
+mod create;
+pub mod decide;
+mod execute;
+mod hold;
+mod rule_snapshot;
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
+
+use minipod_apiserver_cache::rules::{counter_cache::CounterCache, registered_rules::CONFLICT_KEYS};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_component_base::metrics::{Counter, Registry as Metrics};
+use minipod_proto::v1::{
+    BindBatchRequest, BindResult,
+    bind_batch_request::{Item, Mode},
+    bind_result::Code,
+};
+
+use crate::{events::Recorder, registry::Registry};
+
+/// Maximum number of items in one call. So many items fill a few transactions, and the answer stays well below the size
+/// limit of a message.
+const ITEMS_LIMIT: usize = 4_096;
+
+/// Binds pods to nodes.
+pub struct Binder {
+    /// This server's id. The server writes it into a conflict key to ask other servers to wait, see [`hold`].
+    id: String,
+    registry: Arc<Registry>,
+    recorder: Recorder,
+    /// One lock for each conflict key, so that the calls of one server do not make each other's transactions fail.
+    conflict_key_locks: [tokio::sync::Mutex<()>; CONFLICT_KEYS],
+    /// The revision of this server's last write of each conflict key. The cache must reach that revision before the
+    /// server writes the key again.
+    last_writes: Mutex<[i64; CONFLICT_KEYS]>,
+    counter_cache: Mutex<CounterCache>,
+    /// Set once the store lists the rules of all pods that existed at this server's start.
+    caught_up: tokio::sync::OnceCell<()>,
+    metrics: Arc<Metrics>,
+    retries: Arc<Counter>,
+    announcements: Arc<Counter>,
+    holds: Arc<Counter>,
+}
+
+impl Binder {
+    /// A binder that writes through a registry's store.
+    pub fn new(registry: Arc<Registry>, recorder: Recorder, metrics: Arc<Metrics>) -> Binder {
+        let help = "Binding transactions decided again because something had changed.";
+        let retries = metrics.counter("minipod_bind_retries_total", &[], help);
+        let help = "Announcements of rules between pods that were written.";
+        let announcements = metrics.counter("minipod_bind_announcements_total", &[], help);
+        let help = "Times that conflict keys were held because a batch had lost them again and again.";
+        let holds = metrics.counter("minipod_bind_holds_total", &[], help);
+        Binder {
+            id: uuid::Uuid::new_v4().to_string(),
+            registry,
+            recorder,
+            conflict_key_locks: Default::default(),
+            last_writes: Mutex::default(),
+            counter_cache: Mutex::default(),
+            caught_up: tokio::sync::OnceCell::new(),
+            metrics,
+            retries,
+            announcements,
+            holds,
+        }
+    }
+
+    /// Binds the pods of a `BindBatch` request. Returns one result for each item, in the order of the items.
+    ///
+    /// # Errors
+    /// When the request is invalid, or the store cannot be reached and nothing was written.
+    pub async fn bind(&self, request: BindBatchRequest) -> Result<Vec<BindResult>, ApiError> {
+        let keys = check(&request)?;
+        let all = request.mode == Mode::All as i32;
+        let items: Vec<Arc<Item>> = request.items.into_iter().map(Arc::new).collect();
+        let results = self.execute(&items, keys, all).await?;
+        for (item, result) in items.iter().zip(&results) {
+            if result.code == Code::Bound as i32 {
+                self.recorder.scheduled(item, &request.scheduler);
+            }
+        }
+        for code in results.iter().map(|result| result.code).collect::<BTreeSet<i32>>() {
+            let count = results.iter().filter(|result| result.code == code).count();
+            let name = Code::try_from(code).map_or("UNKNOWN", |code| code.as_str_name());
+            self.metrics
+                .counter("minipod_binds_total", &[("code", name)], "Items of BindBatch by result.")
+                .add(count as u64);
+        }
+        Ok(results)
+    }
+}
+
+/// Checks a request and returns the keys of its pods.
+fn check(request: &BindBatchRequest) -> Result<Vec<String>, ApiError> {
+    if request.items.len() > ITEMS_LIMIT {
+        return Err(ApiError::TooLarge(format!("items: {}, but one call may have {ITEMS_LIMIT}", request.items.len())));
+    }
+    if Mode::try_from(request.mode).is_err() {
+        return Err(ApiError::Invalid(format!("mode: {} is neither EACH (0) nor ALL (1)", request.mode)));
+    }
+    let (mut problems, mut seen, mut keys) = (Vec::new(), BTreeSet::new(), Vec::with_capacity(request.items.len()));
+    for (index, item) in request.items.iter().enumerate() {
+        let key = keys::object_key(minipod_proto::Kind::Pod, &item.namespace, &item.pod);
+        match key.and_then(|key| keys::check_name("node", &item.node).map(|()| key)) {
+            Ok(key) if seen.contains(&key) => problems.push(format!("items[{index}]: pod {key} is in the batch twice")),
+            Ok(_) if item.uid.is_empty() => {
+                problems.push(format!("items[{index}].uid: empty; say which pod of that name is meant"))
+            }
+            Ok(key) => {
+                seen.insert(key.clone());
+                keys.push(key);
+            }
+            Err(error) => problems.push(format!("items[{index}].{error}")),
+        }
+    }
+    if problems.is_empty() { Ok(keys) } else { Err(ApiError::Invalid(problems.join("\n"))) }
+}

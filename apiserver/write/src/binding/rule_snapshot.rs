@@ -1,0 +1,299 @@
+//! Collects the rules between pods, such as anti-affinity, that a *batch* could break. A batch is the pods that one
+//! transaction binds. The server reads the rules from its *cache* of the store, which may lag. So the transaction
+//! *compares* some keys: it fails if they have changed since that read.
+//!
+//! Before a server binds a pod with a rule, it adds the rule's selector to a list in the store, the *announcements*.
+//! Every binding compares this list. Each announcement also has a *conflict key*, which the binding of a matching pod
+//! compares and writes. `minipod_apiserver_cache::rules::registered_rules` explains why two servers then cannot break a rule together.
+
+use std::{collections::BTreeSet, sync::PoisonError};
+
+use minipod_apiserver_cache::{
+    RuleKeys,
+    rules::{
+        PodRules,
+        batch_rules::{BatchPod, BatchRules},
+        counter_cache::ClusterView,
+        registered_rules::{self, Announcement, ConflictKeys, RegisteredRules},
+    },
+};
+use minipod_apiserver_storage::{Guard, Item, Outcome, StoreError, Write, error::ApiError, keys};
+use minipod_proto::{Kind, Resource, rules::Labels};
+
+use super::{
+    Binder,
+    execute::{ATTEMPTS, Candidate},
+};
+
+/// Revisions that the cache must reach before the next decision on a batch.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MinRevision {
+    /// The cache must reach this revision before the next attempt.
+    pub(super) next_attempt: i64,
+    /// A lagging cache can make a rule refuse a pod wrongly, so a refusal is final only if the cache has reached this
+    /// revision. The value is `i64::MAX` until the first refusal, and then the store's revision at that time.
+    pub(super) final_refusal: i64,
+}
+
+impl Default for MinRevision {
+    fn default() -> MinRevision {
+        MinRevision { next_attempt: 0, final_refusal: i64::MAX }
+    }
+}
+
+/// The state that a batch was checked against.
+pub(super) struct RuleSnapshot {
+    /// The cache showed all changes up to this revision, and perhaps later ones.
+    pub(super) revision: i64,
+    /// The revision of the last write of the announcements.
+    announced_at: i64,
+    /// Conflict keys of the batch, with the revisions of their last writes.
+    conflict_keys: Vec<(usize, i64)>,
+    /// Conflict keys of each pod, by its position in the batch.
+    keys_by_pod: Vec<ConflictKeys>,
+    /// The rules, with the counts of the pods that they select; `None` if no rule affects a pod of the batch.
+    pub(super) batch_rules: Option<BatchRules>,
+}
+
+impl RuleSnapshot {
+    /// The keys that the transaction compares.
+    pub(super) fn guards(&self) -> impl Iterator<Item = Guard> {
+        let conflict_keys = self
+            .conflict_keys
+            .iter()
+            .map(|(conflict_key, revision)| Guard::new(keys::conflict_key(*conflict_key), *revision));
+        std::iter::once(Guard::new(keys::registered_rules(), self.announced_at)).chain(conflict_keys)
+    }
+
+    /// The conflict keys that the transaction compares.
+    pub(super) fn conflict_keys(&self) -> ConflictKeys {
+        self.conflict_keys.iter().fold(0, |all, (conflict_key, _)| all | 1 << conflict_key)
+    }
+
+    /// After a failed transaction: the newest revision among the compared keys that have changed; 0 if none has.
+    /// `present` has the store's current values of the keys in [`RuleSnapshot::guards`].
+    pub(super) fn conflict_revision(&self, present: &[Option<Item>]) -> i64 {
+        let expected =
+            std::iter::once(self.announced_at).chain(self.conflict_keys.iter().map(|(_, revision)| *revision));
+        let now = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
+        expected.zip(now).filter(|(expected, now)| expected != now).map(|(_, now)| now).max().unwrap_or(0)
+    }
+
+    /// The conflict keys that the bindings of the pods at these positions write.
+    pub(super) fn conflict_keys_of(&self, positions: &[usize]) -> ConflictKeys {
+        positions
+            .iter()
+            .filter_map(|position| self.keys_by_pod.get(*position))
+            .fold(0, |all, conflict_keys| all | conflict_keys)
+    }
+}
+
+impl Binder {
+    /// The conflict keys that a pod's binding writes, according to the announcements in the cache.
+    pub(super) fn conflict_keys_for(&self, rule_keys: &RuleKeys, candidate: &Candidate) -> ConflictKeys {
+        let own =
+            candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors()).filter_map(Announcement::of);
+        let own = own.map(|announcement| {
+            rule_keys.registered_rules.covering(&announcement).unwrap_or_else(|| announcement.conflict_key())
+        });
+        own.fold(matching_conflict_keys(&rule_keys.registered_rules, candidate), |all, conflict_keys| {
+            all | conflict_keys
+        })
+    }
+
+    /// Waits until the cache has reached `min_revision`, and collects the rules that a batch could break. If the batch
+    /// has rules that are not announced yet, it announces them first.
+    pub(super) async fn snapshot_rules(
+        &self,
+        batch: &[Candidate],
+        mut min_revision: i64,
+    ) -> Result<RuleSnapshot, StoreError> {
+        self.caught_up.get_or_try_init(|| self.announce_existing_rules()).await?;
+        for _ in 0..ATTEMPTS {
+            self.reach(min_revision).await?;
+            // Read the keys before the pods. A binding between the two reads then fails the transaction. In the other
+            // order it would go unnoticed.
+            let rule_keys = self.registry.cache.rule_keys();
+            let (mut keys_by_pod, mut missing) = (Vec::with_capacity(batch.len()), BTreeSet::new());
+            for candidate in batch {
+                let mut conflict_keys = matching_conflict_keys(&rule_keys.registered_rules, candidate);
+                let selectors = candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors());
+                for announcement in selectors.filter_map(Announcement::of) {
+                    match rule_keys.registered_rules.covering(&announcement) {
+                        Some(own) => conflict_keys |= own,
+                        None => drop(missing.insert(announcement)),
+                    }
+                }
+                keys_by_pod.push(conflict_keys);
+            }
+            if !missing.is_empty() {
+                min_revision = min_revision.max(self.announce(&missing).await?);
+                continue;
+            }
+            let all = keys_by_pod.iter().fold(0, |all, conflict_keys| all | conflict_keys);
+            if self.wait_for_holds(&rule_keys, all).await {
+                continue;
+            }
+            // If the cache does not show this server's own last write of these keys yet, the transaction would fail.
+            let own = self.last_write(all);
+            if rule_keys.revision < own {
+                min_revision = min_revision.max(own);
+                continue;
+            }
+            let has_rules = all != 0 || batch.iter().any(|candidate| candidate.needs.pod_rules.is_some());
+            let conflict_keys = registered_rules::numbers(all)
+                .map(|conflict_key| (conflict_key, rule_keys.conflict_keys.get(conflict_key).copied().unwrap_or(0)));
+            return Ok(RuleSnapshot {
+                revision: rule_keys.revision,
+                announced_at: rule_keys.announced_at,
+                conflict_keys: conflict_keys.collect(),
+                keys_by_pod,
+                batch_rules: has_rules.then(|| self.batch_rules(batch)),
+            });
+        }
+        Err(contended("look at the rules between pods", "they changed"))
+    }
+
+    fn batch_rules(&self, batch: &[Candidate]) -> BatchRules {
+        let cache = &self.registry.cache;
+        let batch_pods: Vec<BatchPod> = batch
+            .iter()
+            .filter_map(|candidate| {
+                Some(BatchPod { pod: candidate.pod.object.as_pod()?, pod_rules: candidate.needs.pod_rules.as_deref() })
+            })
+            .collect();
+        let nodes: BTreeSet<&str> = batch.iter().map(Candidate::node).collect();
+        let nodes: Vec<&str> = nodes.into_iter().collect();
+        let labels_of = |namespace: &str| {
+            cache.get(Kind::Namespace, namespace).map_or_else(Labels::new, |entry| entry.object.meta().labels.clone())
+        };
+        let cluster_view = ClusterView {
+            labels_of: &labels_of,
+            // This must be read before the labels. If a label changes in between, the pods are merely counted again
+            // later. In the other order, the change would be missed.
+            namespaces_at: cache.namespaces_relabelled(),
+            pods: &|since| cache.changes_since(Kind::Pod, since),
+            nodes: &|since| cache.changes_since(Kind::Node, since),
+        };
+        let mut counter_cache = self.counter_cache.lock().unwrap_or_else(PoisonError::into_inner);
+        BatchRules::new(&batch_pods, &nodes, cluster_view, &mut counter_cache)
+    }
+
+    /// Announces the rules of pods that servers of an older version bound without announcing them. Runs once, before
+    /// this server's first binding.
+    async fn announce_existing_rules(&self) -> Result<(), StoreError> {
+        self.reach(self.registry.storage.revision().await?).await?;
+        let registered_rules = self.registry.cache.rule_keys().registered_rules;
+        let missing = self
+            .needed_announcements()
+            .into_iter()
+            .filter(|announcement| registered_rules.covering(announcement).is_none())
+            .collect();
+        self.announce(&missing).await.map(drop)
+    }
+
+    /// Adds announcements to the store. Returns the revision at which the store has them.
+    async fn announce(&self, additions: &BTreeSet<Announcement>) -> Result<i64, StoreError> {
+        for attempt in 0..ATTEMPTS {
+            // Read the keys before the pods, so that a binding between the two reads fails the transaction.
+            let rule_keys = self.registry.cache.rule_keys();
+            let (item, _) = self.registry.storage.get(keys::registered_rules()).await?;
+            let list_revision = item.as_ref().map_or(0, |item| item.revision);
+            let known = item.map_or_else(RegisteredRules::default, |item| {
+                RegisteredRules::decode(&item.value).unwrap_or_else(|_| RegisteredRules::everything())
+            });
+            let additions: Vec<Announcement> =
+                additions.iter().filter(|announcement| known.covering(announcement).is_none()).cloned().collect();
+            if additions.is_empty() {
+                return Ok(list_revision);
+            }
+            // Only the first attempts remove unused announcements. A removal compares conflict keys, so it might never
+            // succeed while other servers keep writing these keys.
+            let prunes = known.is_to_prune(additions.len()) && attempt < ATTEMPTS / 4;
+            let needed = prunes.then(|| self.needed_announcements());
+            let (next, dropped) = known.with(&additions, needed.as_ref());
+            let mut guards = vec![Guard::new(keys::registered_rules(), list_revision)];
+            // Another server may have just bound a pod whose rule needs one of the removed announcements. That binding
+            // wrote the announcement's conflict key, so the comparison of the key finds it.
+            guards.extend(registered_rules::numbers(dropped).map(|conflict_key| {
+                Guard::new(
+                    keys::conflict_key(conflict_key),
+                    rule_keys.conflict_keys.get(conflict_key).copied().unwrap_or(0),
+                )
+            }));
+            let write = Write::Put(keys::registered_rules(), next.encode());
+            match self.registry.storage.txn(guards, vec![write]).await? {
+                Outcome::Done { revision } => {
+                    tracing::debug!(announcements = next.len(), revision, "rules between pods are announced");
+                    self.announcements.increment();
+                    return Ok(revision);
+                }
+                Outcome::Lost { present } => {
+                    self.reach(present.iter().flatten().map(|item| item.revision).max().unwrap_or(0)).await?;
+                }
+            }
+        }
+        Err(contended("announce a rule between pods", "the announcements changed"))
+    }
+
+    /// Announcements for the rules of all pods that have not ended.
+    fn needed_announcements(&self) -> BTreeSet<Announcement> {
+        let pods = self.registry.cache.all(Kind::Pod);
+        let living = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| !pod.is_terminal());
+        // A pod with invalid rules was never bound.
+        let all_rules = living.filter_map(|pod| PodRules::of(pod).ok().flatten());
+        all_rules.flat_map(|pod_rules| pod_rules.selectors().filter_map(Announcement::of).collect::<Vec<_>>()).collect()
+    }
+
+    /// Waits until the cache has reached a revision.
+    pub(super) async fn reach(&self, revision: i64) -> Result<(), StoreError> {
+        if self.registry.cache.revision() >= revision {
+            return Ok(());
+        }
+        let reached = self.registry.cache.reach(revision).await;
+        reached.map_err(|error: ApiError| StoreError::Unavailable {
+            operation: "follow the store",
+            detail: error.to_string(),
+        })
+    }
+
+    /// The revision of this server's last write of any of these conflict keys.
+    fn last_write(&self, conflict_keys: ConflictKeys) -> i64 {
+        if conflict_keys == 0 {
+            return 0;
+        }
+        let last_writes = self.last_writes.lock().unwrap_or_else(PoisonError::into_inner);
+        registered_rules::numbers(conflict_keys)
+            .filter_map(|conflict_key| last_writes.get(conflict_key))
+            .copied()
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Notes that this server has written conflict keys.
+    pub(super) fn note_written(&self, conflict_keys: ConflictKeys, revision: i64) {
+        if conflict_keys == 0 {
+            return;
+        }
+        let mut last_writes = self.last_writes.lock().unwrap_or_else(PoisonError::into_inner);
+        for conflict_key in registered_rules::numbers(conflict_keys) {
+            if let Some(last_write) = last_writes.get_mut(conflict_key) {
+                *last_write = revision.max(*last_write);
+            }
+        }
+    }
+}
+
+/// Conflict keys of the announcements that match a pod.
+fn matching_conflict_keys(registered_rules: &RegisteredRules, candidate: &Candidate) -> ConflictKeys {
+    match candidate.pod.object.as_pod() {
+        Some(pod) if !registered_rules.is_empty() => {
+            registered_rules.conflict_keys_of(pod.namespace(), &pod.meta().labels)
+        }
+        _ => 0,
+    }
+}
+
+fn contended(operation: &'static str, what: &str) -> StoreError {
+    StoreError::Unavailable { operation, detail: format!("{what} {ATTEMPTS} times meanwhile") }
+}

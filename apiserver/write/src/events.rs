@@ -1,0 +1,131 @@
+//! Queues Event objects, which tell users what happened to a pod or a node.
+//!
+//! Events may get lost. They wait in a bounded queue for one task (`minipod_apiserver::tasks::events`), which writes them at a
+//! limited rate. Events beyond that are counted and dropped. So events never slow down a binding or a status report.
+
+use std::sync::Arc;
+
+use minipod_component_base::metrics::{Counter, Registry as Metrics};
+use minipod_proto::{
+    Kind,
+    v1::{EventReport, ObjectMeta, bind_batch_request::Item},
+};
+use tokio::sync::mpsc;
+
+/// Maximum number of events that wait to be written: enough for a burst of events from many nodes.
+const QUEUE: usize = 1_024;
+
+/// The namespace of events about objects that have none, as in Kubernetes.
+const NODES_NAMESPACE: &str = "default";
+
+/// An event that is not written yet.
+#[derive(Debug, Clone)]
+pub(crate) struct PendingEvent {
+    /// The kind of the object that the event is about.
+    pub(crate) kind: Kind,
+    /// The fields `pod` and `uid` hold the name and the uid of the object, even if the object is not a pod.
+    pub(crate) report: EventReport,
+    pub(crate) component: String,
+    pub(crate) host: String,
+    /// Whether a pod is about to start, whose own writes should reach the store first.
+    pub(crate) precedes_start: bool,
+}
+
+impl PendingEvent {
+    fn new(kind: Kind, report: EventReport, component: &str) -> PendingEvent {
+        PendingEvent { kind, report, component: component.to_owned(), host: String::new(), precedes_start: false }
+    }
+
+    /// An event about a pod. `what` has its type, reason and message. An empty `component` stands for the scheduler.
+    fn of_pod((namespace, pod, uid): (&str, &str, &str), component: &str, what: (&str, &str, String)) -> PendingEvent {
+        let component = if component.is_empty() { "scheduler" } else { component };
+        PendingEvent::new(Kind::Pod, report((namespace, pod, uid), what), component)
+    }
+}
+
+fn report(
+    (namespace, name, uid): (&str, &str, &str),
+    (severity, reason, message): (&str, &str, String),
+) -> EventReport {
+    let (namespace, pod, uid) = (namespace.to_owned(), name.to_owned(), uid.to_owned());
+    let (r#type, reason) = (severity.to_owned(), reason.to_owned());
+    EventReport { namespace, pod, uid, r#type, reason, message, ..EventReport::default() }
+}
+
+/// Queues events. Clones are cheap.
+#[derive(Clone)]
+pub struct Recorder {
+    queue: mpsc::Sender<PendingEvent>,
+    dropped: Arc<Counter>,
+}
+
+impl Recorder {
+    /// Makes a recorder and its queue.
+    pub fn new(metrics: &Metrics) -> (Recorder, Queue) {
+        let (queue, receiver) = mpsc::channel(QUEUE);
+        let dropped =
+            metrics.counter("minipod_events_dropped_total", &[], "Events not written because there were too many.");
+        (Recorder { queue, dropped: Arc::clone(&dropped) }, Queue { receiver, dropped })
+    }
+
+    /// Records an event that an agent reports about a pod.
+    pub fn reported(&self, report: EventReport, node: &str) {
+        self.record(PendingEvent { host: node.to_owned(), ..PendingEvent::new(Kind::Pod, report, "nodeagent") });
+    }
+
+    /// Records an event about a node. `what` has its type (`Normal` or `Warning`), reason and message.
+    pub fn of_node(&self, meta: &ObjectMeta, what: (&str, &str, String)) {
+        self.without_namespace((Kind::Node, &meta.name, &meta.uid), what);
+    }
+
+    /// As [`Recorder::of_node`], about a part of the cluster that has no object. An event must name an object, so this
+    /// event names the Namespace `default`, in which it is stored.
+    pub fn of_cluster(&self, what: (&str, &str, String)) {
+        self.without_namespace((Kind::Namespace, NODES_NAMESPACE, ""), what);
+    }
+
+    fn without_namespace(&self, (kind, name, uid): (Kind, &str, &str), what: (&str, &str, String)) {
+        self.record(PendingEvent::new(kind, report((NODES_NAMESPACE, name, uid), what), "apiserver"));
+    }
+
+    /// As [`Recorder::of_node`], about a pod.
+    pub fn of_pod(&self, meta: &ObjectMeta, what: (&str, &str, String)) {
+        self.record(PendingEvent::of_pod((&meta.namespace, &meta.name, &meta.uid), "apiserver", what));
+    }
+
+    /// As [`Recorder::of_node`], about a workload or another object that one of the built-in controllers manages.
+    pub fn of_controlled(&self, kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) {
+        self.record(PendingEvent::new(kind, report((&meta.namespace, &meta.name, &meta.uid), what), "controllers"));
+    }
+
+    /// Records that a pod was bound.
+    pub fn scheduled(&self, item: &Item, scheduler: &str) {
+        let what = ("Normal", "Scheduled", format!("bound {}/{} to {}", item.namespace, item.pod, item.node));
+        let event = PendingEvent::of_pod((&item.namespace, &item.pod, &item.uid), scheduler, what);
+        self.record(PendingEvent { precedes_start: true, ..event });
+    }
+
+    /// Records that no node can take a pod.
+    pub fn unschedulable(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
+        let what = ("Warning", "FailedScheduling", message.to_owned());
+        self.record(PendingEvent::of_pod((namespace, pod, uid), scheduler, what));
+    }
+
+    /// Records that a pod was ended to free resources for a pod with a higher priority.
+    pub fn preempted(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
+        let what = ("Normal", "Preempted", message.to_owned());
+        self.record(PendingEvent::of_pod((namespace, pod, uid), scheduler, what));
+    }
+
+    fn record(&self, event: PendingEvent) {
+        if self.queue.try_send(event).is_err() {
+            self.dropped.increment();
+        }
+    }
+}
+
+/// The events that wait to be written.
+pub struct Queue {
+    pub(crate) receiver: mpsc::Receiver<PendingEvent>,
+    pub(crate) dropped: Arc<Counter>,
+}

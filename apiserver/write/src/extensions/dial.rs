@@ -1,0 +1,232 @@
+//! Sends HTTP requests to a URL or to a pod. Each request has a connection of its own.
+//!
+//! The machine of an API server may have no way to pods. So the connection to a pod goes through the tunnel of its
+//! node, as for port-forward. For a Service, the server finds a ready pod by the Service's selector.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::BytesMut;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use minipod_apiserver_cache::Filter;
+use minipod_apiserver_http::answer::JSON;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_tunnels::{
+    Party,
+    streams::{Output, connect},
+};
+use minipod_identity::tls::{self, OwnCertificate, Trust};
+use minipod_kube_schema::{elements, rules, text};
+use minipod_proto::{
+    Kind, Resource, base64,
+    v1::{Pod, PortFrame, PortStart, open_stream::Request as Opening, port_frame::Frame},
+};
+use serde_json::{Value as Json, json};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream},
+    net::TcpStream,
+};
+use tokio_rustls::{
+    TlsConnector,
+    rustls::{ClientConfig, pki_types::ServerName},
+};
+use tokio_stream::StreamExt;
+use tonic::{
+    body::Body,
+    codegen::http::{HeaderMap, Request, Response, Uri, header},
+};
+
+use super::Extensions;
+
+/// Maximum size of a piece of data on its way to a pod.
+const PIECE_BYTES: usize = 32 << 10;
+/// Maximum size of an answer that the API server reads itself.
+const MAX_ANSWER_BYTES: usize = 16 << 20;
+/// Headers that are about one connection, and so are not passed on.
+const OF_CONNECTION: [&str; 6] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
+
+/// A connection to a server.
+pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
+
+impl Extensions {
+    /// Sends a review to a webhook, and returns the field `response` of its answer. `config` is its `clientConfig`.
+    pub(super) async fn ask(
+        &self,
+        config: &Json,
+        (api_version, kind): (&str, &str),
+        mut request: Json,
+        timeout: Duration,
+    ) -> Result<Json, String> {
+        let uid = uuid::Uuid::new_v4().to_string();
+        request["uid"] = uid.as_str().into();
+        let review = json!({"apiVersion": api_version, "kind": kind, "request": request}).to_string();
+        let answer = tokio::time::timeout(timeout, self.post(config, review)).await;
+        let mut answer = answer.map_err(|_| format!("no answer within {} s", timeout.as_secs()))??;
+        // As in Kubernetes, only a review of v1 must come back with its uid.
+        let is_ours =
+            |response: &Json| response["uid"] == uid || (api_version.ends_with("/v1beta1") && response.is_object());
+        let response = answer.get_mut("response").map(Json::take).filter(is_ours);
+        response.ok_or_else(|| "its answer lacks a response with the uid of the request".to_owned())
+    }
+
+    async fn post(&self, config: &Json, body: String) -> Result<Json, String> {
+        let (service, authorities) = (&config["service"], text(&config["caBundle"]));
+        let [namespace, name, path] = ["namespace", "name", "path"].map(|field| text(&service[field]));
+        let url = config["url"].as_str().map_or_else(|| format!("https://{name}.{namespace}.svc{path}"), str::to_owned);
+        let url: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        let connection: Box<dyn Connection> = if service.is_null() {
+            let connected = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await;
+            Box::new(
+                connected
+                    .and_then(|it| it.set_nodelay(true).map(|()| it))
+                    .map_err(|error| format!("{url}: {error}"))?,
+            )
+        } else {
+            Box::new(
+                self.to_service(Party::webhook(namespace, name), namespace, name, &service["port"].to_string())
+                    .await
+                    .map_err(|error| error.to_string())?,
+            )
+        };
+        let request = Request::post(url.path()).header(header::HOST, url.authority().map_or(host, |it| it.as_str()));
+        let request = request.header(header::CONTENT_TYPE, JSON).header(header::ACCEPT, JSON);
+        let request = request.body(Body::new(body)).map_err(|error| error.to_string())?;
+        let answer = send(secure(connection, host, &trust(authorities), None).await?, request).await?;
+        read_json(&url.to_string(), answer).await
+    }
+
+    /// Connects to a ready pod of a Service. `port` is the number or the name of one of its ports; empty: the first.
+    ///
+    /// # Errors
+    /// When the Service lacks the port or a ready pod, or the pod's node cannot be reached.
+    pub async fn to_service(
+        &self,
+        party: Party,
+        namespace: &str,
+        name: &str,
+        port: &str,
+    ) -> Result<DuplexStream, ApiError> {
+        let key = minipod_apiserver_storage::keys::object_key(Kind::Service, namespace, name)?;
+        let spec = self.registry.get_by_key(Kind::Service, &key).await?.to_json()["spec"].take();
+        let lacks = |what: &str| ApiError::Unavailable(format!("service {key} has no {what}"));
+        let is_meant =
+            |one: &&Json| port.is_empty() || one["name"] == port || port.parse().ok() == one["port"].as_u64();
+        let target = &elements(&spec["ports"])
+            .iter()
+            .find(is_meant)
+            .ok_or_else(|| lacks(&format!("port {port:.64}")))?["targetPort"];
+        let labels = rules::pod_selector(Kind::Service, &spec).ok().filter(|labels| !labels.is_everything());
+        let filter =
+            Filter { labels: labels.ok_or_else(|| lacks("selector"))?, ..Filter::parse(Kind::Pod, namespace, "", "")? };
+        let (entries, _) = self.registry.cache.list(Kind::Pod, &filter);
+        let pods = entries.iter().filter_map(|entry| entry.object.as_pod());
+        let ready: Vec<&Pod> = pods.filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()).collect();
+        let chosen = usize::from(uuid::Uuid::new_v4().as_bytes()[0])
+            .checked_rem(ready.len())
+            .ok_or_else(|| lacks("ready pod"))?;
+        self.to_pod(party, ready[chosen], &target.as_str().map_or_else(|| target.to_string(), str::to_owned)).await
+    }
+
+    /// Connects to a pod. `port` is a number, or the name of a container's port; empty: its first port, or 80.
+    ///
+    /// # Errors
+    /// When the pod lacks the port, or its node cannot be reached.
+    pub async fn to_pod(&self, party: Party, pod: &Pod, port: &str) -> Result<DuplexStream, ApiError> {
+        let mut ports = pod.spec().all_containers().flat_map(|container| &container.ports);
+        let declared = ports
+            .find(|one| port.is_empty() || one.name == port)
+            .and_then(|one| u16::try_from(one.container_port).ok());
+        let number = declared.or(port.parse().ok()).or(port.is_empty().then_some(80));
+        let number =
+            number.ok_or_else(|| ApiError::Invalid(format!("port: pod {} has no port {port:.64}", pod.key())))?;
+        let node =
+            pod.node_name().ok_or_else(|| ApiError::Unavailable(format!("pod {} has no node yet", pod.key())))?;
+        let start =
+            PortStart { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), port: number.into() };
+        let tunnel = self.tunnels.open_for(party, node, Opening::Port(start), pod.uid()).await?;
+        let (near, far) = tokio::io::duplex(2 * PIECE_BYTES);
+        let (from_near, to_near) = tokio::io::split(far);
+        // The sender lives as long as the near end sends. Its end also ends a pod's answer that nobody reads any more.
+        let (is_open, closed) = tokio::sync::oneshot::channel::<()>();
+        let input = futures_util::stream::unfold((from_near, is_open), async |(mut from_near, is_open)| {
+            let mut piece = BytesMut::with_capacity(PIECE_BYTES);
+            from_near.read_buf(&mut piece).await.ok().filter(|count| *count > 0)?;
+            Some((Ok(PortFrame { frame: Some(Frame::Data(piece.freeze())) }), (from_near, is_open)))
+        });
+        let output = pass_on(connect(tunnel, Box::pin(input)), to_near);
+        tokio::spawn(futures_util::future::select(Box::pin(output), closed));
+        Ok(near)
+    }
+}
+
+/// Writes the data from a pod, until the pod has no more.
+async fn pass_on(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpin) {
+    while let Some(Ok(PortFrame { frame })) = from_pod.next().await {
+        match frame {
+            Some(Frame::Data(data)) if to.write_all(&data).await.is_err() => break,
+            Some(Frame::Closed(_)) => break,
+            _ => {}
+        }
+    }
+    // This fails if the reader is gone, which is no problem.
+    let _ = to.shutdown().await;
+}
+
+/// Turns a `caBundle` (PEM certificates in base64) into the CAs to trust. An empty bundle selects the CAs of this
+/// machine.
+pub(super) fn trust(bundle: &str) -> Trust {
+    match base64::decode(bundle).unwrap_or_default().as_slice() {
+        [] => Trust::System,
+        pem => Trust::Authorities(String::from_utf8_lossy(pem).into_owned()),
+    }
+}
+
+/// Begins TLS. `own` is the certificate that the API server shows as a client.
+pub(super) async fn secure(
+    connection: impl Connection,
+    host: &str,
+    trust: &Trust,
+    own: Option<Arc<OwnCertificate>>,
+) -> Result<impl Connection, String> {
+    let failed = |error: &dyn std::fmt::Display| format!("TLS to {host}: {error}");
+    let mut config = ClientConfig::clone(&*tls::client(trust, own).map_err(|error| failed(&error))?);
+    // The request is one of HTTP/1.1, so the client must not offer HTTP/2.
+    config.alpn_protocols.clear();
+    let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
+    TlsConnector::from(Arc::new(config)).connect(name, connection).await.map_err(|error| failed(&error))
+}
+
+/// Reads the body of a successful answer. `url` is for the error message.
+pub(super) async fn read_json(url: &str, answer: Response<Incoming>) -> Result<Json, String> {
+    if !answer.status().is_success() {
+        return Err(format!("{url} answers with {}", answer.status()));
+    }
+    let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await;
+    let body = body.map_err(|error| format!("read its answer: {error}"))?.to_bytes();
+    serde_json::from_slice(&body).map_err(|error| format!("its answer is no JSON: {error}"))
+}
+
+/// Removes the headers that `keep` refuses, and those that are about one connection.
+pub fn keep_headers(headers: &mut HeaderMap, keep: impl Fn(&str) -> bool) {
+    let unwanted: Vec<_> =
+        headers.keys().filter(|name| OF_CONNECTION.contains(&name.as_str()) || !keep(name.as_str())).cloned().collect();
+    for name in unwanted {
+        headers.remove(name);
+    }
+}
+
+/// Sends one request of HTTP/1.1.
+///
+/// # Errors
+/// When the connection breaks before the answer begins.
+pub async fn send(connection: impl Connection, request: Request<Body>) -> Result<Response<Incoming>, String> {
+    let (mut sender, driver) =
+        hyper::client::conn::http1::handshake(TokioIo::new(connection)).await.map_err(|error| error.to_string())?;
+    // The task ends when the answer has ended or is dropped.
+    tokio::spawn(driver);
+    sender.send_request(request).await.map_err(|error| error.to_string())
+}

@@ -1,0 +1,117 @@
+//! The extensions that users add to the API: custom kinds, APIServices, and webhooks that change or refuse writes.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `custom.rs` | finds the definitions of custom kinds, and converts objects between their versions |
+//! | `aggregated.rs` | passes requests on to the servers of APIServices |
+//! | `hooks.rs` | decides which webhooks get a request |
+//! | `review.rs` | asks these webhooks |
+//! | `dial.rs` | sends HTTP requests to a URL, or to a pod through the tunnel of its node |
+
+pub mod aggregated;
+mod custom;
+pub mod dial;
+mod hooks;
+mod review;
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+pub use custom::Served;
+pub use hooks::{Attempt, Operation};
+use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_custom::Definition;
+use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_tunnels::Tunnels;
+use minipod_proto::Kind;
+
+use crate::registry::Registry;
+
+/// The kinds whose objects extend the API.
+pub const KINDS: [Kind; 3] =
+    [Kind::CustomResourceDefinition, Kind::MutatingWebhookConfiguration, Kind::ValidatingWebhookConfiguration];
+
+/// The extensions of the API. It reads them from the cache.
+pub struct Extensions {
+    registry: Arc<Registry>,
+    tunnels: Arc<Tunnels>,
+    pki: PkiSlot,
+    definitions: Parsed<Definition>,
+    backends: Parsed<aggregated::Backend>,
+    offers: Mutex<Arc<aggregated::Offers>>,
+    mutating: Parsed<Vec<hooks::Hook>>,
+    validating: Parsed<Vec<hooks::Hook>>,
+    /// Whether the cache has caught up with the store since this server started.
+    are_loaded: AtomicBool,
+}
+
+impl Extensions {
+    /// Makes the extensions. Requests reach pods through `tunnels`.
+    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>, pki: PkiSlot) -> Extensions {
+        let (definitions, backends, offers, mutating, validating) = Default::default();
+        Extensions {
+            registry,
+            tunnels,
+            pki,
+            definitions,
+            backends,
+            offers,
+            mutating,
+            validating,
+            are_loaded: AtomicBool::new(false),
+        }
+    }
+
+    /// Waits until the cache has the extensions that were stored before this server started. Until then, discovery
+    /// would lack the custom kinds, and writes would pass no webhook.
+    ///
+    /// # Errors
+    /// When the store does not answer, or the cache does not catch up in time.
+    pub async fn until_loaded(&self) -> Result<(), ApiError> {
+        if !self.are_loaded.load(Ordering::Acquire) {
+            Box::pin(self.registry.catch_up()).await?;
+            self.are_loaded.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+}
+
+/// The parsed forms of the objects of one kind, by key.
+struct Parsed<T>(Mutex<HashMap<String, Form<T>>>);
+
+/// The revision of an object, and its parsed form; `None` if it cannot be parsed.
+type Form<T> = (i64, Option<Arc<T>>);
+
+impl<T> Default for Parsed<T> {
+    fn default() -> Self {
+        Parsed(Mutex::default())
+    }
+}
+
+impl<T> Parsed<T> {
+    fn of(&self, entry: &Entry, parse: impl Fn(&serde_json::Value) -> Option<T>) -> Option<Arc<T>> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.get(&entry.key).is_none_or(|(revision, _)| *revision != entry.revision) {
+            known.insert(entry.key.clone(), (entry.revision, parse(&entry.object.to_json()).map(Arc::new)));
+        }
+        known.get(&entry.key)?.1.clone()
+    }
+
+    /// The forms of all objects, which are sorted by key. It forgets those of deleted objects.
+    fn of_all(&self, entries: &[Arc<Entry>], parse: impl Fn(&serde_json::Value) -> Option<T>) -> Vec<Arc<T>> {
+        let exists = |key: &String| entries.binary_search_by(|entry| entry.key.cmp(key)).is_ok();
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|key, _| exists(key));
+        entries.iter().filter_map(|entry| self.of(entry, &parse)).collect()
+    }
+}
+
+/// Runs work that can take a second, so that it does not stop other requests.
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::Unavailable("the server is stopping".into()))
+}

@@ -1,0 +1,13 @@
+//! The write chain.
+#![forbid(unsafe_code)]
+
+pub mod binding;
+pub mod chain;
+pub mod events;
+pub mod extensions;
+pub mod pod_security;
+pub mod registry;
+pub mod settings;
+#[cfg(test)]
+#[path = "../../tests/support/test_rng.rs"]
+mod test_rng;

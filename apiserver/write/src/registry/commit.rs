@@ -1,0 +1,465 @@
+//! Creates, changes and deletes one object in the store.
+//!
+//! Each write is a transaction with *guards*: it fails if a guarded key has changed since it was read, and is then
+//! tried again with the new state. A node's *ledger* is the store's record of its allocatable and used resources. If a
+//! write of a pod or node affects a ledger, the same transaction updates the ledger.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_apiserver_cache::{DecodedValue, NodeIdentity, entry::Entry};
+use minipod_apiserver_storage::{
+    Guard, Item, Outcome, Part, Write,
+    error::ApiError,
+    keys,
+    ledger::{self, Charge, Ledger, Refusal, writers::Writer},
+};
+use minipod_component_base::backoff::Backoff;
+use minipod_proto::{Kind, resize, v1::Object};
+use prost::Message;
+
+use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses};
+
+/// Largest encoded object, in bytes. Together with a ledger it stays below etcd's default limit for a request, 1.5 MiB.
+pub(super) const OBJECT_LIMIT_BYTES: usize = 1_400_000;
+
+/// A change of a node's ledger.
+#[derive(Debug)]
+enum LedgerChange {
+    /// A pod on the node ends.
+    Release(Charge),
+    /// A pod is created on the node.
+    Take(Charge),
+    /// The requests of a pod on the node change. With `must_fit`, the resources that grow must fit.
+    Resize { before: Charge, after: Charge, must_fit: bool },
+    /// The node object changes.
+    NodeChanged(Box<minipod_proto::v1::Node>),
+    /// The node object is deleted.
+    NodeGone,
+}
+
+/// A transaction that is ready to be sent.
+pub(super) struct Transaction {
+    pub(super) part: Part,
+    ledger_write: Option<LedgerWrite>,
+}
+
+/// The write of a ledger in a [`Transaction`], with this server's lock on the ledger.
+struct LedgerWrite {
+    node: String,
+    /// The new ledger; `None` if the ledger is deleted.
+    next: Option<Arc<Ledger>>,
+    writer: Writer,
+}
+
+impl Transaction {
+    /// Sends the transaction.
+    pub(super) async fn run(self, registry: &Registry) -> Result<Outcome, ApiError> {
+        let outcome = registry.write_batcher.txn(self.part).await?;
+        if let (Outcome::Done { revision }, Some(LedgerWrite { node, next, writer })) = (&outcome, self.ledger_write) {
+            registry.writers.wrote(&node, next, *revision);
+            drop(writer);
+        }
+        Ok(outcome)
+    }
+}
+
+/// The present state of an object.
+struct CurrentState {
+    entry: Arc<Entry>,
+    /// Whether the state comes from the cache, which may be behind the store.
+    is_cached: bool,
+}
+
+impl CurrentState {
+    fn from_cache(cached: Arc<Entry>) -> CurrentState {
+        CurrentState { entry: cached.complete(), is_cached: true }
+    }
+
+    fn from_store(entry: Entry) -> CurrentState {
+        CurrentState { entry: Arc::new(entry), is_cached: false }
+    }
+}
+
+impl Registry {
+    /// Changes an object: `decide` gets its present state, and the result is written. If the object has changed
+    /// meanwhile, `decide` is called again.
+    ///
+    /// # Errors
+    /// The error of `decide` for the state in the store, and errors of the store.
+    pub async fn modify<F>(&self, kind: Kind, key: &str, decide: F) -> Result<Written, ApiError>
+    where
+        F: FnMut(&Object) -> Result<Verdict, ApiError>,
+    {
+        self.modify_while(kind, key, None, decide).await
+    }
+
+    /// As [`Registry::modify`], but writes only while the key of `guard` is unchanged. Otherwise it returns
+    /// [`ApiError::Overtaken`].
+    ///
+    /// # Errors
+    /// As [`Registry::modify`].
+    pub(crate) async fn modify_while<F>(
+        &self,
+        kind: Kind,
+        key: &str,
+        guard: Option<&Guard>,
+        mut decide: F,
+    ) -> Result<Written, ApiError>
+    where
+        F: FnMut(&Object) -> Result<Verdict, ApiError>,
+    {
+        let mut base = self.cache.get_brief(kind, key).map(CurrentState::from_cache);
+        let mut ledger_hint = None;
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+        for attempt in 0..ATTEMPTS {
+            let present = match base.take() {
+                Some(base) => base,
+                None => {
+                    let read = self.read(kind, key).await?;
+                    CurrentState::from_store(read.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?)
+                }
+            };
+            let entry = &*present.entry;
+            let verdict = match decide(&entry.object) {
+                // These results write nothing, so no guard would detect a stale cache. Decide again with the store's
+                // state.
+                Ok(Verdict::Keep) | Err(_) if present.is_cached => continue,
+                verdict => verdict?,
+            };
+            let mut new = match verdict {
+                Verdict::Keep => {
+                    return Ok(Written { object: entry.object.clone(), revision: entry.revision, gone: false });
+                }
+                Verdict::Put(object) => Some(object),
+                Verdict::Remove => None,
+            };
+            if let Some(service) = new.as_deref_mut().filter(|_| kind == Kind::Service) {
+                Box::pin(self.assign_addresses(Some(&entry.object), service)).await?;
+            }
+            // Without this, `encode` would copy the object.
+            new.iter_mut().filter_map(|new| new.meta_mut()).for_each(|meta| meta.resource_version.clear());
+            match self.write(kind, key, Some(entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await? {
+                Outcome::Done { revision } => {
+                    let gone = new.is_none();
+                    let mut object = new.map_or_else(|| entry.object.clone(), |new| *new);
+                    stamp(&mut object, revision);
+                    return Ok(Written { object, revision, gone });
+                }
+                Outcome::Lost { present } => {
+                    self.conflicts.increment();
+                    let mut present = present.into_iter();
+                    let object = present.next().flatten();
+                    if let Some(guard) = guard
+                        && present.next().flatten().map_or(0, |item| item.revision) != guard.revision
+                    {
+                        let guard_key = String::from_utf8_lossy(&guard.key).into_owned();
+                        return Err(ApiError::Overtaken(format!(
+                            "{guard_key} has changed since revision {}",
+                            guard.revision
+                        )));
+                    }
+                    let object = object.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?;
+                    base = Some(CurrentState::from_store(Entry::decode(kind, key, &object.value, object.revision)?));
+                    ledger_hint = present.next();
+                }
+            }
+            if attempt > 2 {
+                tokio::time::sleep(backoff.next_wait()).await;
+            }
+        }
+        let detail = format!("others changed it {ATTEMPTS} times meanwhile");
+        Err(ApiError::Stale { kind, key: key.to_owned(), detail })
+    }
+
+    /// Writes a new object.
+    pub(super) async fn insert(
+        &self,
+        kind: Kind,
+        key: &str,
+        object: Object,
+        guard: Option<Guard>,
+    ) -> Result<Stored, ApiError> {
+        let object_key = keys::object(kind, key);
+        let value = encode(kind, key, &object)?;
+        let uid = object.meta().uid.clone();
+        // A node, or a pod that names its node, changes a ledger, and each attempt needs its decoded form. Any other
+        // object is handed to the cache, which then need not decode it when the store reports the write.
+        let (object_with_ledger, note) = match ledger_change(None, Some(&object))? {
+            Some(_) => (Some(object), None),
+            None => {
+                let decoded = DecodedValue::Object(Box::new(object));
+                (None, Some(self.cache.note(object_key.clone(), &value, decoded)))
+            }
+        };
+        let mut ledger_hint = None;
+        for _ in 0..ATTEMPTS {
+            let extra = match &guard {
+                Some(guard) => Some(guard.clone()),
+                None => self.namespace_guard(kind, key).await?,
+            };
+            let guarded = extra.is_some();
+            let outcome = match &object_with_ledger {
+                Some(object) => self.write(kind, key, None, Some(object), extra, ledger_hint.take()).await?,
+                None => {
+                    let guards = std::iter::once(Guard::new(object_key.clone(), 0)).chain(extra).collect();
+                    let writes = vec![Write::Put(object_key.clone(), value.clone())];
+                    self.write_batcher.txn(Part { guards, writes }).await?
+                }
+            };
+            match outcome {
+                Outcome::Done { revision } => {
+                    if let Some(note) = note {
+                        note.written();
+                    }
+                    return Ok(Stored { kind, key: key.to_owned(), uid, value, revision });
+                }
+                Outcome::Lost { present } => {
+                    self.conflicts.increment();
+                    let mut present = present.into_iter();
+                    if present.next().flatten().is_some() {
+                        return Err(ApiError::Exists { kind, key: key.to_owned() });
+                    }
+                    let extra_item = if guarded { present.next().flatten() } else { None };
+                    if let Some(guard) = &guard
+                        && extra_item.as_ref().map_or(0, |item| item.revision) != guard.revision
+                    {
+                        let detail = format!("{} changed meanwhile", String::from_utf8_lossy(&guard.key));
+                        return Err(ApiError::Stale { kind, key: key.to_owned(), detail });
+                    }
+                    // The cache was behind. Before the next attempt it must show the newest revision of the namespace.
+                    match extra_item.filter(|_| guard.is_none()) {
+                        Some(namespace) => self.cache.reach(namespace.revision).await?,
+                        None if guarded && guard.is_none() => {
+                            let namespace = keys::namespace_of(kind, key).unwrap_or_default();
+                            return Err(ApiError::NotFound { kind: Kind::Namespace, key: namespace.to_owned() });
+                        }
+                        None => {}
+                    }
+                    ledger_hint = present.next();
+                }
+            }
+        }
+        let detail = format!("its namespace or node changed {ATTEMPTS} times meanwhile");
+        Err(ApiError::Stale { kind, key: key.to_owned(), detail })
+    }
+
+    /// Makes one attempt to write an object. After a conflict, [`Outcome::Lost`] lists the current values in the order
+    /// of the guards: the object, `extra`, the ledger.
+    async fn write(
+        &self,
+        kind: Kind,
+        key: &str,
+        old: Option<&Entry>,
+        new: Option<&Object>,
+        extra: Option<Guard>,
+        ledger_hint: Option<Option<Item>>,
+    ) -> Result<Outcome, ApiError> {
+        self.transaction(kind, key, old, new, extra, ledger_hint).await?.run(self).await
+    }
+
+    /// Prepares the transaction of [`Registry::write`]. The transaction holds the lock on the ledger until it is
+    /// dropped.
+    pub(super) async fn transaction(
+        &self,
+        kind: Kind,
+        key: &str,
+        old: Option<&Entry>,
+        new: Option<&Object>,
+        extra: Option<Guard>,
+        ledger_hint: Option<Option<Item>>,
+    ) -> Result<Transaction, ApiError> {
+        // A write that starts from a brief pod would lose the containers' resources, and leave the ledger wrong.
+        if old.is_some_and(|old| old.object.is_brief()) {
+            return Err(ApiError::Unavailable(format!("{kind} {key} was not read completely")));
+        }
+        let object_key = keys::object(kind, key);
+        let mut guards = vec![Guard::new(object_key.clone(), old.map_or(0, |old| old.revision))];
+        guards.extend(extra);
+        let mut writes = vec![match new {
+            Some(object) => Write::Put(object_key, encode(kind, key, object)?),
+            None => Write::Delete(object_key),
+        }];
+        if kind == Kind::Node && new.is_none() {
+            // Deleting a node revokes its certificates, so the machine must get a new one to come back.
+            let revoked_before_us = self.now().unix_ms().saturating_mul(1_000);
+            let identity = NodeIdentity { machine: String::new(), revoked_before_us };
+            writes.push(Write::Put(keys::node_identity(key), identity.encode_to_vec()));
+        }
+        if kind == Kind::Service {
+            addresses::reserve(key, old.map(|old| &*old.object), new, (&mut guards, &mut writes));
+        }
+        let mut ledger_write = None;
+        if let Some((node, change)) = ledger_change(old.map(|old| &*old.object), new)? {
+            let writer = self.writers.take(&node).await;
+            let (ledger, revision) = self.ledger(&node, ledger_hint).await?;
+            let next = apply_ledger_change(&node, ledger.as_deref(), change)?;
+            // A new node may find a matching ledger from a former node of that name. That ledger needs no write, but
+            // still a guard, because it may be deleted at any moment.
+            if next.is_some() || old.is_none() {
+                guards.push(Guard::new(keys::ledger(&node), revision));
+            }
+            if let Some(next) = next {
+                writes.push(match &next {
+                    Some(ledger) => Write::Put(keys::ledger(&node), ledger.encode_to_vec()),
+                    None => Write::Delete(keys::ledger(&node)),
+                });
+                ledger_write = Some(LedgerWrite { writer, node, next: next.map(Arc::new) });
+            }
+        }
+        Ok(Transaction { part: Part { guards, writes }, ledger_write })
+    }
+
+    /// A node's ledger and its revision (0: there is none), from the hint, the cache or the store. `hint` is the
+    /// ledger's item that the last failed transaction has returned; `Some(None)`: the ledger does not exist.
+    async fn ledger(&self, node: &str, hint: Option<Option<Item>>) -> Result<(Option<Arc<Ledger>>, i64), ApiError> {
+        let known = match hint {
+            Some(Some(item)) => Some((Arc::new(decode_ledger(node, &item)?), item.revision)),
+            Some(None) => {
+                self.writers.wrote(node, None, 0);
+                return Ok((None, 0));
+            }
+            None => self.cache.ledgers(std::iter::once(node)).into_iter().flatten().next(),
+        };
+        // Another call on this server may have written the ledger since the hint was read.
+        if let Some((ledger, revision)) = self.writers.newest(node, known) {
+            return Ok((Some(ledger), revision));
+        }
+        let (item, _) = self.storage.get(keys::ledger(node)).await?;
+        item.map_or(Ok((None, 0)), |item| Ok((Some(Arc::new(decode_ledger(node, &item)?)), item.revision)))
+    }
+}
+
+pub fn decode_ledger(node: &str, item: &Item) -> Result<Ledger, ApiError> {
+    Ledger::decode(item.value.as_slice()).map_err(|source| ApiError::Corrupt {
+        kind: "ledger",
+        key: node.to_owned(),
+        source,
+    })
+}
+
+/// Sets the resourceVersion of an object that was written at this revision.
+pub(super) fn stamp(object: &mut Object, revision: i64) {
+    if let Some(meta) = object.meta_mut() {
+        meta.resource_version = revision.to_string();
+    }
+}
+
+/// Encodes an object for the store, without its resourceVersion, which is the revision of its key.
+pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiError> {
+    let bytes = if object.meta().resource_version.is_empty() {
+        object.encode_inner()
+    } else {
+        let mut bare = object.clone();
+        if let Some(meta) = bare.meta_mut() {
+            meta.resource_version.clear();
+        }
+        bare.encode_inner()
+    };
+    if bytes.len() > OBJECT_LIMIT_BYTES {
+        return Err(ApiError::TooLarge(format!(
+            "{kind} {key} is {} bytes long; an object may have {OBJECT_LIMIT_BYTES}",
+            bytes.len()
+        )));
+    }
+    Ok(bytes)
+}
+
+/// The change of a ledger that follows from a change of an object, with the name of the ledger's node. A bound pod
+/// never changes its node, so only one ledger can change.
+fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(String, LedgerChange)>, ApiError> {
+    let invalid_requests = |error| ApiError::Invalid(format!("spec: the requests cannot be summed: {error}"));
+    let either = new.or(old);
+    if either.is_some_and(|object| object.as_pod().is_some()) {
+        let charge = |object: Option<&Object>| -> Result<Option<(String, Charge)>, ApiError> {
+            let Some(pod) = object.and_then(Object::as_pod) else { return Ok(None) };
+            let charged = ledger::charged(pod).map_err(invalid_requests)?;
+            Ok(charged.map(|(node, charge)| (node.to_owned(), charge)))
+        };
+        return Ok(match (charge(old)?, charge(new)?) {
+            (Some((node, charge)), None) => Some((node, LedgerChange::Release(charge))),
+            (None, Some((node, charge))) => Some((node, LedgerChange::Take(charge))),
+            (Some((node, before)), Some((_, after))) if before.requests != after.requests => {
+                Some((node, LedgerChange::Resize { before, after, must_fit: grants_resources(old, new) }))
+            }
+            _ => None,
+        });
+    }
+    let node = |object: Option<&Object>| object.and_then(Object::as_node).cloned();
+    Ok(match (node(old), node(new)) {
+        (_, Some(new)) => Some((
+            new.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default(),
+            LedgerChange::NodeChanged(Box::new(new)),
+        )),
+        (Some(old), None) => {
+            Some((old.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default(), LedgerChange::NodeGone))
+        }
+        (None, None) => None,
+    })
+}
+
+/// Whether a change of a pod grants it resources, which then must fit. A change that the node reports has happened
+/// already, so it needs no check.
+fn grants_resources(old: Option<&Object>, new: Option<&Object>) -> bool {
+    let (Some(old), Some(new)) = (old, new) else { return false };
+    let has_pending_resize = |object: &Object| object.as_pod().is_some_and(|pod| resize::pending(pod).is_some());
+    old.meta().generation != new.meta().generation || (has_pending_resize(old) && !has_pending_resize(new))
+}
+
+/// Returns the changed ledger: `None` if the ledger stays as it is, and `Some(None)` if it is deleted.
+fn apply_ledger_change(
+    node: &str,
+    ledger: Option<&Ledger>,
+    change: LedgerChange,
+) -> Result<Option<Option<Ledger>>, ApiError> {
+    let mut next = ledger.cloned().unwrap_or_default();
+    match change {
+        LedgerChange::Release(charge) => {
+            if ledger.is_none() {
+                // This cannot happen through API servers. Without a ledger there is nothing to release.
+                tracing::warn!(node, pod = charge.uid, "a pod ends on a node without a ledger");
+                return Ok(None);
+            }
+            next.release(&charge);
+        }
+        LedgerChange::Take(charge) => {
+            let missing = || ApiError::Precondition(format!("spec.nodeName: node {node:?} does not exist"));
+            let admitted = ledger.ok_or_else(missing)?.admits(&charge);
+            admitted.map_err(|refusal| match refusal {
+                Refusal::Gone => missing(),
+                Refusal::Unschedulable(why) => {
+                    ApiError::Precondition(format!("spec.nodeName: node {node:?} takes no pods: {why}"))
+                }
+                Refusal::NoFit(short) => {
+                    ApiError::Precondition(format!("spec.nodeName: the pod does not fit on node {node:?}: {short}"))
+                }
+            })?;
+            next.take(&charge);
+        }
+        LedgerChange::Resize { before, after, must_fit } => {
+            if ledger.is_none() {
+                tracing::warn!(node, pod = after.uid, "a pod changes on a node without a ledger");
+                return Ok(None);
+            }
+            if must_fit && let Err((refusal, never)) = next.has_room_for_more(&before, &after) {
+                let short = match refusal {
+                    Refusal::NoFit(short) => short,
+                    Refusal::Gone | Refusal::Unschedulable(_) => String::new(),
+                };
+                return Err(ApiError::NoRoom { node: node.to_owned(), short, never });
+            }
+            next.release(&before);
+            next.take(&after);
+        }
+        LedgerChange::NodeChanged(object) => {
+            next.follow(&object).map_err(|error| ApiError::Invalid(format!("status.allocatable: {error}")))?;
+        }
+        LedgerChange::NodeGone => next.deleting = true,
+    }
+    if next.deleting && next.pods() == 0 {
+        return Ok(ledger.map(|_| None));
+    }
+    if ledger == Some(&next) {
+        return Ok(None);
+    }
+    Ok(Some(Some(next)))
+}

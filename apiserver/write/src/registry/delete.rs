@@ -1,0 +1,292 @@
+//! Deletes objects. An object that cannot be removed at once is only *marked*: it gets a `metadata.deletionTimestamp`.
+//! For example, a running pod is marked with the end of its grace period, and removed when its node has stopped it.
+
+use std::{borrow::Cow, sync::Arc};
+
+use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_storage::{Guard, error::ApiError, keys};
+use minipod_controllers::{
+    Propagation,
+    collector::{FOREGROUND, ORPHAN},
+};
+use minipod_proto::{
+    Kind, Phase, Resource,
+    disruption::DISRUPTION_TARGET,
+    v1::{DeleteRequest, DeleteResponse, Object, Time, object},
+};
+
+use super::{ATTEMPTS, Registry, Verdict, Written, namespace::DEFAULT_NAMESPACE, update::check_preconditions};
+
+/// A pod is removed this long after its Node object was deleted. Kubernetes' pod garbage collector waits as long.
+pub const ORPHAN_GRACE: std::time::Duration = std::time::Duration::from_secs(40);
+
+/// The options of a deletion.
+#[derive(Debug, Default)]
+pub struct Deletion {
+    /// The time between SIGTERM and SIGKILL; `None`: the pod's own grace period.
+    pub grace_period_seconds: Option<i64>,
+    /// The uid that the object must have; empty: any.
+    pub uid: String,
+    /// The resourceVersion that the object must have; empty: any.
+    pub resource_version: String,
+    /// Whether the deletion is a dry run, which stores nothing.
+    pub dry_run: bool,
+    /// Tells the garbage collector how to treat the object's dependents.
+    pub propagation: Propagation,
+}
+
+impl Deletion {
+    /// The kind, the key and the options of a request.
+    pub(crate) fn of(request: DeleteRequest) -> Result<(Kind, String, Deletion), ApiError> {
+        let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = request;
+        let (kind, deletion) =
+            (keys::kind(&kind)?, Deletion { grace_period_seconds, uid, resource_version, ..Deletion::default() });
+        Ok((kind, keys::object_key(kind, &namespace, &name)?, deletion))
+    }
+}
+
+impl Registry {
+    /// Removes an object, or marks it for deletion if something else must end first.
+    ///
+    /// # Errors
+    /// When the object does not exist, or does not have the uid and resourceVersion of the request.
+    pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteResponse, ApiError> {
+        let (kind, key, deletion) = Deletion::of(request)?;
+        self.delete_by_key(kind, &key, &deletion).await
+    }
+
+    /// As [`Registry::delete`], with the key and the options already parsed.
+    pub(crate) async fn delete_by_key(
+        &self,
+        kind: Kind,
+        key: &str,
+        how: &Deletion,
+    ) -> Result<DeleteResponse, ApiError> {
+        let now = self.now();
+        let decide_deletion = |object: &Object, lacks_node: bool| {
+            check_preconditions(object, &how.uid, &how.resource_version)?;
+            let mut object = Cow::Borrowed(object);
+            let finalizer = match how.propagation {
+                Propagation::Background => None,
+                Propagation::Foreground => Some(FOREGROUND),
+                Propagation::Orphan => Some(ORPHAN),
+            };
+            let has_policy = object.meta().finalizers.iter().any(|name| name == FOREGROUND || name == ORPHAN);
+            if let Some(finalizer) = finalizer.filter(|_| !has_policy) {
+                object.to_mut().meta_mut().into_iter().for_each(|meta| meta.finalizers.push(finalizer.into()));
+            }
+            decide(&object, if lacks_node { Some(0) } else { how.grace_period_seconds }, now)
+        };
+        let (object, gone) = if how.dry_run {
+            let object = self.get_by_key(kind, key).await?;
+            match decide_deletion(&object, false)? {
+                Verdict::Put(marked) => (*marked, false),
+                verdict => (object, matches!(verdict, Verdict::Remove)),
+            }
+        } else {
+            let Written { object, gone, .. } = self.end(kind, key, decide_deletion).await?;
+            (object, gone)
+        };
+        Ok(DeleteResponse { object: Some(object), gone })
+    }
+
+    /// Deletes the object of a cache entry by its key, as a client's request would. Returns the error, if there is one.
+    /// An object that is already gone is not an error.
+    pub(crate) async fn delete_seen(&self, kind: Kind, entry: Arc<Entry>) -> Option<ApiError> {
+        let deleted = self.delete_by_key(kind, &entry.key, &Deletion::default()).await;
+        deleted.err().filter(|error| !matches!(error, ApiError::NotFound { .. }))
+    }
+
+    /// Removes a pod whose node was deleted. If the node exists again, the pod stays.
+    ///
+    /// # Errors
+    /// When the store cannot be read or written.
+    pub(crate) async fn remove_without_node(&self, pod: &Entry) -> Result<(), ApiError> {
+        let now = self.now();
+        let decide_deletion = |object: &Object, lacks_node: bool| {
+            let is_the_same = lacks_node && object.meta().uid == pod.object.meta().uid;
+            Ok(if is_the_same { give_up(object, Some("its node was deleted"), now) } else { Verdict::Keep })
+        };
+        match self.end(Kind::Pod, &pod.key, decide_deletion).await {
+            Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// As [`Registry::modify`], for the deletion of an object. The second argument of `decide` says whether the object
+    /// is a pod whose node does not exist, so that no agent will stop it.
+    ///
+    /// A lagging cache may lack a node that exists. So this call confirms the absence in the store, and the write fails
+    /// if the node exists by then.
+    ///
+    /// # Errors
+    /// As [`Registry::modify`].
+    pub(super) async fn end<F>(&self, kind: Kind, key: &str, mut decide: F) -> Result<Written, ApiError>
+    where
+        F: FnMut(&Object, bool) -> Result<Verdict, ApiError>,
+    {
+        let mut absent_node: Option<String> = None;
+        for _ in 0..ATTEMPTS {
+            let mut node_to_check = None;
+            let absence_guard = absent_node.as_ref().map(|node| Guard::new(keys::object(Kind::Node, node), 0));
+            let written = self.modify_while(kind, key, absence_guard.as_ref(), |object| {
+                let node = self.unknown_node(object);
+                node_to_check = node.clone().filter(|_| node != absent_node);
+                match &node_to_check {
+                    Some(node) => Err(ApiError::Unavailable(format!("whether node {node} is gone is not known"))),
+                    None => decide(object, node.is_some()),
+                }
+            });
+            let written = written.await;
+            if matches!(written, Err(ApiError::Overtaken(_))) {
+                // The node exists again.
+                absent_node = None;
+                continue;
+            }
+            let Some(node) = node_to_check else { return written };
+            match self.read(Kind::Node, &node).await? {
+                Some(entry) => self.cache.reach(entry.revision).await?,
+                None => absent_node = Some(node),
+            }
+        }
+        let detail = format!("its node came and went {ATTEMPTS} times meanwhile");
+        Err(ApiError::Stale { kind, key: key.to_owned(), detail })
+    }
+
+    /// The node of a bound pod, if the cache does not have that node.
+    pub(super) fn unknown_node(&self, object: &Object) -> Option<String> {
+        let node = object.as_pod().and_then(|pod| pod.node_name());
+        node.filter(|node| self.cache.get(Kind::Node, node).is_none()).map(str::to_owned)
+    }
+}
+
+/// Whether containers of the pod may be running on a node, and the deletion is not forced. Then the pod stays until the
+/// node's agent reports that the containers have ended.
+pub(crate) fn waits_for_node(object: &Object) -> bool {
+    let is_forced = object.meta().deletion_grace_period_seconds == Some(0);
+    object.as_pod().is_some_and(|pod| pod.node_name().is_some() && !pod.is_terminal() && !is_forced)
+}
+
+/// Whether something else must be removed before this object can be: the containers of a pod, the objects in a
+/// namespace or of a custom kind, or the data of a claim. The component that removes these things then also removes the
+/// object.
+pub(super) fn goes_last(object: &Object) -> bool {
+    match &object.kind {
+        Some(object::Kind::Namespace(_)) => true,
+        Some(object::Kind::PersistentVolumeClaim(claim)) => claim.node().is_some(),
+        _ => waits_for_node(object) || object.kind_of() == Some(Kind::CustomResourceDefinition),
+    }
+}
+
+/// Decides what a deletion does. `grace` is the requested grace period in seconds.
+pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<Verdict, ApiError> {
+    match &object.kind {
+        Some(object::Kind::Pod(pod)) => {
+            let requested = grace.unwrap_or_else(|| pod.spec().grace_seconds());
+            let requested = if requested < 0 { 1 } else { requested };
+            let grace = if waits_for_node(object) { requested } else { 0 };
+            if grace == 0 && object.meta().finalizers.is_empty() {
+                return Ok(Verdict::Remove);
+            }
+            Ok(mark(object, grace, now))
+        }
+        Some(object::Kind::Namespace(namespace)) => {
+            if object.meta().name == DEFAULT_NAMESPACE {
+                return Err(ApiError::Precondition("namespace default cannot be deleted".into()));
+            }
+            if object.meta().deletion_timestamp.is_some() {
+                return Ok(Verdict::Keep);
+            }
+            let mut namespace = namespace.clone();
+            namespace.status.get_or_insert_default().phase = "Terminating".into();
+            Ok(mark(&namespace.into(), 0, now))
+        }
+        _ if object.meta().finalizers.is_empty() && !goes_last(object) => Ok(Verdict::Remove),
+        _ => Ok(mark(object, 0, now)),
+    }
+}
+
+/// Decides to remove a pod without waiting for its node. If a finalizer keeps the pod, a pod that has not ended gets
+/// the phase `Failed`, so that its owner can count it. `disruption` is the message of the `DisruptionTarget` condition,
+/// if something outside the pod has caused its end.
+pub(crate) fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> Verdict {
+    let Some(mut pod) = object.as_pod().filter(|_| !object.meta().finalizers.is_empty()).cloned() else {
+        return Verdict::Remove;
+    };
+    if !pod.is_terminal() {
+        pod.status_mut().phase = Phase::Failed.as_str().to_owned();
+        disruption.into_iter().for_each(|why| {
+            pod.status_mut().set_condition(DISRUPTION_TARGET, "True", "DeletionByPodGC", why, now);
+        });
+    }
+    pod.meta_mut().deletion_timestamp.get_or_insert(now);
+    pod.meta_mut().deletion_grace_period_seconds = Some(0);
+    if object.as_pod() == Some(&pod) { Verdict::Keep } else { Verdict::put(pod) }
+}
+
+/// Marks an object for deletion. If the object is marked already, its deadline can only move earlier.
+fn mark(object: &Object, grace: i64, now: Time) -> Verdict {
+    let deadline = now.plus_seconds(grace);
+    let old_deadline = object.meta().deletion_timestamp;
+    if old_deadline.is_some_and(|old_deadline| old_deadline.unix_ms() <= deadline.unix_ms()) {
+        return Verdict::Keep;
+    }
+    let mut object = object.clone();
+    if let Some(meta) = object.meta_mut() {
+        meta.deletion_timestamp = Some(deadline);
+        meta.deletion_grace_period_seconds = Some(grace);
+        meta.generation = meta.generation.saturating_add(1);
+    }
+    Verdict::put(object)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use minipod_proto::v1::Pod;
+
+    fn pod(node: &str, phase: &str, marked_s: Option<i64>) -> Object {
+        let mut pod = Pod::default();
+        pod.spec_mut().node_name = node.into();
+        pod.status_mut().phase = phase.into();
+        let mut object = Object::from(pod);
+        let meta = object.meta_mut().expect("a pod");
+        meta.name = "p".into();
+        meta.generation = 1;
+        meta.deletion_timestamp = marked_s.map(|s| Time::from_unix(s, 0));
+        object
+    }
+
+    #[test]
+    fn grace() {
+        let now = Time::from_unix(1_000, 0);
+        for (object, grace, want) in [
+            (pod("", "Pending", None), None, "remove"),
+            (pod("", "Pending", None), Some(60), "remove"),
+            (pod("n", "Running", None), None, "at 1030 grace 30"),
+            (pod("n", "Running", None), Some(5), "at 1005 grace 5"),
+            (pod("n", "Running", None), Some(-7), "at 1001 grace 1"),
+            (pod("n", "Running", None), Some(0), "remove"),
+            (pod("n", "Succeeded", None), None, "remove"),
+            (pod("n", "Failed", None), Some(30), "remove"),
+            (pod("n", "Running", Some(1_010)), None, "keep"),
+            (pod("n", "Running", Some(1_010)), Some(3), "at 1003 grace 3"),
+            (pod("n", "Running", Some(1_010)), Some(0), "remove"),
+        ] {
+            let shown = match decide(&object, grace, now).expect("allowed") {
+                Verdict::Keep => "keep".to_owned(),
+                Verdict::Remove => "remove".to_owned(),
+                Verdict::Put(object) => {
+                    let meta = object.meta();
+                    assert_eq!(meta.generation, 2);
+                    format!(
+                        "at {} grace {}",
+                        meta.deletion_timestamp.map_or(0, |t| t.seconds),
+                        meta.deletion_grace_period_seconds.unwrap_or(-1)
+                    )
+                }
+            };
+            assert_eq!(shown, want, "{:?} grace {grace:?}", object.as_pod().map(|pod| pod.phase()));
+        }
+    }
+}

@@ -1,0 +1,321 @@
+//! Evicts pods: deletes them if their disruption budgets allow it. Also preempts pods for schedulers, without regard to
+//! budgets.
+//!
+//! A budget (PodDisruptionBudget) allows a number of evictions at a time. An eviction sets the pod's
+//! `deletionTimestamp` and updates the budget's status in one transaction, which fails if the pod or the budget has
+//! changed since it was read. So two concurrent evictions never exceed the budget, even at different API servers: the
+//! second transaction fails, and its next attempt sees that one more pod is terminating.
+
+use std::time::Duration;
+
+use minipod_apiserver_cache::Budgeted;
+use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
+use minipod_component_base::backoff::Backoff;
+use minipod_proto::{
+    Kind, Resource,
+    disruption::{self, Scope, Standing, Verdict as BudgetVerdict},
+    v1::{DeleteResponse, EvictRequest, Object, Time, preempt_request::Nominee},
+};
+
+use super::{ATTEMPTS, Registry, Verdict, commit::stamp, delete, update::check_preconditions};
+
+/// Reason and message of the condition of an evicted pod.
+const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through the API");
+
+/// The decision on an eviction.
+#[derive(Debug)]
+struct Plan {
+    /// The write that the eviction makes to the pod.
+    verdict: Verdict,
+    /// Key and revision of each budget that selects the pod. The transaction fails if one of them has changed.
+    budget_revisions: Vec<(String, i64)>,
+    /// The budgets against which the eviction counts, in their new state.
+    budget_updates: Vec<(String, Object)>,
+}
+
+impl Registry {
+    /// Deletes a pod if its disruption budgets allow it now.
+    ///
+    /// # Errors
+    /// [`ApiError::Budget`] if a budget does not allow it, and the errors of a deletion.
+    pub async fn evict(&self, request: EvictRequest) -> Result<DeleteResponse, ApiError> {
+        let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+        for attempt in 0..ATTEMPTS {
+            // The cache must have everything that was acknowledged before this call.
+            self.cache.reach(self.storage.revision().await?).await?;
+            let (budgets, pod) = self.cache.budgeted(&request.namespace, &key);
+            let pod = pod.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
+            check_preconditions(&pod.object, &request.uid, &request.resource_version)?;
+            // The cache has caught up with the store, so a node that it does not have does not exist.
+            let lacks_node = self.unknown_node(&pod.object).is_some();
+            let grace = if lacks_node { Some(0) } else { request.grace_period_seconds };
+            let plan = decide(&pod.object, &budgets, grace, self.now())?;
+            let new = match plan.verdict {
+                Verdict::Keep => {
+                    return Ok(DeleteResponse { object: Some(pod.object.clone()), gone: false });
+                }
+                Verdict::Put(object) => Some(*object),
+                Verdict::Remove => None,
+            };
+            if request.dry_run {
+                let gone = new.is_none();
+                return Ok(DeleteResponse { object: Some(new.unwrap_or_else(|| pod.object.clone())), gone });
+            }
+            let budget = |key: &str| keys::object(Kind::PodDisruptionBudget, key);
+            let guards = plan.budget_revisions.iter().map(|(key, revision)| Guard::new(budget(key), *revision));
+            let writes = plan.budget_updates.iter().map(|(key, object)| Write::Put(budget(key), object.encode_inner()));
+            let mut transaction = self.transaction(Kind::Pod, &key, Some(&pod), new.as_ref(), None, None).await?;
+            transaction.part.guards.extend(guards);
+            transaction.part.writes.extend(writes);
+            if let Outcome::Done { revision } = transaction.run(self).await? {
+                let gone = new.is_none();
+                let mut object = new.unwrap_or_else(|| pod.object.clone());
+                stamp(&mut object, revision);
+                return Ok(DeleteResponse { object: Some(object), gone });
+            }
+            self.conflicts.increment();
+            if attempt > 2 {
+                tokio::time::sleep(backoff.next_wait()).await;
+            }
+        }
+        let detail = format!("it or its disruption budgets changed {ATTEMPTS} times meanwhile");
+        Err(ApiError::Stale { kind: Kind::Pod, key, detail })
+    }
+}
+
+impl Registry {
+    /// Deletes a pod, with its own grace period, to free resources for a pod with a higher priority. `message` names
+    /// the preempting pod. Returns `false` if the pod is gone, is already being deleted, or has a different uid.
+    ///
+    /// # Errors
+    /// When the pod cannot be written.
+    pub async fn preempt(&self, namespace: &str, pod: &str, uid: &str, message: &str) -> Result<bool, ApiError> {
+        let key = keys::object_key(Kind::Pod, namespace, pod)?;
+        let now = self.now();
+        let mut ended = false;
+        let written = self
+            .end(Kind::Pod, &key, |object, lacks_node| {
+                ended = false;
+                if object.meta().uid != uid || object.meta().deletion_timestamp.is_some() {
+                    return Ok(Verdict::Keep);
+                }
+                ended = true;
+                delete_with_reason(object, lacks_node, ("PreemptionByScheduler", message), now)
+            })
+            .await;
+        match written {
+            Ok(_) => Ok(ended),
+            Err(ApiError::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sets a pending pod's `status.nominatedNodeName`: the node on which other pods are preempted for it. If two
+    /// schedulers nominate nodes for the same pod, only the first succeeds.
+    ///
+    /// # Errors
+    /// When the pod is no longer pending, or its nomination is no longer the one that the scheduler has seen.
+    pub async fn nominate(&self, nominee: &Nominee) -> Result<(), ApiError> {
+        let key = keys::object_key(Kind::Pod, &nominee.namespace, &nominee.pod)?;
+        keys::check_name("node", &nominee.node)?;
+        let decide = |object: &Object| {
+            let pending_pod = object.as_pod().filter(|pod| {
+                pod.uid() == nominee.uid && pod.node_name().is_none() && !pod.is_terminating() && !pod.is_terminal()
+            });
+            let Some(pod) = pending_pod else {
+                return Err(ApiError::Precondition(format!("pod {key} does not wait for a place any more")));
+            };
+            let current_node = &pod.status().nominated_node_name;
+            if *current_node != nominee.seen {
+                let detail =
+                    if current_node.is_empty() { "it has none".to_owned() } else { format!("it is {current_node}") };
+                return Err(ApiError::Precondition(format!(
+                    "the nomination of pod {key} is not {:?} any more: {detail}",
+                    nominee.seen
+                )));
+            }
+            let mut pod = pod.clone();
+            pod.status_mut().nominated_node_name.clone_from(&nominee.node);
+            Ok(Verdict::put(pod))
+        };
+        self.modify(Kind::Pod, &key, decide).await.map(drop)
+    }
+}
+
+/// Decides on the deletion of a pod with its own grace period, or with none if `lacks_node`. A pod that is marked gets
+/// the condition `DisruptionTarget`, with `why` as its reason and message.
+pub(super) fn delete_with_reason(
+    object: &Object,
+    lacks_node: bool,
+    why: (&str, &str),
+    now: Time,
+) -> Result<Verdict, ApiError> {
+    Ok(match delete::decide(object, lacks_node.then_some(0), now)? {
+        Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, why, now)),
+        other => other,
+    })
+}
+
+/// Sets the condition DisruptionTarget, with `why` as its reason and message.
+fn with_disruption_target(mut object: Box<Object>, why: (&str, &str), now: Time) -> Box<Object> {
+    if let Some(pod) = object.as_pod_mut() {
+        pod.status_mut().set_condition(disruption::DISRUPTION_TARGET, "True", why.0, why.1, now);
+    }
+    object
+}
+
+/// Decides on an eviction. `budgets` are those of the pod's namespace.
+fn decide(object: &Object, budgets: &[Budgeted], grace: Option<i64>, now: Time) -> Result<Plan, ApiError> {
+    let Some(pod) = object.as_pod() else { return Err(ApiError::Invalid("only a pod can be evicted".into())) };
+    let (mut budget_revisions, mut budget_updates, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
+    for (entry, pods) in budgets.iter().filter(|_| !disruption::goes_freely(pod)) {
+        let Some(budget) = entry.object.as_budget() else { continue };
+        // A budget with an invalid selector is skipped. Validation normally keeps such a budget out of the store.
+        if !Scope::of(budget).is_ok_and(|scope| scope.has(pod)) {
+            continue;
+        }
+        let standing = Standing::of(budget.spec(), *pods);
+        budget_revisions.push((entry.key.clone(), entry.revision));
+        match standing.judge(budget.spec(), pod) {
+            BudgetVerdict::Free => {}
+            BudgetVerdict::Counts => {
+                let mut budget = budget.clone();
+                budget.status = Some(standing.without(pod).status(&budget, now));
+                budget.meta_mut().resource_version.clear();
+                budget_updates.push((entry.key.clone(), budget.into()));
+            }
+            BudgetVerdict::Refused => refusals.push(format!("the disruption budget {} {standing}", budget.name())),
+        }
+    }
+    if !refusals.is_empty() {
+        return Err(ApiError::Budget { pod: object.key(), detail: refusals.join("; ") });
+    }
+    let verdict = match delete::decide(object, grace, now)? {
+        Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, EVICTION_REASON, now)),
+        other => other,
+    };
+    Ok(Plan { verdict, budget_revisions, budget_updates })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use minipod_proto::{
+        disruption::Counted,
+        v1::{LabelSelector, Pod, PodDisruptionBudget, PodDisruptionBudgetSpec},
+    };
+
+    use super::*;
+    use minipod_apiserver_cache::entry::Entry;
+
+    fn entry(kind: Kind, object: Object, revision: i64) -> Arc<Entry> {
+        let key = object.key();
+        Arc::new(Entry::decode(kind, &key, &object.encode_inner(), revision).expect("it decodes"))
+    }
+
+    fn pod(name: &str, app: &str, phase: &str, ready: &str) -> Object {
+        let mut pod = Pod::default();
+        let meta = pod.meta_mut();
+        (meta.name, meta.namespace, meta.uid) = (name.into(), "d".into(), format!("uid-{name}"));
+        meta.labels.insert("app".into(), app.into());
+        pod.spec_mut().node_name = "n".into();
+        pod.status_mut().phase = phase.into();
+        pod.status_mut().set_condition("Ready", ready, "", "", Time::from_unix(1, 0));
+        pod.into()
+    }
+
+    fn budget(name: &str, app: &str, least: i32) -> Arc<Entry> {
+        let mut budget = PodDisruptionBudget::default();
+        let meta = budget.meta_mut();
+        (meta.name, meta.namespace) = (name.into(), "d".into());
+        let labels = [("app".to_owned(), app.to_owned())].into();
+        let selector = Some(LabelSelector { match_labels: labels, ..LabelSelector::default() });
+        budget.spec =
+            Some(PodDisruptionBudgetSpec { min_available: Some(least.into()), selector, ..Default::default() });
+        entry(Kind::PodDisruptionBudget, budget.into(), 7)
+    }
+
+    #[test]
+    fn budgets_have_their_say() {
+        let now = Time::from_unix(1_000, 0);
+        let web = |name: &str| pod(name, "web", "Running", "True");
+        let pods: Vec<Arc<Entry>> =
+            [web("a"), web("b"), pod("c", "db", "Running", "True")].map(|pod| entry(Kind::Pod, pod, 5)).into();
+        type Case = (&'static str, Object, Vec<Arc<Entry>>, Result<&'static str, &'static str>);
+        let cases: [Case; 7] = [
+            ("none", web("a"), vec![], Ok("at 1030, compared [], taken []")),
+            ("room", web("a"), vec![budget("x", "web", 1)], Ok("at 1030, compared [d/x@7], taken [d/x allows 0]")),
+            (
+                "none left",
+                web("a"),
+                vec![budget("x", "web", 2)],
+                Err(
+                    "cannot evict pod d/a as it would violate the pod's disruption budget: the disruption budget x needs 2 \
+                     healthy pods and has 2 currently",
+                ),
+            ),
+            ("another's", web("a"), vec![budget("x", "db", 1)], Ok("at 1030, compared [], taken []")),
+            (
+                "both must allow",
+                web("a"),
+                vec![budget("x", "web", 1), budget("y", "web", 2)],
+                Err(
+                    "cannot evict pod d/a as it would violate the pod's disruption budget: the disruption budget y needs 2 \
+                     healthy pods and has 2 currently",
+                ),
+            ),
+            (
+                "not begun",
+                pod("a", "web", "Pending", "False"),
+                vec![budget("x", "web", 2)],
+                Ok("at 1030, compared [], taken []"),
+            ),
+            (
+                "ended",
+                pod("a", "web", "Failed", "False"),
+                vec![budget("x", "web", 2)],
+                Ok("removed, compared [], taken []"),
+            ),
+        ];
+        for (name, pod, budgets, want) in cases {
+            let counted = |budget: &Arc<Entry>| {
+                let scope = Scope::of(budget.object.as_budget().expect("a budget")).expect("a selector");
+                let all = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| scope.has(pod));
+                (Arc::clone(budget), Counted::of(all))
+            };
+            let budgets: Vec<Budgeted> = budgets.iter().map(counted).collect();
+            let shown = decide(&pod, &budgets, None, now).map(|plan| {
+                let budget_revisions: Vec<String> =
+                    plan.budget_revisions.iter().map(|(key, at)| format!("{key}@{at}")).collect();
+                let allowed = |object: &Object| {
+                    object
+                        .as_budget()
+                        .and_then(|budget| budget.status.clone())
+                        .map_or(-1, |one| one.disruptions_allowed)
+                };
+                let budget_updates: Vec<String> = plan
+                    .budget_updates
+                    .iter()
+                    .map(|(key, object)| format!("{key} allows {}", allowed(object)))
+                    .collect();
+                let verdict = match plan.verdict {
+                    Verdict::Keep => "kept".to_owned(),
+                    Verdict::Remove => "removed".to_owned(),
+                    Verdict::Put(object) => {
+                        let pod = object.as_pod().expect("a pod");
+                        assert!(pod.condition_true("DisruptionTarget"), "{name}");
+                        format!("at {}", object.meta().deletion_timestamp.map_or(0, |at| at.seconds))
+                    }
+                };
+                format!("{verdict}, compared [{}], taken [{}]", budget_revisions.join(" "), budget_updates.join(" "))
+            });
+            assert_eq!(
+                shown.map_err(|error| error.to_string()),
+                want.map(str::to_owned).map_err(str::to_owned),
+                "{name}"
+            );
+        }
+    }
+}

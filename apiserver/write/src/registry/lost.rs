@@ -1,0 +1,95 @@
+//! Removes pods from nodes that are lost (silent for too long) or tainted. Each call makes one attempt. If the pod or a
+//! key in the caller's guards has changed meanwhile, the call writes nothing and returns [`Verdict::Keep`].
+
+use std::sync::Arc;
+
+use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_storage::{Guard, Outcome, error::ApiError};
+use minipod_component_base::trace::{PodName, Span};
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Object, Pod, Time},
+};
+
+use super::{Registry, Verdict, admission, delete, evict};
+
+impl Registry {
+    /// Replaces a pod with a new one that has no node, and frees its resources on the old node. A pod that is being
+    /// deleted gets no successor. Returns the change that was written.
+    pub(crate) async fn move_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
+        let entry = &Arc::clone(entry).complete();
+        let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating()) else {
+            return self.attempt(entry, delete::decide(&entry.object, Some(0), self.now())?, guards).await;
+        };
+        let (new, span) = successor(pod, self.now())?;
+        let written = self.attempt(entry, Verdict::put(new), guards).await;
+        match &written {
+            Ok(Verdict::Keep) => span.fail(&"the pod or its node has changed meanwhile"),
+            Ok(_) => {}
+            Err(error) => span.fail(error),
+        }
+        written
+    }
+
+    /// Removes a pod of a lost node, so that its controller makes another one. Returns what was written.
+    pub(crate) async fn give_up_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
+        let entry = &Arc::clone(entry).complete();
+        self.attempt(entry, delete::give_up(&entry.object, Some("its node is lost"), self.now()), guards).await
+    }
+
+    /// Deletes a pod with its grace period, because of a taint. Returns what was written.
+    pub(crate) async fn end_tainted(
+        &self,
+        entry: &Arc<Entry>,
+        message: &str,
+        node: Guard,
+    ) -> Result<Verdict, ApiError> {
+        let entry = &Arc::clone(entry).complete();
+        let verdict = evict::delete_with_reason(&entry.object, false, ("DeletionByTaintManager", message), self.now())?;
+        self.attempt(entry, verdict, &[node]).await
+    }
+
+    async fn attempt(&self, entry: &Entry, verdict: Verdict, guards: &[Guard]) -> Result<Verdict, ApiError> {
+        let new = match &verdict {
+            Verdict::Keep => return Ok(verdict),
+            Verdict::Put(object) => Some(&**object),
+            Verdict::Remove => None,
+        };
+        let mut transaction = self.transaction(Kind::Pod, &entry.key, Some(entry), new, None, None).await?;
+        transaction.part.guards.extend_from_slice(guards);
+        Ok(match transaction.run(self).await? {
+            Outcome::Done { .. } => verdict,
+            Outcome::Lost { .. } => Verdict::Keep,
+        })
+    }
+}
+
+/// A new pod with the name and the spec of `old`, and the first span of its new trace.
+pub(crate) fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
+    let span = Span::first("move pod", "");
+    span.link(&old.meta().traceparent);
+    let mut pod = old.clone();
+    pod.meta_mut().traceparent = span.traceparent();
+    pod.meta_mut().resource_version.clear();
+    pod.spec_mut().node_name.clear();
+    pod.spec_mut().ephemeral_containers.clear();
+    let mut object = Object::from(pod);
+    admission::prepare(&mut object, now)?;
+    span.set_pod(PodName { namespace: old.namespace(), name: old.name(), uid: &object.meta().uid });
+    Ok((object, span))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moved_pod_leaves_its_uid_node_and_trace_behind() {
+        let mut pod = Pod::default();
+        (pod.meta_mut().uid, pod.meta_mut().traceparent) = ("old".into(), "of the old pod".into());
+        pod.spec_mut().node_name = "lost".into();
+        let new = Pod::try_from(successor(&pod, Time::default()).expect("a pod").0).expect("a pod");
+        assert_ne!(new.uid(), "old");
+        assert_eq!((new.node_name(), new.meta().traceparent.as_str()), (None, ""));
+    }
+}

@@ -1,0 +1,123 @@
+//! Stores the usual status report of a node, which is the most frequent write of a large cluster.
+//!
+//! In the usual report, the pod is settled before and afterwards (see [`Standing`]). So no ledger changes, and the new
+//! status can replace the old one within the encoded pod. All other reports need [`Registry::modify_while`].
+
+use minipod_apiserver_cache::{
+    DecodedValue,
+    entry::{Entry, Outline, Standing, pod_bytes},
+};
+use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
+use minipod_proto::{
+    Kind,
+    v1::{Object, PodStatus},
+};
+
+use super::{Registry, commit::OBJECT_LIMIT_BYTES, merge_report};
+
+/// The write of a usual report.
+pub struct UsualReport {
+    /// The pod's key in the store, and the revision of the state that the write replaces.
+    pod: Guard,
+    value: Vec<u8>,
+    outline: Outline,
+}
+
+impl UsualReport {
+    /// Merges a reported status into a pod. `None` if the report is not usual, or changes nothing.
+    pub fn new(entry: &Entry, reported: PodStatus) -> Option<UsualReport> {
+        entry.outline.standing?;
+        let expected = cfg!(debug_assertions).then(|| merged_completely(entry, reported.clone()));
+        let mut pod = pod_bytes::decode(&entry.inner, pod_bytes::for_report).ok()?;
+        pod.status = Some(merge_report(&pod, reported));
+        let standing = Some(Standing::of(&pod)?);
+        let value = pod_bytes::with_status(&entry.inner, pod.status())?;
+        let has_brief_form = !pod.status().container_statuses.is_empty();
+        let outline = Outline { standing, has_brief_form, ..Outline::clone(&entry.outline) };
+        if let Some(expected) = expected {
+            debug_assert_eq!(Object::decode_inner(Kind::Pod, &value).as_ref(), Ok(&expected));
+            debug_assert_eq!(outline, Outline::of(&expected));
+        }
+        let pod = Guard::new(keys::object(Kind::Pod, &entry.key), entry.revision);
+        (value.len() <= OBJECT_LIMIT_BYTES).then_some(UsualReport { pod, value, outline })
+    }
+}
+
+/// The pod after a report, with all fields decoded. Debug builds compare each [`UsualReport`] with it.
+fn merged_completely(entry: &Entry, reported: PodStatus) -> Object {
+    let object = Object::decode_inner(Kind::Pod, &entry.inner).ok();
+    let mut pod = object.as_ref().and_then(Object::as_pod).cloned().unwrap_or_default();
+    pod.metadata.get_or_insert_default().resource_version.clear();
+    pod.status = Some(merge_report(&pod, reported));
+    pod.into()
+}
+
+impl Registry {
+    /// Writes a usual report while `session` holds. Returns the revision of the write, or `None` if the pod or the
+    /// session has changed meanwhile.
+    ///
+    /// # Errors
+    /// The errors of the store.
+    pub(crate) async fn write_usual_report(
+        &self,
+        report: UsualReport,
+        session: &Guard,
+    ) -> Result<Option<i64>, ApiError> {
+        let UsualReport { pod, value, outline } = report;
+        let note = self.cache.note(pod.key.clone(), &value, DecodedValue::Outline(outline));
+        let writes = vec![Write::Put(pod.key.clone(), value)];
+        match self.write_batcher.txn(Part { guards: vec![pod, session.clone()], writes }).await? {
+            Outcome::Done { revision } => {
+                note.written();
+                Ok(Some(revision))
+            }
+            Outcome::Lost { .. } => {
+                self.conflicts.increment();
+                Ok(None)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::{
+        resize,
+        v1::{Container, ContainerStatus, Pod, ResourceRequirements, Time},
+    };
+    use prost::Message;
+
+    use super::*;
+
+    fn cpu(amount: &str) -> Option<ResourceRequirements> {
+        Some(ResourceRequirements { requests: [("cpu".into(), amount.into())].into(), ..Default::default() })
+    }
+
+    fn status(phase: &str, cpu_in_force: &str) -> PodStatus {
+        let container = ContainerStatus { name: "app".into(), resources: cpu(cpu_in_force), ..Default::default() };
+        PodStatus { phase: phase.into(), container_statuses: vec![container], ..PodStatus::default() }
+    }
+
+    #[test]
+    fn a_report_is_usual_only_if_it_leaves_the_ledger_alone() {
+        let mut pod = Pod::default();
+        pod.metadata.get_or_insert_default().name = "web".into();
+        pod.spec_mut().node_name = "n".into();
+        pod.spec_mut().containers = vec![Container { name: "app".into(), resources: cpu("1"), ..Default::default() }];
+        pod.status_mut().set_condition("PodScheduled", "True", "", "", Time::default());
+        let report = |pod: &Pod, status| {
+            UsualReport::new(&Entry::decode(Kind::Pod, "d/web", &pod.encode_to_vec(), 5).expect("a pod"), status)
+        };
+
+        let usual = report(&pod, status("Running", "1")).expect("a usual report");
+        let mut running = Pod::decode(usual.value.as_slice()).expect("a pod");
+        assert_eq!((&running.spec, running.status().phase.as_str(), usual.pod.revision), (&pod.spec, "Running", 5));
+        assert!(running.condition_true("PodScheduled"));
+
+        assert!(report(&running, status("Running", "1")).is_none(), "nothing changes");
+        assert!(report(&running, status("Failed", "1")).is_none(), "the pod ends");
+        assert!(report(&running, status("Running", "2")).is_none(), "other resources are in force");
+        running.status_mut().set_condition(resize::PENDING, "True", resize::DEFERRED, "", Time::default());
+        assert!(report(&running, status("Pending", "1")).is_none(), "a resize waits");
+    }
+}

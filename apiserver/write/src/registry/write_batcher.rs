@@ -1,0 +1,217 @@
+//! Joins the writes of many callers into one transaction of the store.
+//!
+//! A transaction costs a request, a log entry, a wake-up and an answer, whether it writes one object or a hundred. So
+//! while a transaction is under way, new writes wait, and the next transaction takes all of them. There is no timer: a
+//! write that comes while no transaction is under way goes at once and alone.
+//!
+//! A [`Part`] is one caller's write, with its *guards*: the keys that must be unchanged for it to succeed. The
+//! transaction has a branch for each part ([`Storage::txn_each`]), so a failed guard stops only its own part. The parts
+//! of one transaction do not affect each other's keys, see [`plan`].
+
+use std::{
+    collections::{HashSet, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_storage::{Outcome, Part, Storage, StoreError, Write};
+use minipod_component_base::metrics::{Counter, Registry as Metrics};
+use tokio::sync::oneshot;
+
+/// Maximum number of transactions under way. Writes that arrive while the store syncs all go into the next transaction,
+/// and share its fixed cost. A client that writes alone never waits.
+const IN_FLIGHT: usize = 1;
+
+/// Maximum number of bytes of keys and values in one transaction: half of etcd's limit for a request. The other half is
+/// for the encoding around them. A larger write goes alone.
+const LIMIT_BYTES: usize = 768 * 1024;
+
+/// How many waiting writes are considered for one transaction, as a multiple of [`Storage::max_ops`]. This is enough to
+/// skip many writes of the same key, and it limits the search.
+const LOOK_AT: usize = 4;
+
+/// When a transaction ends, the writes that have waited for longer than this fail. Nothing of them was written.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Joins writes into transactions. A server has one.
+pub struct WriteBatcher {
+    storage: Storage,
+    queue: Mutex<Queue>,
+    transactions: Arc<Counter>,
+    writes: Arc<Counter>,
+}
+
+/// The waiting writes. Their number is limited by the number of open calls, because each call has one write at a time.
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Waiting>,
+    running: usize,
+}
+
+struct Waiting {
+    part: Part,
+    since: Instant,
+    answer: oneshot::Sender<Result<Outcome, StoreError>>,
+}
+
+impl WriteBatcher {
+    /// Writes go into `storage`.
+    pub fn new(storage: Storage, metrics: &Metrics) -> Arc<WriteBatcher> {
+        let transactions =
+            metrics.counter("minipod_write_transactions_total", &[], "Transactions that writes of objects went in.");
+        let writes = metrics.counter("minipod_writes_total", &[], "Writes of objects that went to the store.");
+        Arc::new(WriteBatcher { storage, queue: Mutex::default(), transactions, writes })
+    }
+
+    /// Writes a part if all its guards hold, and otherwise nothing of it. If the caller is dropped before the part has
+    /// been sent to the store, nothing is written.
+    ///
+    /// # Errors
+    /// As [`Storage::txn`].
+    pub async fn txn(self: &Arc<WriteBatcher>, mut part: Part) -> Result<Outcome, StoreError> {
+        if part.writes_secret() {
+            // Secrets are encrypted here, because every write of an object passes through this function. The future is
+            // boxed, so that it does not enlarge the writes of other kinds.
+            Box::pin(self.storage.encrypt(&mut part)).await?;
+        }
+        let (answer, outcome) = oneshot::channel();
+        let free = {
+            let mut queue = self.queue();
+            queue.waiting.push_back(Waiting { part, since: Instant::now(), answer });
+            let free = queue.running < IN_FLIGHT;
+            queue.running += usize::from(free);
+            free
+        };
+        if free {
+            // A task of its own, so that the writes of others go on when this caller is dropped.
+            tokio::spawn(Arc::clone(self).run());
+        }
+        outcome.await.unwrap_or_else(|_| {
+            let detail = "this server is going down".to_owned();
+            Err(StoreError::Uncertain { operation: "write", detail })
+        })
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends one transaction after the other, until no write waits.
+    async fn run(self: Arc<WriteBatcher>) {
+        while let Some(batch) = self.next() {
+            self.transactions.increment();
+            self.writes.add(batch.len() as u64);
+            self.send_batch(batch).await;
+        }
+    }
+
+    /// Takes the writes of the next transaction out of the queue. Returns `None` if no write waits, and then counts
+    /// this task as ended.
+    fn next(&self) -> Option<Vec<Waiting>> {
+        let mut queue = self.queue();
+        let now = Instant::now();
+        queue.waiting.retain(|waiting| !waiting.answer.is_closed());
+        while let Some(late) = queue.waiting.pop_front_if(|oldest| now.duration_since(oldest.since) > QUEUE_TIMEOUT) {
+            let detail = format!("the writes before it took longer than {} s", QUEUE_TIMEOUT.as_secs());
+            late.reply(Err(StoreError::Unavailable { operation: "write", detail }));
+        }
+        let chosen = plan(queue.waiting.iter().map(|waiting| &waiting.part), self.storage.max_ops());
+        if chosen.is_empty() {
+            queue.running -= 1;
+            return None;
+        }
+        let seen = chosen.last().map_or(0, |last| last + 1);
+        let mut chosen = chosen.into_iter().peekable();
+        let (mut batch, mut left) = (Vec::with_capacity(chosen.len()), Vec::new());
+        for (position, waiting) in queue.waiting.drain(..seen).enumerate() {
+            if chosen.next_if_eq(&position).is_some() { batch.push(waiting) } else { left.push(waiting) }
+        }
+        left.into_iter().rev().for_each(|waiting| queue.waiting.push_front(waiting));
+        Some(batch)
+    }
+
+    async fn send_batch(&self, batch: Vec<Waiting>) {
+        let (parts, answers): (Vec<Part>, Vec<_>) =
+            batch.into_iter().map(|waiting| (waiting.part, waiting.answer)).unzip();
+        let result = match <[Part; 1]>::try_from(parts) {
+            Ok([part]) => self.storage.txn(part.guards, part.writes).await.map(|outcome| vec![outcome]),
+            Err(parts) => match self.storage.txn_each(&parts).await {
+                Err(error) if error.may_be_of_one() => return self.one_by_one(parts, answers).await,
+                result => result,
+            },
+        };
+        match result {
+            // `send` fails only if the caller no longer waits.
+            Ok(outcomes) => {
+                answers.into_iter().zip(outcomes).for_each(|(answer, outcome)| drop(answer.send(Ok(outcome))));
+            }
+            Err(error) => answers.into_iter().for_each(|answer| drop(answer.send(Err(error.clone())))),
+        }
+    }
+
+    /// Sends the parts one by one after the store has refused them together and written nothing. Now only the part that
+    /// caused the refusal fails.
+    async fn one_by_one(&self, parts: Vec<Part>, answers: Vec<oneshot::Sender<Result<Outcome, StoreError>>>) {
+        for (part, answer) in parts.into_iter().zip(answers) {
+            self.transactions.increment();
+            drop(answer.send(self.storage.txn(part.guards, part.writes).await));
+        }
+    }
+}
+
+impl Waiting {
+    fn reply(self, outcome: Result<Outcome, StoreError>) {
+        // This fails if the caller is gone, which is no problem.
+        let _ = self.answer.send(outcome);
+    }
+}
+
+/// Positions of the parts that go into the next transaction, in order. The first part is always among them.
+///
+/// All guards see the state before the transaction. The result must be the same as if the parts were written one after
+/// the other. So no part may write a key that another part compares or writes. Such a part waits for the next
+/// transaction.
+fn plan<'a>(parts: impl Iterator<Item = &'a Part>, max_ops: usize) -> Vec<usize> {
+    let (mut chosen, mut bytes, mut largest) = (Vec::new(), 0, 0);
+    let (mut compared, mut written) = (HashSet::new(), HashSet::new());
+    for (position, part) in parts.take(max_ops * LOOK_AT).enumerate() {
+        let ops = part.guards.len().max(part.writes.len()).max(largest);
+        let bytes_with = bytes + size(part);
+        // The store's limit counts one operation for each part, and the operations of the largest part.
+        if !chosen.is_empty() && (chosen.len() + 1 + ops > max_ops || bytes_with > LIMIT_BYTES) {
+            break;
+        }
+        let writes = || part.writes.iter().map(key);
+        let guards = || part.guards.iter().map(|guard| guard.key.as_slice());
+        if guards().any(|key| written.contains(key))
+            || writes().any(|key| written.contains(key) || compared.contains(key))
+        {
+            continue;
+        }
+        written.extend(writes());
+        compared.extend(guards());
+        chosen.push(position);
+        (bytes, largest) = (bytes_with, ops);
+    }
+    chosen
+}
+
+fn key(write: &Write) -> &[u8] {
+    match write {
+        Write::Put(key, _) | Write::Delete(key) => key,
+    }
+}
+
+fn size(part: &Part) -> usize {
+    let written = |write: &Write| match write {
+        Write::Put(key, value) => key.len() + value.len(),
+        Write::Delete(key) => key.len(),
+    };
+    // The request has the key of a guard twice: to compare it, and to read it if the guard does not hold.
+    let guards: usize = part.guards.iter().map(|guard| 2 * guard.key.len()).sum();
+    guards + part.writes.iter().map(written).sum::<usize>()
+}
+
+#[cfg(test)]
+#[path = "write_batcher_tests.rs"]
+mod tests;

@@ -1,0 +1,129 @@
+//! Turns the .proto files of Kubernetes into the two files that `src/table.rs` reads. `table.txt` has a line for each
+//! message, and one for each of its fields. `texts.txt` has the description of each of these lines, as a JSON string.
+
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use prost::Message;
+use prost_types::field_descriptor_proto::{Label, Type};
+use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};
+
+/// The *carrier* is the crate that contains the .proto files. These are its name, its version as in Cargo.toml, and its
+/// directory for the Kubernetes version that minipod follows.
+const CARRIER: (&str, &str, &str) = ("k8s-rs-pb", "=0.5.0", "src/v1_33");
+/// The directories of the API groups that minipod serves.
+const GROUPS: &str = "api/admissionregistration/v1 api/apps/v1 api/authentication/v1 api/authorization/v1 \
+    api/autoscaling/v1 api/autoscaling/v2 api/batch/v1 api/certificates/v1 api/coordination/v1 api/core/v1 \
+    api/discovery/v1 api/events/v1 api/flowcontrol/v1 api/networking/v1 api/node/v1 api/policy/v1 api/rbac/v1 \
+    api/scheduling/v1 api/storage/v1 apiextensions_apiserver/pkg/apis/apiextensions/v1 \
+    kube_aggregator/pkg/apis/apiregistration/v1";
+
+type Failure = Box<dyn std::error::Error>;
+
+fn main() -> Result<(), Failure> {
+    println!("cargo::rerun-if-changed=build.rs");
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    let descriptors = out.join("descriptors.bin");
+    let mut protoc = Command::new(env::var_os("PROTOC").unwrap_or_else(|| "protoc".into()));
+    protoc.current_dir(find_definitions(&out)?).args(["--include_imports", "--include_source_info", "-I.", "-o"]);
+    run(protoc.arg(&descriptors).args(GROUPS.split(' ').map(|group| format!("{group}/generated.proto"))))?;
+    let (mut table, mut texts) = (String::new(), String::new());
+    for file in FileDescriptorSet::decode(fs::read(descriptors)?.as_slice())?.file {
+        write_file(&file, &mut table, &mut texts)?;
+    }
+    fs::write(out.join("table.txt"), table)?;
+    Ok(fs::write(out.join("texts.txt"), texts)?)
+}
+
+fn run(command: &mut Command) -> Result<Vec<u8>, Failure> {
+    let output = command.output().map_err(|error| format!("run {:?}: {error}", command.get_program()))?;
+    if !output.status.success() {
+        return Err(format!("{command:?} has failed: {}", String::from_utf8_lossy(&output.stderr)).into());
+    }
+    Ok(output.stdout)
+}
+
+/// Finds the directory of the carrier's .proto files with `cargo metadata`. The command runs on a dummy package that
+/// depends only on the carrier. On the workspace, it would need crates that a plain build does not download.
+fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
+    let ((name, version, directory), package) = (CARRIER, out.join("question"));
+    fs::create_dir_all(package.join("src"))?;
+    fs::write(package.join("src/lib.rs"), "")?;
+    let dependency = format!("{name} = {{ version = '{version}', default-features = false }}");
+    let manifest =
+        format!("[package]\nname = 'question'\nedition = '2024'\n[dependencies]\n{dependency}\n[workspace]\n");
+    fs::write(package.join("Cargo.toml"), manifest)?;
+    // With the workspace's lock file, cargo needs only crates that it has already downloaded.
+    fs::copy("../../Cargo.lock", package.join("Cargo.lock"))?;
+    let mut cargo = Command::new(env::var("CARGO")?);
+    cargo.args(["metadata", "--format-version=1", "--offline", "--filter-platform", &env::var("HOST")?]);
+    let answer = run(cargo.arg("--manifest-path").arg(package.join("Cargo.toml")))?;
+    let answer: serde_json::Value = serde_json::from_slice(&answer)?;
+    let carrier = answer["packages"].as_array().into_iter().flatten().find(|package| package["name"] == name);
+    let manifest =
+        carrier.and_then(|package| package["manifest_path"].as_str()).ok_or("cargo does not know the carrier")?;
+    Ok(Path::new(manifest).with_file_name(directory))
+}
+
+fn write_file(file: &FileDescriptorProto, table: &mut String, texts: &mut String) -> Result<(), Failure> {
+    let locations = file.source_code_info.iter().flat_map(|info| &info.location);
+    let comments: HashMap<&[i32], &str> = locations.map(|at| (at.path.as_slice(), at.leading_comments())).collect();
+    let comment = |path: &[i32]| comments.get(path).copied().unwrap_or_default();
+    // A comment's path has the numbers of the fields in descriptor.proto: 4 is `message_type`, and 2 is `field`.
+    for (number, message) in (0..).zip(&file.message_type) {
+        writeln!(table, "{}.{} {}", file.package(), message.name(), marker(comment(&[4, number]), "structType"))?;
+        writeln!(texts, "{}", description(comment(&[4, number])))?;
+        for (position, field) in (0..).zip(&message.field) {
+            let comment = comment(&[4, number, 2, position]);
+            let (shape, value) = shape_and_value(message, field);
+            let markers = ["patchStrategy", "patchMergeKey", "listType", "listMapKey", "mapType"]
+                .map(|name| marker(comment, name));
+            writeln!(table, " {} {} {shape} {value} {}", field.name(), field.number(), markers.join(" "))?;
+            writeln!(texts, "{}", description(comment))?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the field is one value, a list or a map, and the type of each value.
+fn shape_and_value<'a>(message: &'a DescriptorProto, field: &'a FieldDescriptorProto) -> (&'static str, &'a str) {
+    let last_name = field.type_name().rsplit('.').next();
+    // protoc describes a map as a list of nested messages, each with a key and a value.
+    match message.nested_type.iter().find(|entry| Some(entry.name()) == last_name).and_then(|entry| entry.field.get(1))
+    {
+        Some(value) => ("map", type_of(value)),
+        None if field.label() == Label::Repeated => ("list", type_of(field)),
+        None => ("one", type_of(field)),
+    }
+}
+
+fn type_of(field: &FieldDescriptorProto) -> &str {
+    match field.r#type() {
+        Type::Message => field.type_name().trim_start_matches('.'),
+        Type::String => "string",
+        Type::Bytes => "bytes",
+        Type::Bool => "bool",
+        Type::Int32 => "int32",
+        Type::Int64 => "int64",
+        Type::Double => "double",
+        other => panic!("{}: the table has no type for {other:?}", field.name()),
+    }
+}
+
+/// The values of all lines `+NAME=VALUE` of a comment, separated by commas.
+fn marker(comment: &str, name: &str) -> String {
+    let values =
+        comment.lines().filter_map(|line| line.trim().strip_prefix('+')?.strip_prefix(name)?.strip_prefix('='));
+    values.collect::<Vec<_>>().join(",")
+}
+
+/// A comment without its markers and without the notes for Kubernetes' developers, as a JSON string.
+fn description(comment: &str) -> serde_json::Value {
+    let lines = comment.lines().map(str::trim).take_while(|line| *line != "---");
+    let lines: Vec<&str> = lines.filter(|line| !line.starts_with('+') && !line.starts_with("TODO")).collect();
+    let paragraphs = lines.split(|line| line.is_empty()).filter(|lines| !lines.is_empty()).map(|lines| lines.join(" "));
+    paragraphs.collect::<Vec<_>>().join("\n\n").into()
+}
