@@ -3,7 +3,12 @@
 //!
 //! Values of a wrong type stay as they are. [`crate::check`] reports them.
 
-use minipod_proto::{defaults::pull_policy, quantity, v1::Document};
+use minipod_proto::{
+    Kind,
+    defaults::pull_policy,
+    quantity,
+    v1::{Document, ObjectMeta},
+};
 use serde_json::{Map, Value as Json, json};
 
 use crate::{
@@ -17,14 +22,21 @@ type Fields = Map<String, Json>;
 /// Sets the defaults and removes the unset fields in a document of one of Kubernetes' kinds. A second call changes
 /// nothing.
 pub fn apply(document: &mut Document) {
-    let Some(message) = document.kind_of().and_then(Message::of) else { return };
-    let Ok(mut json) = document.read::<Json>() else { return };
-    tidy(message, &mut json, true);
-    // `tidy` may have copied the labels of the pod template to a Job or a ReplicationController.
-    if let Ok(labels) = serde_json::from_value(json["metadata"]["labels"].take()) {
-        document.meta_mut().labels = labels;
+    let Some(kind) = document.kind_of().filter(|kind| *kind != Kind::Custom) else { return };
+    let Ok(fields) = document.fields() else { return };
+    let mut content = Json::Object(fields);
+    apply_to_json(kind, document.meta_mut(), &mut content);
+    document.set_content(content);
+}
+
+/// As [`apply`], for a parsed document. `content` has the object's fields without apiVersion, kind and metadata.
+pub fn apply_to_json(kind: Kind, meta: &mut ObjectMeta, content: &mut Json) {
+    let Some(message) = Message::of(kind) else { return };
+    tidy(message, content, true);
+    if matches!(kind, Kind::Job | Kind::ReplicationController) && meta.labels.is_empty() {
+        let labels = content["spec"]["template"]["metadata"]["labels"].clone();
+        meta.labels = serde_json::from_value(labels).unwrap_or_default();
     }
-    document.set_content(json);
 }
 
 /// Removes the fields that are not set: null, empty lists and maps, and zero values (`0`, `""`, `false`) that mean the
@@ -48,6 +60,11 @@ fn tidy(message: &'static Message, json: &mut Json, sets_defaults: bool) {
             (Some(inner), ..) => tidy(inner, value, sets_defaults),
             (_, Type::Quantity, Json::String(text)) => *value = quantity::canonical(text).into(),
             (_, Type::Quantity, Json::Number(number)) => *value = quantity::canonical(&number.to_string()).into(),
+            (_, Type::MicroTime, Json::String(text)) => {
+                if let Ok(time) = text.parse::<minipod_proto::v1::MicroTime>() {
+                    *value = time.to_string().into();
+                }
+            }
             // As in Kubernetes, null in a map or list of strings becomes the empty string.
             (_, Type::String, Json::Null) => *value = "".into(),
             _ => {}
@@ -147,7 +164,6 @@ fn workload(kind: &str, fields: &mut Fields) {
         _ => json!({"selector": labels}),
     };
     add_missing(spec, defaults);
-    below(fields, "metadata").into_iter().for_each(|meta| add_missing(meta, json!({"labels": labels})));
 }
 
 fn service(spec: &Fields) -> Json {

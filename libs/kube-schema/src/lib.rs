@@ -22,6 +22,7 @@ pub mod openapi;
 pub mod owners;
 pub mod protobuf;
 pub mod quota;
+pub mod readable;
 pub mod review;
 pub mod rules;
 mod schema;

@@ -72,6 +72,20 @@ pub fn from_value(kind: Kind, json: Json) -> Result<Object, Problems> {
     object.ok_or_else(|| Problem::new("", format!("want a {kind}")).into())
 }
 
+/// Makes an object of this kind from the JSON that a client has sent to an API server. Unlike [`from_value`], this
+/// function never takes the object for an export, so a pod keeps all its volumes. It drops the fields that only a server
+/// writes and that minipod does not keep, such as `selfLink`.
+///
+/// # Errors
+/// As [`parse`].
+pub fn from_request(kind: Kind, json: Json) -> Result<Object, Problems> {
+    let mut checker = Checker::default();
+    let node = Node::from_value(json, 0)?;
+    let object = checker.exported(|checker| object(checker, kind, &node));
+    checker.problems.into_result()?;
+    object.ok_or_else(|| Problem::new("", format!("want a {kind}")).into())
+}
+
 /// Reads one YAML or JSON document without a schema, for configuration files. An empty text gives null. If a key occurs
 /// several times, its last value counts.
 ///
