@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use minipod_controllers::{Held, View, collector};
+use minipod_controllers::{SharedObject, View, collector};
 use minipod_proto::{Kind, selector::LabelSelector};
 use sha2::{Digest, Sha256};
 
@@ -73,21 +73,22 @@ impl Cache {
 }
 
 impl View for Cache {
-    fn get(&self, kind: Kind, key: &str) -> Option<Held> {
-        Cache::get(self, kind, key).map(|entry| Held(entry))
+    fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
+        Cache::get(self, kind, key).map(|entry| SharedObject(entry))
     }
 
-    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held> {
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject> {
         let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
         let entries = state.kind(kind).objects.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
         let selected = entries.filter(|(_, entry)| labels.matches(&entry.object.labels()));
-        selected.map(|(_, entry)| Held(Arc::<Entry>::clone(entry))).collect()
+        selected.map(|(_, entry)| SharedObject(Arc::<Entry>::clone(entry))).collect()
     }
 
-    fn dependents(&self, uid: &str) -> Vec<Held> {
+    fn dependents(&self, uid: &str) -> Vec<SharedObject> {
         let state = self.read();
         let keys = state.dependents.0.get(uid).into_iter().flatten();
-        keys.filter_map(|(kind, key)| Some(Held(Arc::<Entry>::clone(state.kind(*kind).objects.get(key)?)))).collect()
+        keys.filter_map(|(kind, key)| Some(SharedObject(Arc::<Entry>::clone(state.kind(*kind).objects.get(key)?))))
+            .collect()
     }
 
     fn obeys_owners(&self, uid: &str) -> bool {

@@ -7,7 +7,7 @@ use minipod_proto::{
     v1::{Object, OwnerReference},
 };
 
-use crate::{Change, Held, Moment, Plan, Propagation, Target, View, Write, job::TRACKING, owner::Owner};
+use crate::{Change, Context, ObjectRef, Plan, Propagation, SharedObject, View, Write, job::TRACKING, owner::Owner};
 
 /// The finalizer that keeps a deleted object until its dependents are gone.
 pub const FOREGROUND: &str = "foregroundDeletion";
@@ -72,10 +72,10 @@ pub(crate) fn may_lack_its_end(object: &Object) -> bool {
 }
 
 /// Gives a deleted pod without a node the phase `Failed`. No node will do that, and the pod's Job may wait for it.
-fn end_unbound(object: &Object, moment: &Moment, plan: &mut Plan) {
+fn end_unbound(object: &Object, context: &Context, plan: &mut Plan) {
     let Some(pod) = object.as_pod().filter(|pod| may_lack_its_end(object) && pod.node_name().is_none()) else { return };
-    let due = object.meta().deletion_timestamp.unwrap_or(moment.now).plus_seconds(UNBOUND_GRACE_S);
-    if moment.is_past(due) {
+    let due = object.meta().deletion_timestamp.unwrap_or(context.now).plus_seconds(UNBOUND_GRACE_S);
+    if context.is_past(due) {
         let mut pod = pod.clone();
         pod.status_mut().phase = Phase::Failed.as_str().to_owned();
         plan.writes.push(Write::Status(pod.into()));
@@ -97,11 +97,11 @@ pub fn needs_definition(view: &dyn View, object: &Object, name: &str) -> bool {
     meta.deletion_timestamp.is_none() && meta.owner_references.iter().any(is_defined) && view.obeys_owners(&meta.uid)
 }
 
-pub(crate) fn plan(kind: Kind, key: &str, moment: &Moment) -> Plan {
-    let (view, mut plan) = (moment.view, Plan::default());
+pub(crate) fn plan(kind: Kind, key: &str, context: &Context) -> Plan {
+    let (view, mut plan) = (context.view, Plan::default());
     let Some(object) = view.get(kind, key) else { return plan };
     let meta = object.meta();
-    let dependents = || -> Vec<Held> {
+    let dependents = || -> Vec<SharedObject> {
         view.dependents(&meta.uid).into_iter().filter(|dependent| view.obeys_owners(&dependent.meta().uid)).collect()
     };
     // If a pod's Job is gone, no Job will count the pod any more, so the finalizer `TRACKING` must be removed.
@@ -125,14 +125,14 @@ pub(crate) fn plan(kind: Kind, key: &str, moment: &Moment) -> Plan {
         follow_owners(&object, view, dependents, &mut plan);
     }
     if plan.writes.is_empty() {
-        end_unbound(&object, moment, &mut plan);
+        end_unbound(&object, context, &mut plan);
     }
     plan
 }
 
 /// Deletes an object whose owners are all gone or waiting. If an owner is still present, this only removes the
 /// references to the other owners.
-fn follow_owners(object: &Object, view: &dyn View, dependents: impl Fn() -> Vec<Held>, plan: &mut Plan) {
+fn follow_owners(object: &Object, view: &dyn View, dependents: impl Fn() -> Vec<SharedObject>, plan: &mut Plan) {
     let meta = object.meta();
     let owners: Vec<_> =
         meta.owner_references.iter().map(|owner| (owner, state(view, owner, &meta.namespace))).collect();
@@ -149,7 +149,7 @@ fn follow_owners(object: &Object, view: &dyn View, dependents: impl Fn() -> Vec<
     }
     let propagation = if below.is_empty() { Propagation::Background } else { Propagation::Foreground };
     // The deletion fails if the object has got another owner meanwhile.
-    plan.writes.push(Write::Delete(Target::unchanged(object), propagation));
+    plan.writes.push(Write::Delete(ObjectRef::unchanged(object), propagation));
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use minipod_proto::{
 use serde_json::json;
 
 use crate::{
-    Moment, Plan,
+    Context, Plan,
     owner::{Owner, at_most, count, created_ms, int, share},
     pods::{self, BURST, is_available, is_ready},
     revisions::{LABEL, Revisions},
@@ -31,16 +31,16 @@ struct Place<'a> {
     is_clearing: bool,
 }
 
-pub(crate) fn plan(set: &Owner, moment: &Moment, plan: &mut Plan) {
-    let Some(owned) = set.claim((moment.view, Kind::Pod), |_| true, plan) else { return };
-    let Some(revisions) = Revisions::of(set, moment, plan) else { return };
+pub(crate) fn plan(set: &Owner, context: &Context, plan: &mut Plan) {
+    let Some(owned) = set.claim((context.view, Kind::Pod), |_| true, plan) else { return };
+    let Some(revisions) = Revisions::of(set, context, plan) else { return };
     let Some(mut model) = pods::from_template(set, &set.spec()["template"]) else { return };
     model.meta_mut().labels.insert(LABEL.to_owned(), revisions.newest().to_owned());
     tolerate_trouble(model.spec_mut());
 
     let mut by_node: BTreeMap<&str, Pods> = BTreeMap::new();
     pods::pods(&owned).for_each(|pod| by_node.entry(node_of(pod.1)).or_default().push(pod));
-    let nodes = moment.view.list(Kind::Node, "");
+    let nodes = context.view.list(Kind::Node, "");
     let (mut places, mut unwanted, mut misplaced, mut ready) = (Vec::new(), Vec::new(), 0, 0);
     for node in nodes.iter().filter_map(|node| node.as_node()) {
         let mut pods = by_node.remove(node.name()).unwrap_or_default();
@@ -57,7 +57,7 @@ pub(crate) fn plan(set: &Owner, moment: &Moment, plan: &mut Plan) {
             match if is_new { &mut place.new } else { &mut place.old } {
                 _ if !pods::is_active(pod) => place.is_clearing = true,
                 Some(_) => unwanted.push(object),
-                free => *free = Some((object, is_available(pod, int(&set.spec()["minReadySeconds"]), moment, plan))),
+                free => *free = Some((object, is_available(pod, int(&set.spec()["minReadySeconds"]), context, plan))),
             }
         }
         places.push(place);
@@ -81,7 +81,7 @@ pub(crate) fn plan(set: &Owner, moment: &Moment, plan: &mut Plan) {
         return;
     }
     revisions.trim(set, (&owned, ""), plan);
-    pods::delete_ended(&owned, moment, plan);
+    pods::delete_ended(&owned, context, plan);
     plan.delete_pods(unwanted, "the node needs no such pod");
     let (surged, outdated) = update(set, &places);
     plan.delete_pods(outdated, "the template has changed");

@@ -10,7 +10,7 @@ use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, v1::Object};
 use serde_json::Value as Json;
 
-use crate::{Held, View, owner::created_ms};
+use crate::{SharedObject, View, owner::created_ms};
 
 /// The annotation with the later additions: entries such as `TCP/80=TIME`, `192.0.2.1=TIME` and `LoadBalancer=TIME`,
 /// with commas between them. A time is in milliseconds since 1970.
@@ -175,7 +175,7 @@ fn has_words(service: &Object, words: &str) -> bool {
     service.as_document().is_some_and(|document| document.content.contains(words))
 }
 
-fn others(view: &dyn View, key: &str, is_candidate: impl Fn(&Held) -> bool) -> Vec<Exposure> {
+fn others(view: &dyn View, key: &str, is_candidate: impl Fn(&SharedObject) -> bool) -> Vec<Exposure> {
     let candidates = view.list(Kind::Service, "").into_iter().filter(is_candidate);
     candidates.map(|service| Exposure::of(&service)).filter(|other| other.key != key).collect()
 }

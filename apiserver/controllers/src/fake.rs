@@ -14,7 +14,7 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    Held, Moment, Plan, Propagation, Task, Triggers, View, Write,
+    Context, ObjectRef, Plan, Propagation, SharedObject, Task, Triggers, View, Write,
     brake::{Brake, Counting, Effect},
     collector::FOREGROUND,
 };
@@ -33,19 +33,19 @@ impl AsRef<Object> for Stored {
 
 /// The stored objects, by kind and key.
 #[derive(Default)]
-pub struct Objects(pub BTreeMap<(Kind, String), Held>);
+pub struct Objects(pub BTreeMap<(Kind, String), SharedObject>);
 
 impl View for Objects {
-    fn get(&self, kind: Kind, key: &str) -> Option<Held> {
+    fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
         self.0.get(&(kind, key.to_owned())).cloned()
     }
 
-    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held> {
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject> {
         let of_kind = self.0.values().filter(|it| it.kind_of() == Some(kind) && labels.matches(&it.meta().labels));
         of_kind.filter(|it| namespace.is_empty() || it.meta().namespace == namespace).cloned().collect()
     }
 
-    fn dependents(&self, uid: &str) -> Vec<Held> {
+    fn dependents(&self, uid: &str) -> Vec<SharedObject> {
         self.0.values().filter(|it| it.meta().owner_references.iter().any(|owner| owner.uid == uid)).cloned().collect()
     }
 
@@ -102,8 +102,8 @@ impl Cluster {
         cluster
     }
 
-    pub fn moment(&self) -> Moment<'_> {
-        Moment { view: &self.objects, now: self.now, refusal: None }
+    pub fn context(&self) -> Context<'_> {
+        Context { view: &self.objects, now: self.now, refusal: None }
     }
 
     fn create(&mut self, mut object: Object) {
@@ -131,7 +131,7 @@ impl Cluster {
         (meta.generation, meta.resource_version) =
             (meta.generation + i64::from(has_new_spec), self.counts.1.to_string());
         let stays = meta.deletion_timestamp.is_none() || !meta.finalizers.is_empty();
-        let after = stays.then(|| Held(Arc::new(Stored(object))));
+        let after = stays.then(|| SharedObject(Arc::new(Stored(object))));
         self.objects.0.extend(after.clone().map(|after| (key, after)));
         self.due.extend(self.triggers.after(&self.objects, before.as_deref(), after.as_deref()));
     }
@@ -180,6 +180,14 @@ impl Cluster {
         self.put(stored);
     }
 
+    fn scale(&mut self, workload: &ObjectRef, replicas: i32, results: &mut Results) {
+        let old = self.objects.get(workload.kind, &workload.key).expect("a workload");
+        let patch = serde_json::json!({"spec": {"replicas": replicas}}).to_string();
+        let stored = self.mutated(&manifest::merge_patch(&old, patch.as_bytes()).expect("a patch"));
+        results.effects.push(Effect::of_scale(replicas, &stored));
+        self.put(stored);
+    }
+
     fn write(&mut self, writes: Vec<Write>, counting: &Counting, brake: &Brake) -> Results {
         let mut results = Results::default();
         for write in writes {
@@ -193,6 +201,7 @@ impl Cluster {
                 Write::Create(_) if results.refusal.is_some() => {}
                 Write::Create(object) => self.create_counted(&object, counting, brake, &mut results),
                 Write::Update(object) | Write::Status(object) => self.update(&object, &mut results),
+                Write::Scale(it, replicas) => self.scale(&it, replicas, &mut results),
                 Write::Change(it, change) => {
                     self.edit(it.kind, &it.key, |it| change.apply(it.meta_mut().expect("metadata")))
                 }
@@ -220,13 +229,13 @@ impl Cluster {
     fn step(&mut self, task: Task) {
         let mut brake = self.brakes.remove(&task).unwrap_or_default();
         let refusal = self.refusals.remove(&task).or(brake.refusal().map(str::to_owned));
-        let moment = Moment { refusal: refusal.as_deref(), ..self.moment() };
-        let mut plan = crate::plan(&task, &moment);
+        let context = Context { refusal: refusal.as_deref(), ..self.context() };
+        let mut plan = crate::plan(&task, &context);
         let mut counting = Counting::default();
         if let Task::Control(kind, key) = &task
             && let Some(subject) = self.objects.get(*kind, key)
         {
-            brake.hold(&mut plan, &subject, &moment);
+            brake.hold(&mut plan, &subject, &context);
             counting = Counting::of(&subject);
         }
         self.timers.extend(plan.again_at.map(|time| (task.clone(), time)));

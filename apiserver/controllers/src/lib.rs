@@ -50,20 +50,20 @@ mod view;
 pub use conditions::Conditions;
 pub use job::{TRACKING as JOB_TRACKING, indexes as job_indexes};
 use minipod_proto::Kind;
-pub use plan::{Change, Plan, Propagation, Target, Write};
+pub use plan::{Change, ObjectRef, Plan, Propagation, Write};
 pub use triggers::{Task, Triggers};
-pub use view::{Held, Moment, View};
+pub use view::{Context, SharedObject, View};
 
 use owner::Owner;
 
 /// The next step for a task. An autoscaler needs measurements, so it has its own function: [`autoscaler::plan`].
 #[must_use]
-pub fn plan(task: &Task, moment: &Moment) -> Plan {
-    let mut plan = next_step(task, moment);
+pub fn plan(task: &Task, context: &Context) -> Plan {
+    let mut plan = next_step(task, context);
     // The workloads of a deleted namespace outlast their pods, and must not replace them.
     let is_refused = |write: &Write| {
         let Write::Create(object) = write else { return false };
-        let namespace = moment.view.get(Kind::Namespace, &object.meta().namespace);
+        let namespace = context.view.get(Kind::Namespace, &object.meta().namespace);
         namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some())
     };
     if plan.writes.iter().find(|write| matches!(write, Write::Create(_))).is_some_and(is_refused) {
@@ -73,14 +73,14 @@ pub fn plan(task: &Task, moment: &Moment) -> Plan {
     plan
 }
 
-fn next_step(task: &Task, moment: &Moment) -> Plan {
+fn next_step(task: &Task, context: &Context) -> Plan {
     let (kind, key) = match task {
-        Task::Collect(kind, key) => return collector::plan(*kind, key, moment),
-        Task::Control(Kind::Service, key) => return endpoints::plan(key, moment),
+        Task::Collect(kind, key) => return collector::plan(*kind, key, context),
+        Task::Control(Kind::Service, key) => return endpoints::plan(key, context),
         Task::Control(kind, key) => (*kind, key),
     };
     let mut plan = Plan::default();
-    let Some(owner) = moment.view.get(kind, key).and_then(Owner::of) else { return plan };
+    let Some(owner) = context.view.get(kind, key).and_then(Owner::of) else { return plan };
     let control = match kind {
         Kind::ReplicaSet | Kind::ReplicationController => replica_set::plan,
         Kind::Deployment => deployment::plan,
@@ -91,6 +91,6 @@ fn next_step(task: &Task, moment: &Moment) -> Plan {
         Kind::ResourceQuota => quota::plan,
         _ => return plan,
     };
-    control(&owner, moment, &mut plan);
+    control(&owner, context, &mut plan);
     plan
 }

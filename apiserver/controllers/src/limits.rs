@@ -10,7 +10,7 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use crate::sums::saturated;
+use crate::{SharedObject, sums::saturated};
 
 /// The amounts in a field of a LimitRange's item, by resource.
 fn amounts<'a>(item: &'a Json, field: &str) -> impl Iterator<Item = (&'a String, &'a str)> {
@@ -22,7 +22,8 @@ fn amounts<'a>(item: &'a Json, field: &str) -> impl Iterator<Item = (&'a String,
 ///
 /// # Errors
 /// The message for the user when an amount is out of bounds.
-pub fn apply(object: &mut Object, ranges: &[Json]) -> Result<(), String> {
+pub fn apply(object: &mut Object, ranges: &[SharedObject]) -> Result<(), String> {
+    let ranges: Vec<Json> = ranges.iter().map(|range| range.to_json()).collect();
     let items =
         || ranges.iter().flat_map(|range| elements(&range["spec"]["limits"]).iter().map(move |item| (range, item)));
     if let Some(spec) = object.as_pod_mut().map(|pod| pod.spec_mut()) {
@@ -41,8 +42,27 @@ pub fn apply(object: &mut Object, ranges: &[Json]) -> Result<(), String> {
     }
     for (range, item) in items() {
         for (subject, given) in subjects(object, text(&item["type"])) {
-            check(item, &given)
+            check(item, None, &given)
                 .map_err(|why| format!("{subject}: {why} (LimitRange {})", text(&range["metadata"]["name"])))?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks the bounds for an update, such as a claim that grows or a pod that is resized. An amount that stays as it is
+/// passes, because the LimitRange may be younger than the object.
+///
+/// # Errors
+/// The message for the user when a changed amount is out of bounds.
+pub fn check_update(old: &Object, new: &Object, ranges: &[SharedObject]) -> Result<(), String> {
+    for range in ranges {
+        for item in elements(&range.to_json()["spec"]["limits"]) {
+            let before = subjects(old, text(&item["type"]));
+            for (subject, given) in subjects(new, text(&item["type"])) {
+                let before = before.iter().find(|(name, _)| *name == subject).map(|(_, before)| before);
+                check(item, before, &given)
+                    .map_err(|why| format!("{subject}: {why} (LimitRange {})", range.meta().name))?;
+            }
         }
     }
     Ok(())
@@ -69,7 +89,7 @@ fn subjects(object: &Object, kind: &str) -> Vec<(String, ResourceRequirements)> 
     }
 }
 
-fn check(item: &Json, given: &ResourceRequirements) -> Result<(), String> {
+fn check(item: &Json, before: Option<&ResourceRequirements>, given: &ResourceRequirements) -> Result<(), String> {
     let of = |map: &BTreeMap<String, String>, resource: &String| {
         map.get(resource).and_then(|text| text.parse::<Quantity>().ok())
     };
@@ -81,6 +101,9 @@ fn check(item: &Json, given: &ResourceRequirements) -> Result<(), String> {
             amounts(item, field).filter_map(|(name, bound)| Some((name, bound.parse::<Quantity>().ok()?)))
         {
             let (request, limit) = (of(&given.requests, resource), of(&given.limits, resource));
+            if before.is_some_and(|it| (of(&it.requests, resource), of(&it.limits, resource)) == (request, limit)) {
+                continue;
+            }
             let milli = |amount: Quantity| i128::from(amount.milli_value_ceil());
             let is_within_ratio = request
                 .zip(limit)
@@ -112,13 +135,19 @@ mod tests {
 
     use super::*;
 
+    fn shared(range: &str) -> SharedObject {
+        let json = manifest::parse_value(range).expect("YAML");
+        let range = Object::from_json(minipod_proto::Kind::LimitRange, json).expect("a LimitRange");
+        SharedObject(std::sync::Arc::new(crate::fake::Stored(range)))
+    }
+
     #[test]
     fn a_claim_is_refused_for_its_request() {
         let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: c}, \
                      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 5Gi}}}}";
         let mut claim = manifest::parse(claim).expect("a claim").remove(0);
         let range = "spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 1Gi}}]}";
-        let range = manifest::parse_value(range).expect("YAML");
+        let range = shared(range);
         let found = apply(&mut claim, &[range]).expect_err("the claim is too large");
         assert!(found.starts_with("the claim: requests.storage: found 5Gi: want at most 1Gi"), "{found}");
     }
@@ -151,7 +180,7 @@ mod tests {
                 "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{containers: [{{name: c, image: i, resources: {{{given}}}}}]}}}}"
             );
             let mut pod = manifest::parse(&pod).expect("a pod").remove(0);
-            let range = manifest::parse_value(&format!("spec: {{limits: [{{{item}}}]}}")).expect("YAML");
+            let range = shared(&format!("spec: {{limits: [{{{item}}}]}}"));
             let found = apply(&mut pod, &[range]).err().unwrap_or_else(|| {
                 let resources = &pod.to_json()["spec"]["containers"][0]["resources"];
                 format!("{} {}", text(&resources["requests"]["cpu"]), text(&resources["limits"]["cpu"]))

@@ -8,7 +8,7 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    Held, View,
+    SharedObject, View,
     endpoints::SERVICE_NAME,
     exposure::{self, Exposure, Place},
     owner::{Owner, int},
@@ -26,7 +26,7 @@ pub fn service_of(slice: &minipod_proto::v1::Object) -> Option<String> {
 
 /// The Service with this key and the endpoints of its `slices`; `None` if it does not exist.
 #[must_use]
-pub fn route(key: &str, slices: &[Held], view: &dyn View) -> Option<ServiceRoute> {
+pub fn route(key: &str, slices: &[SharedObject], view: &dyn View) -> Option<ServiceRoute> {
     let service = view.get(Kind::Service, key).and_then(Owner::of)?;
     let mut endpoints = Vec::new();
     let (spec, ports) = (service.spec(), elements(&service.spec()["ports"]));

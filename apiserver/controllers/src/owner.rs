@@ -8,18 +8,18 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Change, Held, Plan, Target, View, Write};
+use crate::{Change, ObjectRef, Plan, SharedObject, View, Write};
 
 /// An object that is stored as JSON, with that JSON parsed.
 pub(crate) struct Owner {
     pub kind: Kind,
-    pub object: Held,
+    pub object: SharedObject,
     /// The fields without the metadata.
     pub json: Json,
 }
 
 impl Owner {
-    pub fn of(object: Held) -> Option<Owner> {
+    pub fn of(object: SharedObject) -> Option<Owner> {
         let json = Json::Object(object.as_document()?.fields().ok()?);
         Some(Owner { kind: object.kind_of()?, object, json })
     }
@@ -56,7 +56,7 @@ impl Owner {
     }
 
     /// The objects of a kind whose controller is `self`.
-    pub fn children(&self, view: &dyn View, kind: Kind) -> Vec<Held> {
+    pub fn children(&self, view: &dyn View, kind: Kind) -> Vec<SharedObject> {
         let mut children = view.dependents(&self.meta().uid);
         children.retain(|child| {
             child.kind_of() == Some(kind)
@@ -73,9 +73,9 @@ impl Owner {
         (view, kind): (&dyn View, Kind),
         is_ours: impl Fn(&Object) -> bool,
         plan: &mut Plan,
-    ) -> Option<Vec<Held>> {
+    ) -> Option<Vec<SharedObject>> {
         let selector = pod_selector(self.kind, self.spec()).ok().filter(|selector| !selector.is_everything())?;
-        let (matching, strays): (Vec<Held>, Vec<Held>) = self
+        let (matching, strays): (Vec<SharedObject>, Vec<SharedObject>) = self
             .children(view, kind)
             .into_iter()
             .partition(|child| selector.matches(&child.meta().labels) && is_ours(child));
@@ -89,7 +89,7 @@ impl Owner {
                 || (self.kind != Kind::StatefulSet && orphan.as_pod().is_some_and(|pod| pod.is_terminal()));
             if orphan.meta().controller().is_none() && !has_ended && is_ours(&orphan) {
                 let adoption = Change::AddOwner(reference_to(&self.object));
-                plan.writes.push(Write::Change(Target::unchanged(&orphan), adoption));
+                plan.writes.push(Write::Change(ObjectRef::unchanged(&orphan), adoption));
             }
         }
         // The garbage collector may have just orphaned these objects because this owner is being deleted. So adopt them

@@ -8,7 +8,7 @@ use minipod_proto::{
 /// The object that a write concerns. The write fails if the object with this key has a different uid by then.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say what the fields are")]
-pub struct Target {
+pub struct ObjectRef {
     pub kind: Kind,
     pub key: String,
     pub uid: String,
@@ -16,16 +16,16 @@ pub struct Target {
     pub resource_version: String,
 }
 
-impl Target {
-    /// A target that matches the object even if it changes before the write.
-    pub(crate) fn of(object: &Object) -> Target {
+impl ObjectRef {
+    /// A reference that matches the object even if it changes before the write.
+    pub(crate) fn of(object: &Object) -> ObjectRef {
         let (kind, uid) = (object.kind_of().unwrap_or(Kind::Custom), object.meta().uid.clone());
-        Target { kind, key: object.key(), uid, resource_version: String::new() }
+        ObjectRef { kind, key: object.key(), uid, resource_version: String::new() }
     }
 
-    /// A target that matches the object only as long as it does not change.
-    pub(crate) fn unchanged(object: &Object) -> Target {
-        Target { resource_version: object.meta().resource_version.clone(), ..Target::of(object) }
+    /// A reference that matches the object only as long as it does not change.
+    pub(crate) fn unchanged(object: &Object) -> ObjectRef {
+        ObjectRef { resource_version: object.meta().resource_version.clone(), ..ObjectRef::of(object) }
     }
 }
 
@@ -80,10 +80,12 @@ pub enum Write {
     Update(Object),
     /// Replaces the status and the annotations, if the object still has this resourceVersion.
     Status(Object),
+    /// Sets the replicas of a workload through its subresource `scale`.
+    Scale(ObjectRef, i32),
     /// Changes the metadata.
-    Change(Target, Change),
+    Change(ObjectRef, Change),
     /// Deletes the object.
-    Delete(Target, Propagation),
+    Delete(ObjectRef, Propagation),
 }
 
 /// The next step of a controller.
@@ -107,11 +109,11 @@ impl Plan {
     }
 
     pub(crate) fn change(&mut self, object: &Object, change: Change) {
-        self.writes.push(Write::Change(Target::of(object), change));
+        self.writes.push(Write::Change(ObjectRef::of(object), change));
     }
 
     pub(crate) fn delete(&mut self, object: &Object) {
-        self.writes.push(Write::Delete(Target::of(object), Propagation::Background));
+        self.writes.push(Write::Delete(ObjectRef::of(object), Propagation::Background));
     }
 
     /// Creates pods, with one event for all of them. One event for each pod would displace the events of other objects.

@@ -9,7 +9,7 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    Held, Moment, Plan,
+    Context, Plan, SharedObject,
     owner::{Owner, created_ms},
 };
 
@@ -17,7 +17,7 @@ use crate::{
 pub(crate) const BURST: usize = 500;
 
 /// The pods among these objects.
-pub(crate) fn pods(objects: &[Held]) -> impl Iterator<Item = (&Object, &Pod)> {
+pub(crate) fn pods(objects: &[SharedObject]) -> impl Iterator<Item = (&Object, &Pod)> {
     objects.iter().filter_map(|object| Some((&**object, object.as_pod()?)))
 }
 
@@ -46,10 +46,10 @@ fn ready_since(pod: &Pod) -> Option<Time> {
 
 /// Whether a pod has been ready for `min_ready_s`. If the pod is ready but not yet for long enough, this asks for a new
 /// plan at the time when it becomes available.
-pub(crate) fn is_available(pod: &Pod, min_ready_s: i64, moment: &Moment, plan: &mut Plan) -> bool {
+pub(crate) fn is_available(pod: &Pod, min_ready_s: i64, context: &Context, plan: &mut Plan) -> bool {
     let Some(due) = ready_since(pod).map(|since| since.plus_seconds(min_ready_s)) else { return false };
     // The time comes from the node's clock, which may be ahead. So do not compare it if `min_ready_s` is 0.
-    let is_due = min_ready_s == 0 || moment.is_past(due);
+    let is_due = min_ready_s == 0 || context.is_past(due);
     if !is_due {
         plan.wake_at(due);
     }
@@ -77,29 +77,29 @@ pub(crate) fn sort_for_deletion(pods: &mut [(&Object, &Pod)]) {
 /// Whether new pods must wait because recent pods have ended. If so, this asks for a new plan at the end of the pause.
 /// Without a pause, a node that refuses the pods at once would get thousands of them. The pause doubles with each ended
 /// pod that was created in the last five minutes.
-pub(crate) fn waits_after_failures(owned: &[Held], moment: &Moment, plan: &mut Plan) -> bool {
+pub(crate) fn waits_after_failures(owned: &[SharedObject], context: &Context, plan: &mut Plan) -> bool {
     const RECENT_MS: i64 = 5 * 60_000;
     const LONGEST_PAUSE_MS: i64 = 30_000;
-    let now_ms = moment.now.unix_ms();
+    let now_ms = context.now.unix_ms();
     let ended = pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating());
     let recent: Vec<i64> =
         ended.map(|(pod, _)| created_ms(pod)).filter(|ms| (now_ms - RECENT_MS..=now_ms).contains(ms)).collect();
     let Some(last_ms) = recent.iter().max() else { return false };
     let due = Time::from_unix_ms(last_ms + (50 << recent.len().min(10)).min(LONGEST_PAUSE_MS));
-    if !moment.is_past(due) {
+    if !context.is_past(due) {
         plan.wake_at(due);
     }
-    !moment.is_past(due)
+    !context.is_past(due)
 }
 
 /// Deletes the pods that have ended, so that new pods can replace them. Each pod stays until it is a few seconds old,
 /// which limits the rate of replacements if all new pods fail too.
-pub(crate) fn delete_ended(owned: &[Held], moment: &Moment, plan: &mut Plan) {
+pub(crate) fn delete_ended(owned: &[SharedObject], context: &Context, plan: &mut Plan) {
     const LEAST_AGE_S: i64 = 3;
     let mut old_enough = Vec::new();
     for (object, _) in pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating()) {
         match Time::from_unix_ms(created_ms(object)).plus_seconds(LEAST_AGE_S) {
-            due if moment.is_past(due) => old_enough.push(object),
+            due if context.is_past(due) => old_enough.push(object),
             due => plan.wake_at(due),
         }
     }

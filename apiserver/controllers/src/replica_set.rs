@@ -6,7 +6,7 @@ use minipod_proto::{Kind, Resource, v1::Object};
 use serde_json::json;
 
 use crate::{
-    Held, Moment, Plan,
+    Context, Plan, SharedObject,
     conditions::Conditions,
     owner::{Owner, at_most, count, created_ms, int},
     pods::{self, BURST, is_active, is_available, is_ready},
@@ -15,14 +15,14 @@ use crate::{
 /// Number of ended pods that stay, so that the user can see why they have failed.
 const ENDED_PODS_KEPT: usize = 20;
 
-pub(crate) fn plan(set: &Owner, moment: &Moment, plan: &mut Plan) {
-    let Some(owned) = set.claim((moment.view, Kind::Pod), |_| true, plan) else { return };
+pub(crate) fn plan(set: &Owner, context: &Context, plan: &mut Plan) {
+    let Some(owned) = set.claim((context.view, Kind::Pod), |_| true, plan) else { return };
     let mut active: Vec<_> = pods::pods(&owned).filter(|(_, pod)| is_active(pod)).collect();
     let (spec, present) = (set.spec(), count(&active));
     let wanted = if set.is_deleted() { present } else { int(&spec["replicas"]) };
 
-    let mut conditions = Conditions::of(set.status(), moment.now, None);
-    match moment.refusal {
+    let mut conditions = Conditions::of(set.status(), context.now, None);
+    match context.refusal {
         Some(refusal) if present < wanted => conditions.set("ReplicaFailure", "True", "FailedCreate", refusal),
         _ => conditions.remove("ReplicaFailure"),
     }
@@ -35,14 +35,14 @@ pub(crate) fn plan(set: &Owner, moment: &Moment, plan: &mut Plan) {
         "replicas": present,
         "fullyLabeledReplicas": count(active.iter().filter(|(pod, _)| has_all_labels(pod))),
         "readyReplicas": count(active.iter().filter(|(_, pod)| is_ready(pod))),
-        "availableReplicas": count(active.iter().filter(|(_, pod)| is_available(pod, min_ready_s, moment, plan))),
+        "availableReplicas": count(active.iter().filter(|(_, pod)| is_available(pod, min_ready_s, context, plan))),
         "observedGeneration": set.meta().generation,
         "conditions": conditions.into_json(),
     });
     set.set_status(status, plan);
 
     let why = format!("{wanted} are wanted, and there were {present}");
-    if present < wanted && !pods::waits_after_failures(&owned, moment, plan) {
+    if present < wanted && !pods::waits_after_failures(&owned, context, plan) {
         let pod = pods::from_template(set, &spec["template"]).map(Object::from);
         plan.create_pods(pod.into_iter().cycle().take(at_most(wanted - present).min(BURST)), &why);
     } else if present > wanted {
@@ -52,7 +52,7 @@ pub(crate) fn plan(set: &Owner, moment: &Moment, plan: &mut Plan) {
     forget_old_failures(&owned, plan);
 }
 
-fn forget_old_failures(owned: &[Held], plan: &mut Plan) {
+fn forget_old_failures(owned: &[SharedObject], plan: &mut Plan) {
     let mut ended: Vec<_> = pods::pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating()).collect();
     ended.sort_by_key(|(object, pod)| (Reverse(created_ms(object)), pod.name()));
     ended.iter().skip(ENDED_PODS_KEPT).for_each(|(pod, _)| plan.delete(pod));

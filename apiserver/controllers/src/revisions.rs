@@ -5,7 +5,7 @@ use minipod_proto::{Kind, v1::ObjectMeta};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Held, Moment, Plan, Write,
+    Context, Plan, SharedObject, Write,
     owner::{Owner, at_most, document, int, letters, name_with},
 };
 
@@ -24,14 +24,14 @@ impl Revisions {
     /// Finds the revisions. If the revision for the current template has to be written first, or a revision has to be
     /// adopted or released, this plans only that and returns `None`. It also returns `None` for a deleted `set` whose
     /// newest revision lacks the current template.
-    pub fn of(set: &Owner, moment: &Moment, plan: &mut Plan) -> Option<Revisions> {
-        let owned = set.claim((moment.view, Kind::ControllerRevision), |_| true, plan)?;
+    pub fn of(set: &Owner, context: &Context, plan: &mut Plan) -> Option<Revisions> {
+        let owned = set.claim((context.view, Kind::ControllerRevision), |_| true, plan)?;
         let mut all: Vec<Owner> = owned.into_iter().filter_map(Owner::of).collect();
         all.sort_by_key(|revision| int(&revision.json["revision"]));
         let next = all.last().map_or(0, |last| int(&last.json["revision"])).saturating_add(1);
         let wanted = &set.spec()["template"];
         let equal = all.iter().rposition(|revision| template(revision) == *wanted);
-        match equal.map_or_else(|| find_by_name(set, &all, moment), Ok) {
+        match equal.map_or_else(|| find_by_name(set, &all, context), Ok) {
             Ok(index) if index + 1 == all.len() => return Some(Revisions { all, template: wanted.clone() }),
             _ if set.is_deleted() => {}
             Ok(index) => plan.writes.push(Write::Update(all[index].with(|json| json["revision"] = next.into()))),
@@ -53,7 +53,7 @@ impl Revisions {
 
     /// Deletes the oldest unused revisions beyond `revisionHistoryLimit`. The newest revision, `current` and the
     /// revisions of `pods` count as used.
-    pub fn trim(&self, set: &Owner, (pods, current): (&[Held], &str), plan: &mut Plan) {
+    pub fn trim(&self, set: &Owner, (pods, current): (&[SharedObject], &str), plan: &mut Plan) {
         let has_pods =
             |wanted: &str| pods.iter().any(|pod| pod.meta().labels.get(LABEL).is_some_and(|it| it == wanted));
         let is_used = |wanted: &str| wanted == current || wanted == self.newest() || has_pods(wanted);
@@ -76,7 +76,7 @@ fn template(revision: &Owner) -> Json {
 
 /// The index of the revision that was created for the current template, whatever a webhook has made of its data. If
 /// there is none, the error has the hash for a new revision.
-fn find_by_name(set: &Owner, all: &[Owner], moment: &Moment) -> Result<usize, String> {
+fn find_by_name(set: &Owner, all: &[Owner], context: &Context) -> Result<usize, String> {
     // A revision of another owner may already have the name.
     let mut attempt = 0_u64;
     loop {
@@ -84,7 +84,7 @@ fn find_by_name(set: &Owner, all: &[Owner], moment: &Moment) -> Result<usize, St
         let name = name(set, &hash);
         if let Some(index) = all.iter().position(|revision| revision.name() == name) {
             return Ok(index);
-        } else if moment.view.get(Kind::ControllerRevision, &set.key_of(&name)).is_none() {
+        } else if context.view.get(Kind::ControllerRevision, &set.key_of(&name)).is_none() {
             return Err(hash);
         }
         attempt += 1;

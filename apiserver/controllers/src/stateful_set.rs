@@ -12,7 +12,7 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Change, Moment, Plan, Propagation, Target, Write,
+    Change, Context, ObjectRef, Plan, Propagation, Write,
     owner::{Owner, count, int, reference_to},
     pods::{self, BURST, is_active, is_available, is_ready},
     revisions::{LABEL, Revisions},
@@ -21,7 +21,7 @@ use crate::{
 /// A StatefulSet with its pods.
 struct Set<'a> {
     owner: &'a Owner,
-    moment: &'a Moment<'a>,
+    context: &'a Context<'a>,
     /// The pod numbers (ordinals) that should have a pod.
     wanted: Range<i64>,
     pods: BTreeMap<i64, (&'a Object, &'a Pod)>,
@@ -32,18 +32,18 @@ struct Set<'a> {
     partition: i64,
 }
 
-pub(crate) fn plan(owner: &Owner, moment: &Moment, plan: &mut Plan) {
+pub(crate) fn plan(owner: &Owner, context: &Context, plan: &mut Plan) {
     let number = |pod: &Object| {
         let digits = pod.meta().name.strip_prefix(owner.name())?.strip_prefix('-')?;
         digits.parse::<u32>().ok().filter(|number| number.to_string() == digits).map(i64::from)
     };
-    let Some(owned) = owner.claim((moment.view, Kind::Pod), |pod| number(pod).is_some(), plan) else { return };
-    let Some(revisions) = Revisions::of(owner, moment, plan) else { return };
+    let Some(owned) = owner.claim((context.view, Kind::Pod), |pod| number(pod).is_some(), plan) else { return };
+    let Some(revisions) = Revisions::of(owner, context, plan) else { return };
     let (spec, current) = (owner.spec(), text(&owner.status()["currentRevision"]));
     let start = int(&spec["ordinals"]["start"]);
     let set = Set {
         owner,
-        moment,
+        context,
         wanted: start..start + int(&spec["replicas"]),
         pods: pods::pods(&owned).filter_map(|pod| Some((number(pod.0)?, pod))).collect(),
         revisions: &revisions,
@@ -57,7 +57,7 @@ pub(crate) fn plan(owner: &Owner, moment: &Moment, plan: &mut Plan) {
     revisions.trim(owner, (&owned, set.current), plan);
     // A claim must have the right owner before its pod is deleted.
     if set.own_claims(plan) {
-        pods::delete_ended(&owned, moment, plan);
+        pods::delete_ended(&owned, context, plan);
         set.restore_claims(plan);
         if !set.delete_abandoned(plan) && set.grow(plan) && set.shrink(plan) {
             set.update(plan);
@@ -71,7 +71,7 @@ impl Set<'_> {
     }
 
     fn is_well(&self, pod: &Pod, plan: &mut Plan) -> bool {
-        is_active(pod) && is_available(pod, int(&self.owner.spec()["minReadySeconds"]), self.moment, plan)
+        is_active(pod) && is_available(pod, int(&self.owner.spec()["minReadySeconds"]), self.context, plan)
     }
 
     fn write_status(&self, plan: &mut Plan) {
@@ -87,7 +87,7 @@ impl Set<'_> {
             "observedGeneration": self.owner.meta().generation,
             "replicas": count(all()),
             "readyReplicas": ready,
-            "availableReplicas": count(all().filter(|pod| is_available(pod, min_ready_s, self.moment, plan))),
+            "availableReplicas": count(all().filter(|pod| is_available(pod, min_ready_s, self.context, plan))),
             "currentReplicas": with(current),
             "updatedReplicas": with(newest),
             "currentRevision": current,
@@ -116,7 +116,7 @@ impl Set<'_> {
             let owners =
                 [(*pod, goes_with_pod), (&*self.owner.object, !goes_with_pod && self.deletes_claims("whenDeleted"))];
             for (name, _) in self.claims(*number) {
-                let Some(claim) = self.moment.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
+                let Some(claim) = self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
                     continue;
                 };
                 let has = |owner: &Object| claim.meta().owner_references.iter().any(|it| it.uid == owner.meta().uid);
@@ -138,7 +138,7 @@ impl Set<'_> {
         let waits = |pod: &Pod| is_active(pod) && pod.node_name().is_none();
         for (number, _) in self.pods.range(self.wanted.clone()).filter(|(_, (_, pod))| waits(pod)) {
             for (name, template) in self.claims(*number) {
-                if self.moment.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)).is_none() {
+                if self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)).is_none() {
                     self.create_claim(name, template, plan);
                 }
             }
@@ -161,7 +161,7 @@ impl Set<'_> {
         let abandoned: Vec<&Object> = wanted.filter(|(_, pod)| is_abandoned(pod)).map(|(object, _)| *object).collect();
         for pod in &abandoned {
             // The deletion fails if the pod has become ready meanwhile.
-            plan.writes.push(Write::Delete(Target::unchanged(pod), Propagation::Background));
+            plan.writes.push(Write::Delete(ObjectRef::unchanged(pod), Propagation::Background));
             let message = format!("deleted pod {}: it does not start, and its template is outdated", pod.meta().name);
             plan.events.push(("SuccessfulDelete", message));
         }
@@ -190,7 +190,7 @@ impl Set<'_> {
     fn has_claims(&self, number: i64, plan: &mut Plan) -> bool {
         let mut has_all = true;
         for (name, template) in self.claims(number) {
-            let Some(claim) = self.moment.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
+            let Some(claim) = self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
                 self.create_claim(name, template, plan);
                 has_all = false;
                 continue;
@@ -198,7 +198,7 @@ impl Set<'_> {
             // A claim that a pod owns belongs to a former pod with this number, and is about to be deleted.
             let is_stale = claim.meta().owner_references.iter().any(|owner| owner.kind == Kind::Pod.name());
             if is_stale || claim.meta().deletion_timestamp.is_some() {
-                plan.wake_at(self.moment.now.plus_seconds(1));
+                plan.wake_at(self.context.now.plus_seconds(1));
                 has_all = false;
             }
         }
@@ -221,7 +221,7 @@ impl Set<'_> {
         meta.owner_references.retain(|_| self.deletes_claims("whenDeleted"));
         plan.writes.push(Write::Create(claim));
         // A claim without an owner triggers no new plan, so ask for one.
-        plan.wake_at(self.moment.now);
+        plan.wake_at(self.context.now);
     }
 
     fn new_pod(&self, number: i64) -> Option<Object> {

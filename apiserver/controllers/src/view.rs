@@ -10,9 +10,9 @@ use minipod_proto::{
 
 /// An object that is shared with the view, so that reading copies nothing.
 #[derive(Clone)]
-pub struct Held(pub Arc<dyn AsRef<Object> + Send + Sync>);
+pub struct SharedObject(pub Arc<dyn AsRef<Object> + Send + Sync>);
 
-impl Deref for Held {
+impl Deref for SharedObject {
     type Target = Object;
 
     fn deref(&self) -> &Object {
@@ -25,26 +25,26 @@ impl Deref for Held {
 /// Pods in lists may lack the statuses and the resources of their containers. [`View::get`] returns a complete pod.
 pub trait View {
     /// One object. `key` is `namespace/name` or `name`.
-    fn get(&self, kind: Kind, key: &str) -> Option<Held>;
+    fn get(&self, kind: Kind, key: &str) -> Option<SharedObject>;
 
     /// The objects with these labels, in the order of their keys. The empty namespace stands for all namespaces.
-    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<Held>;
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject>;
 
     /// The objects that name this uid in their `ownerReferences`.
-    fn dependents(&self, uid: &str) -> Vec<Held>;
+    fn dependents(&self, uid: &str) -> Vec<SharedObject>;
 
     /// Whether the `ownerReferences` of the object with this uid take effect. References that minipod 0.1.0 has stored
     /// are ignored.
     fn obeys_owners(&self, uid: &str) -> bool;
 
     /// All objects of a kind in a namespace.
-    fn list(&self, kind: Kind, namespace: &str) -> Vec<Held> {
+    fn list(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
         self.select(kind, namespace, &LabelSelector::default())
     }
 }
 
 /// All that a controller knows when it makes a plan.
-pub struct Moment<'a> {
+pub struct Context<'a> {
     /// The cluster.
     pub view: &'a dyn View,
     /// The wall clock.
@@ -53,7 +53,7 @@ pub struct Moment<'a> {
     pub refusal: Option<&'a str>,
 }
 
-impl Moment<'_> {
+impl Context<'_> {
     /// Whether this time has come.
     pub(crate) fn is_past(&self, time: Time) -> bool {
         time.unix_ms() <= self.now.unix_ms()

@@ -25,7 +25,7 @@ use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::chain::Writes;
 use minipod_component_base::shutdown::Shutdown;
-use minipod_controllers::{Moment, Plan, Task, Triggers, View, autoscaler, brake::Brake};
+use minipod_controllers::{Context, Plan, Task, Triggers, View, autoscaler, brake::Brake};
 use minipod_identity::{User, user::MASTERS};
 use minipod_proto::{
     Kind,
@@ -176,16 +176,16 @@ impl Controllers {
 
     async fn step_with(&self, task: &Task, refusal: Option<&str>, brake: &mut Brake) -> Outcome {
         let registry = &self.writes.registry;
-        let moment = || Moment { view: self.cache(), now: registry.now(), refusal };
+        let context = || Context { view: self.cache(), now: registry.now(), refusal };
         let mut plan = match task {
             Task::Control(Kind::HorizontalPodAutoscaler, key) => self.plan_autoscaler(key).await,
-            _ => minipod_controllers::plan(task, &moment()),
+            _ => minipod_controllers::plan(task, &context()),
         };
         // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
         if let Task::Control(kind, key) = task
             && let Some(subject) = View::get(self.cache(), *kind, key)
         {
-            brake.hold(&mut plan, &subject, &moment());
+            brake.hold(&mut plan, &subject, &context());
         }
         let wait_ms = |at: Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
         let again_at = plan.again_at.map(|at| Instant::now() + Duration::from_millis(wait_ms(at).min(3_600_000) + 1));
@@ -213,8 +213,8 @@ impl Controllers {
         }
         let mut histories = self.histories.lock().unwrap_or_else(PoisonError::into_inner);
         let mut history = histories.remove(key).unwrap_or_default();
-        let moment = Moment { view: self.cache(), now: self.writes.registry.now(), refusal: None };
-        let plan = autoscaler::plan(key, (&usage, &mut history), &moment);
+        let context = Context { view: self.cache(), now: self.writes.registry.now(), refusal: None };
+        let plan = autoscaler::plan(key, (&usage, &mut history), &context);
         histories.extend(plan.again_at.map(|_| (key.to_owned(), history)));
         plan
     }

@@ -10,7 +10,7 @@ use minipod_apiserver_write::{
     registry::{ANY_WRITE, Changed, delete::Deletion},
 };
 use minipod_controllers::{
-    Plan, Target, Task, Write,
+    ObjectRef, Plan, Task, Write,
     brake::{Brake, Counting, Effect},
 };
 use minipod_proto::{
@@ -106,7 +106,7 @@ impl Controllers {
             Write::Create(object) => self.create(object, observer).await,
             Write::Update(object) => self.replace(object, "", observer).await,
             Write::Status(object) => self.replace(object, "status", observer).await,
-            Write::Change(Target { kind, key, uid, resource_version }, change) => {
+            Write::Change(ObjectRef { kind, key, uid, resource_version }, change) => {
                 let edit = |old: &Object| {
                     let mut new = old.clone();
                     if let Some(meta) = new.meta_mut() {
@@ -117,7 +117,7 @@ impl Controllers {
                 };
                 registry.rewrite((kind, &key, Changed::Spec), (false, ANY_WRITE), edit).await.map(drop)
             }
-            Write::Delete(Target { kind, key, uid, resource_version }, propagation) => {
+            Write::Delete(ObjectRef { kind, key, uid, resource_version }, propagation) => {
                 let how = Deletion { uid, resource_version, propagation, ..Deletion::default() };
                 match kind {
                     Kind::Custom => registry.delete_by_key(kind, &key, &how).await.map(drop),

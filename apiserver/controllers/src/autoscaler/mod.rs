@@ -13,7 +13,7 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Moment, Plan, View, Write,
+    Context, ObjectRef, Plan, View, Write,
     conditions::Conditions,
     owner::{Owner, count, int},
     pods,
@@ -58,11 +58,11 @@ pub fn selector(key: &str, view: &dyn View) -> Option<String> {
 /// Plans the next step of an autoscaler, and records the decision in `history`. `usage` has the measurements for the
 /// containers of the pods that [`selector`] selects.
 #[must_use]
-pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), moment: &Moment) -> Plan {
+pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), context: &Context) -> Plan {
     let mut plan = Plan::default();
-    let Some((scaler, workload)) = find(key, moment.view) else { return plan };
-    plan.wake_at(moment.now.plus_seconds(PERIOD_S));
-    let mut conditions = Conditions::of(scaler.status(), moment.now, None);
+    let Some((scaler, workload)) = find(key, context.view) else { return plan };
+    plan.wake_at(context.now.plus_seconds(PERIOD_S));
+    let mut conditions = Conditions::of(scaler.status(), context.now, None);
     let mut status = json!({"lastScaleTime": scaler.status()["lastScaleTime"]});
     if let Some(workload) = workload {
         conditions.set("AbleToScale", "True", "ReadyForNewScale", "the workload exists");
@@ -70,13 +70,13 @@ pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), mome
         let (least, most) = (scaler.spec()["minReplicas"].as_i64().unwrap_or(1), int(&scaler.spec()["maxReplicas"]));
         // The work of a pod's start is no load, so the readings begin when the pod is ready.
         let is_ready = |name: &str| {
-            let pod = moment.view.get(Kind::Pod, &scaler.key_of(name));
+            let pod = context.view.get(Kind::Pod, &scaler.key_of(name));
             pod.is_some_and(|pod| pod.as_pod().is_some_and(pods::is_ready))
         };
-        let figures = history.meter.read(usage.iter().filter(|it| is_ready(&it.pod)), moment.now);
-        let (wish, metrics) = measure(&scaler, &workload, &figures, &mut conditions, moment);
+        let figures = history.meter.read(usage.iter().filter(|it| is_ready(&it.pod)), context.now);
+        let (wish, metrics) = measure(&scaler, &workload, &figures, &mut conditions, context);
         let steady =
-            wish.map_or(present, |wish| history.steady(&scaler.spec()["behavior"], (present, wish), moment.now));
+            wish.map_or(present, |wish| history.steady(&scaler.spec()["behavior"], (present, wish), context.now));
         let wanted = if present == 0 { 0 } else { steady.max(least).min(most) };
         match steady {
             _ if steady > most => {
@@ -90,10 +90,11 @@ pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), mome
             }
         }
         if wanted != present {
-            history.changes.push((moment.now, present));
-            status["lastScaleTime"] = json!(moment.now);
+            history.changes.push((context.now, present));
+            status["lastScaleTime"] = json!(context.now);
             plan.events.push(("SuccessfulRescale", format!("scaled {} from {present} to {wanted}", workload.name())));
-            plan.writes.push(Write::Update(workload.with(|json| json["spec"]["replicas"] = wanted.into())));
+            let replicas = i32::try_from(wanted).unwrap_or(i32::MAX);
+            plan.writes.push(Write::Scale(ObjectRef::unchanged(&workload.object), replicas));
         }
         (status["currentReplicas"], status["desiredReplicas"], status["currentMetrics"]) =
             (present.into(), wanted.into(), metrics);
@@ -114,7 +115,7 @@ fn measure(
     workload: &Owner,
     usage: &[Figure],
     conditions: &mut Conditions,
-    moment: &Moment,
+    context: &Context,
 ) -> (Option<i64>, Json) {
     let present = int(&workload.spec()["replicas"]);
     if present == 0 {
@@ -122,8 +123,8 @@ fn measure(
         return (None, Json::Null);
     }
     let selector = pod_selector(workload.kind, workload.spec()).unwrap_or_default();
-    let selected = moment.view.select(Kind::Pod, &scaler.meta().namespace, &selector);
-    let complete: Vec<_> = selected.iter().filter_map(|pod| moment.view.get(Kind::Pod, &pod.key())).collect();
+    let selected = context.view.select(Kind::Pod, &scaler.meta().namespace, &selector);
+    let complete: Vec<_> = selected.iter().filter_map(|pod| context.view.get(Kind::Pod, &pod.key())).collect();
     let active: Vec<&Pod> = pods::pods(&complete).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect();
     let results: Vec<_> =
         elements(&scaler.spec()["metrics"]).iter().map(|metric| wish(metric, &active, usage, present)).collect();
@@ -274,10 +275,10 @@ mod tests {
                 names.split(' ').map(of_pod).collect()
             };
             // New pods get their first reading at the beginning of the period.
-            history.meter.read(usage(&counter).iter(), cluster.moment().now);
+            history.meter.read(usage(&counter).iter(), cluster.context().now);
             counter.clock_micros += 15_000_000;
             counter.used_micros += load * 15_000 / names.split(' ').count() as u64;
-            let plan = plan("default/h", (&usage(&counter), &mut history), &cluster.pass(PERIOD_S).moment());
+            let plan = plan("default/h", (&usage(&counter), &mut history), &cluster.pass(PERIOD_S).context());
             seen.push(cluster.perform(plan).column("ReplicaSet", "/spec/replicas"));
         }
         seen.join(" ")

@@ -21,6 +21,11 @@ impl Edit {
         edit
     }
 
+    /// The change of a write to the subresource `scale`.
+    pub fn of_scale(replicas: i32) -> Edit {
+        Edit(vec![(vec!["spec".to_owned(), "replicas".to_owned()], replicas.into())])
+    }
+
     fn collect(&mut self, path: &[String], old: &Json, new: &Json) {
         if is_same(old, new) {
             return;

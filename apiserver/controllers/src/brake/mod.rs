@@ -27,7 +27,7 @@ use minipod_proto::{
     v1::{Object, Time},
 };
 
-use crate::{Moment, Plan, Write};
+use crate::{Context, Plan, Write};
 
 /// The reason of the warning event about writes that are held back.
 pub const REASON: &str = "WritesHeldBack";
@@ -81,6 +81,13 @@ impl Effect {
     pub fn of_update(old: &Object, wanted: &Object, stored: &Object) -> Effect {
         let edit = Edit::between(old, wanted);
         Effect::Updated { target: target(wanted), undone: (!edit.is_in(stored)).then(|| edit.fingerprint()) }
+    }
+
+    /// The effect of a [`Write::Scale`]. `stored` is the workload after the write.
+    #[must_use]
+    pub fn of_scale(replicas: i32, stored: &Object) -> Effect {
+        let edit = Edit::of_scale(replicas);
+        Effect::Updated { target: target(stored), undone: (!edit.is_in(stored)).then(|| edit.fingerprint()) }
     }
 }
 
@@ -151,26 +158,26 @@ impl Brake {
         self.needs_dry_run
     }
 
-    /// Why the previous plan could not create objects, for [`Moment::refusal`].
+    /// Why the previous plan could not create objects, for [`Context::refusal`].
     #[must_use]
     pub fn refusal(&self) -> Option<&str> {
         self.refusal.as_deref()
     }
 
     /// Removes the writes that must wait from a plan for `subject`. Adds a warning and the time of the next attempt.
-    pub fn hold(&mut self, plan: &mut Plan, subject: &Object, moment: &Moment) {
-        self.updates.retain(|_, undone| undone.same.is_recent(FREE_UPDATES, moment.now));
-        self.creations.retain(|_, repeats| repeats.is_recent(FREE_CREATIONS, moment.now));
+    pub fn hold(&mut self, plan: &mut Plan, subject: &Object, context: &Context) {
+        self.updates.retain(|_, undone| undone.same.is_recent(FREE_UPDATES, context.now));
+        self.creations.retain(|_, repeats| repeats.is_recent(FREE_CREATIONS, context.now));
         if plan.writes.is_empty() && !self.is_suspect {
             self.creations.clear();
         }
-        let of_updates = self.hold_updates(plan, moment);
-        let of_creations = self.hold_creations(plan, subject, moment);
+        let of_updates = self.hold_updates(plan, context);
+        let of_creations = self.hold_creations(plan, subject, context);
         self.refusal = of_creations.as_ref().map(|hold| hold.message.clone());
         for hold in of_creations.into_iter().chain(of_updates) {
             // The events describe writes, and a request for a new plan at once expects their results.
             plan.events.clear();
-            plan.again_at = plan.again_at.filter(|time| !moment.is_past(*time));
+            plan.again_at = plan.again_at.filter(|time| !context.is_past(*time));
             plan.wake_at(hold.until);
             if !std::mem::replace(&mut self.has_warned, true) {
                 plan.warning = Some((REASON, hold.message));
@@ -209,12 +216,11 @@ impl Brake {
         }
     }
 
-    fn hold_updates(&self, plan: &mut Plan, moment: &Moment) -> Vec<Hold> {
+    fn hold_updates(&self, plan: &mut Plan, context: &Context) -> Vec<Hold> {
         let mut holds = Vec::new();
         if !self.updates.is_empty() {
             plan.writes.retain(|write| {
-                let (Write::Update(wanted) | Write::Status(wanted)) = write else { return true };
-                let Some(hold) = self.hold_of_update(wanted, moment) else { return true };
+                let Some(hold) = self.hold_of_update(write, context) else { return true };
                 holds.push(hold);
                 false
             });
@@ -222,24 +228,32 @@ impl Brake {
         holds
     }
 
-    fn hold_of_update(&self, wanted: &Object, moment: &Moment) -> Option<Hold> {
-        let (kind, key) = target(wanted);
-        let old = moment.view.get(kind, &key)?;
+    fn hold_of_update(&self, write: &Write, context: &Context) -> Option<Hold> {
+        let (kind, key) = match write {
+            Write::Update(wanted) | Write::Status(wanted) => target(wanted),
+            Write::Scale(workload, _) => (workload.kind, workload.key.clone()),
+            _ => return None,
+        };
+        let old = context.view.get(kind, &key)?;
         let undone = self.updates.get(&(kind, key))?;
-        let edit = Edit::between(&old, wanted);
+        let edit = match write {
+            Write::Update(wanted) | Write::Status(wanted) => Edit::between(&old, wanted),
+            Write::Scale(_, replicas) => Edit::of_scale(*replicas),
+            _ => return None,
+        };
         let of_same = undone.same.pause_end(FREE_UPDATES).filter(|_| edit.fingerprint() == undone.fingerprint);
         let of_any = (undone.all >= FREE_DIFFERENT_UPDATES).then(|| undone.same.last.plus_seconds(1));
-        let until = of_same.or(of_any).filter(|until| !moment.is_past(*until))?;
+        let until = of_same.or(of_any).filter(|until| !context.is_past(*until))?;
         let message = format!(
             "a mutating webhook undoes each change of {kind} {} ({}), so the controller pauses ever longer between \
              its attempts: check the MutatingWebhookConfigurations",
-            wanted.meta().name,
+            old.meta().name,
             edit.fields(),
         );
         Some(Hold { until, message })
     }
 
-    fn hold_creations(&mut self, plan: &mut Plan, subject: &Object, moment: &Moment) -> Option<Hold> {
+    fn hold_creations(&mut self, plan: &mut Plan, subject: &Object, context: &Context) -> Option<Hold> {
         self.planned = None;
         let first = plan.writes.iter().find_map(|write| match write {
             Write::Create(object) => Some(object),
@@ -249,12 +263,12 @@ impl Brake {
         let fingerprint = creation_fingerprint(first, subject);
         self.planned = Some(fingerprint);
         let until = self.creations.get(&fingerprint)?.pause_end(FREE_CREATIONS)?;
-        let mut allowed = moment.is_past(until);
+        let mut allowed = context.is_past(until);
         plan.writes.retain(|write| !matches!(write, Write::Create(_)) || std::mem::take(&mut allowed));
-        if moment.is_past(until) {
+        if context.is_past(until) {
             plan.events.clear();
             // The remaining objects need a plan even if this creation triggers none.
-            plan.wake_at(moment.now.plus_seconds(1));
+            plan.wake_at(context.now.plus_seconds(1));
             return None;
         }
         let message = format!(

@@ -19,7 +19,7 @@ pub use schedule::{Around, Schedule};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Moment, Plan, Write, job,
+    Context, Plan, Write, job,
     owner::{Owner, at_most, created_ms, document, int, name_with, time},
 };
 
@@ -98,8 +98,8 @@ fn job_name(cron: &Owner, due: Time) -> String {
     name_with(cron.name(), &(due.seconds / 60).to_string(), 63)
 }
 
-pub(crate) fn plan(cron: &Owner, moment: &Moment, plan: &mut Plan) {
-    let mut jobs: Vec<Owner> = cron.children(moment.view, Kind::Job).into_iter().filter_map(Owner::of).collect();
+pub(crate) fn plan(cron: &Owner, context: &Context, plan: &mut Plan) {
+    let mut jobs: Vec<Owner> = cron.children(context.view, Kind::Job).into_iter().filter_map(Owner::of).collect();
     jobs.sort_by_key(|job| created_ms(&job.object));
     let active: Vec<&Owner> = jobs.iter().filter(|job| job::end(job.status()).is_none()).collect();
     let latest = |field: &str, of_job: &dyn Fn(&Owner) -> Option<Time>| {
@@ -107,11 +107,11 @@ pub(crate) fn plan(cron: &Owner, moment: &Moment, plan: &mut Plan) {
     };
     let last = latest("lastScheduleTime", &|job| job.meta().annotations.get(SCHEDULED)?.parse().ok());
     let since = last.or(cron.meta().creation_timestamp);
-    let times = Timetable::of(cron.spec()).map(|timetable| timetable.around(moment.now, since));
+    let times = Timetable::of(cron.spec()).map(|timetable| timetable.around(context.now, since));
     let (due, next) = times.as_ref().ok().copied().unwrap_or_default();
     let due = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms()));
     // The name shows that a time has its Job, even if a webhook has removed the Job's annotation or owner.
-    let started = due.filter(|due| moment.view.get(Kind::Job, &cron.key_of(&job_name(cron, *due))).is_some());
+    let started = due.filter(|due| context.view.get(Kind::Job, &cron.key_of(&job_name(cron, *due))).is_some());
     let reference = |job: &&Owner| {
         let meta = job.meta();
         json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": meta.namespace, "name": meta.name, "uid": meta.uid})
@@ -137,12 +137,12 @@ pub(crate) fn plan(cron: &Owner, moment: &Moment, plan: &mut Plan) {
         Ok(_) if cron.spec()["suspend"] == true => {}
         Ok(_) => {
             // The clock may jump, so plan again at least once a minute.
-            plan.wake_at(moment.now.plus_seconds(60));
+            plan.wake_at(context.now.plus_seconds(60));
             if let Some(next) = next {
                 plan.wake_at(next);
             }
             if let Some(due) = due {
-                start(cron, due, &active, moment, plan);
+                start(cron, due, &active, context, plan);
             }
         }
         Err(problem) => plan.warning = Some(("InvalidSchedule", problem.to_string())),
@@ -150,9 +150,9 @@ pub(crate) fn plan(cron: &Owner, moment: &Moment, plan: &mut Plan) {
 }
 
 /// Starts the Job for the most recent scheduled time, if the spec allows it. Missed times before it get no Job.
-fn start(cron: &Owner, due: Time, active: &[&Owner], moment: &Moment, plan: &mut Plan) {
+fn start(cron: &Owner, due: Time, active: &[&Owner], context: &Context, plan: &mut Plan) {
     let spec = cron.spec();
-    if spec["startingDeadlineSeconds"].as_i64().is_some_and(|seconds| moment.now.seconds - due.seconds > seconds) {
+    if spec["startingDeadlineSeconds"].as_i64().is_some_and(|seconds| context.now.seconds - due.seconds > seconds) {
         return plan.warning =
             Some(("MissSchedule", format!("the job of {due} is later than startingDeadlineSeconds allows")));
     }

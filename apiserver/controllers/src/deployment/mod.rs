@@ -16,7 +16,7 @@ use scaling::{Limits, Size};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Moment, Plan, Propagation, Target, Write,
+    Context, ObjectRef, Plan, Propagation, Write,
     owner::{Owner, at_most, created_ms, document, int, letters, name_with},
 };
 
@@ -43,12 +43,12 @@ enum NewSet {
     Missing(String),
 }
 
-pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
-    let Some(owned) = deployment.claim((moment.view, Kind::ReplicaSet), |_| true, plan) else { return };
+pub(crate) fn plan(deployment: &Owner, context: &Context, plan: &mut Plan) {
+    let Some(owned) = deployment.claim((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
     let mut sets: Vec<Owner> = owned.into_iter().filter_map(Owner::of).collect();
     sets.sort_by_key(|set| created_ms(&set.object));
     let spec = deployment.spec();
-    let found = find_new(deployment, &sets, moment);
+    let found = find_new(deployment, &sets, context);
     let new = match found {
         NewSet::Equal(index) | NewSet::Altered(index) => Some(index),
         NewSet::Missing(_) => None,
@@ -64,7 +64,7 @@ pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
         )
     });
     let is_complete =
-        status::write(deployment, (&sets, new.zip(revision)), alteration.as_deref(), &limits, moment, plan);
+        status::write(deployment, (&sets, new.zip(revision)), alteration.as_deref(), &limits, context, plan);
     // Warn only together with a new status, so that a Deployment at rest writes no events.
     if let Some(message) = alteration
         && !plan.writes.is_empty()
@@ -86,7 +86,7 @@ pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
     };
     if is_paused || sets.iter().any(is_rescaled) {
         scaling::rescale(&mut sizes, new, &limits, recreates);
-    } else if recreates && old().any(|set| size(set).replicas > 0 || has_pods(set, moment)) {
+    } else if recreates && old().any(|set| size(set).replicas > 0 || has_pods(set, context)) {
         sizes.iter_mut().enumerate().filter(|(index, _)| Some(*index) != new).for_each(|(_, size)| size.replicas = 0);
     } else if let Some(new) = new {
         scaling::roll(&mut sizes, new, &limits);
@@ -103,7 +103,7 @@ pub(crate) fn plan(deployment: &Owner, moment: &Moment, plan: &mut Plan) {
 
 /// Finds the new ReplicaSet by its template, or else by its name. Without the second way, a webhook that changes the
 /// template of each ReplicaSet would make the Deployment create ever more of them.
-fn find_new(deployment: &Owner, sets: &[Owner], moment: &Moment) -> NewSet {
+fn find_new(deployment: &Owner, sets: &[Owner], context: &Context) -> NewSet {
     let template = &deployment.spec()["template"];
     let wanted = without_hash(template);
     if let Some(index) = sets.iter().position(|set| without_hash(&set.spec()["template"]) == wanted) {
@@ -116,7 +116,7 @@ fn find_new(deployment: &Owner, sets: &[Owner], moment: &Moment) -> NewSet {
         let name = set_name(deployment, &hash);
         if let Some(index) = sets.iter().position(|set| set.name() == name) {
             return NewSet::Altered(index);
-        } else if moment.view.get(Kind::ReplicaSet, &deployment.key_of(&name)).is_none() {
+        } else if context.view.get(Kind::ReplicaSet, &deployment.key_of(&name)).is_none() {
             return NewSet::Missing(hash);
         }
         attempt += 1;
@@ -153,8 +153,8 @@ fn size(set: &Owner) -> Size {
 }
 
 /// Whether processes of a ReplicaSet may still run.
-fn has_pods(set: &Owner, moment: &Moment) -> bool {
-    set.children(moment.view, Kind::Pod).iter().any(|pod| pod.as_pod().is_some_and(|pod| !pod.is_terminal()))
+fn has_pods(set: &Owner, context: &Context) -> bool {
+    set.children(context.view, Kind::Pod).iter().any(|pod| pod.as_pod().is_some_and(|pod| !pod.is_terminal()))
 }
 
 fn note_size(annotations: &mut BTreeMap<String, String>, limits: &Limits) {
@@ -227,7 +227,7 @@ fn delete_history(mut old: Vec<&Owner>, limit: i64, plan: &mut Plan) {
     old.sort_by_key(|set| number(set, REVISION));
     for set in &old[..old.len().saturating_sub(at_most(limit))] {
         if size(set).replicas == 0 && int(&set.status()["replicas"]) == 0 {
-            plan.writes.push(Write::Delete(Target::unchanged(&set.object), Propagation::Background));
+            plan.writes.push(Write::Delete(ObjectRef::unchanged(&set.object), Propagation::Background));
         }
     }
 }

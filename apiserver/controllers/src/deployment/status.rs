@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::{REVISION, scaling::Limits};
 use crate::{
-    Moment, Plan, Write,
+    Context, Plan, Write,
     conditions::Conditions,
     owner::{Owner, document, int, is_same, time},
 };
@@ -26,7 +26,7 @@ pub(super) fn write(
     (sets, new): (&[Owner], Option<(usize, i64)>),
     alteration: Option<&str>,
     limits: &Limits,
-    moment: &Moment,
+    context: &Context,
     plan: &mut Plan,
 ) -> bool {
     let sum = |part: &str, field: &str| sets.iter().map(|set| int(&set.json[part][field])).sum::<i64>();
@@ -42,7 +42,7 @@ pub(super) fn write(
         "unavailableReplicas": (sum("spec", "replicas") - available).max(0),
     });
 
-    let mut conditions = Conditions::of(deployment.status(), moment.now, Some("lastUpdateTime"));
+    let mut conditions = Conditions::of(deployment.status(), context.now, Some("lastUpdateTime"));
     if available >= limits.min_available() {
         conditions.set("Available", "True", "MinimumReplicasAvailable", "enough pods are available");
     } else {
@@ -55,9 +55,9 @@ pub(super) fn write(
     let has_new_template = new.is_none() && deployment.status()["observedGeneration"] != status["observedGeneration"];
     let has_moved = has_new_revision || has_new_template || has_progressed(deployment.status(), &status);
     let is_only_scaled = new.is_some() && all == updated && !has_new_revision;
-    note_progress(deployment, &name, (is_complete, has_moved, is_only_scaled), &mut conditions, moment, plan);
+    note_progress(deployment, &name, (is_complete, has_moved, is_only_scaled), &mut conditions, context, plan);
 
-    let failures = sets.iter().rev().map(|set| Conditions::of(set.status(), moment.now, None));
+    let failures = sets.iter().rev().map(|set| Conditions::of(set.status(), context.now, None));
     let failure =
         failures.filter(|of_set| of_set.is_true("ReplicaFailure")).map(|it| it.get("ReplicaFailure").clone()).next();
     match failure {
@@ -89,7 +89,7 @@ fn note_progress(
     set: &str,
     (is_complete, has_moved, is_only_scaled): (bool, bool, bool),
     conditions: &mut Conditions,
-    moment: &Moment,
+    context: &Context,
     plan: &mut Plan,
 ) {
     let deadline_s = int(&deployment.spec()["progressDeadlineSeconds"]);
@@ -111,8 +111,8 @@ fn note_progress(
         return;
     }
     // The stored time is rounded down to whole seconds, so add one second.
-    match time(&conditions.get(PROGRESSING)["lastUpdateTime"]).unwrap_or(moment.now).plus_seconds(deadline_s + 1) {
-        due if moment.is_past(due) => {
+    match time(&conditions.get(PROGRESSING)["lastUpdateTime"]).unwrap_or(context.now).plus_seconds(deadline_s + 1) {
+        due if context.is_past(due) => {
             conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{set} has made no progress for {deadline_s} s"));
         }
         due => plan.wake_at(due),

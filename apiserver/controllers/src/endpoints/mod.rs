@@ -16,44 +16,44 @@ use minipod_proto::{Kind, Resource, v1::Pod};
 use serde_json::{Value as Json, json};
 pub(crate) use slices::SERVICE_NAME;
 
-use crate::{Moment, Plan, owner::Owner, pods};
+use crate::{Context, Plan, owner::Owner, pods};
 
 /// Endpoints in the JSON form of an EndpointSlice, grouped by their ports. The key is the list of ports as JSON text.
 type Groups = BTreeMap<String, Vec<Json>>;
 
-pub(crate) fn plan(key: &str, moment: &Moment) -> Plan {
+pub(crate) fn plan(key: &str, context: &Context) -> Plan {
     let mut plan = Plan::default();
-    let stored = moment.view.get(Kind::Endpoints, key).and_then(Owner::of);
-    let Some(service) = moment.view.get(Kind::Service, key).and_then(Owner::of) else {
-        stored.iter().for_each(|stored| slices::delete(stored, moment, &mut plan));
+    let stored = context.view.get(Kind::Endpoints, key).and_then(Owner::of);
+    let Some(service) = context.view.get(Kind::Service, key).and_then(Owner::of) else {
+        stored.iter().for_each(|stored| slices::delete(stored, context, &mut plan));
         stored.iter().filter(|stored| legacy::is_ours(stored)).for_each(|stored| plan.delete(&stored.object));
         return plan;
     };
     if service.is_deleted() {
         return plan;
     }
-    status::write(&service, moment, &mut plan);
+    status::write(&service, context, &mut plan);
     let spec = service.spec();
     let selector = pod_selector(Kind::Service, spec).ok();
     match selector.filter(|selector| !selector.is_everything() && spec["type"] != "ExternalName") {
         Some(selector) => {
             let mut groups = Groups::new();
-            let selected = moment.view.select(Kind::Pod, &service.meta().namespace, &selector);
+            let selected = context.view.select(Kind::Pod, &service.meta().namespace, &selector);
             for (_, pod) in
                 pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && !pod.status().pod_ip.is_empty())
             {
                 groups.entry(ports(spec, pod).to_string()).or_default().push(endpoint(&service, pod));
             }
             legacy::write(&service, stored.as_ref(), &groups, &mut plan);
-            slices::write(&service, &service, groups, moment, &mut plan);
-            stored.iter().for_each(|stored| slices::delete(stored, moment, &mut plan));
+            slices::write(&service, &service, groups, context, &mut plan);
+            stored.iter().for_each(|stored| slices::delete(stored, context, &mut plan));
         }
         None => {
-            slices::delete(&service, moment, &mut plan);
+            slices::delete(&service, context, &mut plan);
             let Some(stored) = stored.filter(|stored| !stored.is_deleted()) else { return plan };
             match legacy::read(&stored).filter(|_| spec["type"] != "ExternalName") {
-                Some(groups) => slices::write(&service, &stored, groups, moment, &mut plan),
-                None => slices::delete(&stored, moment, &mut plan),
+                Some(groups) => slices::write(&service, &stored, groups, context, &mut plan),
+                None => slices::delete(&stored, context, &mut plan),
             }
         }
     }

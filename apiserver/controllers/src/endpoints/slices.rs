@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::Groups;
 use crate::{
-    Moment, Plan, Write,
+    Context, Plan, Write,
     owner::{Owner, document, is_same},
 };
 
@@ -36,19 +36,19 @@ fn manager(owner: &Owner) -> &'static str {
 }
 
 /// The slices that this controller has made for an owner.
-fn stored(owner: &Owner, moment: &Moment) -> Vec<Owner> {
-    let mut stored = owner.children(moment.view, Kind::EndpointSlice);
+fn stored(owner: &Owner, context: &Context) -> Vec<Owner> {
+    let mut stored = owner.children(context.view, Kind::EndpointSlice);
     stored.retain(|slice| slice.meta().labels.get(MANAGED_BY).is_some_and(|its| its == manager(owner)));
     stored.into_iter().filter_map(Owner::of).filter(|slice| !slice.is_deleted()).collect()
 }
 
-pub(super) fn delete(owner: &Owner, moment: &Moment, plan: &mut Plan) {
-    stored(owner, moment).iter().for_each(|slice| plan.delete(&slice.object));
+pub(super) fn delete(owner: &Owner, context: &Context, plan: &mut Plan) {
+    stored(owner, context).iter().for_each(|slice| plan.delete(&slice.object));
 }
 
 /// Makes the slices of `owner` have exactly these endpoints. The owner is the Service, or its Endpoints object.
-pub(super) fn write(service: &Owner, owner: &Owner, groups: Groups, moment: &Moment, plan: &mut Plan) {
-    let mut stored = stored(owner, moment);
+pub(super) fn write(service: &Owner, owner: &Owner, groups: Groups, context: &Context, plan: &mut Plan) {
+    let mut stored = stored(owner, context);
     let mut wanted: Vec<(Option<Owner>, Json, Vec<Json>)> = Vec::new();
     for (ports, endpoints) in groups {
         let (ports, first): (Json, _) = (serde_json::from_str(&ports).unwrap_or_default(), wanted.len());

@@ -12,7 +12,7 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Conditions, Held, Moment, Plan, Write,
+    Conditions, Context, Plan, SharedObject, Write,
     exposure::{self, Exposure, Place},
     owner::{Owner, is_same, letters},
 };
@@ -45,15 +45,15 @@ struct Outcome<'a> {
     gaps: Vec<String>,
 }
 
-pub(super) fn write(service: &Owner, moment: &Moment, plan: &mut Plan) {
+pub(super) fn write(service: &Owner, context: &Context, plan: &mut Plan) {
     let mut exposure = Exposure::with_spec(&service.object, service.spec());
-    let is_on = exposure::is_balancer_on(moment.view);
+    let is_on = exposure::is_balancer_on(context.view);
     let is_classless_balancer = exposure.places.contains(&Place::Nodes);
     exposure.places.retain(|place| is_on || *place != Place::Nodes);
     let is_exposed = !exposure.places.is_empty() || !exposure.node_ports.is_empty();
-    let held: Vec<Held> = if is_exposed { moment.view.list(Kind::Node, "") } else { Vec::new() };
+    let held: Vec<SharedObject> = if is_exposed { context.view.list(Kind::Node, "") } else { Vec::new() };
     let nodes: Vec<&Node> = held.iter().filter_map(|node| node.as_node()).collect();
-    let outcome = judge(&exposure, &exposure::rivals(moment.view, &exposure), &nodes);
+    let outcome = judge(&exposure, &exposure::rivals(context.view, &exposure), &nodes);
 
     let mut status = service.status().clone();
     let mut listed = service.meta().annotations.get(LISTED).cloned();
@@ -67,7 +67,7 @@ pub(super) fn write(service: &Owner, moment: &Moment, plan: &mut Plan) {
         let mut ingress: Vec<Json> = outcome.addresses.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect();
         if stored.is_empty()
             && !ingress.is_empty()
-            && let Some(end) = end_of_objections(&exposure, moment)
+            && let Some(end) = end_of_objections(&exposure, context)
         {
             ingress.clear();
             plan.wake_at(end);
@@ -75,7 +75,7 @@ pub(super) fn write(service: &Owner, moment: &Moment, plan: &mut Plan) {
         listed = (!ingress.is_empty()).then(|| hash(&ingress));
         status["loadBalancer"] = json!({"ingress": ingress});
     }
-    status["conditions"] = conditions(service, &outcome, moment, plan);
+    status["conditions"] = conditions(service, &outcome, context, plan);
     if !is_same(service.status(), &status) || listed.as_ref() != service.meta().annotations.get(LISTED) {
         let mut object = service.with(|json| json["status"] = status);
         if let Some(meta) = object.meta_mut() {
@@ -98,11 +98,11 @@ fn are_of_nodes(ingress: &[Json], nodes: &[&Node]) -> bool {
 }
 
 /// The time until which nodes may still refuse the newest port of a LoadBalancer; `None` if that time has passed.
-fn end_of_objections(exposure: &Exposure, moment: &Moment) -> Option<Time> {
+fn end_of_objections(exposure: &Exposure, context: &Context) -> Option<Time> {
     let asked_ms =
         exposure.ports.iter().map(|port| exposure.since_ms(port)).max()?.max(exposure.since_ms(&Place::Nodes));
     // The clock of another API server may be ahead.
-    let is_recent = asked_ms.abs_diff(moment.now.unix_ms()) < OBJECTION_MS.unsigned_abs();
+    let is_recent = asked_ms.abs_diff(context.now.unix_ms()) < OBJECTION_MS.unsigned_abs();
     is_recent.then(|| Time::from_unix_ms(asked_ms + OBJECTION_MS))
 }
 
@@ -154,8 +154,8 @@ fn judge<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Ou
 }
 
 /// The Service's conditions. Plans an event when the conflicts have changed.
-fn conditions(service: &Owner, outcome: &Outcome, moment: &Moment, plan: &mut Plan) -> Json {
-    let mut conditions = Conditions::of(service.status(), moment.now, None);
+fn conditions(service: &Owner, outcome: &Outcome, context: &Context, plan: &mut Plan) -> Json {
+    let mut conditions = Conditions::of(service.status(), context.now, None);
     let all: Vec<&str> = outcome.lost.iter().chain(&outcome.gaps).map(String::as_str).collect();
     if all.is_empty() {
         conditions.remove(CONFLICT);

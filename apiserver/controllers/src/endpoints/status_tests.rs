@@ -38,7 +38,7 @@ fn status(cluster: &Cluster, name: &str) -> String {
 }
 
 fn refuse(cluster: &mut Cluster, node: &str, request: &str, address: &str) {
-    let nodes = cluster.moment().view.list(Kind::Node, "");
+    let nodes = cluster.context().view.list(Kind::Node, "");
     let mut node = nodes.iter().find(|it| it.meta().name == node).and_then(|it| it.as_node()).expect("a node").clone();
     let refused = RefusedPort {
         service: "default/web".into(),
@@ -65,7 +65,7 @@ fn the_younger_service_waits_until_the_port_is_free() {
         let lost = format!("the Service does not get TCP/80 at {place}: service default/shop has asked for it first");
         assert_eq!(status(&cluster, "blog"), format!("PortTaken {lost}"));
         assert_eq!([status(&cluster, "shop"), status(&cluster, "udp")], [listed; 2]);
-        let plan = crate::plan(&Task::Control(Kind::Service, "default/blog".into()), &cluster.moment());
+        let plan = crate::plan(&Task::Control(Kind::Service, "default/blog".into()), &cluster.context());
         assert!(plan.warning.is_none(), "an event is not repeated");
         assert_eq!(status(cluster.delete("Service shop"), "blog"), listed);
     }
@@ -109,7 +109,7 @@ fn the_status_of_another_controller_stays() {
     add(&mut cluster, "own", &BALANCER.replace("80", "81"));
     assert_eq!(status(cluster.patch("Service web", foreign), "web"), "203.0.113.7");
     let route = |cluster: &Cluster| {
-        let route = network::route("default/web", &[], cluster.moment().view).expect("a route");
+        let route = network::route("default/web", &[], cluster.context().view).expect("a route");
         (route.is_load_balancer, route.external_ips.join(" "))
     };
     assert_eq!(route(&cluster), (true, String::new()));
@@ -128,7 +128,7 @@ fn the_own_list_follows_the_nodes() {
     let old = "{metadata: {annotations: {minipod.dev/listed-nodes: null}}, \
         status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ipMode: VIP}, {ip: 192.0.2.3, ipMode: VIP}]}}}";
     assert_eq!(status(cluster.patch("Service web", old), "web"), "192.0.2.1 192.0.2.2");
-    let moved = cluster.moment().view.list(Kind::Node, "").into_iter().map(|node| {
+    let moved = cluster.context().view.list(Kind::Node, "").into_iter().map(|node| {
         let mut node = node.as_node().expect("a node").clone();
         node.status_mut().addresses[0].address.push('0');
         Write::Status(node.into())

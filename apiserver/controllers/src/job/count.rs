@@ -22,7 +22,7 @@ use super::{
     verdict::{self, Action},
 };
 use crate::{
-    Change, Held, Moment, Plan,
+    Change, Context, Plan, SharedObject,
     conditions::Conditions,
     owner::{Owner, count, int},
     pods,
@@ -89,7 +89,13 @@ pub(super) fn waits_for_stop(job: &Owner) -> bool {
 
 impl<'a> Tally<'a> {
     /// Counts the pods, and plans to remove the finalizer from each pod whose result is stored in the Job's status.
-    pub fn of(job: &'a Owner, owned: &'a [Held], conditions: &Conditions, moment: &Moment, plan: &mut Plan) -> Self {
+    pub fn of(
+        job: &'a Owner,
+        owned: &'a [SharedObject],
+        conditions: &Conditions,
+        context: &Context,
+        plan: &mut Plan,
+    ) -> Self {
         let (spec, status) = (job.spec(), job.status());
         let tracked: BTreeSet<&str> = owned.iter().filter(|pod| is_tracked(pod)).map(|pod| &*pod.meta().uid).collect();
         let stored = |field: &str| indexes::parse(text(&status[field]), int(&spec["completions"]));
@@ -125,7 +131,7 @@ impl<'a> Tally<'a> {
             } else if has_succeeded && !is_listed && !pod.is_terminal() {
                 true
             } else if is_failed || is_listed || has_failed {
-                let is_ignored = tally.note_failure(job, pod, index.filter(|_| !has_failed), moment);
+                let is_ignored = tally.note_failure(job, pod, index.filter(|_| !has_failed), context);
                 // Keep the newest pod of an index. Only this pod has the failure count of its index, until its
                 // replacement carries the count in an annotation.
                 let is_needed = index.is_some_and(|index| {
@@ -147,8 +153,8 @@ impl<'a> Tally<'a> {
 
     /// Applies the Job's `podFailurePolicy` and `backoffLimitPerIndex` to a failed pod. Returns true if the policy
     /// ignores the failure.
-    fn note_failure(&mut self, job: &Owner, pod: &Pod, index: Option<i64>, moment: &Moment) -> bool {
-        let complete = moment.view.get(Kind::Pod, &pod.key());
+    fn note_failure(&mut self, job: &Owner, pod: &Pod, index: Option<i64>, context: &Context) -> bool {
+        let complete = context.view.get(Kind::Pod, &pod.key());
         let complete = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod);
         let (action, message) = verdict::action(&job.spec()["podFailurePolicy"], complete);
         if action == Action::FailJob {

@@ -15,7 +15,7 @@ use minipod_proto::{Kind, v1::Time};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Change, Held, Moment, Plan, Propagation, Target, Write,
+    Change, Context, ObjectRef, Plan, Propagation, SharedObject, Write,
     conditions::Conditions,
     owner::{Owner, count, time},
     pods::{self, is_ready},
@@ -33,27 +33,27 @@ pub(crate) fn end(status: &Json) -> Option<(bool, Time)> {
     Some((last["type"] == SUCCESS.1, time(&last["lastTransitionTime"]).unwrap_or_default()))
 }
 
-pub(crate) fn plan(job: &Owner, moment: &Moment, plan: &mut Plan) {
+pub(crate) fn plan(job: &Owner, context: &Context, plan: &mut Plan) {
     if let Some((_, ended)) = end(job.status()) {
-        return clean_up(job, ended, moment, plan);
+        return clean_up(job, ended, context, plan);
     }
     if !matches!(text(&job.spec()["managedBy"]), "" | "kubernetes.io/job-controller") {
         return;
     }
-    let Some(owned) = job.claim((moment.view, Kind::Pod), |_| true, plan) else { return };
-    let mut conditions = Conditions::of(job.status(), moment.now, Some("lastProbeTime"));
-    let tally = Tally::of(job, &owned, &conditions, moment, plan);
+    let Some(owned) = job.claim((context.view, Kind::Pod), |_| true, plan) else { return };
+    let mut conditions = Conditions::of(job.status(), context.now, Some("lastProbeTime"));
+    let tally = Tally::of(job, &owned, &conditions, context, plan);
     let is_suspended = job.spec()["suspend"] == true;
     let is_resumed = !is_suspended && conditions.is_true("Suspended");
-    let start = time(&job.status()["startTime"]).filter(|_| !is_resumed).or((!is_suspended).then_some(moment.now));
+    let start = time(&job.status()["startTime"]).filter(|_| !is_resumed).or((!is_suspended).then_some(context.now));
 
     if !conditions.is_true(SUCCESS.0) && !conditions.is_true(FAILURE.0) {
         if let Some((kind, reason, message)) =
-            verdict::decide(job, &tally, start.filter(|_| !is_suspended), moment, plan)
+            verdict::decide(job, &tally, start.filter(|_| !is_suspended), context, plan)
         {
             conditions.set(kind, "True", reason, &message);
         } else if !job.is_deleted() {
-            pending::adjust(job, &owned, &tally, moment, plan);
+            pending::adjust(job, &owned, &tally, context, plan);
             if is_suspended {
                 conditions.set("Suspended", "True", "JobSuspended", "the job is suspended");
             } else if is_resumed {
@@ -68,14 +68,14 @@ pub(crate) fn plan(job: &Owner, moment: &Moment, plan: &mut Plan) {
     status["active"] = tally.active.len().into();
     status["ready"] = count(tally.active.iter().filter(|(_, pod)| is_ready(pod))).into();
     status["startTime"] = json!(start);
-    status["completionTime"] = json!(conditions.is_true(SUCCESS.1).then_some(moment.now));
+    status["completionTime"] = json!(conditions.is_true(SUCCESS.1).then_some(context.now));
     status["conditions"] = conditions.into_json();
     job.set_status(status, plan);
 }
 
 /// Deletes the active pods of a Job whose result is decided. When all pods are counted and have stopped, this sets the
 /// final condition.
-fn finish(owned: &[Held], tally: &Tally, conditions: &mut Conditions, plan: &mut Plan) {
+fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, plan: &mut Plan) {
     let (target, last) = if conditions.is_true(FAILURE.0) { FAILURE } else { SUCCESS };
     plan.delete_pods(tally.active.iter().map(|(pod, _)| *pod), "the job has its result");
     if tally.is_settled() && pods::pods(owned).all(|(_, pod)| pod.is_terminal()) {
@@ -89,14 +89,14 @@ fn finish(owned: &[Held], tally: &Tally, conditions: &mut Conditions, plan: &mut
 }
 
 /// Removes the finalizer from the pods of an ended Job, and deletes the Job after its `ttlSecondsAfterFinished`.
-fn clean_up(job: &Owner, ended: Time, moment: &Moment, plan: &mut Plan) {
-    for pod in job.children(moment.view, Kind::Pod).iter().filter(|pod| count::is_tracked(pod)) {
+fn clean_up(job: &Owner, ended: Time, context: &Context, plan: &mut Plan) {
+    for pod in job.children(context.view, Kind::Pod).iter().filter(|pod| count::is_tracked(pod)) {
         plan.change(pod, Change::RemoveFinalizer(TRACKING));
     }
     match job.spec()["ttlSecondsAfterFinished"].as_i64().map(|seconds| ended.plus_seconds(seconds)) {
-        Some(due) if !moment.is_past(due) => plan.wake_at(due),
+        Some(due) if !context.is_past(due) => plan.wake_at(due),
         Some(_) if !job.is_deleted() => {
-            plan.writes.push(Write::Delete(Target::unchanged(&job.object), Propagation::Foreground));
+            plan.writes.push(Write::Delete(ObjectRef::unchanged(&job.object), Propagation::Foreground));
         }
         _ => {}
     }

@@ -9,7 +9,7 @@ use minipod_proto::{
 
 use super::count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, waits_for_stop};
 use crate::{
-    Change, Held, Moment, Plan,
+    Change, Context, Plan, SharedObject,
     owner::{Owner, at_most, count, created_ms, int, letters, name_with},
     pods::{self, BURST},
 };
@@ -18,7 +18,7 @@ use crate::{
 const PAUSE_S: (i64, i64) = (10, 600);
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
-pub(super) fn adjust(job: &Owner, owned: &[Held], tally: &Tally, moment: &Moment, plan: &mut Plan) {
+pub(super) fn adjust(job: &Owner, owned: &[SharedObject], tally: &Tally, context: &Context, plan: &mut Plan) {
     let spec = job.spec();
     let (parallelism, active) =
         (if spec["suspend"] == true { 0 } else { int(&spec["parallelism"]) }, count(&tally.active));
@@ -38,10 +38,10 @@ pub(super) fn adjust(job: &Owner, owned: &[Held], tally: &Tally, moment: &Moment
     let Some(mut model) = pods::from_template(job, &spec["template"]).filter(|_| room > 0) else { return };
     model.meta_mut().finalizers.push(TRACKING.to_owned());
     let has_limit_per_index = !spec["backoffLimitPerIndex"].is_null();
-    if !has_limit_per_index && pauses(failures_in_a_row(owned, moment), moment, plan) {
+    if !has_limit_per_index && pauses(failures_in_a_row(owned, context), context, plan) {
         return;
     }
-    let is_free = |name: &String| moment.view.get(Kind::Pod, &job.key_of(name)).is_none();
+    let is_free = |name: &String| context.view.get(Kind::Pod, &job.key_of(name)).is_none();
     // The names are derived from the Job's state. So if two controllers briefly run together, both try to create the
     // same pod, and no duplicate arises.
     let names = |index: Option<i64>, first: i64| {
@@ -67,7 +67,7 @@ pub(super) fn adjust(job: &Owner, owned: &[Held], tally: &Tally, moment: &Moment
         };
         for index in (0..int(&spec["completions"])).filter(is_open).take(room) {
             let failures = tally.index_failures.get(&index).copied().unwrap_or(0);
-            if !pauses(last_ends.get(&Some(index)).map(|pod| (failures, ended(pod, moment))), moment, plan) {
+            if !pauses(last_ends.get(&Some(index)).map(|pod| (failures, ended(pod, context))), context, plan) {
                 let pod = names(Some(index), 0).next().map(|name| named(&model, name));
                 new.extend(pod.map(|pod| with_index(pod, job, index, has_limit_per_index.then_some(failures))));
             }
@@ -89,32 +89,32 @@ fn surplus<'a>(job: &Owner, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
 }
 
 /// The time at which a pod's last container ended, or else the pod's creation time.
-fn ended(pod: &Pod, moment: &Moment) -> Time {
-    let complete = moment.view.get(Kind::Pod, &pod.key());
+fn ended(pod: &Pod, context: &Context) -> Time {
+    let complete = context.view.get(Kind::Pod, &pod.key());
     let status = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod).status();
     let containers = status.container_statuses.iter().chain(&status.init_container_statuses);
     let ends = containers.filter_map(|container| container.state.as_ref()?.terminated.as_ref()?.finished_at);
     // The node's clock may be ahead. Ignore times that would delay the Job by more than the shortest pause.
-    let ends = ends.filter(|end| moment.is_past(end.plus_seconds(-PAUSE_S.0)));
+    let ends = ends.filter(|end| context.is_past(end.plus_seconds(-PAUSE_S.0)));
     ends.chain(pod.meta().creation_timestamp).max_by_key(Time::unix_ms).unwrap_or_default()
 }
 
 /// The number of failed pods that were created after the newest succeeded pod, and the end time of the newest failed
 /// pod. `None` if there are no such pods.
-fn failures_in_a_row(owned: &[Held], moment: &Moment) -> Option<(i64, Time)> {
+fn failures_in_a_row(owned: &[SharedObject], context: &Context) -> Option<(i64, Time)> {
     let with = |phase: Phase| pods::pods(owned).filter(move |(_, pod)| pod.phase() == phase);
     let since = with(Phase::Succeeded).map(|(pod, _)| created_ms(pod)).max();
     let failed: Vec<_> = with(Phase::Failed).filter(|(pod, _)| Some(created_ms(pod)) > since).collect();
     let (_, last) = failed.iter().max_by_key(|(pod, _)| created_ms(pod))?;
-    Some((count(&failed), ended(last, moment)))
+    Some((count(&failed), ended(last, context)))
 }
 
 /// Whether the pause after failures still lasts. If so, this asks for a new plan at the end of the pause. `failures`
 /// has their number, and the time of the last failure.
-fn pauses(failures: Option<(i64, Time)>, moment: &Moment, plan: &mut Plan) -> bool {
+fn pauses(failures: Option<(i64, Time)>, context: &Context, plan: &mut Plan) -> bool {
     let failures = failures.filter(|(count, _)| *count > 0);
     let due = failures.map(|(count, last)| last.plus_seconds((PAUSE_S.0 << (count - 1).min(10)).min(PAUSE_S.1)));
-    due.filter(|due| !moment.is_past(*due)).map(|due| plan.wake_at(due)).is_some()
+    due.filter(|due| !context.is_past(*due)).map(|due| plan.wake_at(due)).is_some()
 }
 
 fn named(model: &Pod, name: String) -> Pod {

@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 use super::{FAILURE, SUCCESS, count::Tally, indexes};
 use crate::{
-    Moment, Plan,
+    Context, Plan,
     owner::{Owner, count, int},
 };
 
@@ -58,26 +58,26 @@ pub(super) fn decide(
     job: &Owner,
     tally: &Tally,
     running: Option<Time>,
-    moment: &Moment,
+    context: &Context,
     plan: &mut Plan,
 ) -> Option<(&'static str, &'static str, String)> {
     let spec = job.spec();
     let (limit, failed, succeeded) = (int(&spec["backoffLimit"]), tally.failed.total(), tally.successes());
     let deadline =
         running.zip(spec["activeDeadlineSeconds"].as_i64()).map(|(start, seconds)| start.plus_seconds(seconds));
-    deadline.into_iter().filter(|due| !moment.is_past(*due)).for_each(|due| plan.wake_at(due));
+    deadline.into_iter().filter(|due| !context.is_past(*due)).for_each(|due| plan.wake_at(due));
     let (completions, failed_indexes) = (spec["completions"].as_i64(), count(&tally.failed_indexes));
     let fails = |reason, message| Some((FAILURE.0, reason, message));
     if let Some(message) = &tally.fatal {
         fails("PodFailurePolicy", message.clone())
     } else if failed > limit {
         fails("BackoffLimitExceeded", format!("{failed} pods have failed, and backoffLimit is {limit}"))
-    } else if let Some(restarts) = restarts(job, tally, moment).filter(|restarts| *restarts >= limit.max(1)) {
+    } else if let Some(restarts) = restarts(job, tally, context).filter(|restarts| *restarts >= limit.max(1)) {
         fails(
             "BackoffLimitExceeded",
             format!("containers have restarted {restarts} times, and backoffLimit is {limit}"),
         )
-    } else if deadline.is_some_and(|due| moment.is_past(due)) {
+    } else if deadline.is_some_and(|due| context.is_past(due)) {
         fails(
             "DeadlineExceeded",
             format!("the job has run for its {} activeDeadlineSeconds", spec["activeDeadlineSeconds"]),
@@ -96,12 +96,12 @@ pub(super) fn decide(
 }
 
 /// The total number of restarts of the active pods' containers; `None` unless the `restartPolicy` is `OnFailure`.
-fn restarts(job: &Owner, tally: &Tally, moment: &Moment) -> Option<i64> {
+fn restarts(job: &Owner, tally: &Tally, context: &Context) -> Option<i64> {
     let of_pod = |pod: &Pod| {
         let all = pod.status().container_statuses.iter().chain(&pod.status().init_container_statuses);
         all.map(|container| i64::from(container.restart_count)).sum::<i64>()
     };
-    let complete = tally.active.iter().filter_map(|(pod, _)| moment.view.get(Kind::Pod, &pod.key()));
+    let complete = tally.active.iter().filter_map(|(pod, _)| context.view.get(Kind::Pod, &pod.key()));
     let restarts = job.spec()["template"]["spec"]["restartPolicy"] == "OnFailure";
     restarts.then(|| complete.filter_map(|pod| pod.as_pod().map(of_pod)).sum())
 }

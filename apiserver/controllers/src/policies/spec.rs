@@ -12,12 +12,12 @@ use serde_json::Value as Json;
 
 use super::groups::{Namespaces, Peer, Query};
 use crate::{
-    Held,
+    SharedObject,
     owner::{Owner, int},
 };
 
 /// The policy for the nodes. `group` gives the id of the group for a query.
-pub(super) fn read(stored: Held, group: &mut dyn FnMut(Query) -> u64) -> Option<SelectingPolicy> {
+pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) -> Option<SelectingPolicy> {
     let key = stored.key();
     let policy = Owner::of(stored)?;
     let spec = policy.spec();

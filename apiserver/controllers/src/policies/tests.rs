@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::{
-    Held,
+    SharedObject,
     fake::{Objects, Stored},
 };
 
@@ -32,7 +32,7 @@ impl Cluster {
             json["metadata"]["namespace"] = namespace.into();
             json["metadata"]["name"] = name.into();
             let object = Object::from_json(kind, json).expect("an object");
-            self.objects.0.insert((kind, key.to_owned()), Held(Arc::new(Stored(object))));
+            self.objects.0.insert((kind, key.to_owned()), SharedObject(Arc::new(Stored(object))));
         }
         self.resolver.refresh(kind, key, &self.objects);
         let changes = self.resolver.take_changes();

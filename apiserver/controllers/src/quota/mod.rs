@@ -23,7 +23,7 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Moment, Plan, View,
+    Context, Plan, View,
     owner::{Owner, count},
     sums::saturated,
 };
@@ -159,9 +159,9 @@ fn counted(spec: &Json, namespace: &str, view: &dyn View) -> Json {
     json!({"hard": spec["hard"], "used": used.into_iter().map(|(name, sum)| (name, sum.to_string())).collect::<Json>()})
 }
 
-pub(crate) fn plan(quota: &Owner, moment: &Moment, plan: &mut Plan) {
-    quota.set_status(counted(quota.spec(), &quota.meta().namespace, moment.view), plan);
-    plan.wake_at(moment.now.plus_seconds(RECOUNT_S));
+pub(crate) fn plan(quota: &Owner, context: &Context, plan: &mut Plan) {
+    quota.set_status(counted(quota.spec(), &quota.meta().namespace, context.view), plan);
+    plan.wake_at(context.now.plus_seconds(RECOUNT_S));
 }
 
 /// The status of a quota after the change of an object from `old` to `new`. `None` if the change does not raise any

@@ -13,7 +13,7 @@ fn object(kind: Kind, spec: &str) -> Object {
 
 /// The amounts that are used after the creation of `new` in an empty namespace.
 fn used(quota: &Object, new: &Object) -> String {
-    match charge(quota, (None, new), Cluster::default().moment().view) {
+    match charge(quota, (None, new), Cluster::default().context().view) {
         Ok(Some(status)) => status["used"].to_string().replace('"', ""),
         Ok(None) => "nothing".to_owned(),
         Err(why) => why.split(':').take(3).collect::<Vec<_>>().join(":"),

@@ -3,21 +3,21 @@
 use std::borrow::Cow;
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_controllers::{Held, View, limits, quota};
+use minipod_controllers::{SharedObject, View, limits, quota};
 use minipod_proto::{Kind, v1::Object};
 
 use super::{Registry, Verdict, admission, documents, namespace::DEFAULT_NAMESPACE};
 
 impl Registry {
     /// The objects of a kind in the namespace of `object`, which need not have its defaults yet.
-    fn beside(&self, object: &Object, kind: Kind) -> Vec<Held> {
+    fn beside(&self, object: &Object, kind: Kind) -> Vec<SharedObject> {
         let namespace = Some(object.meta().namespace.as_str()).filter(|name| !name.is_empty());
         let is_namespaced = object.kind_of().is_some_and(|kind| kind.namespaced() && kind != Kind::Custom);
         if is_namespaced { View::list(&*self.cache, kind, namespace.unwrap_or(DEFAULT_NAMESPACE)) } else { Vec::new() }
     }
 
     pub(super) fn apply_limit_ranges(&self, object: &mut Object) -> Result<(), ApiError> {
-        let ranges: Vec<_> = self.beside(object, Kind::LimitRange).iter().map(|range| range.to_json()).collect();
+        let ranges = self.beside(object, Kind::LimitRange);
         if ranges.is_empty() {
             return Ok(());
         }
