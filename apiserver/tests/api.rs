@@ -1,7 +1,6 @@
 //! Tests of the API server with a real etcd: requests for objects, bindings of pods to nodes, and their errors.
 
 mod deletions;
-mod support;
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,8 +14,10 @@ use minipod_proto::v1::{
     PriorityClass, ReportUnschedulableRequest, UpdateRequest, WatchEvent, bind_batch_request::Item, bind_result::Code,
     report_unschedulable_request, watch_event::Type,
 };
-use support::*;
 use tonic::{Code as Grpc, Status, Streaming};
+
+use crate::support;
+use crate::support::*;
 
 fn item(pod: &Pod, node: &str) -> Item {
     let meta = pod.metadata.clone().unwrap_or_default();

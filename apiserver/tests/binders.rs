@@ -2,8 +2,6 @@
 //! no revision may a pod be bound twice or a node be overcommitted. A *ledger* is the store's record of a node's
 //! resources and their use.
 
-mod support;
-
 use std::collections::{BTreeMap, HashMap};
 
 use minipod_apiserver_storage::{
@@ -16,7 +14,8 @@ use minipod_proto::{
     v1::{BindBatchRequest, Object, Pod, bind_batch_request::Item, bind_result::Code},
 };
 use prost::Message;
-use support::*;
+
+use crate::support::*;
 
 const PODS: usize = 2_000;
 const NODES: usize = 50;

@@ -1,8 +1,6 @@
 //! Tests of PersistentVolumeClaims, with a real etcd. A claim's data lies on one node, so all its pods must be bound
 //! there, whichever nodes the schedulers propose. A deleted claim must disappear only when no pod uses it.
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
@@ -16,8 +14,9 @@ use minipod_proto::{
         bind_result::Code,
     },
 };
-use support::*;
 use tonic::Code as Grpc;
+
+use crate::support::*;
 
 const NODES: usize = 4;
 const CLAIMS: usize = 12;

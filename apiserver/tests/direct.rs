@@ -2,13 +2,12 @@
 //! behave the same, so this test sends the same random transactions to two stores, one of them through a client, and
 //! compares the results.
 
-mod support;
-
 use std::path::Path;
 
 use minipod_apiserver_storage::{self as storage, Guard, Outcome, Part, Storage, StoreError, Write};
 use minipod_store::service::{Config, Store};
-use support::TestRng;
+
+use crate::support::TestRng;
 
 const ROUNDS: usize = 400;
 const KEYS: usize = 12;

@@ -1,8 +1,7 @@
 //! Evictions, with a real etcd. However many clients evict pods concurrently and through different servers, a
 //! disruption budget must never be exceeded.
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::{
     Resource,
     v1::{
@@ -13,7 +12,6 @@ use minipod_proto::{
     },
 };
 use serde_json::json;
-use support::*;
 use tonic::Code;
 
 const PODS: usize = 12;

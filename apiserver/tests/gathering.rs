@@ -1,15 +1,14 @@
 //! The API server combines the create requests of many callers into one transaction. Each request must still succeed or
 //! fail by itself.
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use minipod_proto::v1::{Namespace, Object, Pod, watch_event::Type};
-use support::*;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
+
+use crate::support::*;
 
 /// Creates a pod for each name, all concurrently, distributed over the servers. Returns the results in the order of the
 /// names.

@@ -1,8 +1,8 @@
 //! Tests of the API server's secure port, which demands TLS and a login: which clients it accepts, and what they may
 //! do.
 
+#[path = "access/mod.rs"]
 mod access;
-mod support;
 
 use std::{
     net::SocketAddr,
@@ -27,10 +27,12 @@ use minipod_proto::{
         objects_client::ObjectsClient,
     },
 };
-use support::{Cluster, create, delete, eventually, get, list, node, pod};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{Code, Status, transport::Channel};
+
+use crate::support;
+use crate::support::{Cluster, create, delete, eventually, get, list, node, pod};
 
 /// A server with a secure port, and its CA.
 struct Secure {

@@ -4,8 +4,6 @@
 //! silent and the lease is over, the server *moves* the pod: it replaces it with a new pod of the same name. Version
 //! 0.1.0 had no leases, so pods that it has stored or that its agents run must not move.
 
-mod support;
-
 use std::time::Duration;
 
 use minipod_apiserver_storage::{Storage, Write, keys};
@@ -16,8 +14,9 @@ use minipod_proto::{
         agent_message::Message, server_message, watch_event::Type,
     },
 };
-use support::*;
 use tokio_stream::StreamExt;
+
+use crate::support::*;
 
 fn movable(name: &str, node: &str) -> Pod {
     let mut pod = pod(name, "1", "1Mi");

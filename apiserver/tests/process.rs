@@ -1,20 +1,19 @@
 //! The API server as a process: its flags, its port file, its exit, and the endpoints for tools.
 
-mod support;
-
 use std::{
     io::{Read, Write},
     net::TcpStream,
     process::{Child, Command, Output, Stdio},
 };
 
-use support::*;
 use tonic::transport::Channel;
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 use tonic_reflection::pb::v1::{
     ServerReflectionRequest, server_reflection_client::ServerReflectionClient,
     server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
 };
+
+use crate::support::*;
 
 /// A running process. Dropping it kills the process, even if the test fails.
 struct Process(Child);

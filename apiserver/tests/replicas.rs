@@ -1,7 +1,5 @@
 //! Three API server processes, each with a replica of the store. The replicas use TLS among each other.
 
-mod support;
-
 use std::{
     collections::BTreeSet,
     path::PathBuf,
@@ -13,11 +11,12 @@ use minipod_proto::v1::{
     Object, StoreStatusRequest, object, objects_client::ObjectsClient, stores_client::StoresClient, watch_event,
 };
 use minipod_store::{certs, members::parse_members};
-use support::{create, eventually, free_port, get, list, pod, watch};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tonic::{Code, transport::Channel};
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
+
+use crate::support::{create, eventually, free_port, get, list, pod, watch};
 
 struct Member {
     name: &'static str,

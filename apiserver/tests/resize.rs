@@ -2,15 +2,13 @@
 //! If the node has room, the API server *grants* it: it allocates the new amounts in the node's *ledger*, the store's
 //! record of used resources. Otherwise the request stays pending.
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::Resource as _;
 use minipod_proto::resize::{DEFERRED, IN_PROGRESS, INFEASIBLE, PENDING};
 use minipod_proto::v1::{
     AgentHello, AgentMessage, BindBatchRequest, Pod, PodCondition, PodStatus, ResizeRequest, ResourceRequirements,
     UpdateRequest, agent_message, bind_batch_request::Item, bind_result::Code, resize_request,
 };
-use support::*;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code as Grpc;

@@ -6,8 +6,6 @@
 //! *conflict key* is a key in the store that bindings under the same rule compare and write, so that only one of two
 //! concurrent bindings succeeds.
 
-mod support;
-
 use std::{
     collections::{BTreeMap, HashSet},
     time::Duration,
@@ -26,13 +24,14 @@ use minipod_proto::{
     },
 };
 use ruled_pods::{away, near, spread};
-use support::*;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     time::Instant,
 };
 use tonic::transport::Channel;
+
+use crate::support::*;
 
 /// An independent implementation of the scheduling rules. It shares no code with the tested one.
 #[path = "../../scheduler/tests/reference/mod.rs"]

@@ -4,8 +4,6 @@
 //! the agent opens to serve one request of a user, such as for logs. A server that does not have the node's session
 //! *relays* such a request to the server that has it.
 
-mod support;
-
 use std::time::Duration;
 
 use minipod_proto::v1::{
@@ -17,10 +15,12 @@ use minipod_proto::v1::{
     pod_access_client::PodAccessClient, relay_frame, relays_client::RelaysClient, routes::Route, server_message,
     tunnel_frame::Frame,
 };
-use support::*;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code as Grpc, Streaming};
+
+use crate::support;
+use crate::support::*;
 
 struct Agent {
     node: String,

@@ -1,7 +1,5 @@
 //! Runs the real program against a fake API server, and checks its output and exit codes.
 
-mod support;
-
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -12,8 +10,9 @@ use minipod_proto::v1::{
     ContainerState, ContainerStateRunning, ContainerStatus, CopyEntry, Event, Node, ObjectReference, Time,
 };
 use minipod_proto::{Kind, Resource};
-use support::*;
 use tonic::Code;
+
+use crate::support::*;
 
 const MANIFEST: &str = "
 apiVersion: v1

@@ -1,12 +1,11 @@
 //! The help, and the completion in a shell.
 
-mod support;
-
 use std::process::Command;
 
 use minipod_client::fake::Fake;
 use minipod_proto::Resource;
-use support::*;
+
+use crate::support::*;
 
 /// Returns the completions that bash offers at the end of a line. Splits the line into words as bash does.
 async fn offered(fake: &Fake, config: &std::path::Path, line: &str) -> String {

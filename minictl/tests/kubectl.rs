@@ -1,7 +1,5 @@
 //! Runs commands that users of kubectl know, against a fake API server.
 
-mod support;
-
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::time::Duration;
 
@@ -12,8 +10,9 @@ use minipod_proto::v1::{
     ObjectReference, Pod, Time, Toleration,
 };
 use minipod_proto::{Kind, Resource};
-use support::*;
 use tonic::Code;
+
+use crate::support::*;
 
 fn started(name: &str, container: &str) -> Pod {
     let mut pod = running(name);

@@ -1,8 +1,6 @@
 //! AppArmor on the real kernel. If the kernel supports it, profiles must confine containers. If not, the agent must
 //! refuse pods that request a profile.
 
-mod support;
-
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -12,7 +10,8 @@ use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{ExecFrame, ExecStart, PodStatus, exec_frame};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
-use support::*;
+
+use crate::support::*;
 
 /// Whether the kernel supports AppArmor. In the machine of `cargo xtask vm-test` it must.
 fn enabled() -> bool {

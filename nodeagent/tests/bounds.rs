@@ -1,10 +1,8 @@
 //! Limits that the agent's flags set for pods, checked in the kernel.
 
-mod support;
-
+use crate::support::*;
 use minipod_podshim::cgroup::Cgroups;
 use minipod_proto::v1::{PodSecurityContext, PodStatus, Sysctl};
-use support::*;
 
 /// Reads a file of a cgroup: the pod's, or that of all pods if `uid` is empty. `v1` names the controller and file of
 /// cgroup version 1, and `v2` the file of version 2.

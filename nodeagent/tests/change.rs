@@ -1,10 +1,8 @@
 //! Running pods that change, or that exceed their deadline.
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::v1::{LogsRequest, Pod, PodStatus};
 use nix::sys::signal::Signal;
-use support::*;
 
 const OTHER_IMAGE: &str = "minipod.local/toolbox";
 

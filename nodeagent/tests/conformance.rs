@@ -2,11 +2,9 @@
 //! with the expected output of their containers. Other test files cover behaviour that one output cannot show: probes,
 //! hooks, restarts and updates.
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::v1::server_message::Message as ToAgent;
 use minipod_proto::v1::{ConfigMap, ObjectMeta, Pod, Secret, SourceGone};
-use support::*;
 
 /// A case of `testdata/conformance.txt`: a pod and the expected output of its container.
 struct Row {

@@ -1,7 +1,5 @@
 //! Copying files to and from running containers, and debug containers.
 
-mod support;
-
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
 use minipod_proto::v1::copy_entry::Kind;
@@ -11,8 +9,9 @@ use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
     AttachStart, CopyEntry, CopyFrame, CopyStart, EphemeralContainer, ExecFrame, Pod, TunnelEnd, exec_frame,
 };
-use support::fake_api::Tunnel;
-use support::*;
+
+use crate::support::fake_api::Tunnel;
+use crate::support::*;
 
 /// Maximum number of bytes that an API server sends before the agent confirms some of them.
 const CREDIT: usize = 256 << 10;

@@ -4,8 +4,6 @@
 //! A failpoint is a named place in the agent's code, such as `before:spawn-shim`. A special build of the agent kills
 //! itself there if the variable `FAILPOINTS` names it.
 
-mod support;
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,7 +11,8 @@ use std::time::{Duration, Instant};
 use minipod_nodeagent::pod::failpoints::FAILPOINTS;
 use minipod_proto::v1::{ExecAction, Lifecycle, LifecycleHandler, PodStatus};
 use nix::sys::signal::Signal;
-use support::*;
+
+use crate::support::*;
 
 /// Builds the agent with failpoints, next to the other programs.
 fn agent_with_failpoints() -> PathBuf {

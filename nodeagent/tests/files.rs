@@ -1,8 +1,7 @@
 //! Files of a pod: host names and resolvers, termination messages, variables from files, volumes with many values, and
 //! directories of the node.
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::server_message::Message as ToAgent;
 use minipod_proto::v1::tunnel_frame::Frame;
@@ -11,7 +10,6 @@ use minipod_proto::v1::{
     HostPathVolumeSource, ObjectMeta, Pod, PodDnsConfig, PodDnsConfigOption, PodStatus, SecurityContext, Volume,
     VolumeMount,
 };
-use support::*;
 
 async fn remove(node: &Node, uids: &[String]) {
     for uid in uids {

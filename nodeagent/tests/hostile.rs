@@ -1,13 +1,12 @@
 //! Pods and images that try to harm the node. The agent and the other pods must keep working.
 
-mod support;
-
 use std::collections::BTreeMap;
 
 use minipod_proto::v1::PodStatus;
 use prost::Message as _;
-use support::liar::{Answer, Liar, MANIFEST, config_of, digest, layer, manifest_of};
-use support::{Node, container, ended, on_a_node, pod, scripts, terminated, waiting_reason};
+
+use crate::support::liar::{Answer, Liar, MANIFEST, config_of, digest, layer, manifest_of};
+use crate::support::{Node, container, ended, on_a_node, pod, scripts, terminated, waiting_reason};
 
 /// Maximum size of a pod's status. The agent must shorten the texts in it that come from the image's config.
 const MAX_STATUS_BYTES: usize = 32 << 10;

@@ -3,8 +3,6 @@
 //!
 //! `Liar` is a fake registry with predefined answers. A supervisor is the process that runs one pod's containers.
 
-mod support;
-
 use std::path::PathBuf;
 
 use minipod_proto::v1::open_stream::Request;
@@ -15,10 +13,11 @@ use minipod_proto::v1::{
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use support::liar::{Answer, Liar};
-use support::port::free_port;
-use support::registry::Registry;
-use support::*;
+
+use crate::support::liar::{Answer, Liar};
+use crate::support::port::free_port;
+use crate::support::registry::Registry;
+use crate::support::*;
 
 const BUSYBOX: &str = "minipod.local/busybox:latest";
 const TOOLBOX: &str = "minipod.local/toolbox:latest";

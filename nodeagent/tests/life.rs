@@ -2,15 +2,13 @@
 //! supervisor (`shim`) is the process that runs one pod's containers, and `pause` is the process that holds the pod's
 //! namespaces, its "sandbox".
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::v1::server_message::Message as ToAgent;
 use minipod_proto::v1::{
     ConfigMap, ContainerRestartRule, ContainerRestartRuleOnExitCodes, EnvVar, EnvVarSource, ObjectMeta, PodStatus,
     Secret, SecretKeySelector,
 };
 use nix::sys::signal::Signal;
-use support::*;
 
 #[test]
 fn the_example_of_four_containers_restarts_only_what_was_killed() {
@@ -513,7 +511,7 @@ mod streams {
     use minipod_proto::v1::tunnel_frame::Frame;
     use minipod_proto::v1::{ImageLoadStart, TunnelEnd};
 
-    use super::support::*;
+    use crate::support::*;
 
     /// Loads the busybox image through a tunnel, under this name.
     pub async fn load(node: &Node, name: &str) {

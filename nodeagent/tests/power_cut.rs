@@ -5,8 +5,6 @@
 //! The test plays the API server. It saves the reported statuses to disk some time before the cut, so at the next boot
 //! the API server knows less than had happened.
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -14,8 +12,9 @@ use std::time::Duration;
 
 use minipod_proto::v1::{Pod, PodStatus};
 use sha2::{Digest as _, Sha256};
-use support::liar::{Answer, Liar, image};
-use support::*;
+
+use crate::support::liar::{Answer, Liar, image};
+use crate::support::*;
 
 /// `xtask/src/vm/machine.rs` waits for this line.
 const CUT: &str = "minipod-vm: cut the power";

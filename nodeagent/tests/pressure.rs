@@ -1,11 +1,9 @@
 //! Eviction: pods that exceed their disk limits, and nodes that run out of memory or disk. The tests check which pods
 //! the agent evicts or refuses, and the messages.
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::v1::{Pod, PodStatus, ResourceRequirements};
 use nix::sys::signal::Signal;
-use support::*;
 
 const FAST_HOUSEKEEPING: &str = "--housekeeping-interval-ms=300";
 

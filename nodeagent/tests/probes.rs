@@ -1,13 +1,11 @@
 //! Probes and lifecycle hooks, with a real agent, supervisor and kernel.
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::v1::{
     ExecAction, GrpcAction, HttpGetAction, HttpHeader, Lifecycle, LifecycleHandler, Pod, PodStatus, Probe, SleepAction,
     TcpSocketAction,
 };
 use nix::sys::signal::Signal;
-use support::*;
 
 fn every_second(probe: Probe) -> Box<Probe> {
     Box::new(Probe { period_seconds: 1, timeout_seconds: 1, success_threshold: 1, failure_threshold: 2, ..probe })

@@ -1,8 +1,6 @@
 //! Pulling images: from Debian's docker-registry, and from test servers that answer wrongly, slowly or not at all. Such
 //! a test server is a `Liar`: it has a predefined `Answer` for each path.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,11 +12,13 @@ use minipod_nodeagent::image::{ImageRecord, ImageStore, Keyring, LoadOptions, St
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{ImagePruneRequest, ObjectMeta, PodStatus, Secret, server_message::Message as ToAgent};
-use support::certificates::{certificates, self_signed};
-use support::liar::{Answer, INDEX, Liar, MANIFEST, config_of, digest, image, layer, manifest_of};
-use support::registry::Registry;
-use support::{Node, container, ended, on_a_node, pod, terminated};
 use tokio::net::TcpSocket;
+
+use crate::support;
+use crate::support::certificates::{certificates, self_signed};
+use crate::support::liar::{Answer, INDEX, Liar, MANIFEST, config_of, digest, image, layer, manifest_of};
+use crate::support::registry::Registry;
+use crate::support::{Node, container, ended, on_a_node, pod, terminated};
 
 fn store(dir: &Path) -> Arc<ImageStore> {
     let options = StoreOptions { durable: false, ..StoreOptions::default() };

@@ -1,12 +1,10 @@
 //! Changing CPU and memory of a running pod. The kernel's limits must follow the pod's spec, and only containers whose
 //! manifest asks for it may restart.
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::resize::IN_PROGRESS;
 use minipod_proto::v1::PodStatus;
 use nix::sys::signal::Signal;
-use support::*;
 
 fn in_progress(status: &PodStatus) -> Option<(&str, &str)> {
     let condition = status.conditions.iter().find(|condition| condition.r#type == IN_PROGRESS)?;

@@ -2,13 +2,12 @@
 //! as by containerd for Kubernetes. A program must find the same environment in both. The code lists each allowed
 //! difference with its reason. Needs Debian's package runc.
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_proto::v1::{Capabilities, PodSecurityContext, SeccompProfile, SecurityContext};
 use serde_json::{Value, json};
-use support::*;
+
+use crate::support::*;
 
 /// Prints everything that a program can find out about its restrictions. Both containers run this with the same shell.
 const PRINT_ENVIRONMENT: &str = r##"

@@ -1,9 +1,7 @@
 //! Restrictions of containers, checked on the real kernel.
 
-mod support;
-
+use crate::support::{Node, container, ended, on_a_node, pod, waiting_reason};
 use minipod_proto::v1::PodStatus;
-use support::{Node, container, ended, on_a_node, pod, waiting_reason};
 
 #[test]
 fn system_calls_are_filtered_as_the_manifest_says() {

@@ -1,11 +1,9 @@
 //! The spare supervisor that an agent starts in advance for the next pod. A supervisor is the process that runs one
 //! pod's containers.
 
-mod support;
-
+use crate::support::*;
 use minipod_podshim::assignment::SPARE;
 use nix::sys::signal::Signal;
-use support::*;
 
 /// The process id of the agent's spare supervisor, if there is one.
 fn spare_of(node: &Node) -> Option<u32> {

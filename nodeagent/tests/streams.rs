@@ -1,8 +1,8 @@
 //! Streams for exec, attach, logs and port forwarding. Each uses a tunnel: a connection that the agent opens to the API
 //! server for one request. The test plays the API server.
 
-mod support;
-
+use crate::support::fake_api::Tunnel;
+use crate::support::*;
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
@@ -11,8 +11,6 @@ use minipod_proto::v1::{
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use support::fake_api::Tunnel;
-use support::*;
 
 fn exec_request(container: &str, command: &[&str], stdin: bool) -> Request {
     let command = command.iter().map(|word| (*word).to_owned()).collect();

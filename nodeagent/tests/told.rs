@@ -1,9 +1,7 @@
 //! Compares details in a pod's status with the kernel's data about its containers.
 
-mod support;
-
+use crate::support::*;
 use minipod_proto::v1::{EmptyDirVolumeSource, Lifecycle, PodSecurityContext, SecurityContext, Volume, VolumeMount};
-use support::*;
 
 /// The numbers in a line of `/proc/PID/status`.
 fn numbers(pid: u32, name: &str) -> Vec<i64> {

@@ -1,9 +1,7 @@
 //! Pods that change, get deleted or lose their supervisor (the process that runs their containers) while the agent
 //! works on them. The tests also check the reported events. `Liar` is a fake registry with predefined answers.
 
-#[path = "trouble/machine.rs"]
 mod machine;
-mod support;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,8 +14,9 @@ use minipod_proto::v1::{
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use support::liar::{Answer, Liar, digest, image};
-use support::*;
+
+use crate::support::liar::{Answer, Liar, digest, image};
+use crate::support::*;
 
 /// A registry with an image whose download takes longer than any test.
 fn endless_registry() -> Liar {

@@ -1,7 +1,5 @@
 //! Pods with their own user ids (`hostUsers: false`) on the real kernel.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -13,7 +11,9 @@ use minipod_proto::v1::{
     AttachStart, ConfigMap, EphemeralContainer, ExecFrame, ExecStart, ObjectMeta, TerminalSize, exec_frame,
 };
 use nix::sys::signal::Signal;
-use support::*;
+
+use crate::support;
+use crate::support::*;
 
 /// The first id of each range that the agent has assigned, by pod.
 fn assigned_ranges(node: &Node) -> BTreeMap<String, u32> {

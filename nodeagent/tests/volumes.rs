@@ -1,8 +1,6 @@
 //! Volumes on the real kernel: directories of the node, subpaths, and the group that owns a volume.
 
-mod support;
-
-use support::{Node, container, ended, on_a_node, pod, terminated};
+use crate::support::{Node, container, ended, on_a_node, pod, terminated};
 
 #[test]
 fn paths_of_the_node_and_parts_of_volumes() {

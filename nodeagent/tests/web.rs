@@ -1,16 +1,15 @@
 //! HTTP probes and hooks: the requests that the agent sends and how it judges the answers. The pods use the node's
 //! network, and the test runs the server.
 
-mod support;
-
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
 use minipod_proto::v1::{ContainerPort, HttpGetAction, HttpHeader, Lifecycle, LifecycleHandler, Pod, PodStatus, Probe};
-use support::certificates::certificates;
-use support::registry::Registry;
-use support::*;
+
+use crate::support::certificates::certificates;
+use crate::support::registry::Registry;
+use crate::support::*;
 
 /// An HTTP server whose answers depend on the path. It records the header of each request.
 struct Server {

@@ -4,8 +4,8 @@
 //! The *core* is the fast part of the scheduler that chooses a node for a pod. The *reference* is a simple, independent
 //! implementation of the same rules.
 
-mod reference;
-
+use crate::reference;
+use crate::reference::{Labels, World};
 use minipod_proto::Resource;
 use minipod_proto::v1::{
     Affinity, Container, ContainerPort, LabelSelector, LabelSelectorRequirement, Node, NodeAffinity, NodeSelector,
@@ -14,7 +14,6 @@ use minipod_proto::v1::{
     WeightedPodAffinityTerm,
 };
 use minipod_scheduler::plan::{Budget, Core, Event, NodeInfo, PodInfo, Profile};
-use reference::{Labels, World};
 
 /// The generator SplitMix64. Every run of the test gets the same numbers.
 pub struct TestRng(u64);

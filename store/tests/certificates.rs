@@ -1,11 +1,8 @@
 //! Tests TLS between members, with real processes that have valid and invalid certificates.
 
-#[path = "processes/server.rs"]
-mod server;
-
+use crate::server::{Server, until};
 use minipod_store::admin::certs;
 use minipod_store::members::{Members, parse_members};
-use server::{Server, until};
 use std::path::Path;
 
 fn members(list: &str) -> Members {

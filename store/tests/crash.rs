@@ -1,17 +1,13 @@
 //! Real processes that are killed, or that start with a damaged or a wrong directory. `MINIPOD_CRASH_ROUNDS=n` changes
 //! the number of kills from the default of 20.
 
-#[path = "processes/server.rs"]
-mod server;
-mod support;
-
+use crate::server::Server;
+use crate::support::rng::Rng;
 use etcd_client::{Client, GetOptions};
-use server::Server;
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use support::rng::Rng;
 
 /// For each key, the last acknowledged value and the last value that was sent.
 type WriteProgress = Arc<Mutex<BTreeMap<String, (u64, u64)>>>;

@@ -18,10 +18,8 @@
 //!   lease. etcd panics.
 //! - Negative start revisions of watches. etcd takes them for very large ones.
 
-mod common;
-
-use common::requests::Requests;
-use common::{Etcd, EtcdApiServer, FullStore, RawClient, WatchCreate, env_number, watch_cancel};
+use crate::common::requests::Requests;
+use crate::common::{Etcd, EtcdApiServer, FullStore, RawClient, WatchCreate, env_number, watch_cancel};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use std::collections::BTreeMap;

@@ -2,9 +2,8 @@
 //! `differential.rs` tests the rest by comparing the store with etcd 3.4. For the cases here, such a comparison is
 //! impossible or too slow.
 
-mod common;
-
-use common::{EtcdApiServer, RawClient, WatchCreate, watch_progress};
+use crate::common;
+use crate::common::{EtcdApiServer, RawClient, WatchCreate, watch_progress};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use minipod_store::machine::Machine;

@@ -1,8 +1,7 @@
 //! Debian's etcdctl (API 3) with this store's etcd API, and snapshots from this store to a real etcd and back.
 
-mod common;
-
-use common::{Etcd, EtcdApiServer, free_port};
+use crate::common;
+use crate::common::{Etcd, EtcdApiServer, free_port};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use minipod_store::mvcc::bolt;

@@ -1,10 +1,7 @@
 //! Debian's etcdctl (API 3) with real processes: one replica and three replicas.
 
-#[path = "processes/server.rs"]
-mod server;
-
+use crate::server::{Server, cluster, until};
 use etcd_client::{Client, TxnOp};
-use server::{Server, cluster, until};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Output, Stdio};
 

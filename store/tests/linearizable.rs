@@ -4,25 +4,20 @@
 //! `MINIPOD_LINEARIZABLE_MINUTES=n` runs the test for longer, and `MINIPOD_LINEARIZABLE_SEED=s` repeats the faults of
 //! one seed. Needs root.
 
-mod faults;
-#[path = "processes/server.rs"]
-mod server;
-mod support;
-
+use crate::faults::clients::{History, Worker};
+use crate::faults::net;
+use crate::faults::register::{self, Op};
+use crate::faults::watches::{self, Event, Scope};
+use crate::server::{Server, until};
+use crate::support::rng::Rng;
 use etcd_client::Client;
-use faults::clients::{History, Worker};
-use faults::net;
-use faults::register::{self, Op};
-use faults::watches::{self, Event, Scope};
 use nix::sys::signal::Signal;
-use server::{Server, until};
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use support::rng::Rng;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {

@@ -5,11 +5,10 @@
 //! `MINIPOD_MODEL_SEEDS` (default 60) is the number of runs. A failure prints its seed, and `MINIPOD_MODEL_SEED`
 //! repeats only that one.
 
-mod common;
-
-use common::env_number;
-use common::model::{Change, Model};
-use common::requests::Requests;
+use crate::common;
+use crate::common::env_number;
+use crate::common::model::{Change, Model};
+use crate::common::requests::Requests;
 use etcd_client::proto::*;
 use minipod_store::etcdapi::check;
 use minipod_store::machine::{Machine, Outcome};

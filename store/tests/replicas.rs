@@ -1,14 +1,11 @@
 //! Three real processes: a leader that dies, and members that join, leave and come back.
 
-#[path = "processes/server.rs"]
-mod server;
-
+use crate::server::{Server, cluster, listed, until};
 use etcd_client::{Client, GetOptions};
 use minipod_store::admin::remote::Remote;
 use minipod_store::admin::restore;
 use minipod_store::service::Cluster;
 use nix::sys::signal::Signal;
-use server::{Server, cluster, listed, until};
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};

@@ -1,11 +1,8 @@
 //! Runs simulated clusters through random faults. A seed repeats them exactly. `MINIPOD_SIM_SEEDS=n` runs more seeds,
 //! and `MINIPOD_SIM_SEED=s` runs only this one.
 
-mod sim;
-mod support;
-
+use crate::sim::world::{Tally, run};
 use minipod_store::replica::InjectedBug;
-use sim::world::{Tally, run};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 

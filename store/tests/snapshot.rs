@@ -1,11 +1,9 @@
 //! Damaged snapshots, and how a replica starts with them.
 
-#[path = "sim/machine.rs"]
-mod machine;
-mod support;
-
+use crate::sim::machine::Chain;
+use crate::support::disk::{Fault, SimDisk};
+use crate::support::rng::Rng;
 use bytes::Bytes;
-use machine::Chain;
 use minipod_store::disk::Disk;
 use minipod_store::machine::{Machine, Member};
 use minipod_store::records::SnapshotMeta;
@@ -16,8 +14,6 @@ use raft::Storage as _;
 use raft::eraftpb::Message;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use support::disk::{Fault, SimDisk};
-use support::rng::Rng;
 
 const DATA: &str = "/data";
 const IDENTITY: Identity = Identity { cluster_id: 5, member_id: 1 };

@@ -1,15 +1,12 @@
 //! Tests `admin::verify`, which checks the data directory of a stopped store. It must notice that files contradict each
 //! other, even if each file has a correct checksum.
 
-#[path = "processes/server.rs"]
-mod server;
-
+use crate::server::Server;
 use minipod_store::disk::{Disk, RealDisk};
 use minipod_store::machine::Machine as _;
 use minipod_store::snapshot::{Snapshots, parse_name};
 use minipod_store::state::{Kind, StateMachine, request_command};
 use minipod_store::wire::put_bytes;
-use server::Server;
 use std::sync::Arc;
 use std::time::Duration;
 

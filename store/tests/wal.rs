@@ -1,15 +1,13 @@
 //! Tests the write-ahead log on a disk that loses, tears and refuses writes. A *segment* is one file of the log, and a
 //! *marker* records in the log that a snapshot is durable.
 
-mod support;
-
+use crate::support::disk::{Fault, SimDisk};
+use crate::support::rng::Rng;
 use minipod_store::disk::Disk;
 use minipod_store::wal::{Identity, Marker, Options, State, Wal, WalError, segment_name};
 use raft::eraftpb::{Entry, HardState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use support::disk::{Fault, SimDisk};
-use support::rng::Rng;
 
 const DIR: &str = "/data/wal";
 const IDENTITY: Identity = Identity { cluster_id: 11, member_id: 7 };

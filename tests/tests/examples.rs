@@ -1,7 +1,5 @@
 //! Runs the examples of `deploy/examples` on a cluster of real processes and checks them in the API and in the kernel.
 
-mod lost_claims;
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 

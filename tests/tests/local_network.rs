@@ -164,7 +164,9 @@ async fn pods_of_two_nodes_meet_behind_dockers_rules() {
     let own = std::env::current_exe().expect("the test's program");
     let mut inner = tokio::process::Command::new("nsenter");
     inner.arg(format!("--net={}", Path::new("/run/netns").join(&machine).display())).arg("--").arg(own);
-    inner.args(["--exact", "pods_of_two_nodes_meet_behind_dockers_rules", "--nocapture"]).env(INSIDE, "1");
+    inner
+        .args(["--exact", "local_network::pods_of_two_nodes_meet_behind_dockers_rules", "--nocapture"])
+        .env(INSIDE, "1");
     let ended = tokio::time::timeout(Duration::from_secs(240), inner.kill_on_drop(true).status()).await;
     let ended = ended.expect("it ends within four minutes").expect("nsenter starts");
     assert!(ended.success(), "behind the rules: {ended}");

@@ -4,8 +4,6 @@
 //! A *rotation* makes a new key and encrypts all Secrets with it. The tests *plant* a known value in Secrets, and then
 //! search files and logs for it as plain text.
 
-mod support;
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -15,7 +13,8 @@ use minipod_proto::v1::Secret;
 use minipod_tests::cluster::{Cluster, bin_dir, pod, text};
 use minipod_tests::port::free_port;
 use minipod_tests::wait;
-use support::{Process, Server, planted, start_etcd, temporary, until};
+
+use crate::support::{Process, Server, planted, start_etcd, temporary, until};
 
 const ROTATE: [&str; 2] = ["secrets", "rotate-key"];
 const NOWHERE: [&str; 0] = [];

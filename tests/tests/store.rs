@@ -1,8 +1,6 @@
 //! Maintenance of a control plane's store, with real processes on loopback: `minictl store`, etcdctl, a full store, and
 //! moving the objects to an etcd and back.
 
-mod support;
-
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output, Stdio};
@@ -10,8 +8,9 @@ use std::process::{Command, Output, Stdio};
 use minipod_tests::cluster::{bin_dir, text};
 use minipod_tests::port::free_port;
 use serde_json::Value;
-use support::{Server, start_etcd, temporary, until};
 use tempfile::TempDir;
+
+use crate::support::{Server, start_etcd, temporary, until};
 
 /// The defaults, 2 s and 5 s, are too short for a busy machine.
 const ETCDCTL_TIMEOUTS: [&str; 2] = ["--dial-timeout=30s", "--command-timeout=60s"];

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::{kubernetes::User, object, reviews};
 use crate::{
-    Secure,
+    identity::Secure,
     support::{self, eventually},
 };
 

@@ -22,7 +22,7 @@ use tonic::{Code, Streaming, transport::Channel};
 
 use super::{binding, kubernetes::User, object, refused};
 use crate::{
-    Secure,
+    identity::Secure,
     support::{eventually, node, register},
 };
 

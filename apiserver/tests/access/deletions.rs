@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{kubernetes::User, object, refused, reviews};
 use crate::{
-    Secure,
+    identity::Secure,
     support::{self, eventually},
 };
 

@@ -9,7 +9,7 @@ use tonic::{body::Body, codegen::http};
 use tower::ServiceExt;
 
 use super::{binding, object};
-use crate::Secure;
+use crate::identity::Secure;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const JSON: &str = "application/json";

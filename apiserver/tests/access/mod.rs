@@ -23,7 +23,7 @@ use minipod_proto::{
     v1::{CreateTokenRequest, Document, Object},
 };
 
-use crate::Secure;
+use crate::identity::Secure;
 
 impl Secure {
     fn options(&self, name: &str, group: &str) -> Options {

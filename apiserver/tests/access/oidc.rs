@@ -27,7 +27,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{binding, refused, reviews};
 use crate::{
-    Secure,
+    identity::Secure,
     support::{TestRng, eventually},
 };
 

@@ -8,7 +8,7 @@ use tonic::{body::Body, codegen::http};
 use tower::ServiceExt;
 
 use super::binding;
-use crate::Secure;
+use crate::identity::Secure;
 
 pub const TOKEN: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 const ACCESS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";

@@ -25,7 +25,7 @@ use tower::{Layer, ServiceExt};
 
 use super::{binding, object, refused};
 use crate::{
-    Secure,
+    identity::Secure,
     support::{eventually, watch},
 };
 

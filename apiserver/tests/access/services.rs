@@ -6,7 +6,7 @@ use minipod_proto::{Kind, v1::Object};
 
 use super::{binding, object, refused};
 use crate::{
-    Secure,
+    identity::Secure,
     support::{Server, config, eventually},
 };
 

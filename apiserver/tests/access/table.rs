@@ -15,7 +15,7 @@ use tonic::{Code, Status, body::Body, codegen::http, transport::Channel};
 use tower::ServiceExt;
 
 use super::{binding, object};
-use crate::Secure;
+use crate::identity::Secure;
 
 /// Builds a protobuf message with the given fields, and defaults for all others.
 macro_rules! with {

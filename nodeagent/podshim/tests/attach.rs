@@ -1,11 +1,10 @@
 //! Attaching users to running containers.
 
-mod support;
-
 use std::time::Duration;
 
 use minipod_podshim::protocol::{Attach, Empty, Fault, Input, SandboxSpec, Window};
-use support::{Pod, alive, until};
+
+use crate::support::{Pod, alive, until};
 
 const WINDOW: Window = Window { rows: 24, columns: 80 };
 

@@ -1,7 +1,5 @@
 //! Containers on the real kernel: how they start and end, their view of the system, and their rights.
 
-mod support;
-
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,7 +8,9 @@ use minipod_podshim::protocol::{
     Capabilities, ContainerSpec, EventKind, Fault, Limits, LogSpec, Mount, MountKind, Propagation, RequestKind,
     ResponseKind, Rlimit, SandboxSpec, Sysctl, User,
 };
-use support::{Pod, alive, until};
+
+use crate::support;
+use crate::support::{Pod, alive, until};
 
 #[test]
 fn exit_codes_output_and_environment() {

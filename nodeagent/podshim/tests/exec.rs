@@ -1,7 +1,5 @@
 //! Running further programs in containers.
 
-mod support;
-
 use std::time::Duration;
 
 use minipod_podshim::cgroup::Cgroups;
@@ -9,7 +7,8 @@ use minipod_podshim::process::ProcessInfo;
 use minipod_podshim::protocol::{
     Capabilities, Empty, Fault, Input, Limits, Mount, MountKind, Output, RequestKind, SandboxSpec, User, Window,
 };
-use support::{Pod, alive, until};
+
+use crate::support::{Pod, alive, until};
 
 fn pod_with(script: &str) -> Pod {
     let mut pod = Pod::new();

@@ -1,15 +1,15 @@
 //! The life of a pod's supervisor, the process that runs the pod's containers: agents that disconnect and return, and
 //! the deaths of all kinds of processes.
 
-mod support;
-
 use std::collections::BTreeSet;
 
 use minipod_podshim::cgroup::Cgroups;
 use minipod_podshim::cleanup::{self, Presence};
 use minipod_podshim::deadline::Deadline;
 use minipod_podshim::protocol::{Empty, EventKind, Fault, RequestKind, ResponseKind, SandboxPhase, SandboxSpec};
-use support::{Agent, Pod, alive, until};
+
+use crate::support;
+use crate::support::{Agent, Pod, alive, until};
 
 #[test]
 fn a_new_agent_hears_what_happened_without_one() {

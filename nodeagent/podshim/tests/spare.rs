@@ -1,13 +1,12 @@
 //! A supervisor is the process that runs the containers of one pod. These tests cover *spares*: supervisors that start
 //! before there is a pod, and prepare namespaces for it.
 
-mod support;
-
 use std::os::unix::fs::MetadataExt as _;
 
 use minipod_podshim::cleanup::{self, Presence};
 use minipod_podshim::protocol::{EventKind, IdRange, SandboxSpec};
-use support::{Agent, Pod, Spare, pause, until};
+
+use crate::support::{Agent, Pod, Spare, pause, until};
 
 fn run_dir() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("minipod-test-").tempdir_in("/run").expect("a directory in /run (needs root)")

@@ -1,7 +1,5 @@
 //! Pods with their own user ids on the real kernel. Root in such a pod must not be root on the node.
 
-mod support;
-
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -9,7 +7,8 @@ use std::path::Path;
 use minipod_podshim::protocol::{
     Capabilities, ContainerSpec, EventKind, IdRange, Mount, MountKind, SandboxSpec, Sysctl, User, Window,
 };
-use support::{Pod, until};
+
+use crate::support::{Pod, until};
 
 const RANGE: IdRange = IdRange { first: 0x7100_0000, count: 65_536 };
 

@@ -3,10 +3,9 @@
 #![allow(dead_code, reason = "every test uses its part")]
 
 pub mod model;
-#[path = "../../../tests/src/port.rs"]
-mod port;
 pub mod requests;
 
+pub use crate::port::free_port;
 use bytes::Bytes;
 use etcd_client::proto::*;
 use minipod_store::etcdapi::{EtcdApi, EtcdApiConfig};
@@ -16,7 +15,6 @@ use minipod_store::machine::{
 use minipod_store::refused::Refused;
 use minipod_store::service::{Config, Store};
 use minipod_store::state::StateMachine;
-pub use port::free_port;
 use prost::Message;
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};

@@ -1,9 +1,6 @@
 //! Real processes of the store. They end with the test.
 #![allow(dead_code, reason = "each test file uses a part")]
 
-#[path = "../../../tests/src/port.rs"]
-mod port;
-
 use etcd_client::Client;
 use std::io::Read as _;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 pub fn free_address() -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, port::free_port()).into()
+    (Ipv4Addr::LOCALHOST, crate::port::free_port()).into()
 }
 
 /// A store that can be started several times in the same directory.

@@ -2,15 +2,14 @@
 //! server's plain port (the one without TLS).
 
 mod cluster;
-#[path = "../support/mod.rs"]
-mod support;
 
+use crate::support;
+use crate::support::{on_a_node, scripts};
 use cluster::{Cluster, PLAIN, Process, identities, manifest, until};
 use minipod_proto::Resource as _;
 use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::{CreateTokenRequest, PodTokenRequest, ReviewTokenRequest};
 use nix::sys::signal::Signal;
-use support::{on_a_node, scripts};
 use tonic::Code;
 
 /// A volume with a token for another service, and its mount.

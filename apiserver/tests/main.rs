@@ -1,0 +1,19 @@
+//! The integration tests of the API server. They are modules of one program, because each program takes long to link.
+
+// Helpers.
+mod support;
+
+// Tests.
+mod api;
+mod binders;
+mod claims;
+mod direct;
+mod evictions;
+mod gathering;
+mod identity;
+mod leases;
+mod process;
+mod replicas;
+mod resize;
+mod rules;
+mod sessions;

@@ -1,0 +1,10 @@
+//! The integration tests of minictl. They are modules of one program, because each program takes long to link.
+
+// Helpers.
+mod support;
+
+// Tests.
+mod cli;
+mod help;
+mod kubectl;
+mod terminal;

@@ -1,0 +1,31 @@
+//! The integration tests of the node agent. They are modules of one program, because each program takes long to link.
+
+// Helpers.
+mod support;
+
+// Tests.
+mod accounts;
+mod apparmor;
+mod bounds;
+mod change;
+mod conformance;
+mod copy_debug;
+mod crash;
+mod files;
+mod hostile;
+mod images;
+mod life;
+mod power_cut;
+mod pressure;
+mod probes;
+mod pull;
+mod resize;
+mod runc;
+mod security;
+mod spare;
+mod streams;
+mod told;
+mod trouble;
+mod users;
+mod volumes;
+mod web;
