@@ -102,7 +102,7 @@ impl Review {
     }
 
     /// Answers a review. `namespace` is the namespace in the URL; empty if the URL has none.
-    pub(crate) async fn answer(
+    pub async fn answer(
         self,
         access: &Access,
         (caller, namespace): (&User, &str),

@@ -83,7 +83,7 @@ impl IdentitiesApi {
     }
 
     /// The addresses of the secure ports of all API servers, this one first.
-    pub(crate) fn servers(&self) -> Result<Vec<String>, Status> {
+    pub fn servers(&self) -> Result<Vec<String>, Status> {
         let others = self.registry.cache.replicas().into_iter().filter(|(id, _)| *id != self.own.id);
         let all = std::iter::once(self.own.secure.clone()).chain(others.map(|(_, seen)| seen.secure));
         let mut found: Vec<String> = Vec::new();

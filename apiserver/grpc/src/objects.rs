@@ -115,7 +115,7 @@ impl ObjectsApi {
 
     /// Like [`ObjectsApi::page`], with a limit on the bytes of the page. Uses `kind` and `filter`, and ignores the
     /// kind, the namespace and the selectors of `request`.
-    pub(crate) async fn page_of(
+    pub async fn page_of(
         &self,
         kind: Kind,
         filter: &Filter,
@@ -207,7 +207,7 @@ impl ObjectsApi {
     }
 
     /// Begins a watch in the cache.
-    pub(crate) async fn subscribe(&self, kind: Kind, filter: Filter, revision: i64) -> Result<Subscription, ApiError> {
+    pub async fn subscribe(&self, kind: Kind, filter: Filter, revision: i64) -> Result<Subscription, ApiError> {
         if revision < 0 {
             return Err(ApiError::Invalid(format!("revision: {revision} is negative; 0 begins with what there is")));
         }

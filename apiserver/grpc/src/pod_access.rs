@@ -37,7 +37,7 @@ impl PodAccessApi {
     }
 
     /// Runs a program in a container.
-    pub(crate) async fn open_exec(
+    pub async fn open_exec(
         &self,
         user: &User,
         mut start: ExecStart,
@@ -52,7 +52,7 @@ impl PodAccessApi {
     }
 
     /// Connects to the input and output of a container's main process.
-    pub(crate) async fn open_attach(
+    pub async fn open_attach(
         &self,
         user: &User,
         mut start: AttachStart,
@@ -64,7 +64,7 @@ impl PodAccessApi {
     }
 
     /// Connects to a port of a pod.
-    pub(crate) async fn open_port(
+    pub async fn open_port(
         &self,
         user: &User,
         start: PortStart,

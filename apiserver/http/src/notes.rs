@@ -43,10 +43,12 @@ pub struct Facts {
 pub struct SharedFacts(Arc<Mutex<Facts>>);
 
 impl SharedFacts {
+    /// Shares these facts.
     pub fn new(facts: Facts) -> SharedFacts {
         SharedFacts(Arc::new(Mutex::new(facts)))
     }
 
+    /// The facts, for reading or changing.
     pub fn lock(&self) -> MutexGuard<'_, Facts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -12,6 +12,7 @@ pub mod logins;
 mod serving;
 #[cfg(test)]
 #[path = "../../tests/support/test_rng.rs"]
+#[expect(dead_code, reason = "other crates use the rest")]
 mod test_rng;
 
 use std::{

@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     ANSWER_LIMIT_BYTES, EtcdAccess, PATIENCE, StoreError,
-    error::{read_error, write_error},
+    store_error::{read_error, write_error},
 };
 
 /// Whether a request changes the store.

@@ -1,5 +1,6 @@
 //! The errors of the API, and their gRPC status codes.
 
+use minipod_apiserver_pki::{FilesError, PkiError};
 use minipod_proto::Kind;
 use tonic::{Code, Status};
 
@@ -30,6 +31,12 @@ pub enum ApiError {
     /// The state of the object, or the uid in the request, does not allow the request.
     #[error("{0}")]
     Precondition(String),
+    /// The namespace of a new object is being deleted.
+    #[error("namespace {namespace} is being deleted: nothing new is made in it")]
+    NamespaceTerminating {
+        /// The name of the namespace.
+        namespace: String,
+    },
     /// The caller may not do this. For example, the pod violates the policy of its namespace, or a role would grant
     /// rights that the caller lacks.
     #[error("{0}")]
@@ -110,6 +117,19 @@ pub enum ApiError {
 }
 
 impl ApiError {
+    /// The error for the problems of an object. The text has one line for each problem.
+    pub fn invalid<P: ToString>(problems: impl IntoIterator<Item = P>) -> ApiError {
+        ApiError::Invalid(problems.into_iter().map(|problem| problem.to_string()).collect::<Vec<_>>().join("\n"))
+    }
+
+    /// `Ok` if there are no problems.
+    ///
+    /// # Errors
+    /// [`ApiError::invalid`] with the problems.
+    pub fn unless_valid<P: ToString>(problems: Vec<P>) -> Result<(), ApiError> {
+        if problems.is_empty() { Ok(()) } else { Err(ApiError::invalid(problems)) }
+    }
+
     fn code(&self) -> Code {
         match self {
             ApiError::Invalid(_) => Code::InvalidArgument,
@@ -118,7 +138,9 @@ impl ApiError {
             ApiError::Forbidden(_) | ApiError::Refused { code: 401 | 403, .. } => Code::PermissionDenied,
             // Not UNAVAILABLE, because a client would then retry the request at other servers.
             ApiError::Refused { .. } | ApiError::Conflicts(_) => Code::FailedPrecondition,
-            ApiError::Precondition(_) | ApiError::NoRoom { .. } => Code::FailedPrecondition,
+            ApiError::Precondition(_) | ApiError::NamespaceTerminating { .. } | ApiError::NoRoom { .. } => {
+                Code::FailedPrecondition
+            }
             ApiError::Stale { .. } | ApiError::Stalled(_) | ApiError::Overtaken(_) => Code::Aborted,
             ApiError::Relayed(status) => status.code(),
             ApiError::Expired(_) | ApiError::Store(StoreError::Compacted { .. }) => Code::OutOfRange,
@@ -137,6 +159,18 @@ impl ApiError {
             ApiError::Corrupt { .. } => Code::DataLoss,
             ApiError::Store(StoreError::Refused { .. }) => Code::Internal,
         }
+    }
+}
+
+impl From<FilesError> for ApiError {
+    fn from(error: FilesError) -> ApiError {
+        ApiError::Precondition(error.to_string())
+    }
+}
+
+impl From<PkiError> for ApiError {
+    fn from(error: PkiError) -> ApiError {
+        ApiError::Precondition(error.to_string())
     }
 }
 

@@ -3,7 +3,7 @@
 use etcd_client::{ConnectOptions, EventType, WatchOptions, WatchStream};
 use minipod_apiserver_pki::keyring::SharedKeyring;
 
-use crate::{Storage, StoreError, encryption::decrypt, endpoints::Endpoints, error::read_error};
+use crate::{Storage, StoreError, encryption::decrypt, endpoints::Endpoints, store_error::read_error};
 
 /// A change of a key, as the store's watch reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]

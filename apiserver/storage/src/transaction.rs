@@ -9,8 +9,8 @@ use minipod_store::{
 use crate::{
     ADVICE, Item, PATIENCE, Storage, StoreError, direct,
     endpoints::{Request, late},
-    error::write_error,
     read_item,
+    store_error::write_error,
 };
 
 /// A condition of a transaction: the key was last written at this revision. 0 means that the key does not exist.

@@ -98,7 +98,7 @@ impl Dialer {
     }
 
     /// Connects to the API server at this address. The error is a text, because nobody acts on its kind.
-    pub(crate) async fn connect(&self, address: &str) -> Result<Channel, String> {
+    pub async fn connect(&self, address: &str) -> Result<Channel, String> {
         let describe = |error: tonic::transport::Error| with_causes(&error);
         if !address.starts_with("https://") {
             return set_up(Endpoint::from_shared(address.to_owned()).map_err(describe)?)

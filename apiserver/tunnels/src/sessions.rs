@@ -165,7 +165,7 @@ impl Sessions {
 
     /// How long ago any API server last heard from a node. A node that this server sees for the first time counts as
     /// just heard.
-    pub(crate) fn silence(&self, node: &str, now: Instant) -> Duration {
+    pub fn silence(&self, node: &str, now: Instant) -> Duration {
         let elsewhere = self.cache.contact_elsewhere(node, &self.identity.id);
         let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
         let last = match contacts.get_mut(node) {
@@ -180,7 +180,7 @@ impl Sessions {
 
     /// The known nodes whose last noted contact is older than `age`, in the order of their names. Another server may
     /// have heard from them since, which [`Sessions::silence`] finds out.
-    pub(crate) fn quiet_nodes(&self, age: Duration, now: Instant) -> Vec<String> {
+    pub fn quiet_nodes(&self, age: Duration, now: Instant) -> Vec<String> {
         let contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
         let quiet = contacts.iter().filter(|(_, last)| now.saturating_duration_since(**last) > age);
         let mut names: Vec<String> = quiet.map(|(name, _)| name.clone()).collect();
@@ -189,7 +189,7 @@ impl Sessions {
     }
 
     /// Ends all sessions, so that their agents connect to other API servers.
-    pub(crate) fn end_all(&self, why: Ending) {
+    pub fn end_all(&self, why: Ending) {
         let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         for handle in open.values() {
             handle.end.send_replace(Some(why));
@@ -197,7 +197,7 @@ impl Sessions {
     }
 
     /// Ends the sessions whose certificates were revoked after they began.
-    pub(crate) fn end_revoked(&self) {
+    pub fn end_revoked(&self) {
         for (node, handle) in self.open.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             if handle.revoked_before_us.is_some_and(|then| then != self.cache.revoked_before_us(node)) {
                 handle.end.send_replace(Some(Ending::Revoked));
@@ -206,13 +206,13 @@ impl Sessions {
     }
 
     /// Follows the addresses of the running API servers.
-    pub(crate) fn watch_servers(&self) -> watch::Receiver<Vec<String>> {
+    pub fn watch_servers(&self) -> watch::Receiver<Vec<String>> {
         self.servers.subscribe()
     }
 
     /// If the set of running API servers has changed, sends it to all agents with a session here. Returns the addresses
     /// of the servers that are no longer running.
-    pub(crate) fn tell_servers(&self) -> Vec<String> {
+    pub fn tell_servers(&self) -> Vec<String> {
         let running = servers::running(&self.identity, &self.cache);
         if *self.servers.borrow() == running {
             return Vec::new();
@@ -224,13 +224,13 @@ impl Sessions {
 
     /// Sets the last contact with every node to now. Call it after a period in which this server could not notice
     /// contacts, because the old times would make all nodes seem silent.
-    pub(crate) fn reset_contacts(&self) {
+    pub fn reset_contacts(&self) {
         let now = Instant::now();
         self.contacts.lock().unwrap_or_else(PoisonError::into_inner).values_mut().for_each(|at| *at = now);
     }
 
     /// Forgets the last contact with each node for which `keep` returns false.
-    pub(crate) fn forget(&self, keep: impl Fn(&str) -> bool) {
+    pub fn forget(&self, keep: impl Fn(&str) -> bool) {
         self.contacts.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| keep(node));
     }
 
@@ -243,7 +243,7 @@ impl Sessions {
     }
 
     /// If the Node object of an agent with a session here was deleted, tells that agent, once in each session.
-    pub(crate) fn tell_deleted(&self, is_deleted: impl Fn(&str) -> bool, pods_removed_after: Duration) {
+    pub fn tell_deleted(&self, is_deleted: impl Fn(&str) -> bool, pods_removed_after: Duration) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         for (node, handle) in open.iter_mut().filter(|(node, handle)| !handle.is_told_deleted && is_deleted(node)) {
             let seconds = i64::try_from(pods_removed_after.as_secs()).unwrap_or(i64::MAX);

@@ -20,15 +20,15 @@ const NODES_NAMESPACE: &str = "default";
 
 /// An event that is not written yet.
 #[derive(Debug, Clone)]
-pub(crate) struct PendingEvent {
+pub struct PendingEvent {
     /// The kind of the object that the event is about.
-    pub(crate) kind: Kind,
+    pub kind: Kind,
     /// The fields `pod` and `uid` hold the name and the uid of the object, even if the object is not a pod.
-    pub(crate) report: EventReport,
-    pub(crate) component: String,
-    pub(crate) host: String,
+    pub report: EventReport,
+    pub component: String,
+    pub host: String,
     /// Whether a pod is about to start, whose own writes should reach the store first.
-    pub(crate) precedes_start: bool,
+    pub precedes_start: bool,
 }
 
 impl PendingEvent {
@@ -126,6 +126,6 @@ impl Recorder {
 
 /// The events that wait to be written.
 pub struct Queue {
-    pub(crate) receiver: mpsc::Receiver<PendingEvent>,
-    pub(crate) dropped: Arc<Counter>,
+    pub receiver: mpsc::Receiver<PendingEvent>,
+    pub dropped: Arc<Counter>,
 }

@@ -40,7 +40,7 @@ const MAX_REFUSED_TARGETS: usize = 8;
 const MAX_CHARS: usize = 1_024;
 
 /// A request that has not ended. Dropping it writes the last events, so a caller who leaves early is in the log too.
-pub(crate) struct Record {
+pub struct Record {
     log: Arc<AuditLog>,
     /// The fields that all events of the request have.
     common: Json,

@@ -143,12 +143,12 @@ impl Entry {
     }
 
     /// The node of a bound pod; empty for everything else.
-    pub(crate) fn node(&self) -> &str {
+    pub fn node(&self) -> &str {
         &self.outline.node
     }
 
     /// The namespace; empty for an object without one.
-    pub(crate) fn namespace(&self) -> &str {
+    pub fn namespace(&self) -> &str {
         keys::namespace_of(self.object.stored_kind(), &self.key).unwrap_or_default()
     }
 }
@@ -167,7 +167,7 @@ fn corrupt(kind: Kind, key: &str, source: prost::DecodeError) -> ApiError {
 /// Appends `metadata.resourceVersion` to an encoded object. Protobuf merges a message field that appears twice, and the
 /// last value of a scalar field counts ("Last One Wins" in its encoding guide). `metadata` is field 3 of every kind,
 /// and `resourceVersion` is field 5 of `metadata`.
-pub(crate) fn with_revision(value: &[u8], revision: i64) -> Bytes {
+pub fn with_revision(value: &[u8], revision: i64) -> Bytes {
     let mut bytes = Vec::with_capacity(value.len() + SUFFIX_BYTES);
     bytes.put_slice(value);
     append_revision(bytes, revision)

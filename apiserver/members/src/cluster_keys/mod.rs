@@ -18,7 +18,7 @@ mod rotation;
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_pki::{Directory, FilesError, PkiError, PkiSlot, Settings, keyring::Keyring};
+use minipod_apiserver_pki::{Directory, PkiError, PkiSlot, Settings, keyring::Keyring};
 use minipod_apiserver_storage::{Encryption, Storage, StoreError, error::ApiError};
 use minipod_apiserver_tunnels::{relay::Dialer, sessions::Identity};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
@@ -49,18 +49,6 @@ pub struct Keeper {
     pub settings: Settings,
     /// `--node-grace`. A running API server writes a heartbeat into the store at least three times in this period.
     pub grace: Duration,
-}
-
-impl From<FilesError> for ApiError {
-    fn from(error: FilesError) -> ApiError {
-        ApiError::Precondition(error.to_string())
-    }
-}
-
-impl From<PkiError> for ApiError {
-    fn from(error: PkiError) -> ApiError {
-        ApiError::Precondition(error.to_string())
-    }
 }
 
 fn keys_of(files: &SharedFiles) -> Result<Keyring, PkiError> {

@@ -60,7 +60,7 @@ impl Registry {
     ///
     /// # Errors
     /// When the namespace does not exist, or the store cannot be written.
-    pub(crate) async fn ensure_default_account(&self, namespace: &str) -> Result<(), ApiError> {
+    pub async fn ensure_default_account(&self, namespace: &str) -> Result<(), ApiError> {
         if self.account(namespace, DEFAULT_ACCOUNT).await?.is_some() {
             return Ok(());
         }
@@ -72,7 +72,7 @@ impl Registry {
     ///
     /// # Errors
     /// The other errors of [`Registry::create`].
-    pub(crate) async fn create_if_missing(&self, object: Object) -> Result<(), ApiError> {
+    pub async fn create_if_missing(&self, object: Object) -> Result<(), ApiError> {
         match self.create_stored(CreateRequest { object: Some(object), dry_run: false }).await {
             Ok(_) | Err(ApiError::Exists { .. } | ApiError::Precondition(_)) => Ok(()),
             Err(error) => Err(error),
@@ -83,7 +83,7 @@ impl Registry {
     ///
     /// # Errors
     /// When the write fails.
-    pub(crate) async fn ensure_config_map(&self, wanted: ConfigMap) -> Result<(), ApiError> {
+    pub async fn ensure_config_map(&self, wanted: ConfigMap) -> Result<(), ApiError> {
         let Some(entry) = self.cache.get(Kind::ConfigMap, &wanted.key()) else {
             return self.create_if_missing(wanted.into()).await;
         };

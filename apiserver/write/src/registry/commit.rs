@@ -98,7 +98,7 @@ impl Registry {
     ///
     /// # Errors
     /// As [`Registry::modify`].
-    pub(crate) async fn modify_while<F>(
+    pub async fn modify_while<F>(
         &self,
         kind: Kind,
         key: &str,

@@ -26,10 +26,10 @@ mod resize;
 mod update;
 mod write_batcher;
 
-pub(crate) use commit::{decode_ledger, encode};
-pub(crate) use lost::successor;
-pub(crate) use report::UsualReport;
-pub(crate) use update::{check_stated, target};
+pub use commit::{decode_ledger, encode};
+pub use lost::successor;
+pub use report::UsualReport;
+pub use update::{check_stated, target};
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ use minipod_proto::{
 use crate::settings::SettingsSlot;
 
 /// Maximum number of attempts for a write while others change the same object.
-pub(crate) const ATTEMPTS: u32 = 32;
+pub const ATTEMPTS: u32 = 32;
 
 /// Maximum number of names that are tried for one generateName.
 pub(crate) const NAME_ATTEMPTS: u32 = 8;
@@ -140,7 +140,7 @@ pub struct Stored {
 
 impl Stored {
     /// A pod that was written at this revision; 0 for a dry run.
-    pub(crate) fn pod(key: String, uid: String, value: Vec<u8>, revision: i64) -> Stored {
+    pub fn pod(key: String, uid: String, value: Vec<u8>, revision: i64) -> Stored {
         Stored { kind: Kind::Pod, key, uid, value, revision }
     }
 
@@ -155,7 +155,7 @@ impl Stored {
     }
 
     /// Decodes the object.
-    pub(crate) fn object(&self) -> Result<Object, ApiError> {
+    pub fn object(&self) -> Result<Object, ApiError> {
         let Stored { kind, key, value, revision, .. } = self;
         let decoded = Object::decode_inner(*kind, value);
         let mut object = decoded.map_err(|source| ApiError::Corrupt { kind: kind.name(), key: key.clone(), source })?;
@@ -204,7 +204,7 @@ impl Registry {
 
     /// Writes `part` in one transaction together with other pending writes. Each part succeeds or fails independently
     /// of the others.
-    pub(crate) async fn write_batched(&self, part: Part) -> Result<Outcome, StoreError> {
+    pub async fn write_batched(&self, part: Part) -> Result<Outcome, StoreError> {
         self.write_batcher.txn(part).await
     }
 
@@ -229,7 +229,7 @@ impl Registry {
 
     /// Creates an object only if the key of `guard` is unchanged, and otherwise returns [`ApiError::Stale`]. Use it
     /// only for kinds without a namespace, because `guard` replaces the check of the namespace.
-    pub(crate) async fn create_while(&self, request: CreateRequest, guard: Option<Guard>) -> Result<Object, ApiError> {
+    pub async fn create_while(&self, request: CreateRequest, guard: Option<Guard>) -> Result<Object, ApiError> {
         self.create_named(request, guard).await?.object()
     }
 
@@ -298,18 +298,18 @@ impl Registry {
     }
 
     /// As [`Registry::get`], with the key already built.
-    pub(crate) async fn get_by_key(&self, kind: Kind, key: &str) -> Result<Object, ApiError> {
+    pub async fn get_by_key(&self, kind: Kind, key: &str) -> Result<Object, ApiError> {
         let entry = self.read(kind, key).await?;
         entry.map(|entry| entry.object.into_object()).ok_or_else(|| ApiError::NotFound { kind, key: key.to_owned() })
     }
 
     /// Waits until the cache has all that was written before the call.
-    pub(crate) async fn catch_up(&self) -> Result<(), ApiError> {
+    pub async fn catch_up(&self) -> Result<(), ApiError> {
         self.cache.reach(self.storage.revision().await?).await
     }
 
     /// Reads an object from the store.
-    pub(crate) async fn read(&self, kind: Kind, key: &str) -> Result<Option<Entry>, ApiError> {
+    pub async fn read(&self, kind: Kind, key: &str) -> Result<Option<Entry>, ApiError> {
         let (item, _) = self.storage.get(keys::object(kind, key)).await?;
         item.map(|item| Entry::decode(kind, key, &item.value, item.revision)).transpose()
     }

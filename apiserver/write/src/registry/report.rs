@@ -58,11 +58,7 @@ impl Registry {
     ///
     /// # Errors
     /// The errors of the store.
-    pub(crate) async fn write_usual_report(
-        &self,
-        report: UsualReport,
-        session: &Guard,
-    ) -> Result<Option<i64>, ApiError> {
+    pub async fn write_usual_report(&self, report: UsualReport, session: &Guard) -> Result<Option<i64>, ApiError> {
         let UsualReport { pod, value, outline } = report;
         let note = self.cache.note(pod.key.clone(), &value, DecodedValue::Outline(outline));
         let writes = vec![Write::Put(pod.key.clone(), value)];

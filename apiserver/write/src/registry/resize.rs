@@ -57,7 +57,7 @@ impl Registry {
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub(crate) async fn grant_resize(&self, key: &str) -> Result<bool, ApiError> {
+    pub async fn grant_resize(&self, key: &str) -> Result<bool, ApiError> {
         let granted = self.modify(Kind::Pod, key, |old| {
             let Some(pod) = old.as_pod().filter(|pod| resize::is_deferred(pod) && !pod.is_terminal()) else {
                 return Ok(Verdict::Keep);

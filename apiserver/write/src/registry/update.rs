@@ -80,7 +80,7 @@ impl Registry {
 
 /// Returns the kind and the key of the object in a request, and the object. An empty namespace becomes `default` if the
 /// kind has namespaces.
-pub(crate) fn target(object: Option<Object>) -> Result<(Kind, String, Object), ApiError> {
+pub fn target(object: Option<Object>) -> Result<(Kind, String, Object), ApiError> {
     let mut object = object.ok_or_else(|| ApiError::Invalid("object: missing".into()))?;
     let kind = object.kind_of().filter(|kind| *kind != Kind::Custom);
     let kind = kind.ok_or_else(|| ApiError::Invalid("object: of a kind that is not known here".into()))?;
@@ -95,7 +95,7 @@ pub(crate) fn target(object: Option<Object>) -> Result<(Kind, String, Object), A
 }
 
 /// Checks the uid and resourceVersion of a given object against the stored one.
-pub(crate) fn check_stated(old: &Object, given: &Object) -> Result<(), ApiError> {
+pub fn check_stated(old: &Object, given: &Object) -> Result<(), ApiError> {
     let (old, stated) = (old, given.meta());
     check_preconditions(old, &stated.uid, &stated.resource_version)
 }
