@@ -1,6 +1,9 @@
 //! The program `minipod-nodeagent`. The program `minipod` runs the same code.
 #![forbid(unsafe_code)]
 
+#[global_allocator]
+static ALLOCATOR: minipod_component_base::memory::Allocator = minipod_component_base::memory::Allocator;
+
 fn main() -> std::process::ExitCode {
     minipod_nodeagent::program::main(std::env::args_os().collect())
 }

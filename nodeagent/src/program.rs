@@ -33,7 +33,6 @@ pub fn command() -> clap::Command {
 /// Runs the agent with this command line, until a signal ends it.
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
-    minipod_component_base::memory::limit_arenas();
     if words.get(1).is_some_and(|first| first == dns::FLAG) {
         return end(dns::serve(&words[2..]));
     }
@@ -103,7 +102,6 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
     tracing::info!(node = agent.node.name, adopted, "the agent is up");
-    tokio::spawn(minipod_component_base::memory::release_code_after_start());
     let mut is_shut_down = false;
     let until_end = async {
         tokio::select! {

@@ -223,13 +223,11 @@ pub async fn run(
         "the cluster is known"
     );
     scheduler.loop_health.synced.store(true, Ordering::Relaxed);
-    tokio::spawn(minipod_component_base::memory::release_code_after_start());
     let mut woke_at = Instant::now();
     let mut answering: VecDeque<Answering> = VecDeque::new();
     loop {
         scheduler.turn();
         scheduler.record_stall(woke_at);
-        minipod_component_base::memory::choose_allocator(scheduler.planner.core().pod_count());
         let due = scheduler.time_to_next_turn();
         let has_questions = !answering.is_empty();
         // Every arm is cancel safe: receiving from a channel, joining from a set and sleeping lose nothing.

@@ -216,7 +216,6 @@ impl Machine for StateMachine {
         for (chunk, bytes) in (0..).zip(chunks) {
             let bytes = bytes.map_err(|source| RestoreError::Read { chunk, source })?;
             restore.chunk(&bytes).map_err(|problem| RestoreError::Malformed { chunk, problem })?;
-            minipod_component_base::memory::choose_allocator(restore.keys());
             next = chunk + 1;
         }
         let store = restore.finish().map_err(|problem| RestoreError::Malformed { chunk: next, problem })?;

@@ -70,7 +70,7 @@ const UNSAFE_ALLOWED: &[&str] = &[
     "nodeagent/podshim/",
     "nodeagent/pause/",
     "nodeagent/src/security/identity.rs",
-    "libs/component-base/src/memory/",
+    "libs/component-base/src/memory.rs",
 ];
 
 /// Modules whose child modules must not depend on each other in a circle. Each entry is a directory and its module

@@ -41,7 +41,7 @@ use std::{
 };
 
 use minipod_apiserver_storage::{ENCRYPTION, RawEvent, error::ApiError, ledger::Ledger};
-use minipod_component_base::{memory, metrics::Registry};
+use minipod_component_base::metrics::Registry;
 use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::{Notify, watch};
 
@@ -517,7 +517,6 @@ impl Cache {
         let decoded = state::decode_events(events, &self.pending_writes);
         let mut state = self.write();
         let cut = state.apply(decoded, revision);
-        memory::choose_allocator(state.kind(Kind::Pod).objects.len() + state.kind(Kind::Node).objects.len());
         drop(state);
         self.metrics.cut.add(cut);
         self.metrics.revision.set(revision);

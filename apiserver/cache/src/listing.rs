@@ -2,7 +2,6 @@
 //! the next pages are read.
 
 use minipod_apiserver_storage::Item;
-use minipod_component_base::memory;
 use tokio::task::JoinHandle;
 
 use crate::{
@@ -34,7 +33,6 @@ impl Listing {
     /// Begins to decode the next page.
     pub fn add(&mut self, mut page: Vec<Item>) {
         self.items += page.len();
-        memory::choose_allocator(self.items);
         self.locked.extend(Locked::take_from(&mut page));
         let keeps_decoded = self.items <= self.max_decoded;
         self.pages.push(tokio::spawn(async move { state::decode_items(page, keeps_decoded) }));

@@ -6,12 +6,11 @@ use std::{sync::Arc, time::Duration};
 use minipod_apiserver_cache::Cache;
 use minipod_component_base::memory;
 
-/// Interval between two calls. A call takes milliseconds, in which other threads may wait for memory.
+/// Interval between two calls. Objects that are in use have to be decoded again after each call.
 const GIVE_BACK_EVERY: Duration = Duration::from_secs(60);
 
 /// Gives memory back again and again.
 pub async fn run(cache: Arc<Cache>) {
-    memory::release_code_after_start().await;
     loop {
         tokio::time::sleep(GIVE_BACK_EVERY).await;
         let cache = Arc::clone(&cache);

@@ -19,9 +19,6 @@ use crate::servers;
 /// needs many acknowledgements. Messages about pods have a queue of their own.
 const CONTROL: usize = 256;
 
-/// A session with its connection takes as much memory as so many objects in the cache.
-const OBJECTS_PER_SESSION: usize = 25;
-
 /// How clients and other API servers find this API server.
 #[derive(Debug, Clone)]
 pub struct Identity {
@@ -148,7 +145,6 @@ impl Sessions {
             old.end.send_replace(Some(Ending::Replaced));
         }
         self.count.set(i64::try_from(open.len()).unwrap_or(i64::MAX));
-        minipod_component_base::memory::choose_allocator(open.len() * OBJECTS_PER_SESSION);
         drop(open);
         self.note_contact(node);
         Ok(SessionSlot { sessions: Arc::clone(self), node: node.to_owned(), revision, control, sender, end: receiver })

@@ -1,6 +1,6 @@
 //! Code that all of minipod's daemons share: logging and traces (`telemetry`, `trace`), the orderly shutdown
 //! (`shutdown`), `/healthz` and `/metrics` (`http`, `metrics`), delays between retries (`backoff`), connections for
-//! many small calls (`coalesce`, `window`), the limit of open files (`open_file_limit`), the allocator's settings
+//! many small calls (`coalesce`, `window`), the limit of open files (`open_file_limit`), the allocator
 //! (`memory`), the machine's clocks (`clock`), panics (`panics`), the texts of errors (`report`), and the program's
 //! version (`version`).
 #![deny(unsafe_code)]
@@ -9,7 +9,7 @@ pub mod backoff;
 pub mod clock;
 pub mod coalesce;
 pub mod http;
-#[allow(unsafe_code, reason = "one call of the C library")]
+#[allow(unsafe_code, reason = "an allocator is unsafe code")]
 pub mod memory;
 pub mod metrics;
 pub mod open_file_limit;

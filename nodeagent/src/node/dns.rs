@@ -214,7 +214,6 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     // Ignore an error: the agent, which reads this line, may have ended meanwhile.
     let _ = writeln!(io::stdout(), "{}", server.as_ref().map_or_else(String::as_str, |_| READY));
     let server = server?;
-    minipod_component_base::memory::release_code();
     runtime.block_on(server.run(async {
         // In this order, a rename between the two checks does no harm.
         while own.is_some() && (inode(&draft) == own || inode(lock) == own) {

@@ -155,11 +155,6 @@ impl Restore {
         Ok(())
     }
 
-    /// The number of keys that exist after the chunks so far.
-    pub fn keys(&self) -> usize {
-        self.store.keys()
-    }
-
     /// Returns the state after the last chunk.
     ///
     /// # Errors

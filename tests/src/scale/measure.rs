@@ -54,8 +54,6 @@ struct Cluster {
 /// When a process does not start, the API server refuses something, or a step makes no progress.
 pub async fn run(nodes: usize, dir: &Path, show: impl Fn(Figures)) -> Result<(), String> {
     minipod_component_base::open_file_limit::raise_open_files();
-    // The simulated nodes share the cores with the API server, so they should be fast too.
-    minipod_component_base::memory::choose_allocator(nodes * PODS_PER_NODE);
     let mut cluster = Cluster::start(nodes, dir).await?;
     let named = |figures: Vec<(&str, f64)>| figures.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
     show(named(cluster.fill().await?));

@@ -1,0 +1,133 @@
+//! The allocator of minipod's daemons: mimalloc. With 100,000 pods, glibc's allocator needs 40 % of the API server's
+//! time.
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::{c_int, c_void};
+use std::ptr::null_mut;
+use std::sync::Once;
+
+use libmimalloc_sys::{mi_collect, mi_free, mi_malloc_aligned, mi_realloc_aligned, mi_zalloc_aligned};
+
+/// The size of the heap's first part, which has no huge pages. Huge pages make a large heap faster, but each one keeps
+/// 2 MiB resident. mimalloc uses whole multiples of 32 MiB; the last MiB lets it align the start.
+const FIRST_ARENA_BYTES: usize = (128 + 1) << 20;
+
+/// The global allocator of each daemon.
+pub struct Allocator;
+
+/// Returns freed memory to the kernel now. mimalloc alone does so only while the program allocates.
+pub fn release_unused() {
+    // SAFETY: takes no pointer, and may be called by any thread at any time.
+    unsafe { mi_collect(true) };
+}
+
+// SAFETY: mimalloc returns null or a block of the size and alignment that were asked for, and any thread may free it.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        prepare();
+        // SAFETY: takes only numbers; the alignment of a layout is a power of two.
+        unsafe { mi_malloc_aligned(layout.size(), layout.align()).cast() }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        prepare();
+        // SAFETY: as in `alloc`.
+        unsafe { mi_zalloc_aligned(layout.size(), layout.align()).cast() }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+        // SAFETY: the caller guarantees that the block comes from this allocator and is no longer used.
+        unsafe { mi_free(block.cast()) };
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        // SAFETY: the caller guarantees that the block comes from this allocator.
+        unsafe { mi_realloc_aligned(block.cast(), new_size, layout.align()).cast() }
+    }
+}
+
+/// Rust's runtime allocates before `main`, so the first allocation has to make the first arena.
+#[inline]
+fn prepare() {
+    static FIRST_ARENA: Once = Once::new();
+    FIRST_ARENA.call_once(add_first_arena);
+}
+
+/// Gives mimalloc memory without huge pages; mimalloc asks for huge pages in the arenas that it maps itself. Its own
+/// option against huge pages does not fit: child processes, and so all pods, would inherit the setting.
+fn add_first_arena() {
+    // From mimalloc.h; libmimalloc-sys does not declare this function.
+    unsafe extern "C" {
+        fn mi_manage_os_memory(
+            start: *mut c_void,
+            size: usize,
+            is_committed: bool,
+            is_pinned: bool,
+            is_zero: bool,
+            numa_node: c_int,
+        ) -> bool;
+    }
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
+    // SAFETY: the mapping is new, filled with zeros and never unmapped, and only mimalloc gets its address. If a call
+    // fails, mimalloc maps its memory itself.
+    unsafe {
+        let start = libc::mmap(null_mut(), FIRST_ARENA_BYTES, access, flags, -1, 0);
+        if start != libc::MAP_FAILED {
+            libc::madvise(start, FIRST_ARENA_BYTES, libc::MADV_NOHUGEPAGE);
+            mi_manage_os_memory(start, FIRST_ARENA_BYTES, true, false, true, -1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: Allocator = Allocator;
+
+    /// The value of a field of the mapping that has an address; see proc_pid_smaps(5).
+    fn mapping_field(address: usize, field: &str) -> String {
+        let has_address = |line: &str| {
+            let (start, end) = line.split(' ').next()?.split_once('-')?;
+            let range = usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?;
+            Some(range.contains(&address))
+        };
+        let mappings = std::fs::read_to_string("/proc/self/smaps").expect("the mappings");
+        let mut lines = mappings.lines().skip_while(|line| has_address(line) != Some(true));
+        lines.find_map(|line| line.strip_prefix(field)).expect("the field").trim().to_owned()
+    }
+
+    #[test]
+    fn a_small_heap_has_no_huge_pages() {
+        let block = vec![7_u8; 4 << 20];
+        assert_eq!(mapping_field(block.as_ptr().addr(), "AnonHugePages:"), "0 kB");
+    }
+
+    #[test]
+    fn freed_memory_goes_back_to_the_kernel() {
+        let block = std::hint::black_box(vec![7_u8; 48 << 20]);
+        let address = block.as_ptr().addr();
+        let resident_kb = || mapping_field(address, "Rss:").trim_end_matches(" kB").parse::<u64>().expect("a number");
+        let before = resident_kb();
+        drop(block);
+        release_unused();
+        assert!(resident_kb() + (24 << 10) < before, "{before} kB before, {} kB now", resident_kb());
+    }
+
+    #[test]
+    fn a_block_keeps_its_bytes_and_its_alignment_when_it_grows_and_shrinks() {
+        #[derive(Clone, PartialEq, Debug)]
+        #[repr(align(256))]
+        struct Aligned(u8);
+        let mut block = Vec::new();
+        for length in [1, 500, 5_000, 3] {
+            block.resize(length, Aligned(7));
+            block.shrink_to_fit();
+            assert_eq!(block.as_ptr().addr() % 256, 0);
+            assert_eq!(block, vec![Aligned(7); length]);
+        }
+        std::thread::spawn(move || drop(block)).join().expect("another thread frees it");
+    }
+}
