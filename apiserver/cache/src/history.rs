@@ -16,8 +16,7 @@ use bytes::Bytes;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{Kind, v1::watch_event::Type};
 
-use crate::{Change, Filter, Limits};
-use crate::{entry::Entry, rules::counter};
+use crate::{Limits, change::Change, entry::Entry, filter::Filter, rules::counter, watcher};
 
 /// Memory of one change beside its encoded bytes: the structs below, the key, and the allocator's overhead. Measured,
 /// rounded up.
@@ -85,16 +84,13 @@ impl Past {
             Some(_) if !filter.selects() => Ok(true),
             Some(version) => decode(version, version.revision).map(|entry| filter.matches(&entry)),
         };
-        let Some(event) = super::watcher::event(matches(&self.before)?, matches(&self.after)?) else {
+        let Some(event) = watcher::event(matches(&self.before)?, matches(&self.after)?) else {
             return Ok(None);
         };
-        let shown = match (&self.after, &self.before) {
-            (Some(after), _) => decode(after, after.revision)?,
-            // A deletion shows the last state, with the revision of the deletion.
-            (None, Some(before)) => decode(before, self.revision)?,
-            (None, None) => return Ok(None),
-        };
-        Ok(Some((event, Arc::new(shown))))
+        // See `Change::departed` for the state that a DELETED event shows.
+        let shown = if event == Type::Deleted { &self.before } else { &self.after };
+        let Some(shown) = shown else { return Ok(None) };
+        Ok(Some((event, Arc::new(decode(shown, self.revision)?))))
     }
 }
 

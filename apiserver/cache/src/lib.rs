@@ -1,32 +1,42 @@
-//! A copy of the store's objects in memory, and the watches on these objects.
+//! The API server's copy of the store in memory. It answers reads, lists and watches, so that these need no call of the
+//! store. The controllers and the checks of a write read from it too. This crate never writes to the store.
 //!
-//! One task ([`feed`]) follows the store in the order of its revisions and is the only writer. Readers get `Arc`s. The
-//! cache also has the servers' own records, such as each node's *ledger* (its allocatable and used resources) and
-//! *session* (which API server its agent is connected to).
+//! ```text
+//! store ─▸ feed ─▸ records (decode) ─▸ state ─┬▸ Cache::get, Cache::list
+//!                                             ├▸ watcher ─ queue ─▸ Subscription: one for each watch
+//!                                             ├▸ history: past changes, for watches that resume
+//!                                             └▸ Follower: changes with the state before, for the server's tasks
+//! ```
 //!
-//! Each change is decoded once. A watch event carries the store's own bytes with the resourceVersion appended, which
-//! protobuf merges into the message. So no event is encoded again, however many watchers get it. Watchers are indexed
-//! by node and by namespace, so that a change costs little for those that it does not concern.
+//! - [`feed`] is the only task and the only writer. It follows the store in the order of the revisions.
+//! - [`entry`] has the state of one object. Readers share it through an `Arc`. Only objects that were written or read
+//!   lately are decoded in memory; the indexes use each object's [`entry::Outline`].
+//! - [`wire`] builds gRPC messages from the stored bytes, so that no object is encoded again for a client.
+//! - [`rules`] counts pods for the rules between pods, such as anti-affinity.
 //!
-//! Only the objects that were written or read lately are decoded in memory, see [`crate::entry::LazyObject`]. The
-//! indexes use each object's [`crate::entry::Outline`].
+//! The cache also has the servers' own records, such as each node's *ledger* (its allocatable and used resources) and
+//! *session* (the API server that its agent is connected to).
 //!
-//! The cache keeps running pods in a *brief* form, without the decoded statuses and resources of their containers. A
-//! read by key returns a complete pod. Lists and watches return brief ones, and [`Entry::complete`] adds the rest.
+//! The cache decodes each value of the store once when it arrives, and skips a damaged one with an error in the log.
 #![forbid(unsafe_code)]
 
+mod change;
 mod counts;
 pub mod entry;
 pub mod feed;
+mod field_numbers;
+mod filter;
 mod followers;
 mod history;
 mod leases;
 mod listing;
 mod locked;
 mod pending_writes;
+mod records;
 pub mod rules;
 mod skipping;
 mod state;
+mod subscription;
 #[cfg(test)]
 #[path = "../../tests/support/test_rng.rs"]
 mod test_rng;
@@ -45,17 +55,20 @@ use minipod_component_base::metrics::Registry;
 use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::{Notify, watch};
 
+pub use change::Change;
+pub use filter::Filter;
 pub use followers::{Follower, States};
 pub use leases::{LeaseRecord, LeaseSeen};
 use listing::Listed;
 pub use locked::Locked;
 use pending_writes::PendingWrites;
 pub use pending_writes::{DecodedValue, WriteNote};
+pub use records::{NodeIdentity, ReplicaSummary, SessionRecord};
 pub use skipping::Skipping;
 use state::State;
-pub use state::{Change, NodeIdentity, ReplicaSummary, SessionRecord};
+pub use subscription::Subscription;
 pub use view::{LeaderSeen, uid_digest};
-pub use watcher::{Cut, Delivery, Filter, Subscription};
+pub use watcher::{Cut, Delivery};
 
 use crate::{
     entry::Entry,
@@ -514,7 +527,7 @@ impl Cache {
             self.settings.notify_one();
         }
         // Decoding is the expensive part, so it happens before the lock is taken.
-        let decoded = state::decode_events(events, &self.pending_writes);
+        let decoded = records::decode_events(events, &self.pending_writes);
         let mut state = self.write();
         let cut = state.apply(decoded, revision);
         drop(state);

@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 
 use crate::{
     Locked,
-    state::{self, Decoded},
+    records::{self, Decoded},
 };
 
 /// A list whose pages are being decoded.
@@ -35,7 +35,7 @@ impl Listing {
         self.items += page.len();
         self.locked.extend(Locked::take_from(&mut page));
         let keeps_decoded = self.items <= self.max_decoded;
-        self.pages.push(tokio::spawn(async move { state::decode_items(page, keeps_decoded) }));
+        self.pages.push(tokio::spawn(async move { records::decode_items(page, keeps_decoded) }));
     }
 
     /// Waits for all pages. `None` if the runtime is shutting down.

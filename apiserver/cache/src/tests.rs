@@ -129,6 +129,44 @@ async fn selectors_turn_changes_into_arrivals_and_departures() {
 }
 
 #[tokio::test]
+async fn an_object_that_leaves_a_selector_is_deleted_in_its_last_matching_state() {
+    let cache = cache(Limits::default());
+    cache.apply(vec![put(11, "a", "", "x")], 11);
+    let open = cache.subscribe(Kind::Pod, pods("", "app=x", ""), 11).expect("opens");
+    cache.apply(vec![put(12, "a", "", "y")], 12);
+    let resumed = cache.subscribe(Kind::Pod, pods("", "app=x", ""), 11).expect("opens");
+    for mut watch in [open, resumed] {
+        let deliveries = watch.next().await.expect("an event");
+        assert_eq!(shown(&deliveries), "-a@12>12");
+        let entry = deliveries[0].entry.as_ref().expect("a pod");
+        let sent = Object::decode_inner(Kind::Pod, &entry.inner).expect("a pod");
+        assert_eq!(sent.meta().labels["app"], "x");
+        assert_eq!(sent, *entry.object);
+    }
+}
+
+#[tokio::test]
+async fn a_pod_with_a_damaged_container_is_not_served() {
+    let mut pod = Object::decode_inner(Kind::Pod, &pod_bytes("a", "n", "x")).expect("decodes");
+    let container = minipod_proto::v1::Container { image: "####".into(), ..Default::default() };
+    pod.as_pod_mut().expect("a pod").spec_mut().containers.push(container);
+    let mut value = pod.encode_inner();
+    let image = value.windows(4).position(|bytes| bytes == b"####").expect("the image");
+    value[image] = 0xff;
+    for max_decoded in [0, 10] {
+        let mut listing = listing::Listing::new(max_decoded);
+        listing.add(vec![
+            Item { key: gone(0, "a").key, value: value.clone(), revision: 11 },
+            Item { key: gone(0, "b").key, value: pod_bytes("b", "n", "x"), revision: 11 },
+        ]);
+        let cache = cache(Limits::default());
+        cache.replace(listing.finish().await.expect("a list"), 11);
+        let names: Vec<String> = cache.all(Kind::Pod).iter().map(|entry| entry.object.meta().name.clone()).collect();
+        assert_eq!(names, ["b"]);
+    }
+}
+
+#[tokio::test]
 async fn a_slow_watcher_is_cut_and_can_resume() {
     let cache = cache(Limits { history: 100, queue: 2, ..Limits::default() });
     let mut slow = cache.subscribe(Kind::Pod, pods("", "", ""), 10).expect("opens");
@@ -385,7 +423,7 @@ fn budgets_are_counted_as_if_anew() {
                 };
                 cache.all(kind).into_iter().map(item).collect::<Vec<_>>()
             });
-            let records = state::decode_items(all.collect(), test_rng.one_in(2));
+            let records = records::decode_items(all.collect(), test_rng.one_in(2));
             cache.replace(Listed { records, ..Listed::default() }, revision);
             seen[2] += 1;
         }

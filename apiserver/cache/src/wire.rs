@@ -10,11 +10,15 @@ use bytes::{BufMut, Bytes};
 use minipod_proto::{Kind, v1::ServerMessage};
 use prost::{
     Message,
-    encoding::{encode_varint, encoded_len_varint},
+    encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len},
 };
 use tonic::Status;
 
-use crate::{Delivery, entry::Entry};
+use crate::{
+    Delivery,
+    entry::Entry,
+    field_numbers::{list_response, object, pod_list, server_message, watch_event},
+};
 
 /// Largest request, in bytes. The transport answers a larger one with OUT_OF_RANGE before it decodes anything.
 pub const REQUEST_LIMIT_BYTES: usize = 4 * 1024 * 1024;
@@ -68,50 +72,49 @@ pub enum EncodedMessage {
 }
 
 /// Bytes that a field takes if its value has this length: the tag, the length, and the value.
-fn delimited(length: usize) -> usize {
-    // The tag takes one byte, because all fields that this file writes have numbers below 16.
-    1 + encoded_len_varint(length as u64) + length
+fn delimited(field: u32, length: usize) -> usize {
+    key_len(field) + encoded_len_varint(length as u64) + length
 }
 
 /// Writes the tag and the length of a field. The caller writes the value.
-fn put_head(out: &mut impl BufMut, field: u8, length: usize) {
-    out.put_u8(field << 3 | 2);
+fn put_head(out: &mut impl BufMut, field: u32, length: usize) {
+    encode_key(field, WireType::LengthDelimited, out);
     encode_varint(length as u64, out);
 }
 
-fn put_number(out: &mut impl BufMut, field: u8, value: i64) {
+fn put_number(out: &mut impl BufMut, field: u32, value: i64) {
     if value != 0 {
-        out.put_u8(field << 3);
+        encode_key(field, WireType::Varint, out);
         // Protobuf encodes a negative int64 in two's complement.
         encode_varint(value as u64, out);
     }
 }
 
 /// The number of the field in `Object` that holds this kind.
-fn object_field(kind: Kind) -> u8 {
+fn object_field(kind: Kind) -> u32 {
     match kind {
-        Kind::Pod => 1,
-        Kind::Node => 2,
-        Kind::Namespace => 3,
-        Kind::Event => 4,
-        Kind::ConfigMap => 5,
-        Kind::Secret => 6,
-        Kind::PriorityClass => 7,
-        Kind::PodDisruptionBudget => 8,
-        Kind::PersistentVolumeClaim => 9,
-        // The field `document`, for all kinds that are stored as JSON.
-        _ => 10,
+        Kind::Pod => object::POD,
+        Kind::Node => object::NODE,
+        Kind::Namespace => object::NAMESPACE,
+        Kind::Event => object::EVENT,
+        Kind::ConfigMap => object::CONFIG_MAP,
+        Kind::Secret => object::SECRET,
+        Kind::PriorityClass => object::PRIORITY_CLASS,
+        Kind::PodDisruptionBudget => object::POD_DISRUPTION_BUDGET,
+        Kind::PersistentVolumeClaim => object::PERSISTENT_VOLUME_CLAIM,
+        // All other kinds are stored as JSON.
+        _ => object::DOCUMENT,
     }
 }
 
 /// Bytes that an object takes in a list.
 pub fn listed_len(entry: &Entry) -> usize {
-    delimited(delimited(entry.inner.len()))
+    delimited(list_response::ITEMS, delimited(object_field(entry.object.stored_kind()), entry.inner.len()))
 }
 
 /// Appends an `Object` as the field with this number.
-fn put_object(out: &mut impl BufMut, field: u8, kind: Kind, entry: &Entry) {
-    put_head(out, field, delimited(entry.inner.len()));
+fn put_object(out: &mut impl BufMut, field: u32, kind: Kind, entry: &Entry) {
+    put_head(out, field, delimited(object_field(kind), entry.inner.len()));
     put_head(out, object_field(kind), entry.inner.len());
     out.put_slice(&entry.inner);
 }
@@ -119,11 +122,11 @@ fn put_object(out: &mut impl BufMut, field: u8, kind: Kind, entry: &Entry) {
 impl Encoded for EncodedList {
     fn put(&self, out: &mut impl BufMut) {
         for entry in &self.items {
-            put_object(out, 1, self.kind, entry);
+            put_object(out, list_response::ITEMS, self.kind, entry);
         }
-        put_number(out, 2, self.revision);
+        put_number(out, list_response::REVISION, self.revision);
         if !self.next.is_empty() {
-            put_head(out, 3, self.next.len());
+            put_head(out, list_response::CONTINUE, self.next.len());
             out.put_slice(self.next.as_bytes());
         }
     }
@@ -138,11 +141,11 @@ impl Encoded for EncodedObject {
 
 impl Encoded for EncodedEvent {
     fn put(&self, out: &mut impl BufMut) {
-        put_number(out, 1, i64::from(self.delivery.kind as i32));
+        put_number(out, watch_event::TYPE, i64::from(self.delivery.kind as i32));
         if let Some(entry) = &self.delivery.entry {
-            put_object(out, 2, self.kind, entry);
+            put_object(out, watch_event::OBJECT, self.kind, entry);
         }
-        put_number(out, 3, self.delivery.revision);
+        put_number(out, watch_event::REVISION, self.delivery.revision);
     }
 }
 
@@ -150,22 +153,23 @@ impl Encoded for EncodedMessage {
     fn put(&self, out: &mut impl BufMut) {
         match self {
             EncodedMessage::Snapshot(entries) => {
-                put_head(out, 1, entries.iter().map(|entry| delimited(entry.inner.len())).sum());
+                let length = entries.iter().map(|entry| delimited(pod_list::ITEMS, entry.inner.len())).sum();
+                put_head(out, server_message::SNAPSHOT, length);
                 for entry in entries {
-                    put_head(out, 4, entry.inner.len());
+                    put_head(out, pod_list::ITEMS, entry.inner.len());
                     out.put_slice(&entry.inner);
                 }
             }
             EncodedMessage::Upsert(entry) => {
-                put_head(out, 2, entry.inner.len());
+                put_head(out, server_message::POD_UPSERT, entry.inner.len());
                 out.put_slice(&entry.inner);
             }
             EncodedMessage::Routes(pieces) => {
-                put_head(out, 7, pieces.iter().map(Bytes::len).sum());
+                put_head(out, server_message::ROUTES, pieces.iter().map(Bytes::len).sum());
                 pieces.iter().for_each(|piece| out.put_slice(piece));
             }
             EncodedMessage::NetworkRules(rules) => {
-                put_head(out, 14, rules.len());
+                put_head(out, server_message::NETWORK_RULES, rules.len());
                 out.put_slice(rules);
             }
             EncodedMessage::Plain(message) => {

@@ -53,7 +53,7 @@ impl Selection {
     }
 
     /// The event as a watcher with this selection gets it. An object that begins to match looks new, and one that no
-    /// longer matches looks deleted.
+    /// longer matches looks deleted, in the last state that matched.
     fn to_watch_event(&self, event: &Event) -> Option<WatchEvent> {
         let before = event.before.as_ref().is_some_and(|before| self.matches(before));
         let after = event.kind != watch_event::Type::Deleted && self.matches(&event.object);
@@ -63,7 +63,16 @@ impl Selection {
             (true, true) => watch_event::Type::Modified,
             (true, false) => watch_event::Type::Deleted,
         };
-        Some(WatchEvent { r#type: kind.into(), object: Some(event.object.clone()), revision: event.revision })
+        let mut object = event.object.clone();
+        if let Some(last_matching) =
+            event.before.as_ref().filter(|_| !after && event.kind != watch_event::Type::Deleted)
+        {
+            object.clone_from(last_matching);
+            if let Some(meta) = object.meta_mut() {
+                meta.resource_version.clone_from(&event.object.meta().resource_version);
+            }
+        }
+        Some(WatchEvent { r#type: kind.into(), object: Some(object), revision: event.revision })
     }
 }
 

@@ -8,9 +8,11 @@ use std::{borrow::Cow, collections::BTreeMap, ops::Deref, sync::OnceLock};
 use bytes::Bytes;
 use minipod_proto::{
     Kind,
-    v1::{Object, ObjectMeta, Pod, PodStatus, object},
+    v1::{Object, Pod, object},
 };
-use prost::Message;
+use prost::DecodeError;
+
+use super::pod_bytes;
 
 /// Dereferences to an [`Object`]. It keeps the decoded object once somebody has used it.
 #[derive(Debug)]
@@ -22,36 +24,6 @@ pub struct LazyObject {
     /// Whether this is a copy for one reader. It is freed soon, so shrinking it would save no memory.
     is_short_lived: bool,
     decoded: OnceLock<Box<Object>>,
-}
-
-/// The part of every kind's message that has the labels.
-#[derive(Message)]
-struct WithLabels {
-    #[prost(message, optional, tag = "3")]
-    metadata: Option<Labels>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Labels {
-    #[prost(btree_map = "string, string", tag = "10")]
-    labels: BTreeMap<String, String>,
-}
-
-/// The part of a `Pod` that [`LazyObject::peek_head`] decodes.
-#[derive(Message)]
-struct PodHead {
-    #[prost(message, optional, tag = "3")]
-    metadata: Option<ObjectMeta>,
-    #[prost(message, optional, tag = "5")]
-    status: Option<StatusHead>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct StatusHead {
-    #[prost(string, tag = "2")]
-    phase: String,
-    #[prost(string, tag = "9")]
-    pod_ip: String,
 }
 
 impl LazyObject {
@@ -90,19 +62,14 @@ impl LazyObject {
         if self.kind != Kind::Pod || self.is_decoded() {
             return self.peek();
         }
-        let PodHead { metadata, status } = PodHead::decode(&*self.encoded).unwrap_or_default();
-        let status = status.map(|StatusHead { phase, pod_ip }| PodStatus { phase, pod_ip, ..PodStatus::default() });
-        Cow::Owned(Pod { metadata, status, ..Pod::default() }.into())
+        Cow::Owned(self.expect_valid(pod_bytes::decode(&self.encoded, pod_bytes::for_head)).into())
     }
 
     /// The object's labels. It decodes nothing else, so a selector can pass over many objects quickly.
     pub fn labels(&self) -> Cow<'_, BTreeMap<String, String>> {
         match self.decoded.get() {
             Some(object) => Cow::Borrowed(&object.meta().labels),
-            None => {
-                let metadata = WithLabels::decode(&*self.encoded).unwrap_or_default().metadata;
-                Cow::Owned(metadata.unwrap_or_default().labels)
-            }
+            None => Cow::Owned(self.expect_valid(pod_bytes::labels(&self.encoded))),
         }
     }
 
@@ -131,14 +98,17 @@ impl LazyObject {
     }
 
     fn decode(&self) -> Object {
-        // The same bytes were decoded before, or at least those for the outline.
-        let decoded = Object::decode_inner(self.kind, &self.encoded);
-        let decoded = decoded.inspect_err(|error| tracing::error!(%error, "a stored object is damaged"));
-        let mut object = decoded.unwrap_or_else(|_| Object::empty(self.kind));
+        let mut object = self.expect_valid(Object::decode_inner(self.kind, &self.encoded));
         if self.is_brief {
             shorten(&mut object);
         }
         object
+    }
+
+    /// The bytes were valid when the entry was made, so an error means a bug or damaged memory. The server must end
+    /// then: a substitute for the object could be written back to the store. After a restart it reads the store again.
+    fn expect_valid<T>(&self, decoded: Result<T, DecodeError>) -> T {
+        decoded.unwrap_or_else(|error| panic!("the bytes of a cached {} are no longer valid: {error}", self.kind))
     }
 }
 
@@ -176,6 +146,9 @@ fn shorten(object: &mut Object) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use minipod_proto::v1::PodStatus;
+    use prost::Message;
+
     use super::*;
 
     #[test]

@@ -12,6 +12,9 @@ use minipod_apiserver_pki::keyring::is_encrypted;
 use minipod_apiserver_storage::{StoreError, error::ApiError, keys};
 use minipod_proto::{Kind, v1::Object};
 pub use outline::{Outline, Standing};
+use prost::encoding::{WireType, encode_key, encode_varint, string};
+
+use crate::field_numbers::{object_meta, pod};
 
 /// Room for the resourceVersion that [`with_revision`] appends.
 pub(crate) const SUFFIX_BYTES: usize = 24;
@@ -58,12 +61,8 @@ impl Entry {
 
     /// As [`Entry::decode`] and then [`Entry::brief`], but the entry keeps only the bytes until somebody uses `object`.
     pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
-        let outline = if kind == Kind::Pod {
-            let pod = pod_bytes::decode(value, pod_bytes::for_outline).map_err(|source| corrupt(kind, key, source))?;
-            Outline { standing: None, ..Outline::of(&pod.into()) }
-        } else {
-            Outline::of(&decode_object(kind, key, value)?)
-        };
+        // The whole object is decoded, because `LazyObject` relies on valid bytes.
+        let outline = Outline::of(&decode_object(kind, key, value)?);
         Ok(Entry::with_outline(kind, key, outline, with_revision(value, revision), revision))
     }
 
@@ -135,8 +134,8 @@ impl Entry {
         Entry { object, outline: Arc::clone(&self.outline), key: self.key.clone(), inner: self.inner.clone(), ..*self }
     }
 
-    /// The last state of an object that was deleted at a revision.
-    pub(crate) fn deleted(&self, revision: i64) -> Entry {
+    /// The same state with a later revision as its resourceVersion.
+    pub(crate) fn at_revision(&self, revision: i64) -> Entry {
         let inner = with_revision(&self.inner, revision);
         let object = self.object.with_bytes(inner.clone());
         Entry { inner, revision, ..self.with_object(object) }
@@ -165,8 +164,8 @@ fn corrupt(kind: Kind, key: &str, source: prost::DecodeError) -> ApiError {
 }
 
 /// Appends `metadata.resourceVersion` to an encoded object. Protobuf merges a message field that appears twice, and the
-/// last value of a scalar field counts ("Last One Wins" in its encoding guide). `metadata` is field 3 of every kind,
-/// and `resourceVersion` is field 5 of `metadata`.
+/// last value of a scalar field counts ("Last One Wins" in its encoding guide). `metadata` has the same number in
+/// every kind.
 pub fn with_revision(value: &[u8], revision: i64) -> Bytes {
     let mut bytes = Vec::with_capacity(value.len() + SUFFIX_BYTES);
     bytes.put_slice(value);
@@ -175,8 +174,8 @@ pub fn with_revision(value: &[u8], revision: i64) -> Bytes {
 
 fn append_revision(mut bytes: Vec<u8>, revision: i64) -> Bytes {
     let text = revision.to_string();
-    let length = u8::try_from(text.len()).unwrap_or(0);
-    bytes.put_slice(&[3 << 3 | 2, length + 2, 5 << 3 | 2, length]);
-    bytes.put_slice(text.as_bytes());
+    encode_key(pod::METADATA, WireType::LengthDelimited, &mut bytes);
+    encode_varint(string::encoded_len(object_meta::RESOURCE_VERSION, &text) as u64, &mut bytes);
+    string::encode(object_meta::RESOURCE_VERSION, &text, &mut bytes);
     Bytes::from(bytes)
 }

@@ -32,7 +32,7 @@ pub struct Outline {
     pub waiting_resize_priority: Option<i32>,
     /// Whether the object is a node that has a `NoExecute` taint or is marked as silent.
     pub is_troubled_node: bool,
-    /// `None` if the object is no settled pod, or if its containers were not decoded for this outline.
+    /// `None` if the object is no settled pod.
     pub standing: Option<Standing>,
 }
 

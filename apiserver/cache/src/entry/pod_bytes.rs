@@ -1,36 +1,24 @@
 //! Reads and replaces parts of an encoded pod. Decoding a whole pod takes a hundred allocations, and the busiest
-//! callers need only a few of its fields. The numbers are those of the fields in `core.proto`.
+//! callers need only a few of its fields.
+
+use std::collections::BTreeMap;
 
 use minipod_proto::v1::{Pod, PodStatus};
 use prost::{
     DecodeError, Message,
-    encoding::{DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, message, skip_field},
+    encoding::{
+        DecodeContext, WireType, btree_map, decode_key, decode_varint, encode_key, encode_varint, message, skip_field,
+        string,
+    },
 };
 
-// Fields of a Pod.
-const METADATA: u32 = 3;
-const SPEC: u32 = 4;
-const STATUS: u32 = 5;
-// Fields of its metadata.
-const LABELS: u32 = 10;
-const ANNOTATIONS: u32 = 11;
-const MANAGED_FIELDS: u32 = 31;
-// Fields of its spec.
-const INIT_CONTAINERS: u32 = 2;
-const CONTAINERS: u32 = 3;
-const NODE_NAME: u32 = 13;
-// Fields of a container.
-const NAME: u32 = 1;
-const ENV_FROM: u32 = 7;
-const ENV: u32 = 8;
-const RESOURCES: u32 = 9;
-// Fields of a pod's status.
-const PHASE: u32 = 2;
-const CONDITIONS: u32 = 3;
-const MESSAGE: u32 = 4;
-const REASON: u32 = 5;
-const CONTAINER_STATUSES: u32 = 13;
-const QOS_CLASS: u32 = 14;
+use crate::field_numbers::{
+    container::{NAME, RESOURCES},
+    object_meta::LABELS,
+    pod::{METADATA, SPEC, STATUS},
+    pod_spec::{CONTAINERS, INIT_CONTAINERS, NODE_NAME},
+    pod_status::{CONDITIONS, MESSAGE, PHASE, POD_IP, QOS_CLASS, REASON},
+};
 
 /// How much of a field is decoded.
 #[derive(Clone, Copy)]
@@ -46,13 +34,12 @@ pub enum Take {
 /// Decides about a field by its path: the numbers of the fields around it, and then its own.
 pub type Selection = fn(&[u32]) -> Take;
 
-/// The fields for an [`Outline`](super::Outline), except for its [`Standing`](super::Standing).
-pub fn for_outline(path: &[u32]) -> Take {
+/// The metadata, the phase and the address.
+pub(super) fn for_head(path: &[u32]) -> Take {
     match path {
-        [METADATA | SPEC | STATUS] | [SPEC, INIT_CONTAINERS | CONTAINERS] | [STATUS, CONTAINER_STATUSES] => Take::Parts,
-        [SPEC, _, ENV | ENV_FROM] | [STATUS, PHASE | CONDITIONS] => Take::All,
-        [METADATA, LABELS | ANNOTATIONS | MANAGED_FIELDS] | [SPEC, _, _] | [STATUS, ..] => Take::Nothing,
-        _ => Take::All,
+        [STATUS] => Take::Parts,
+        [METADATA] | [STATUS, PHASE | POD_IP] => Take::All,
+        _ => Take::Nothing,
     }
 }
 
@@ -74,6 +61,24 @@ pub fn decode(bytes: &[u8], selection: Selection) -> Result<Pod, DecodeError> {
     let mut selected = Vec::with_capacity(bytes.len());
     copy_selected(bytes, selection, &mut Vec::with_capacity(4), &mut selected)?;
     Pod::decode(selected.as_slice())
+}
+
+/// Decodes only the labels. This works for every kind, because `metadata` has the same number in all of them.
+pub(super) fn labels(mut object: &[u8]) -> Result<BTreeMap<String, String>, DecodeError> {
+    let mut labels = BTreeMap::new();
+    while !object.is_empty() {
+        let Field { number: METADATA, content: Some(mut metadata), .. } = Field::take(&mut object)? else { continue };
+        while !metadata.is_empty() {
+            let (number, wire_type) = decode_key(&mut metadata)?;
+            let context = DecodeContext::default();
+            if number == LABELS {
+                btree_map::merge(string::merge, string::merge, &mut labels, &mut metadata, context)?;
+            } else {
+                skip_field(wire_type, number, &mut metadata, context)?;
+            }
+        }
+    }
+    Ok(labels)
 }
 
 fn copy_selected(
@@ -151,12 +156,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{
-        entry::{Outline, with_revision},
-        test_rng::TestRng,
-    };
+    use crate::{entry::with_revision, test_rng::TestRng};
 
-    /// A pod that has every fact of an outline.
     fn pod() -> Pod {
         let container = |name: &str| {
             json!({
@@ -187,14 +188,8 @@ mod tests {
         pod
     }
 
-    fn outline(pod: Pod) -> Outline {
-        Outline { standing: None, ..Outline::of(&pod.into()) }
-    }
-
     #[test]
-    fn the_selected_fields_give_the_outline_of_the_whole_pod_whatever_its_bytes() {
-        let whole = outline(pod());
-        assert_eq!((whole.references.len(), whole.waiting_resize_priority, whole.has_brief_form), (5, Some(7), true));
+    fn the_selected_fields_are_those_of_the_whole_pod_whatever_its_bytes() {
         let (mut rng, mut valid) = (TestRng(1), 0);
         for round in 0..5_000 {
             let mut bytes = pod().encode_to_vec();
@@ -205,10 +200,13 @@ mod tests {
             if rng.one_in(10) {
                 bytes.truncate(rng.roll(bytes.len() as u64) as usize);
             }
-            let selected = decode(&bytes, for_outline);
+            let selected = decode(&bytes, for_head);
+            let labels = labels(&bytes);
             assert!(split(&bytes).is_none_or(|(before, _)| bytes.starts_with(before)), "round {round}");
             if let Ok(whole) = Pod::decode(bytes.as_slice()) {
-                assert_eq!(selected.map(outline), Ok(outline(whole)), "round {round}");
+                let head = |pod: &Pod| (pod.metadata.clone(), pod.status().phase.clone());
+                assert_eq!(selected.as_ref().map(head), Ok(head(&whole)), "round {round}");
+                assert_eq!(labels, Ok(whole.metadata.unwrap_or_default().labels), "round {round}");
                 valid += 1;
             }
         }

@@ -1,0 +1,180 @@
+//! Decodes the keys and values of the store: objects, and the records that the API servers keep for themselves.
+
+use std::sync::Arc;
+
+use minipod_apiserver_storage::{
+    Item, RawEvent,
+    error::ApiError,
+    keys::{self, Parsed},
+    ledger::Ledger,
+};
+use minipod_proto::Kind;
+use prost::Message;
+
+use crate::{
+    entry::Entry,
+    leases::LeaseRecord,
+    pending_writes::{DecodedValue, PendingWrites},
+    rules::registered_rules::{CONFLICT_KEYS, RegisteredRules},
+};
+
+/// The summary that each API server (replica) writes regularly into the store.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ReplicaSummary {
+    /// The address at which clients reach it.
+    #[prost(string, tag = "1")]
+    pub address: String,
+    /// Nodes whose sessions it holds, sorted.
+    #[prost(string, repeated, tag = "2")]
+    pub nodes: Vec<String>,
+    /// The address at which other API servers call it, as in [`SessionRecord`]. Version 0.1.0 writes none.
+    #[prost(string, tag = "3")]
+    pub relay: String,
+    /// The secret that they send with these calls.
+    #[prost(string, tag = "4")]
+    pub key: String,
+    /// The address of its secure port, `HOST:PORT`; empty if it has none.
+    #[prost(string, tag = "5")]
+    pub secure: String,
+    /// Its flags that should be equal on all servers, `--NAME=VALUE` each. Version 0.1.1 writes none.
+    #[prost(string, repeated, tag = "6")]
+    pub flags: Vec<String>,
+}
+
+/// The record in the store that says which API server holds a node's session. That server writes it when the session
+/// begins.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SessionRecord {
+    /// The server's id.
+    #[prost(string, tag = "1")]
+    pub replica: String,
+    /// The address to which other API servers relay requests for the node: `http://host:port` or `https://host:port`.
+    #[prost(string, tag = "2")]
+    pub relay: String,
+    /// The secret that they send with these requests. It proves that the sender can read the store.
+    #[prost(string, tag = "3")]
+    pub key: String,
+}
+
+/// The record that says which machine is a node. The registry writes it when a Node object is removed, and the API
+/// server when a machine gets its first certificate.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NodeIdentity {
+    /// The id that the machine chose when it joined; empty: none has joined since the last removal.
+    #[prost(string, tag = "1")]
+    pub machine: String,
+    /// Certificates that were issued before this time are refused. Microseconds since 1970; 0: all are good.
+    #[prost(int64, tag = "2")]
+    pub revoked_before_us: i64,
+}
+
+/// A change with its value decoded.
+pub(super) struct Decoded {
+    pub revision: i64,
+    pub content: Record,
+}
+
+/// The key and the value of a change; `None` as the value stands for a deletion.
+pub(super) enum Record {
+    Object(Kind, String, Option<Arc<Entry>>),
+    Ledger(String, Option<Arc<Ledger>>),
+    Replica(String, Option<ReplicaSummary>),
+    Session(String, Option<SessionRecord>),
+    NodeLease(String, Option<LeaseRecord>),
+    NodeIdentity(String, Option<NodeIdentity>),
+    RegisteredRules(Option<RegisteredRules>),
+    Leader(Option<String>),
+    /// The number of a conflict key, and its value: the id of the server that holds it, or empty. `None`: the key is
+    /// deleted.
+    ConflictKey(usize, Option<Vec<u8>>),
+}
+
+/// Decodes a page of a list. Without `keeps_decoded`, the entries keep only their bytes.
+pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<Decoded> {
+    let entry: MakeEntry = if keeps_decoded { brief_entry } else { Entry::undecoded_from };
+    // Each item is freed at once, so that the next objects can use its memory.
+    items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision, entry)).collect()
+}
+
+/// Makes the entry of an object from its kind, key, value and revision.
+type MakeEntry = fn(Kind, &str, &[u8], i64) -> Result<Entry, ApiError>;
+
+fn brief_entry(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
+    Entry::decode(kind, key, value, revision).map(Entry::brief)
+}
+
+pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<Decoded> {
+    let decoded = |event: &RawEvent| {
+        take_own_write(event, pending)
+            .or_else(|| decode(&event.key, event.value.as_deref(), event.revision, brief_entry))
+    };
+    events.iter().filter_map(decoded).collect()
+}
+
+/// Takes the decoded form of an event's value, if this server wrote the value itself.
+fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<Decoded> {
+    let (decoded, value) = pending.take(&event.key, event.value.as_deref()?)?;
+    let content = match (keys::parse(&event.key), decoded) {
+        (Parsed::Object(kind, key), DecodedValue::Object(object)) => {
+            let entry = Entry::from_decoded(kind, key, *object, value, event.revision);
+            Record::Object(kind, key.to_owned(), Some(Arc::new(entry.brief())))
+        }
+        (Parsed::Object(kind, key), DecodedValue::Outline(outline)) => {
+            let entry = Entry::from_outline(kind, key, outline, value, event.revision);
+            Record::Object(kind, key.to_owned(), Some(Arc::new(entry)))
+        }
+        (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => Record::Ledger(node.to_owned(), Some(ledger)),
+        _ => return None,
+    };
+    Some(Decoded { revision: event.revision, content })
+}
+
+fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> Option<Decoded> {
+    let content = match keys::parse(key) {
+        Parsed::Object(kind, key) => {
+            let entry = value.map(|value| entry(kind, key, value, revision)).transpose();
+            // The cache skips a damaged value: it keeps the earlier state of the object, or has no such object.
+            let entry = entry.inspect_err(|error| tracing::error!(%error, "an object is not served")).ok()?;
+            Record::Object(kind, key.to_owned(), entry.map(Arc::new))
+        }
+        Parsed::Ledger(node) => {
+            let ledger = value.map(|value| Ledger::decode(value).map(Arc::new)).transpose();
+            Record::Ledger(node.to_owned(), ledger.inspect_err(|error| tracing::error!(node, %error, "ledger")).ok()?)
+        }
+        Parsed::Replica(id) => {
+            let summary = value.map(ReplicaSummary::decode).transpose();
+            Record::Replica(id.to_owned(), summary.inspect_err(|error| tracing::warn!(id, %error, "replica")).ok()?)
+        }
+        Parsed::Session(node) => {
+            let record = value.map(SessionRecord::decode).transpose();
+            Record::Session(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "session")).ok()?)
+        }
+        Parsed::NodeLease(node) => {
+            let record = value.map(LeaseRecord::decode).transpose();
+            Record::NodeLease(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "lease")).ok()?)
+        }
+        Parsed::NodeIdentity(node) => {
+            let record = value.map(NodeIdentity::decode).transpose();
+            Record::NodeIdentity(
+                node.to_owned(),
+                record.inspect_err(|error| tracing::warn!(node, %error, "identity")).ok()?,
+            )
+        }
+        // If the registered rules cannot be decoded, the safe assumption is that they match every pod.
+        Parsed::RegisteredRules => Record::RegisteredRules(value.map(|value| {
+            RegisteredRules::decode(value).unwrap_or_else(|error| {
+                tracing::error!(%error, "the announcements of rules cannot be read: every binding writes the same conflict key");
+                RegisteredRules::everything()
+            })
+        })),
+        Parsed::ConflictKey(number) => {
+            Record::ConflictKey(
+                number.parse().ok().filter(|number| *number < CONFLICT_KEYS)?,
+                value.map(<[u8]>::to_vec),
+            )
+        }
+        Parsed::Leader => Record::Leader(value.map(|holder| String::from_utf8_lossy(holder).into_owned())),
+        Parsed::PodCidr(_) | Parsed::Unknown => return None,
+    };
+    Some(Decoded { revision, content })
+}

@@ -1,0 +1,89 @@
+//! The side of a watch that a client's call reads: first the present objects or the past changes, then the queue that
+//! the cache fills.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use minipod_proto::Kind;
+use tokio::sync::mpsc;
+
+use crate::{
+    Cache,
+    filter::Filter,
+    history::Past,
+    watcher::{Cut, Delivery, seal},
+};
+
+/// An open watch. Dropping it ends the watch.
+pub struct Subscription {
+    pub(super) cache: Arc<Cache>,
+    pub(super) kind: Kind,
+    pub(super) id: u64,
+    pub(super) filter: Filter,
+    /// The objects that were present when the watch began.
+    pub(super) backlog: VecDeque<Vec<Delivery>>,
+    /// Changes before the watch began, in the order of their revisions.
+    pub(super) past: VecDeque<Arc<Past>>,
+    pub(super) queue: mpsc::Receiver<Vec<Delivery>>,
+    pub(super) end: Arc<Mutex<Option<Cut>>>,
+    /// The revision of the cache when the watch began. The objects in `backlog` are of this revision.
+    pub revision: i64,
+}
+
+impl Subscription {
+    /// Spares a reader that never resumes the regular bookmarks. Each of them would wake its task.
+    #[must_use]
+    pub fn without_bookmarks(self) -> Subscription {
+        self.cache.write().stop_bookmarks(self.kind, self.id);
+        self
+    }
+
+    /// The next events; those of one transaction come together. Cancel safe.
+    ///
+    /// # Errors
+    /// When the server has ended the watch. All events that were queued before come first.
+    pub async fn next(&mut self) -> Result<Vec<Delivery>, Cut> {
+        if let Some(deliveries) = self.backlog.pop_front() {
+            return Ok(deliveries);
+        }
+        while let Some(deliveries) = self.next_past()? {
+            if !deliveries.is_empty() {
+                return Ok(deliveries);
+            }
+            // Thousands of changes may not concern this watcher, so the loop lets other tasks run. A cancelled call
+            // loses nothing here.
+            tokio::task::coop::consume_budget().await;
+        }
+        match self.queue.recv().await {
+            Some(deliveries) => Ok(deliveries),
+            None => {
+                let cut = self.end.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                Err(cut.unwrap_or(Cut::Slow { resume: self.revision }))
+            }
+        }
+    }
+
+    /// The events of the next past transaction, perhaps none; `None` after the last transaction.
+    fn next_past(&mut self) -> Result<Option<Vec<Delivery>>, Cut> {
+        let Some(revision) = self.past.front().map(|past| past.revision) else { return Ok(None) };
+        let mut deliveries = Vec::new();
+        while let Some(past) = self.past.pop_front_if(|past| past.revision == revision) {
+            let seen = past.seen(self.kind, &self.filter).map_err(|error| {
+                // This should not happen, because the cache has decoded these bytes before.
+                tracing::error!(%error, "a past change cannot be told");
+                Cut::Relisted { oldest: self.revision }
+            })?;
+            deliveries.extend(seen.map(|(kind, entry)| Delivery { kind, entry: Some(entry), revision }));
+        }
+        seal(&mut deliveries, revision);
+        Ok(Some(deliveries))
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.cache.unsubscribe(self.kind, self.id);
+    }
+}
