@@ -1,5 +1,7 @@
 //! Objects of any kind as JSON, and their names in messages.
 
+use minipod_kube_schema::{Message, strategic};
+use minipod_proto::Kind;
 use minipod_proto::v1::{Document, Object};
 use serde_json::{Value, json};
 
@@ -36,6 +38,12 @@ pub fn name(object: &Object) -> String {
     let kind = text::line(object.kind_of().map_or(custom, |kind| kind.name())).to_ascii_lowercase();
     let meta = object.meta();
     format!("{kind}/{}", text::line(if meta.name.is_empty() { &meta.generate_name } else { &meta.name }))
+}
+
+/// Applies a strategic merge patch to the JSON of an object.
+pub fn strategic_patch(kind: Kind, json: Value, patch: Value) -> Result<Value, String> {
+    let message = Message::of(kind).ok_or_else(|| format!("a {kind} takes no strategic patch"))?;
+    strategic::apply(message, json, patch)
 }
 
 /// Removes a field of a JSON object. `path` leads to the field, for example `["metadata", "managedFields"]`.

@@ -10,7 +10,7 @@
 //! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
 //! - [`review`] chooses the version in which a webhook is asked.
 //! - [`quota`] says which scopes of a ResourceQuota have an effect.
-//! - [`strategic`] applies strategic merge patches.
+//! - [`strategic`] applies strategic merge patches. [`three_way`] makes the patch of `kubectl apply`.
 //! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
 //! - [`openapi`] describes objects for `kubectl explain`.
 #![forbid(unsafe_code)]
@@ -28,6 +28,7 @@ pub mod rules;
 mod schema;
 pub mod strategic;
 mod table;
+pub mod three_way;
 mod trail;
 
 pub use schema::Schema;

@@ -11,14 +11,14 @@ use crate::table::{Field, Message, Shape};
 
 /// The directive `$patch: delete` removes the object that contains it. `$patch: replace` replaces that object, or the
 /// whole list if the directive is in a list element.
-const PATCH: &str = "$patch";
+pub(crate) const PATCH: &str = "$patch";
 /// Lists the only fields that the object keeps.
-const RETAIN_KEYS: &str = "$retainKeys";
+pub(crate) const RETAIN_KEYS: &str = "$retainKeys";
 /// The prefix of a directive such as `$setElementOrder/containers`, which gives the order of that list's elements.
-const ORDER: &str = "$setElementOrder/";
+pub(crate) const ORDER: &str = "$setElementOrder/";
 /// The prefix of a directive such as `$deleteFromPrimitiveList/finalizers`, which names the values to remove from that
 /// list of scalars.
-const DELETE_VALUES: &str = "$deleteFromPrimitiveList/";
+pub(crate) const DELETE_VALUES: &str = "$deleteFromPrimitiveList/";
 
 type Object = Map<String, Json>;
 
@@ -81,7 +81,7 @@ fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object)
 }
 
 /// Whether a patch changes this list element by element.
-fn is_merged(field: &Field) -> bool {
+pub(crate) fn is_merged(field: &Field) -> bool {
     field.shape == Shape::List && field.patch_strategy.split(',').any(|strategy| strategy == "merge")
 }
 
@@ -95,7 +95,7 @@ fn merge_list(field: &Field, old: Json, mut changes: Vec<Json>, order: Option<&J
         Json::Array(old) if !is_replaced => old.into_iter().map(Some).collect(),
         _ => Vec::new(),
     };
-    let old_count = elements.len();
+    let mut old_count = elements.len();
     // Of several elements with the same key, such as a port for TCP and for UDP, a patch finds the first.
     let keys = elements.iter().enumerate().rev().filter_map(|(at, one)| Some((key_of(one.as_ref()?).ok()?, at)));
     let mut positions: HashMap<Json, usize> = keys.collect();
@@ -117,6 +117,8 @@ fn merge_list(field: &Field, old: Json, mut changes: Vec<Json>, order: Option<&J
     if let Some(order) = order {
         let keys: Vec<Json> = list(order, ORDER)?.iter().map(key_of).collect::<Result<_, _>>()?;
         named.splice(..0, keys.iter().filter_map(|key| positions.get(key).copied()));
+        // For each deleted element, Kubernetes orders one new element as if it had been at the end of the old list.
+        old_count += elements[..old_count].iter().filter(|element| element.is_none()).count();
     }
     Ok(ordered(elements, old_count, named).into())
 }

@@ -68,6 +68,16 @@ pub fn prune(schema: Schema, value: &mut Json, before: &Set, owned: Option<&Set>
     }
 }
 
+/// The part of `value` that is in `fields`.
+pub fn extract(schema: Schema, value: &Json, fields: &Set) -> Json {
+    let Some(parts) = parts(schema, value) else { return value.clone() };
+    let extracted = parts.iter().map(|part| Some(extract(part.schema, part.value, fields.children.get(&part.step)?)));
+    match value {
+        Json::Object(members) => members.keys().zip(extracted).filter_map(|(name, part)| Some((name, part?))).collect(),
+        _ => extracted.flatten().collect(),
+    }
+}
+
 /// The path of the first element that occurs twice in its list, anywhere in `value`.
 pub fn duplicate(schema: Schema, value: &Json) -> Option<String> {
     let mut seen = HashSet::new();

@@ -177,6 +177,14 @@ impl Owners {
         Ok(merged)
     }
 
+    /// The part of `stored` that a manager has applied and still owns; `None` if it has applied nothing.
+    #[must_use]
+    pub fn applied_by(&self, manager: &str, schema: Schema, stored: &Json) -> Option<Json> {
+        let writer = Writer { manager: manager.to_owned(), ..Writer::default() };
+        let owner = self.0.iter().find(|owner| owner.is(&writer, true))?;
+        Some(merge::extract(schema, stored, &owner.fields))
+    }
+
     fn take_away(&mut self, fields: &Set) {
         self.0.iter_mut().for_each(|owner| owner.fields.remove(fields));
         self.0.retain(|owner| !owner.fields.is_empty());

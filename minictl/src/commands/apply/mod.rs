@@ -1,19 +1,20 @@
 //! `apply`: creates or updates objects, so that they match their manifests.
 //!
-//! [`merge`] compares the manifest with the object on the server. The annotation of [`last_applied`] keeps the manifest
-//! for the next `apply`. With `--server-side`, and for all kinds whose fields minictl does not know, the server merges
-//! instead: see [`server_side`].
+//! As in kubectl, [`prepared`] makes a patch from the manifest, the object on the server and the manifest of the last
+//! `apply`, which the annotation of [`last_applied`] keeps. [`transport`] sends it. With `--server-side`, the server
+//! merges instead: see [`server_side`].
 
 mod last_applied;
-mod merge;
+mod prepared;
 mod server_side;
+mod transport;
 
 use std::collections::HashSet;
 
 use clap::{ArgAction, Args};
-use minipod_client::{ClientError, Operation};
+use minipod_client::ClientError;
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, manifest, validate};
+use minipod_proto::{Kind, validate};
 use serde_json::Value;
 
 use crate::args::{Format, SimpleFormat, dry_run};
@@ -22,7 +23,8 @@ use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
 use crate::resources::Catalog;
 use crate::{manifests, objects};
-use merge::PreparedManifest;
+use prepared::PreparedManifest;
+use transport::{Api, Transport};
 
 /// Maximum number of times that `apply` tries again because other clients change the object at the same time.
 const CONFLICT_RETRIES: usize = 3;
@@ -93,16 +95,18 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
         };
         for (object, created) in group.into_iter().zip(created) {
             let name = objects::name(&object);
-            let is_server_side = options.server_side || object.kind_of().is_none_or(Kind::is_open);
+            let is_http = options.server_side || object.kind_of().is_none_or(Kind::is_open);
+            // A very large CustomResourceDefinition does not fit into the annotation.
+            let is_server_side = options.server_side || (is_http && last_applied::has_too_many_names(&object));
             let done = match created {
                 true => Ok(Applied { word: "created", object: object.clone() }),
                 false if is_server_side => server_side::apply(connection, &mut catalog, &object, options).await,
-                false => apply_one(connection, &object, options.dry_run).await,
+                false => apply_one(connection, &mut catalog, &object, options).await,
             };
             let applied = match done {
                 Ok(applied) => {
-                    // The server sends the warnings about a manifest itself if the apply is server-side.
-                    if applied.word != "unchanged" && !is_server_side {
+                    // Kubernetes' HTTP API sends the warnings about a manifest itself.
+                    if applied.word != "unchanged" && !is_http {
                         manifests::warn(&object);
                     }
                     applied
@@ -111,7 +115,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
                     Applied { word: "created", object }
                 }
                 Err(error) => {
-                    errors.push(if is_server_side { error } else { explain(connection, &object, error).await });
+                    errors.push(if is_http { error } else { explain(connection, &object, error).await });
                     continue;
                 }
             };
@@ -142,50 +146,63 @@ async fn create_missing(connection: &Connection, pods: &[Object]) -> Vec<bool> {
     if pods.iter().any(|pod| pod.meta().name.is_empty()) {
         return vec![false; pods.len()];
     }
-    let annotated = pods.iter().map(|pod| PreparedManifest::new(pod).annotated(pod)).collect();
+    let annotated = pods.iter().map(|pod| PreparedManifest::new(pod).annotated()).collect();
     connection.client.create_many(annotated, false).await.iter().map(Result::is_ok).collect()
 }
 
 /// Applies one object.
-async fn apply_one(connection: &Connection, object: &Object, dry_run: bool) -> Result<Applied, CliError> {
-    let Some(kind) = object.kind_of() else {
-        return Err(CliError::usage("an object of unknown kind", "compare the versions: minictl version"));
-    };
-    let meta = object.meta().clone();
+async fn apply_one(
+    connection: &Connection,
+    catalog: &mut Catalog,
+    object: &Object,
+    options: &ApplyArgs,
+) -> Result<Applied, CliError> {
     check_name(object)?;
-    let manifest = PreparedManifest::new(object);
+    let (resource, namespace) = catalog.place(connection, object).await?;
+    let mut object = object.clone();
+    if let Some(meta) = object.meta_mut().filter(|_| resource.is_namespaced) {
+        meta.namespace.clone_from(&namespace);
+    }
+    let api = object.kind_of().filter(|kind| !kind.is_open()).map_or(Api::Http(resource), Api::Grpc);
+    let transport = Transport { connection, options, api, namespace: &namespace, name: &object.meta().name };
+    let manifest = PreparedManifest::new(&object);
     let mut retries = 0;
     loop {
-        let live = match connection.client.get_object(kind, &meta.namespace, &meta.name).await {
-            Ok(live) => live,
-            // `Invalid` means that the name is invalid. The creation is tried anyway: it fails too, but its error lists
-            // all problems of the object, not only the name.
-            Err(error) if error.is_not_found() || matches!(error, ClientError::Invalid { .. }) => {
-                match connection.client.create_object(manifest.annotated(object), dry_run).await {
-                    Ok(object) => return Ok(Applied { word: "created", object }),
-                    // Another client has created the object in between.
-                    Err(error) if error.is_already_exists() && retries < CONFLICT_RETRIES => {
-                        retries += 1;
-                        continue;
-                    }
-                    Err(error) => return Err(error.into()),
-                }
+        let may_retry = retries < CONFLICT_RETRIES;
+        retries += 1;
+        let Some(live) = transport.get().await? else {
+            match transport.create(&manifest).await {
+                // Another client has created the object in between.
+                Err(CliError::Client(error)) if error.is_already_exists() && may_retry => continue,
+                created => return Ok(Applied { word: "created", object: created?.object }),
             }
-            Err(error) => return Err(error.into()),
         };
-        if live.meta().deletion_timestamp.is_some() && retries == 0 {
-            let name = objects::name(&live);
+        if live.object.meta().deletion_timestamp.is_some() && retries == 1 {
+            let name = objects::name(&live.object);
             print_stderr!(
                 "warning: {name} is being deleted, and nothing will make it anew: apply it again when it is gone"
             );
         }
-        let Some(patch) = manifest.patch(&live) else { return Ok(Applied { word: "unchanged", object: live }) };
-        match send(connection, kind, &live, &patch, dry_run).await {
-            Ok(object) => return Ok(Applied { word: "configured", object }),
-            Err(error) if (error.is_conflict() || error.is_not_found()) && retries < CONFLICT_RETRIES => retries += 1,
-            Err(error) => return Err(error.into()),
+        let Some(patch) = manifest.patch(&live.json, &options.field_manager) else {
+            return Ok(Applied { word: "unchanged", object: live.object });
+        };
+        match transport.patch(&manifest, &live, patch).await {
+            Ok(patched) => return Ok(Applied { word: outcome(live.json, patched.json), object: patched.object }),
+            Err(CliError::Client(error)) if (error.is_conflict() || error.is_not_found()) && may_retry => {}
+            Err(error) => return Err(error),
         }
     }
+}
+
+/// The word for the result of a patch. A patch has no effect if it only repeats values in another spelling, or leaves
+/// out defaults.
+fn outcome(mut before: Value, mut after: Value) -> &'static str {
+    // These fields can change without an apply.
+    for path in [&["status"][..], &["metadata", "resourceVersion"], &["metadata", "managedFields"]] {
+        objects::remove_field(&mut before, path);
+        objects::remove_field(&mut after, path);
+    }
+    if before == after { "unchanged" } else { "configured" }
 }
 
 fn check_name(object: &Object) -> Result<(), CliError> {
@@ -194,28 +211,6 @@ fn check_name(object: &Object) -> Result<(), CliError> {
         return Err(CliError::usage(format!("a {} has no name", object.kind_of().unwrap_or(Kind::Custom)), hint));
     }
     Ok(())
-}
-
-/// Sends the patch for the object `live`.
-async fn send(
-    connection: &Connection,
-    kind: Kind,
-    live: &Object,
-    patch: &Value,
-    dry_run: bool,
-) -> Result<Object, ClientError> {
-    let (meta, patch) = (live.meta(), patch.to_string());
-    if !dry_run {
-        return connection.client.patch_object(kind, &meta.namespace, &meta.name, &patch).await;
-    }
-    // The server has a dry run for updates, but not for patches. So minictl applies the patch itself.
-    match manifest::merge_patch(live, patch.as_bytes()) {
-        Ok(patched) => connection.client.update_object(patched, true).await,
-        Err(problems) => {
-            let operation = Operation::new("patch", objects::name(live));
-            Err(ClientError::Invalid { operation, problems: problems.list.iter().map(ToString::to_string).collect() })
-        }
-    }
 }
 
 /// Adds advice to an error of the server. The advice to delete the object and apply again is right only if the server

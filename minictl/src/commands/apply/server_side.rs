@@ -3,7 +3,6 @@
 
 use minipod_client::{ClientError, HttpRequest};
 use minipod_proto::v1::Object;
-use serde_json::Value;
 
 use super::{Applied, ApplyArgs};
 use crate::connection::Connection;
@@ -28,7 +27,7 @@ pub(super) async fn apply(
     let mut manifest = objects::json(object);
     // An object that was exported from another cluster has the uid that it had there.
     remove_field(&mut manifest, &["metadata", "uid"]);
-    // Without --server-side, the apply is forced: the manifest overrides other clients, as in a client-side apply.
+    // For a manifest that is too large for the annotation, the apply is forced: it overrides other clients.
     let force = if options.force_conflicts || !options.server_side { "true" } else { "" };
     let parameters = [
         ("fieldManager", options.field_manager.as_str()),
@@ -45,18 +44,5 @@ pub(super) async fn apply(
         _ => error.into(),
     })?;
     let object = resources::object(&after)?;
-    let word = match before.map(|before| users_part(before) == users_part(after)) {
-        None => "created",
-        Some(true) => "unchanged",
-        Some(false) => "configured",
-    };
-    Ok(Applied { word, object })
-}
-
-/// An object without the fields that can change without an apply: the status, the resourceVersion and managedFields.
-fn users_part(mut object: Value) -> Value {
-    for path in [&["status"][..], &["metadata", "resourceVersion"], &["metadata", "managedFields"]] {
-        remove_field(&mut object, path);
-    }
-    object
+    Ok(Applied { word: before.map_or("created", |before| super::outcome(before, after)), object })
 }

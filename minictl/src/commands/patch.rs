@@ -1,13 +1,10 @@
 //! `patch`: changes a part of an object.
 
-mod strategic;
-
 use std::io::Read;
 use std::path::Path;
 
 use clap::{ArgAction, Args, ValueEnum};
 use minipod_client::ClientError;
-use minipod_kube_schema::Message;
 use minipod_proto::Kind;
 use minipod_proto::manifest::{self, Problem, Problems};
 use minipod_proto::v1::Object;
@@ -76,13 +73,7 @@ pub async fn run(connection: &Connection, options: &PatchArgs) -> Result<(), Cli
     loop {
         tries += 1;
         let live = connection.client.get_object(*kind, namespace, name).await?;
-        let merged = |patch: &Value| manifest::merge_patch(&live, patch.to_string().as_bytes());
-        let patched = match options.kind {
-            PatchType::Merge => merged(&patch),
-            PatchType::Strategic if kind.is_open() => apply_strategic(*kind, &live, &patch),
-            PatchType::Strategic => merged(&strategic::to_merge_patch("", Some(&objects::json(&live)), &patch)),
-            PatchType::Json => apply_operations(&live, &patch),
-        };
+        let patched = patched(*kind, &live, options.kind, &patch);
         // The patched object keeps the resourceVersion that was read. The server refuses the update if another client
         // has changed the object in between.
         let patched = patched.map_err(wrong)?;
@@ -119,24 +110,29 @@ fn read(options: &PatchArgs) -> Result<(String, String), CliError> {
     }
 }
 
-/// Applies a strategic merge patch by the rules of Kubernetes.
-fn apply_strategic(kind: Kind, live: &Object, patch: &Value) -> Result<Object, Problems> {
-    let message = Message::of(kind).ok_or_else(|| Problem::new("", format!("a {kind} takes no strategic patch")))?;
-    let patched = minipod_kube_schema::strategic::apply(message, objects::json(live), patch.clone());
-    let patched = patched.map_err(|why| Problem::new("", why))?;
-    manifest::from_value(kind, patched)
+/// The object after a patch.
+fn patched(kind: Kind, live: &Object, patch_type: PatchType, patch: &Value) -> Result<Object, Problems> {
+    let wrong = |text: String| Problems::from(Problem::new("", text));
+    let mut json = objects::json(live);
+    match patch_type {
+        PatchType::Json => apply_operations(&mut json, patch).map_err(wrong)?,
+        _ if !patch.is_object() => return Err(wrong("the patch is no JSON object".to_owned())),
+        PatchType::Merge => json_patch::merge(&mut json, patch),
+        PatchType::Strategic => json = objects::strategic_patch(kind, json, patch.clone()).map_err(wrong)?,
+    }
+    for (name, expected) in [("apiVersion", kind.api_version()), ("kind", kind.name())] {
+        if json[name] != expected {
+            return Err(Problem::new(name, format!("cannot be changed by a patch: want {expected}")).into());
+        }
+    }
+    manifest::from_request(kind, json)
 }
 
 /// Applies a JSON patch (RFC 6902): all operations or none.
-fn apply_operations(live: &Object, patch: &Value) -> Result<Object, Problems> {
-    let wrong = |text: String| Problems::from(Problem::new("", text));
+fn apply_operations(json: &mut Value, patch: &Value) -> Result<(), String> {
     let operations = serde_json::from_value::<json_patch::Patch>(patch.clone()).map_err(|error| {
         let example = r#"[{"op": "add", "path": "/metadata/labels/tier", "value": "web"}]"#;
-        wrong(format!("want a list of operations such as {example}: {error}"))
+        format!("want a list of operations such as {example}: {error}")
     })?;
-    let mut json = objects::json(live);
-    json_patch::patch(&mut json, &operations).map_err(|error| wrong(error.to_string()))?;
-    let mut objects = manifest::parse(&json.to_string())?;
-    let patched = objects.pop().filter(|one| objects.is_empty() && one.kind_of() == live.kind_of());
-    patched.ok_or_else(|| wrong("the kind of an object cannot be changed by a patch".to_owned()))
+    json_patch::patch(json, &operations).map_err(|error| error.to_string())
 }

@@ -1,0 +1,181 @@
+//! A manifest that is ready for `apply`, and the patch that it gives for an object on the server. No I/O.
+
+use std::collections::BTreeMap;
+
+use minipod_kube_schema::three_way::{self, States};
+use minipod_kube_schema::{Message, Schema, owners::Owners};
+use minipod_proto::v1::Object;
+use serde_json::{Value, json};
+
+use super::last_applied::{self, LAST_APPLIED};
+use crate::objects::{self, remove_field};
+
+/// A manifest, prepared for the comparison with the object on the server.
+pub struct PreparedManifest {
+    object: Object,
+    /// The type of the object; `None` for a custom resource.
+    pub message: Option<&'static Message>,
+    /// The manifest as JSON, see [`user_fields`].
+    written: Value,
+}
+
+impl PreparedManifest {
+    /// Prepares the manifest of an object.
+    pub fn new(object: &Object) -> PreparedManifest {
+        let message = object.kind_of().and_then(Message::of);
+        PreparedManifest { object: object.clone(), message, written: user_fields(objects::json(object), message) }
+    }
+
+    /// The object that is ready to be created: it has the annotation for the next `apply`.
+    pub fn annotated(&self) -> Object {
+        let mut object = self.object.clone();
+        if let Some(meta) = object.meta_mut() {
+            let value = last_applied::value(&self.written, &meta.annotations);
+            meta.annotations.insert(LAST_APPLIED.to_owned(), value);
+        }
+        object
+    }
+
+    /// As [`PreparedManifest::annotated`], as JSON and without the fields that only a server sets.
+    pub fn annotated_json(&self) -> Value {
+        self.with_annotation(last_applied::value(&self.written, &self.object.meta().annotations))
+    }
+
+    /// The patch that brings `live` to the state of the manifest: a strategic merge patch, or a JSON merge patch for a
+    /// custom resource. `None` if nothing differs.
+    pub fn patch(&self, live: &Value, field_manager: &str) -> Option<Value> {
+        let annotations: BTreeMap<String, String> =
+            serde_json::from_value(live["metadata"]["annotations"].clone()).unwrap_or_default();
+        let annotation = annotations.get(LAST_APPLIED);
+        let last = match annotation {
+            Some(text) => serde_json::from_str(text).ok(),
+            None => self.applied_server_side(live, field_manager),
+        };
+        let mut last = user_fields(last.unwrap_or_default(), self.message);
+        let mut manifest = self.with_annotation(match annotation {
+            Some(text) if last_applied::is_made_from(&last, &self.written) => text.clone(),
+            _ => last_applied::value(&self.written, annotations.iter().chain(&self.object.meta().annotations)),
+        });
+        // No patch changes the namespace, and a manifest may name one for a kind that has none.
+        for json in [&mut last, &mut manifest] {
+            remove_field(json, &["metadata", "namespace"]);
+        }
+        let patch = three_way::patch(self.message, States { last_applied: &last, manifest: &manifest, live });
+        (!patch.is_empty()).then(|| patch.into())
+    }
+
+    fn with_annotation(&self, value: String) -> Value {
+        let mut manifest = self.written.clone();
+        manifest["metadata"]["annotations"][LAST_APPLIED] = value.into();
+        manifest
+    }
+
+    /// The fields of the last server-side apply. minictl 0.1.1 applied most kinds in that way, without the annotation.
+    fn applied_server_side(&self, live: &Value, field_manager: &str) -> Option<Value> {
+        let owners = Owners::parse(&live["metadata"]["managedFields"].to_string())?;
+        owners.applied_by(field_manager, self.message.map_or(Schema::Any, Schema::Message), live)
+    }
+}
+
+/// A manifest as kubectl keeps it in the annotation: with sorted keys, and always with `metadata.annotations`. The
+/// result lacks the parts of an exported object (`get -o yaml`) that a manifest does not control.
+fn user_fields(mut json: Value, message: Option<&Message>) -> Value {
+    if !json["metadata"].is_object() {
+        return json;
+    }
+    if !json["metadata"]["annotations"].is_object() {
+        json["metadata"]["annotations"] = json!({});
+    }
+    remove_field(&mut json, &["metadata", "annotations", LAST_APPLIED]);
+    // The status of a custom resource may be an ordinary field.
+    if message.is_some() {
+        remove_field(&mut json, &["status"]);
+    }
+    for owned_by_server in [
+        "uid",
+        "resourceVersion",
+        "generation",
+        "creationTimestamp",
+        "deletionTimestamp",
+        "deletionGracePeriodSeconds",
+        "managedFields",
+    ] {
+        remove_field(&mut json, &["metadata", owned_by_server]);
+    }
+    json.sort_all_objects();
+    json
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_kube_schema::{owners::Writer, strategic};
+    use minipod_proto::{Kind, manifest};
+
+    use super::*;
+
+    fn prepared(kind: Kind, metadata: &str, spec: &str) -> PreparedManifest {
+        let version = kind.api_version();
+        let text = format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: a, {metadata}}}, spec: {spec}}}");
+        let mut objects = manifest::parse_all(&text, |_| Vec::new()).unwrap_or_else(|problems| panic!("{problems}"));
+        PreparedManifest::new(&objects.remove(0))
+    }
+
+    fn applied(manifest: &PreparedManifest, live: Value) -> Value {
+        let patch = manifest.patch(&live, "minictl").expect("a change");
+        let result = strategic::apply(manifest.message.expect("a known kind"), live, patch).expect("a valid patch");
+        assert_eq!(manifest.patch(&result, "minictl"), None, "a second apply changes nothing");
+        result
+    }
+
+    const POD: &str = "{containers: [{name: c, image: x}]}";
+    const DEPLOYMENT: &str = "{template: {spec: {containers: [{name: c, image: x}]}}}";
+
+    #[test]
+    fn only_the_fields_of_the_last_manifest_are_removed() {
+        for (kind, spec) in [(Kind::Pod, POD), (Kind::Deployment, DEPLOYMENT)] {
+            let mut live = prepared(kind, "labels: {a: b, c: d}, annotations: {own: x}", spec).annotated_json();
+            live["metadata"]["labels"]["other"] = "e".into();
+            live["metadata"]["annotations"]["other"] = "f".into();
+            let mut result = applied(&prepared(kind, "labels: {a: x}", spec), live);
+            remove_field(&mut result, &["metadata", "annotations", LAST_APPLIED]);
+            assert_eq!(result["metadata"]["labels"], json!({"a": "x", "other": "e"}), "{kind}");
+            assert_eq!(result["metadata"]["annotations"], json!({"other": "f"}), "{kind}");
+        }
+    }
+
+    #[test]
+    fn the_annotation_has_the_form_of_kubectl_and_other_forms_are_no_change() {
+        let manifest = prepared(Kind::Pod, "namespace: d", POD);
+        let mut live = manifest.annotated_json();
+        let kubectl = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"annotations":{},"name":"a","namespace":"d"},"spec":{"containers":[{"image":"x","name":"c"}]}}"#;
+        assert_eq!(live["metadata"]["annotations"][LAST_APPLIED], format!("{kubectl}\n"));
+        for other in ["", r#""uid":"u","#] {
+            live["metadata"]["annotations"][LAST_APPLIED] = kubectl.replace(r#""annotations":{},"#, other).into();
+            assert_eq!(manifest.patch(&live, "minictl"), None);
+        }
+        for damaged in ["{", "[]", r#"{"metadata":1}"#] {
+            live["metadata"]["annotations"][LAST_APPLIED] = damaged.into();
+            assert_eq!(applied(&manifest, live.clone()), manifest.annotated_json());
+        }
+    }
+
+    #[test]
+    fn an_object_of_a_server_side_apply_loses_the_fields_that_the_manifest_no_longer_has() {
+        let two = "{template: {spec: {containers: [{name: c, image: x, args: [y]}, {name: d, image: x}]}}}";
+        let old = prepared(Kind::Deployment, "labels: {a: b, c: d}", two);
+        let schema = Schema::Message(old.message.expect("a known kind"));
+        let mut owners = Owners::default();
+        let writer = Writer { manager: "minictl".into(), ..Writer::default() };
+        let mut live = owners.apply(schema, &json!({}), &old.written, &writer, true).expect("no conflict");
+        live["metadata"]["managedFields"] = serde_json::from_str(&owners.to_text()).expect("JSON");
+        live["metadata"]["labels"]["other"] = "e".into();
+        live["metadata"]["annotations"]["other"] = "f".into();
+        live["spec"]["replicas"] = 3.into();
+
+        let result = applied(&prepared(Kind::Deployment, "labels: {a: b}", DEPLOYMENT), live);
+        assert_eq!(result["metadata"]["labels"], json!({"a": "b", "other": "e"}));
+        assert_eq!(result["metadata"]["annotations"]["other"], "f");
+        let template = json!({"spec": {"containers": [{"name": "c", "image": "x"}]}});
+        assert_eq!(result["spec"], json!({"replicas": 3, "template": template}));
+    }
+}

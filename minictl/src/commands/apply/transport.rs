@@ -1,0 +1,143 @@
+//! Reads, creates and patches one object for `apply`: over gRPC if minictl has a type for its kind, and otherwise
+//! through Kubernetes' HTTP API.
+
+use minipod_client::{ClientError, HttpRequest, Operation};
+use minipod_kube_schema::three_way::{self, States};
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, defaults, manifest};
+use serde_json::Value;
+
+use super::ApplyArgs;
+use super::prepared::PreparedManifest;
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::objects;
+use crate::resources::{self, Resource};
+
+/// An object as the server has it.
+#[derive(Clone)]
+pub struct Live {
+    pub object: Object,
+    pub json: Value,
+}
+
+impl Live {
+    fn of_object(object: Object) -> Live {
+        Live { json: objects::json(&object), object }
+    }
+
+    fn of_json(json: Value) -> Result<Live, CliError> {
+        Ok(Live { object: resources::object(&json)?, json })
+    }
+}
+
+/// The API through which an object is applied.
+pub enum Api {
+    Grpc(Kind),
+    Http(Resource),
+}
+
+/// The requests for one object.
+pub struct Transport<'a> {
+    pub connection: &'a Connection,
+    pub options: &'a ApplyArgs,
+    pub api: Api,
+    pub namespace: &'a str,
+    pub name: &'a str,
+}
+
+impl Transport<'_> {
+    /// The object; `None` if it does not exist.
+    pub async fn get(&self) -> Result<Option<Live>, CliError> {
+        let live = match &self.api {
+            Api::Grpc(kind) => {
+                let object = self.connection.client.get_object(*kind, self.namespace, self.name).await;
+                object.map(Live::of_object).map_err(CliError::from)
+            }
+            Api::Http(resource) => {
+                let request = HttpRequest::get(resource.path(self.namespace, self.name, &[]));
+                self.send(resource, "get", &request).await
+            }
+        };
+        match live {
+            // `Invalid` means that the name is invalid. The creation fails too then, but its error lists all problems
+            // of the object, not only the name.
+            Err(CliError::Client(error)) if error.is_not_found() || matches!(error, ClientError::Invalid { .. }) => {
+                Ok(None)
+            }
+            live => live.map(Some),
+        }
+    }
+
+    /// Creates the object.
+    pub async fn create(&self, manifest: &PreparedManifest) -> Result<Live, CliError> {
+        let Api::Http(resource) = &self.api else {
+            let created = self.connection.client.create_object(manifest.annotated(), self.options.dry_run).await?;
+            return Ok(Live::of_object(created));
+        };
+        let request = HttpRequest {
+            method: "POST",
+            path: self.write_path(resource, ""),
+            media_type: "application/json",
+            body: manifest.annotated_json().to_string(),
+        };
+        self.send(resource, "create", &request).await
+    }
+
+    /// Sends the patch that `manifest` has made for `live`.
+    pub async fn patch(&self, manifest: &PreparedManifest, live: &Live, patch: Value) -> Result<Live, CliError> {
+        let resource = match &self.api {
+            Api::Grpc(kind) => return Ok(self.patch_by_grpc(*kind, live, patch).await?),
+            Api::Http(resource) => resource,
+        };
+        let media_type = match manifest.message {
+            Some(_) => "application/strategic-merge-patch+json",
+            None => "application/merge-patch+json",
+        };
+        let path = self.write_path(resource, self.name);
+        self.send(resource, "patch", &HttpRequest { method: "PATCH", path, media_type, body: patch.to_string() }).await
+    }
+
+    /// gRPC takes only JSON merge patches. So minictl applies the strategic patch itself, and sends the difference.
+    async fn patch_by_grpc(&self, kind: Kind, live: &Live, patch: Value) -> Result<Live, ClientError> {
+        let invalid = |problems| ClientError::Invalid {
+            operation: Operation::new("patch", objects::name(&live.object)),
+            problems,
+        };
+        let patched = objects::strategic_patch(kind, live.json.clone(), patch).map_err(|why| invalid(vec![why]))?;
+        let object = manifest::from_request(kind, patched.clone())
+            .map_err(|problems| invalid(problems.list.iter().map(ToString::to_string).collect()))?;
+        if with_defaults(&object) == with_defaults(&live.object) {
+            return Ok(live.clone());
+        }
+        let client = &self.connection.client;
+        // A server before version 0.1.2 ignores the dry run of a patch, but not that of an update.
+        let answer = if self.options.dry_run {
+            client.update_object(object, true).await?
+        } else {
+            let states = States { last_applied: &live.json, manifest: &patched, live: &live.json };
+            let difference = Value::from(three_way::patch(None, states)).to_string();
+            client.patch_object(kind, self.namespace, self.name, &difference).await?
+        };
+        Ok(Live::of_object(answer))
+    }
+
+    fn write_path(&self, resource: &Resource, name: &str) -> String {
+        let parameters = [
+            ("fieldManager", self.options.field_manager.as_str()),
+            ("fieldValidation", "Strict"),
+            ("dryRun", if self.options.dry_run { "All" } else { "" }),
+        ];
+        resource.path(self.namespace, name, &parameters)
+    }
+
+    async fn send(&self, resource: &Resource, verb: &'static str, request: &HttpRequest) -> Result<Live, CliError> {
+        Live::of_json(resource.send(self.connection, verb, self.name, request).await?)
+    }
+}
+
+fn with_defaults(object: &Object) -> Value {
+    let mut object = object.clone();
+    defaults::apply(&mut object);
+    objects::json(&object)
+}
