@@ -292,13 +292,8 @@ impl Cache {
         self.encryption.notified().await;
     }
 
-    /// One object, complete.
+    /// One object.
     pub fn get(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
-        self.get_brief(kind, key).map(Entry::complete)
-    }
-
-    /// One object as the cache keeps it. A pod may be brief.
-    pub fn get_brief(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
         self.read().kind(kind).objects.get(key).cloned()
     }
 
@@ -336,13 +331,11 @@ impl Cache {
         }
     }
 
-    /// Several objects of a kind under one lock, complete.
+    /// Several objects of a kind under one lock.
     pub fn get_many<'a>(&self, kind: Kind, keys: impl Iterator<Item = &'a str>) -> Vec<Option<Arc<Entry>>> {
         let state = self.read();
         let objects = &state.kind(kind).objects;
-        let entries: Vec<_> = keys.map(|key| objects.get(key).cloned()).collect();
-        drop(state);
-        entries.into_iter().map(|entry| entry.map(Entry::complete)).collect()
+        keys.map(|key| objects.get(key).cloned()).collect()
     }
 
     /// Objects of a kind that match a filter, in the order of their keys, and the revision of the cache.
@@ -360,14 +353,14 @@ impl Cache {
         self.read().counted(budget.namespace(), &budget.key)
     }
 
-    /// The disruption budgets of a namespace, each with the counts of its pods, and one complete pod. All are of
+    /// The disruption budgets of a namespace, each with the counts of its pods, and one pod. All are of
     /// the same revision.
     pub fn budgeted(&self, namespace: &str, pod: &str) -> (Vec<Budgeted>, Option<Arc<Entry>>) {
         let (state, prefix) = (self.read(), format!("{namespace}/"));
         let budgets = state.kind(Kind::PodDisruptionBudget).objects.range(prefix.clone()..);
         let budgets = budgets.take_while(|(key, _)| key.starts_with(&prefix));
         let counted = budgets.filter_map(|(key, entry)| Some((Arc::clone(entry), state.counted(namespace, key)?)));
-        (counted.collect(), state.kind(Kind::Pod).objects.get(pod).cloned().map(Entry::complete))
+        (counted.collect(), state.kind(Kind::Pod).objects.get(pod).cloned())
     }
 
     /// All objects of a kind, in the order of their keys.

@@ -91,7 +91,7 @@ pub(super) enum Record {
 
 /// Decodes a page of a list. Without `keeps_decoded`, the entries keep only their bytes.
 pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<Decoded> {
-    let entry: MakeEntry = if keeps_decoded { brief_entry } else { Entry::undecoded_from };
+    let entry: MakeEntry = if keeps_decoded { Entry::decode } else { Entry::undecoded_from };
     // Each item is freed at once, so that the next objects can use its memory.
     items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision, entry)).collect()
 }
@@ -99,14 +99,10 @@ pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<Decoded
 /// Makes the entry of an object from its kind, key, value and revision.
 type MakeEntry = fn(Kind, &str, &[u8], i64) -> Result<Entry, ApiError>;
 
-fn brief_entry(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
-    Entry::decode(kind, key, value, revision).map(Entry::brief)
-}
-
 pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<Decoded> {
     let decoded = |event: &RawEvent| {
         take_own_write(event, pending)
-            .or_else(|| decode(&event.key, event.value.as_deref(), event.revision, brief_entry))
+            .or_else(|| decode(&event.key, event.value.as_deref(), event.revision, Entry::decode))
     };
     events.iter().filter_map(decoded).collect()
 }
@@ -117,7 +113,7 @@ fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<Decoded> 
     let content = match (keys::parse(&event.key), decoded) {
         (Parsed::Object(kind, key), DecodedValue::Object(object)) => {
             let entry = Entry::from_decoded(kind, key, *object, value, event.revision);
-            Record::Object(kind, key.to_owned(), Some(Arc::new(entry.brief())))
+            Record::Object(kind, key.to_owned(), Some(Arc::new(entry)))
         }
         (Parsed::Object(kind, key), DecodedValue::Outline(outline)) => {
             let entry = Entry::from_outline(kind, key, outline, value, event.revision);

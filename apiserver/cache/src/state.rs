@@ -383,9 +383,9 @@ impl State {
             self.count(Some(&before), None);
             return Some(Change::deletion(revision, before));
         };
-        // A writer cannot use a brief pod, so a large cache keeps only its bytes. The decoded pod is freed as soon as
-        // the watchers have it, while it is still in the processor's cache.
-        let keeps_bytes = entry.object.is_brief() && objects.len() > self.limits.decoded;
+        // Most writes of a running pod are reports, which edit its bytes. So a large cache frees the decoded pod as soon
+        // as the watchers have it.
+        let keeps_bytes = entry.outline.has_container_statuses && objects.len() > self.limits.decoded;
         let kept = |entry: &Arc<Entry>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
         // One lookup for reading and writing: with many objects, comparing keys is a large part of a change's cost.
         let before = match objects.entry(key) {

@@ -452,7 +452,7 @@ fn a_pod_keeps_the_time_of_its_creation_unless_the_store_replays_it() {
     assert_eq!((committed_us("old"), committed_us("new")), (0, first_us));
 }
 
-/// The pod `a`, with the fields that a brief pod lacks.
+/// The pod `a`, with the resources and the status of a container.
 fn running_pod_bytes() -> Vec<u8> {
     use minipod_proto::v1::{Container, ContainerStatus, ResourceRequirements};
     let mut pod =
@@ -470,7 +470,7 @@ async fn a_large_cache_keeps_the_bytes_of_a_running_pod() {
     let mut watch = cache.subscribe(Kind::Pod, pods("", "", ""), 11).expect("a watch");
     cache.apply(vec![RawEvent { value: Some(running_pod_bytes()), ..gone(12, "a") }], 12);
     let delivered = watch.next().await.expect("an event").remove(0).entry.expect("a pod");
-    let kept = cache.get_brief(Kind::Pod, "d/a").expect("the pod");
+    let kept = cache.get(Kind::Pod, "d/a").expect("the pod");
     assert!(delivered.object.is_decoded() && !kept.object.is_decoded());
     assert_eq!(*kept.object, *delivered.object);
 }
@@ -484,8 +484,8 @@ fn a_write_with_a_noted_outline_is_not_decoded() {
     cache.apply(vec![event], 11);
 
     let kept = cache.pods_of("n").remove(0);
-    assert!(!kept.object.is_decoded() && kept.object.is_brief());
-    assert_eq!(*kept.complete().object, *whole.object);
+    assert!(!kept.object.is_decoded());
+    assert_eq!(*kept.object, *whole.object);
 }
 
 #[tokio::test]
@@ -512,19 +512,16 @@ async fn a_large_list_is_indexed_and_sent_to_nodes_without_staying_decoded() {
 }
 
 #[test]
-fn a_running_pod_is_kept_brief_and_read_completely() {
+fn every_reader_gets_all_fields_of_a_running_pod() {
     let value = running_pod_bytes();
     let whole = Entry::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
-    let cache = cache(Limits::default());
-    cache.apply(vec![RawEvent { value: Some(value), ..gone(11, "a") }], 11);
-
-    let listed = cache.pods_of("n").remove(0);
-    assert!(listed.object.is_brief() && *listed.object != *whole.object);
-    assert_eq!(listed.inner, whole.inner, "clients get the whole pod");
-    let by_key = [cache.get(Kind::Pod, "d/a"), cache.budgeted("d", "d/a").1, Some(listed.complete())];
-    for entry in by_key.into_iter().chain(cache.get_many(Kind::Pod, ["d/a"].into_iter())) {
-        let entry = entry.expect("the pod");
-        assert_eq!((&*entry.object, entry.object.is_brief(), entry.spec_revision), (&*whole.object, false, 11));
+    for decoded in [0, 10] {
+        let cache = cache(Limits { decoded, ..Limits::default() });
+        cache.apply(vec![RawEvent { value: Some(value.clone()), ..gone(11, "a") }], 11);
+        let reads = [cache.pods_of("n").pop(), cache.all(Kind::Pod).pop(), cache.get(Kind::Pod, "d/a")];
+        for entry in reads {
+            assert_eq!(*entry.expect("the pod").object, *whole.object);
+        }
     }
 }
 

@@ -555,7 +555,7 @@ impl Session<'_> {
 
     /// `None` if the report needs [`Session::write_any_report`], which also finds the reason to refuse it.
     fn as_usual(&self, key: &str, report: &Report) -> Option<UsualReport> {
-        let pod = self.shared.registry.cache.get_brief(Kind::Pod, key)?;
+        let pod = self.shared.registry.cache.get(Kind::Pod, key)?;
         if report.finished || *pod.outline.uid != report.uid || pod.node() != self.node {
             return None;
         }

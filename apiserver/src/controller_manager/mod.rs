@@ -167,7 +167,7 @@ impl Controllers {
         let outcome = self.step_with(task, refusal.as_deref(), &mut brake).await;
         if let Task::Control(kind, key) = task
             && !brake.is_idle()
-            && self.cache().get_brief(*kind, key).is_some()
+            && self.cache().has(*kind, key)
         {
             self.brakes().insert(task.clone(), brake);
         }

@@ -6,10 +6,7 @@
 use std::{borrow::Cow, collections::BTreeMap, ops::Deref, sync::OnceLock};
 
 use bytes::Bytes;
-use minipod_proto::{
-    Kind,
-    v1::{Object, Pod, object},
-};
+use minipod_proto::{Kind, v1::Object};
 use prost::DecodeError;
 
 use super::pod_bytes;
@@ -19,32 +16,23 @@ use super::pod_bytes;
 pub struct LazyObject {
     kind: Kind,
     encoded: Bytes,
-    /// Whether the decoded object lacks the fields that [`shorten`] removes.
-    is_brief: bool,
-    /// Whether this is a copy for one reader. It is freed soon, so shrinking it would save no memory.
-    is_short_lived: bool,
     decoded: OnceLock<Box<Object>>,
 }
 
 impl LazyObject {
     /// `object` must be what `encoded` decodes to.
     pub(super) fn new(kind: Kind, encoded: Bytes, object: Object) -> LazyObject {
-        LazyObject { kind, encoded, is_brief: false, is_short_lived: false, decoded: Box::new(object).into() }
+        LazyObject { kind, encoded, decoded: Box::new(object).into() }
     }
 
     /// An object that is not decoded yet. `encoded` must be valid.
-    pub(super) fn from_bytes(kind: Kind, encoded: Bytes, is_brief: bool) -> LazyObject {
-        LazyObject { kind, encoded, is_brief, is_short_lived: false, decoded: OnceLock::new() }
+    pub(super) fn from_bytes(kind: Kind, encoded: Bytes) -> LazyObject {
+        LazyObject { kind, encoded, decoded: OnceLock::new() }
     }
 
     /// The kind under which the store keeps the object.
     pub fn stored_kind(&self) -> Kind {
         self.kind
-    }
-
-    /// Whether the object lacks the statuses and the resources of its containers, see [`super::Entry::brief`].
-    pub fn is_brief(&self) -> bool {
-        self.is_brief
     }
 
     /// Whether the decoded object is in memory.
@@ -83,26 +71,13 @@ impl LazyObject {
         LazyObject { encoded: self.encoded.clone(), decoded: OnceLock::new(), ..*self }
     }
 
-    /// A copy with all fields, for one reader.
-    pub(super) fn complete(&self) -> LazyObject {
-        LazyObject { is_brief: false, is_short_lived: true, ..self.undecoded() }
-    }
-
     /// The same object with other bytes, which must differ only in the resourceVersion. It is not decoded.
     pub(super) fn with_bytes(&self, encoded: Bytes) -> LazyObject {
         LazyObject { encoded, ..self.undecoded() }
     }
 
-    pub(super) fn make_brief(&mut self) {
-        self.is_brief |= self.decoded.get_mut().is_some_and(|object| shorten(object));
-    }
-
     fn decode(&self) -> Object {
-        let mut object = self.expect_valid(Object::decode_inner(self.kind, &self.encoded));
-        if self.is_brief {
-            shorten(&mut object);
-        }
-        object
+        self.expect_valid(Object::decode_inner(self.kind, &self.encoded))
     }
 
     /// The bytes were valid when the entry was made, so an error means a bug or damaged memory. The server must end
@@ -118,35 +93,15 @@ impl Deref for LazyObject {
     fn deref(&self) -> &Object {
         self.decoded.get_or_init(|| {
             let mut object = self.decode();
-            if !self.is_short_lived {
-                object.shrink_to_fit();
-            }
+            object.shrink_to_fit();
             Box::new(object)
         })
     }
 }
 
-pub(super) fn can_be_shortened(pod: &Pod) -> bool {
-    pod.spec.is_some() && !pod.status().container_statuses.is_empty()
-}
-
-/// Removes the statuses and the resources of a pod's containers, and returns true. Returns false and changes nothing if
-/// the object is not a pod with container statuses.
-fn shorten(object: &mut Object) -> bool {
-    if let Some(object::Kind::Pod(pod)) = &mut object.kind
-        && can_be_shortened(pod)
-        && let (Some(spec), Some(status)) = (&mut pod.spec, &mut pod.status)
-    {
-        (status.container_statuses, status.init_container_statuses) = (Vec::new(), Vec::new());
-        spec.containers.iter_mut().chain(&mut spec.init_containers).for_each(|one| one.resources = None);
-        return true;
-    }
-    false
-}
-
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::PodStatus;
+    use minipod_proto::v1::{Pod, PodStatus};
     use prost::Message;
 
     use super::*;
@@ -170,7 +125,7 @@ mod tests {
         head.status = Some(PodStatus { phase: "Failed".into(), pod_ip: "10.0.0.2".into(), ..PodStatus::default() });
         let mut pod = head.clone();
         (pod.spec_mut().node_name, pod.status_mut().reason) = ("node".into(), "Evicted".into());
-        let lazy = LazyObject::from_bytes(Kind::Pod, pod.encode_to_vec().into(), false);
+        let lazy = LazyObject::from_bytes(Kind::Pod, pod.encode_to_vec().into());
         assert_eq!((&*lazy.peek_head(), lazy.is_decoded()), (&head.into(), false));
     }
 }

@@ -22,7 +22,7 @@ pub(crate) const SUFFIX_BYTES: usize = 24;
 /// The state of an object at a revision.
 #[derive(Debug)]
 pub struct Entry {
-    /// The object, with its resourceVersion. It lacks some fields if it is [brief](Entry::brief).
+    /// The object, with its resourceVersion.
     pub object: LazyObject,
     /// The facts about the object that can be read without decoding it.
     pub outline: Arc<Outline>,
@@ -59,7 +59,7 @@ impl Entry {
         Ok(Entry::new(kind, key, object, with_revision(value, revision), revision))
     }
 
-    /// As [`Entry::decode`] and then [`Entry::brief`], but the entry keeps only the bytes until somebody uses `object`.
+    /// As [`Entry::decode`], but the entry keeps only the bytes until somebody uses `object`.
     pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
         // The whole object is decoded, because `LazyObject` relies on valid bytes.
         let outline = Outline::of(&decode_object(kind, key, value)?);
@@ -72,7 +72,7 @@ impl Entry {
     }
 
     fn with_outline(kind: Kind, key: &str, outline: Outline, inner: Bytes, revision: i64) -> Entry {
-        let object = LazyObject::from_bytes(kind, inner.clone(), outline.has_brief_form);
+        let object = LazyObject::from_bytes(kind, inner.clone());
         Entry::from_parts(key, object, outline, inner, revision)
     }
 
@@ -107,22 +107,6 @@ impl Entry {
         self.outline.standing.is_some()
             && self.outline.standing == before.outline.standing
             && parts().is_some_and(|(old, new)| old.0 == new.0)
-    }
-
-    /// Leaves the statuses and the resources of a pod's containers out of `object`, once a node has reported them.
-    ///
-    /// These fields are half of a decoded pod's memory, and no code that goes through many pods reads them. `inner`
-    /// always has them.
-    #[must_use]
-    pub(crate) fn brief(mut self) -> Entry {
-        self.object.make_brief();
-        self
-    }
-
-    /// The entry with all fields of its object.
-    #[must_use]
-    pub fn complete(self: Arc<Entry>) -> Arc<Entry> {
-        if self.object.is_brief() { Arc::new(self.with_object(self.object.complete())) } else { self }
     }
 
     /// A copy that has only the encoded object, until somebody uses `object`.

@@ -24,8 +24,8 @@ pub struct Outline {
     pub is_terminating: bool,
     /// The node of a bound pod; empty for everything else.
     pub node: Box<str>,
-    /// Whether the object is a pod with a [brief](super::Entry::brief) form.
-    pub has_brief_form: bool,
+    /// Whether the object is a pod whose node has reported its containers.
+    pub has_container_statuses: bool,
     /// The ConfigMaps, Secrets and volume claims that a bound pod refers to.
     pub references: Box<[Reference]>,
     /// The pod's priority, if a resize of the pod waits for free resources.
@@ -63,7 +63,7 @@ impl Outline {
             owners: meta.owner_references.iter().map(|owner| owner.uid.as_str().into()).collect(),
             is_terminating: meta.deletion_timestamp.is_some(),
             node: bound.and_then(|pod| pod.node_name()).unwrap_or_default().into(),
-            has_brief_form: object.as_pod().is_some_and(super::lazy::can_be_shortened),
+            has_container_statuses: object.as_pod().is_some_and(|pod| !pod.status().container_statuses.is_empty()),
             references: bound.into_iter().flat_map(references).collect(),
             waiting_resize_priority: resizing.map(|pod| pod.spec().priority.unwrap_or(0)),
             is_troubled_node: object.as_node().is_some_and(is_troubled),

@@ -88,7 +88,7 @@ impl Checker {
             for reference in &entry.outline.references {
                 let Reference::Claim(name) = reference else { continue };
                 if let Some(known) = users.get_mut(&format!("{}/{name}", entry.namespace()))
-                    && let Some(pod) = Arc::clone(&entry).complete().object.as_pod()
+                    && let Some(pod) = entry.object.as_pod()
                 {
                     *known = Users::of(pod).max(*known);
                 }

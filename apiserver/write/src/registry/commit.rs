@@ -72,7 +72,7 @@ struct CurrentState {
 
 impl CurrentState {
     fn from_cache(cached: Arc<Entry>) -> CurrentState {
-        CurrentState { entry: cached.complete(), is_cached: true }
+        CurrentState { entry: cached, is_cached: true }
     }
 
     fn from_store(entry: Entry) -> CurrentState {
@@ -108,7 +108,7 @@ impl Registry {
     where
         F: FnMut(&Object) -> Result<Verdict, ApiError>,
     {
-        let mut base = self.cache.get_brief(kind, key).map(CurrentState::from_cache);
+        let mut base = self.cache.get(kind, key).map(CurrentState::from_cache);
         let mut ledger_hint = None;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         for attempt in 0..ATTEMPTS {
@@ -268,10 +268,6 @@ impl Registry {
         extra: Option<Guard>,
         ledger_hint: Option<Option<Item>>,
     ) -> Result<Transaction, ApiError> {
-        // A write that starts from a brief pod would lose the containers' resources, and leave the ledger wrong.
-        if old.is_some_and(|old| old.object.is_brief()) {
-            return Err(ApiError::Unavailable(format!("{kind} {key} was not read completely")));
-        }
         let object_key = keys::object(kind, key);
         let mut guards = vec![Guard::new(object_key.clone(), old.map_or(0, |old| old.revision))];
         guards.extend(extra);

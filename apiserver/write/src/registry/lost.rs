@@ -17,7 +17,6 @@ impl Registry {
     /// Replaces a pod with a new one that has no node, and frees its resources on the old node. A pod that is being
     /// deleted gets no successor. Returns the change that was written.
     pub async fn move_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
-        let entry = &Arc::clone(entry).complete();
         let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating()) else {
             return self.attempt(entry, delete::decide(&entry.object, Some(0), self.now())?, guards).await;
         };
@@ -33,13 +32,11 @@ impl Registry {
 
     /// Removes a pod of a lost node, so that its controller makes another one. Returns what was written.
     pub async fn give_up_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
-        let entry = &Arc::clone(entry).complete();
         self.attempt(entry, delete::give_up(&entry.object, Some("its node is lost"), self.now()), guards).await
     }
 
     /// Deletes a pod with its grace period, because of a taint. Returns what was written.
     pub async fn end_tainted(&self, entry: &Arc<Entry>, message: &str, node: Guard) -> Result<Verdict, ApiError> {
-        let entry = &Arc::clone(entry).complete();
         let verdict = evict::delete_with_reason(&entry.object, false, ("DeletionByTaintManager", message), self.now())?;
         self.attempt(entry, verdict, &[node]).await
     }

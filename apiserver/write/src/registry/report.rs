@@ -32,8 +32,8 @@ impl UsualReport {
         pod.status = Some(merge_report(&pod, reported));
         let standing = Some(Standing::of(&pod)?);
         let value = pod_bytes::with_status(&entry.inner, pod.status())?;
-        let has_brief_form = !pod.status().container_statuses.is_empty();
-        let outline = Outline { standing, has_brief_form, ..Outline::clone(&entry.outline) };
+        let has_container_statuses = !pod.status().container_statuses.is_empty();
+        let outline = Outline { standing, has_container_statuses, ..Outline::clone(&entry.outline) };
         if let Some(expected) = expected {
             debug_assert_eq!(Object::decode_inner(Kind::Pod, &value).as_ref(), Ok(&expected));
             debug_assert_eq!(outline, Outline::of(&expected));
