@@ -56,14 +56,12 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let request = parse(arguments)?;
     setup::install(setup::BASE)?;
     setup::install(setup::CHAOS)?;
-    crate::programs::build_binaries()?;
+    let program = &programs::build_one(PROGRAM)?;
     images::build_base()?;
-    let built = programs::build_some(&["--test", PROGRAM])?;
-    let program = built.first().ok_or("the chaos tests are missing")?;
     let Request::Some { name, seed, minutes } = request else { return all(program) };
-    let chosen = tests(program, name)?;
+    let chosen = program.tests(&[name])?;
     if chosen.is_empty() {
-        return Err(format!("no chaos test has {name:?} in its name; there are:\n{}", tests(program, "")?.join("\n")));
+        return Err(format!("no chaos test has {name:?} in its name; there are:\n{}", program.tests(&[])?.join("\n")));
     }
     if chosen.iter().any(|test| test.ends_with(CLOCK)) {
         vm::clock(seed)?;
@@ -86,12 +84,6 @@ fn command(program: &Program, seed: u64) -> Command {
     command
 }
 
-/// The full names of the tests that contain `part`.
-fn tests(program: &Program, part: &str) -> Result<Vec<String>, String> {
-    let listed = run::output(command(program, 0).args(["--list", part]))?;
-    Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
-}
-
 /// For each run, given as the fault's name and the seed: whether it has passed.
 type Results = BTreeMap<(String, u64), bool>;
 
@@ -102,7 +94,7 @@ fn all(program: &Program) -> Result<(), String> {
     images::make_dir(&dir)?;
     let journal = dir.join(format!("{}.txt", commit.trim()));
     let read = || read_results(&std::fs::read_to_string(&journal).unwrap_or_default());
-    let faults = tests(program, "faults::f")?;
+    let faults = program.tests(&["faults::f"])?;
     let missing = missing(&faults, &read());
     run::step(&format!("{} runs are missing; {} has the others", missing.len(), journal.display()));
     // The emulated machine needs both cores, so its runs come last, after all other runs.

@@ -22,17 +22,12 @@ const TARGETS: [(&str, Option<&str>); 9] = [
 /// The version of cargo-fuzz that the targets were written for.
 const CARGO_FUZZ: &str = "0.13.2";
 
-/// Checks the formatting of all targets, and compiles them with clippy. This leaves out the fuzzer's engine, so it
-/// needs neither cargo-fuzz nor a compiler for C++.
-///
-/// # Errors
-/// When a target does not compile or has a warning, or when `fuzz/Cargo.lock` is out of date.
-pub fn lint() -> Result<(), String> {
-    let manifest = "--manifest-path=fuzz/Cargo.toml";
-    run::cargo(&["fmt", manifest, "--check"])?;
-    let target = format!("--target-dir={}", run::target().display());
-    run::cargo(&["clippy", manifest, &target, "--locked", "--no-default-features", "--", "-D", "warnings"])
-}
+/// The arguments of cargo that compile all targets with clippy. This leaves out the fuzzer's engine, so it needs
+/// neither cargo-fuzz nor a compiler for C++. It fails when `fuzz/Cargo.lock` is out of date.
+pub const LINT: &[&str] = &["clippy", "--quiet", MANIFEST, "--locked", "--no-default-features", "--", "-D", "warnings"];
+
+/// The argument of cargo that names the workspace of the fuzz targets.
+pub const MANIFEST: &str = "--manifest-path=fuzz/Cargo.toml";
 
 /// Runs a target for ten minutes, or as long as `--minutes N` says. The fuzzer writes each failing input to
 /// `fuzz/artifacts/NAME`.

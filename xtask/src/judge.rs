@@ -52,7 +52,7 @@ pub fn install() -> Result<PathBuf, String> {
 pub fn run() -> Result<(), String> {
     let programs = install()?;
     setup::install(setup::BASE)?;
-    crate::programs::build_binaries()?;
+    crate::programs::build_one("kubectl")?;
     images::build_base()?;
     let test = ["test", "--workspace", "--test", "kubectl", "--", "--include-ignored"];
     run::command(run::cargo_command().args(test).env("MINIPOD_JUDGES", programs))?;

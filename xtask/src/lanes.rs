@@ -20,7 +20,9 @@ pub struct Job<'a> {
     pub title: String,
     /// Whether a failed test may run a second time. Never so for a program that checks an invariant.
     pub may_repeat: bool,
-    /// Makes the command that runs all tests of the program.
+    /// The full names of the tests to run.
+    pub tests: Vec<String>,
+    /// Makes the program's command, without arguments.
     pub command: Box<dyn Fn() -> Command + Sync + 'a>,
 }
 
@@ -56,8 +58,9 @@ pub fn run(lanes: &[Vec<Job<'_>>], print: fn(&str)) -> Result<Summary, String> {
         own.or_else(|| queue(0).pop_back())
     };
     let (jobs, outcomes): (Vec<&Job<'_>>, Vec<Outcome>) = std::thread::scope(|scope| {
-        let run_lane =
-            |lane| std::iter::from_fn(|| next(lane)).map(|job| (job, job.run(&[], print))).collect::<Vec<_>>();
+        let run_lane = |lane| {
+            std::iter::from_fn(|| next(lane)).map(|job| (job, job.run(&job.tests, &[], print))).collect::<Vec<_>>()
+        };
         let threads: Vec<_> = (0..lanes.len()).map(|lane| scope.spawn(move || run_lane(lane))).collect();
         threads.into_iter().flat_map(|thread| thread.join().expect("a lane has panicked")).unzip()
     });
@@ -68,7 +71,7 @@ pub fn run(lanes: &[Vec<Job<'_>>], print: fn(&str)) -> Result<Summary, String> {
     }
     let mut repeated = Vec::new();
     for (job, first) in failures {
-        let second = job.run(&first.failed, print);
+        let second = job.run(&first.failed, &["--test-threads=1"], print);
         if !second.is_good() || second.passed != first.failed.len() {
             return Err(format!("failed twice: {}", job.failure(first)));
         }
@@ -78,12 +81,10 @@ pub fn run(lanes: &[Vec<Job<'_>>], print: fn(&str)) -> Result<Summary, String> {
 }
 
 impl Job<'_> {
-    /// Runs the named tests one by one, or all tests if there are no names.
-    fn run(&self, names: &[String], print: fn(&str)) -> Outcome {
+    /// Runs the named tests.
+    fn run(&self, names: &[String], flags: &[&str], print: fn(&str)) -> Outcome {
         let mut command = (self.command)();
-        if !names.is_empty() {
-            command.args(["--exact", "--test-threads=1"]).args(names);
-        }
+        command.arg("--exact").args(flags).args(names);
         // The title comes first, so that the output names a program that hangs.
         print(&format!("==> start {}\n", self.title));
         match command.stdin(Stdio::null()).stderr(Stdio::inherit()).output() {
@@ -145,7 +146,12 @@ mod tests {
             command.args(["-c", &script, "sh"]);
             command
         };
-        Job { title: "job".to_owned(), may_repeat: true, command: Box::new(command) }
+        Job {
+            title: "job".to_owned(),
+            may_repeat: true,
+            tests: vec!["a::b".to_owned(), "c::d".to_owned()],
+            command: Box::new(command),
+        }
     }
 
     #[test]

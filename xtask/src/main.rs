@@ -10,6 +10,7 @@ mod docker;
 mod fuzz;
 mod images;
 mod install_test;
+mod jobs;
 mod judge;
 mod lanes;
 mod programs;
@@ -25,7 +26,9 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   demo [--keep] [--fast]  set up, build, start a cluster on this machine, run the examples, take it down (--keep: leave it up)
-  test [FILTER]           everything CI runs; with FILTER only the tests whose names contain it
+  test [STEP...]          everything CI runs, or these steps of it: format lints fuzz-targets rustdoc unit demo compose
+                         compose-etcd crates node clusters clusters-etcd vm chaos
+  test FILTER             only the tests whose names contain FILTER
   vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: CI's selection;
                          --power: one whose power is cut)
   chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
@@ -49,7 +52,7 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let done = match args.as_slice() {
         ["demo", flags @ ..] => demo(flags),
-        ["test", filter @ ..] => suite::test(filter),
+        ["test", arguments @ ..] => suite::test(arguments),
         ["vm-test", filters @ ..] => vm::test(filters),
         ["chaos", arguments @ ..] => chaos::run(arguments),
         ["upgrade-test"] => upgrade::test(),

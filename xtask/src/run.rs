@@ -87,15 +87,7 @@ pub fn output(command: &mut Command) -> Result<String, String> {
 /// # Errors
 /// As [`command`].
 pub fn cargo(args: &[&str]) -> Result<(), String> {
-    cargo_with(args, &[])
-}
-
-/// As [`cargo`], with additional environment variables.
-///
-/// # Errors
-/// As [`command`].
-pub fn cargo_with(args: &[&str], environment: &[(&str, &str)]) -> Result<(), String> {
-    command(cargo_command().args(args).envs(environment.iter().copied()))
+    command(cargo_command().args(args))
 }
 
 /// The same cargo that started xtask, in the root of the source tree.
@@ -103,6 +95,13 @@ pub fn cargo_command() -> Command {
     let mut cargo = outside_of_xtask(std::env::var("CARGO").unwrap_or_else(|_| "cargo".into()));
     cargo.current_dir(root());
     cargo
+}
+
+/// As [`cargo_command`], but cargo and the compiler get only the processor time that no other process wants.
+pub fn idle_cargo_command() -> Command {
+    let mut chrt = outside_of_xtask("chrt");
+    chrt.args(["--idle", "0"]).arg(cargo_command().get_program()).current_dir(root());
+    chrt
 }
 
 /// A command without the variables that cargo sets for xtask's own package.

@@ -1,152 +1,226 @@
-//! `cargo xtask test`: everything that CI runs. The fast stages come first, so that most mistakes show early. Each
-//! stage prints how long it took.
+//! `cargo xtask test`: everything that CI runs. A failed step does not stop the later ones, unless it is the build. The
+//! output ends with the time of each step and with all failures.
+//!
+//! Work that mostly waits overlaps with work that needs the processor: the downloads with the build, and the lints with
+//! the tests. The lints then get only idle processor time. The virtual machine and the chaos tests run alone.
 
-use crate::lanes::{self, Job, Summary};
+use crate::lanes::{self, Summary};
 use crate::programs::{self, Program};
-use crate::{chaos, compose, fuzz, images, run, setup, vm};
+use crate::{compose, fuzz, images, jobs, run, setup, vm};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// The test programs of the crate `tests` run twice: with the embedded store, and with `MINIPOD_TEST_STORE=etcd`. The
-/// programs in this list ignore that variable, so they run once. The empty name stands for the library's own tests.
-const WITH_ONE_STORE: &[&str] = &[
-    "",
-    "minipod-bench",
-    "floors",
-    "install",
-    "kubectl",
-    "logins",
-    "manual",
-    "operator",
-    "secure_etcd",
-    "shutdown",
-    "store",
-    "top",
-    "upgrade",
-    "workloads",
+/// A part of `cargo xtask test` that can run alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    Format,
+    Lints,
+    FuzzTargets,
+    Rustdoc,
+    Unit,
+    Demo,
+    Compose,
+    ComposeOnEtcd,
+    Crates,
+    Node,
+    Clusters,
+    ClustersOnEtcd,
+    Vm,
+    Chaos,
+}
+
+/// All steps, with their names on the command line.
+const STEPS: [(&str, Step); 14] = [
+    ("format", Step::Format),
+    ("lints", Step::Lints),
+    ("fuzz-targets", Step::FuzzTargets),
+    ("rustdoc", Step::Rustdoc),
+    ("unit", Step::Unit),
+    ("demo", Step::Demo),
+    ("compose", Step::Compose),
+    ("compose-etcd", Step::ComposeOnEtcd),
+    ("crates", Step::Crates),
+    ("node", Step::Node),
+    ("clusters", Step::Clusters),
+    ("clusters-etcd", Step::ClustersOnEtcd),
+    ("vm", Step::Vm),
+    ("chaos", Step::Chaos),
 ];
 
-/// The only programs whose failed tests run a second time, each as its package's directory and its name. They check no
-/// invariant, and they depend on the timing of a terminal, of a foreign program or of a measurement.
-const MAY_REPEAT: &[(&str, &str)] = &[
-    ("minictl", "terminal"),
-    ("store", "etcdctl"),
-    ("store", "etcdctl_binary"),
-    ("tests", "top"),
-    ("tests", "tracing"),
-    ("tests/operator", "operator"),
-];
+/// The steps that need no compiled program.
+const WITHOUT_PROGRAMS: [Step; 4] = [Step::Format, Step::Lints, Step::FuzzTargets, Step::Rustdoc];
 
-/// `cargo xtask test [FILTER]`. With a filter, it only builds the programs and images and runs the matching tests.
+/// `cargo xtask test [STEP... | FILTER]`.
 ///
 /// # Errors
-/// When a stage fails. The later stages do not run.
-pub fn test(filter: &[&str]) -> Result<(), String> {
-    let all = filter.is_empty();
+/// When a step fails. The error has the problems of all failed steps.
+pub fn test(arguments: &[&str]) -> Result<(), String> {
+    let steps = parse(arguments)?;
     let start = Instant::now();
-    stage("set up", || setup::install(setup::BASE).and_then(|()| setup::install(setup::CHAOS)))?;
-    if all {
-        stage("formatting", || run::cargo(&["fmt", "--all", "--check"]))?;
-        stage("lints", || run::cargo(&["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]))?;
-        stage("fuzz targets", fuzz::lint)?;
-    }
-    stage("binaries and test programs", programs::build_everything)?;
-    stage("images", images::build_all)?;
-    if all {
-        stage("documentation", documentation)?;
-        stage("the demo", || crate::demo(&["--fast"]))?;
-        stage("the cluster in containers", || compose::run("test", compose::Store::Embedded))?;
-        stage("the cluster in containers, on etcd", || compose::run("test", compose::Store::Etcd))?;
-        stage("a node with cgroup version 2", vm::quick)?;
-    }
-    // The tests run last, so that their summary is the end of the output.
-    let tested = stage("tests", || if all { all_tests() } else { run::command(cargo_test().arg("--").args(filter)) });
-    eprintln!("==> all stages: {:.0} s", start.elapsed().as_secs_f64());
-    tested
-}
-
-/// `cargo test` for the whole workspace. With `--package`, cargo would choose other features for the dependencies and
-/// build them again.
-fn cargo_test() -> Command {
-    let mut cargo = run::cargo_command();
-    cargo.args(["test", "--workspace", "--tests"]);
-    cargo
-}
-
-/// Runs the test programs in three groups ("lanes") side by side: whole clusters, the node, and all other crates. The
-/// chaos tests run afterwards, on their own, because their clusters need the cores.
-fn all_tests() -> Result<(), String> {
-    let mut programs = programs::build()?;
-    programs.sort_by(|a, b| (&a.dir, &a.name).cmp(&(&b.dir, &b.name)));
-    let [mut clusters, mut node, mut others, mut chaos] = [Vec::new(), Vec::new(), Vec::new(), Vec::new()];
-    for program in &programs {
-        let is_in = |dir: &str| program.dir.starts_with(run::root().join(dir));
-        if program.name == chaos::PROGRAM {
-            chaos.push(job(program, None));
-        } else if is_in("tests") {
-            clusters.push(job(program, None));
-            if !WITH_ONE_STORE.contains(&program.name.as_str()) {
-                clusters.push(job(program, Some("etcd")));
-            }
-        } else if is_in("nodeagent") {
-            node.push(job(program, None));
-        } else {
-            others.push(job(program, None));
-        }
-    }
-    let Summary { mut passed, repeated } = lanes::run(&[clusters, node, others], |text| print!("{text}"))?;
-    let chaos = stage("chaos", || lanes::run(&[chaos], |text| print!("{text}")).map(|chaos| passed += chaos.passed));
-    for test in repeated {
+    setup::install(setup::BASE)?;
+    let Some(steps) = steps else { return filtered(arguments) };
+    let suite = Suite { steps, report: Mutex::default() };
+    suite.run();
+    let Report { times, failures, summary } = suite.report.into_inner().unwrap_or_else(PoisonError::into_inner);
+    eprintln!("\n{}\n==> all steps: {:.0} s", times.join("\n"), start.elapsed().as_secs_f64());
+    for test in summary.repeated {
         println!("UNSTEADY, passed only when repeated: {test}");
     }
-    chaos?;
-    println!("{passed} passed, 0 failed");
+    if !failures.is_empty() {
+        return Err(format!("these steps have failed:\n\n{}", failures.join("\n\n")));
+    }
+    println!("{} passed, 0 failed", summary.passed);
     Ok(())
 }
 
-/// Describes one run of a test program. Its clusters use `store`, or the default store for `None`.
-fn job<'a>(program: &'a Program, store: Option<&'a str>) -> Job<'a> {
-    let package = program.dir.strip_prefix(run::root()).unwrap_or(&program.dir).display().to_string();
-    let name = if program.name.is_empty() { "library" } else { program.name.as_str() };
-    let title = format!("{package} {name}{}", store.map(|store| format!(" on {store}")).unwrap_or_default());
-    let command = move || {
-        let mut command = run::outside_of_xtask(&program.executable);
-        command.current_dir(&program.dir).envs(store.map(|store| ("MINIPOD_TEST_STORE", store)));
-        if program.name == chaos::PROGRAM {
-            command.env("RUST_TEST_THREADS", chaos::SIDE_BY_SIDE.to_string());
+/// The steps that the arguments name, or all steps without arguments. `None` means that the arguments are a filter.
+fn parse(arguments: &[&str]) -> Result<Option<Vec<Step>>, String> {
+    let chosen = STEPS.iter().filter(|(name, _)| arguments.is_empty() || arguments.contains(name));
+    let steps: Vec<Step> = chosen.map(|(_, step)| *step).collect();
+    let names = STEPS.map(|(name, _)| name);
+    match arguments.iter().find(|argument| !names.contains(argument)) {
+        None => Ok(Some(steps)),
+        Some(_) if steps.is_empty() => Ok(None),
+        Some(other) => Err(format!("there is no step {other:?}; there are {}", names.join(", "))),
+    }
+}
+
+/// Builds the programs and images, and runs the tests that match a filter.
+fn filtered(filter: &[&str]) -> Result<(), String> {
+    setup::install(setup::CHAOS)?;
+    programs::build_everything()?;
+    images::build_all()?;
+    run::command(run::cargo_command().args(["test", "--workspace", "--tests", "--no-fail-fast", "--"]).args(filter))
+}
+
+/// One run of the chosen steps.
+struct Suite {
+    steps: Vec<Step>,
+    report: Mutex<Report>,
+}
+
+/// The results of the steps that have ended.
+#[derive(Default)]
+struct Report {
+    /// A line for each step, with its result and its time.
+    times: Vec<String>,
+    failures: Vec<String>,
+    summary: Summary,
+}
+
+impl Suite {
+    fn run(&self) {
+        self.step(Step::Format, || {
+            let workspace = run::output(run::cargo_command().args(["fmt", "--all", "--check"]));
+            workspace.and(run::output(run::cargo_command().args(["fmt", fuzz::MANIFEST, "--check"]))).map(drop)
+        });
+        if self.steps.iter().all(|step| WITHOUT_PROGRAMS.contains(step)) {
+            return self.lint(run::cargo_command);
         }
-        command
-    };
-    Job { title, may_repeat: MAY_REPEAT.contains(&(package.as_str(), name)), command: Box::new(command) }
+        let built = std::thread::scope(|scope| {
+            scope.spawn(|| self.record("packages and images", || self.download()));
+            self.record("build", programs::build_everything)
+        });
+        let Some(programs) = built else { return };
+        // The lints lock cargo's target directory, so no step in this scope may build there.
+        std::thread::scope(|scope| {
+            scope.spawn(|| self.lint(run::idle_cargo_command));
+            self.tests(programs, &[Step::Unit]);
+            self.step(Step::Demo, || crate::demo(&["--fast"]));
+            self.step(Step::Compose, || compose::run("test", compose::Store::Embedded));
+            self.step(Step::ComposeOnEtcd, || compose::run("test", compose::Store::Etcd));
+            self.tests(programs, &[Step::Crates, Step::Node, Step::Clusters, Step::ClustersOnEtcd]);
+        });
+        self.step(Step::Vm, vm::quick);
+        self.tests(programs, &[Step::Chaos]);
+    }
+
+    /// Installs the packages of the chosen steps, and builds the images.
+    fn download(&self) -> Result<(), String> {
+        setup::install(setup::CHAOS)?;
+        images::build_all()?;
+        if self.steps.contains(&Step::Compose) || self.steps.contains(&Step::ComposeOnEtcd) {
+            compose::install()?;
+        }
+        if self.steps.contains(&Step::Vm) { vm::install() } else { Ok(()) }
+    }
+
+    /// Runs clippy and rustdoc. Their output appears only in a failure, so that it does not mix with that of the tests.
+    fn lint(&self, cargo: fn() -> Command) {
+        let check = |step: Step, command: &mut Command| self.step(step, || run::output(command).map(drop));
+        let clippy = ["clippy", "--quiet", "--workspace", "--all-targets", "--keep-going", "--", "-D", "warnings"];
+        check(Step::Lints, cargo().args(clippy));
+        check(Step::FuzzTargets, cargo().args(fuzz::LINT).env("CARGO_TARGET_DIR", run::target()));
+        // rustdoc finds broken links. Private items are included, because public docs link to them.
+        let doc = ["doc", "--quiet", "--workspace", "--keep-going", "--no-deps", "--document-private-items"];
+        check(Step::Rustdoc, cargo().args(doc).env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private-intra-doc-links"));
+    }
+
+    /// Runs the test programs of the chosen steps among `steps`, side by side.
+    fn tests(&self, programs: &[Program], steps: &[Step]) {
+        let chosen: Vec<Step> = steps.iter().copied().filter(|step| self.steps.contains(step)).collect();
+        if chosen.is_empty() {
+            return;
+        }
+        let tested =
+            self.record(&names(&chosen), || lanes::run(&jobs::lanes(programs, &chosen)?, |text| print!("{text}")));
+        if let Some(Summary { passed, repeated }) = tested {
+            let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+            report.summary.passed += passed;
+            report.summary.repeated.extend(repeated);
+        }
+    }
+
+    /// Does the work of a step, if the step is chosen.
+    fn step(&self, step: Step, work: impl FnOnce() -> Result<(), String>) {
+        if self.steps.contains(&step) {
+            self.record(&names(&[step]), work);
+        }
+    }
+
+    /// Does some work, prints its time and its failure, and adds both to the report.
+    fn record<T>(&self, name: &str, work: impl FnOnce() -> Result<T, String>) -> Option<T> {
+        let start = Instant::now();
+        run::step(name);
+        let done = work();
+        let verdict = if done.is_ok() { "done" } else { "FAILED" };
+        let time = format!("==> {name}: {verdict} after {:.1} s", start.elapsed().as_secs_f64());
+        eprintln!("{time}");
+        let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+        report.times.push(time);
+        if let Err(problem) = &done {
+            eprintln!("{problem}");
+            report.failures.push(format!("{name}: {problem}"));
+        }
+        done.ok()
+    }
 }
 
-/// Builds the documentation, because rustdoc finds broken links. Private items are included: public docs link to them.
-fn documentation() -> Result<(), String> {
-    let flags = [("RUSTDOCFLAGS", "-D warnings -A rustdoc::private-intra-doc-links")];
-    run::cargo_with(&["doc", "--quiet", "--workspace", "--no-deps", "--document-private-items"], &flags)
-}
-
-fn stage(name: &str, work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
-    let start = Instant::now();
-    run::step(name);
-    let done = work();
-    let verdict = if done.is_ok() { "done" } else { "FAILED" };
-    eprintln!("==> {name}: {verdict} after {:.1} s", start.elapsed().as_secs_f64());
-    done.map_err(|e| format!("{name}: {e}"))
+/// The names of steps, as a user types them.
+fn names(steps: &[Step]) -> String {
+    STEPS.iter().filter(|(_, step)| steps.contains(step)).map(|(name, _)| *name).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{MAY_REPEAT, run};
+    use super::*;
 
     #[test]
-    fn no_program_of_an_invariant_is_repeated() {
-        let page = include_str!("../../ARCHITECTURE.md");
-        let (_, table) = page.split_once("## Invariants").expect("the section");
-        for (package, name) in MAY_REPEAT {
-            let files = [format!("tests/{name}.rs"), format!("{name}.rs")];
-            assert!(files.iter().any(|file| run::root().join(package).join(file).is_file()), "{package} has no {name}");
-            assert!(!table.contains(&format!("{name}.rs`")), "{name} checks an invariant");
-        }
+    fn arguments_are_steps_or_a_filter() {
+        assert_eq!(parse(&[]), Ok(Some(STEPS.map(|(_, step)| step).to_vec())));
+        assert_eq!(parse(&["vm", "unit"]), Ok(Some(vec![Step::Unit, Step::Vm])));
+        assert_eq!(parse(&["recovery::", "--nocapture"]), Ok(None));
+        assert!(parse(&["unit", "lint"]).is_err_and(|error| error.contains("no step \"lint\"")));
+    }
+
+    #[test]
+    fn a_failed_step_is_reported_and_later_steps_run() {
+        let suite = Suite { steps: vec![Step::Demo, Step::Vm], report: Mutex::default() };
+        suite.step(Step::Demo, || Err("the test's first problem".to_owned()));
+        suite.step(Step::Compose, || panic!("this step is not chosen"));
+        suite.step(Step::Vm, || Err("the test's second problem".to_owned()));
+        let failures = suite.report.into_inner().expect("a report").failures;
+        assert_eq!(failures, ["demo: the test's first problem", "vm: the test's second problem"]);
     }
 }

@@ -33,7 +33,7 @@ pub fn test() -> Result<(), String> {
         test.env(variable, programs);
     }
     run::step("build the binaries");
-    crate::programs::build_binaries()?;
+    crate::programs::build_one("upgrade")?;
     images::build_base()?;
     run::step("upgrade");
     run::command(test.args(["test", "--workspace", "--test", "upgrade", "--", "--include-ignored"]))

@@ -158,7 +158,7 @@ async fn minipod_answers_as_kubernetes_does() {
 async fn the_facts_of_the_schema_are_those_of_kubernetes() {
     let dir = tempfile::tempdir().expect("a directory");
     let (kubernetes, etcd) = Plane::start_kubernetes(dir.path(), &["--watch-cache=false"]).await.expect("Kubernetes");
-    let (folder, etcd) = (repository().join("kube-schema"), format!("http://{etcd}"));
+    let (folder, etcd) = (repository().join("libs/kube-schema"), format!("http://{etcd}"));
     let mut script = Command::new("/usr/bin/python3");
     let output = script
         .arg(folder.join("facts.py"))

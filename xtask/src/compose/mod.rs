@@ -94,7 +94,11 @@ pub fn run(verb: &str, store: Store) -> Result<(), String> {
     }
 }
 
-fn install() -> Result<(), String> {
+/// Installs Docker and Compose, if they are missing.
+///
+/// # Errors
+/// When no package archive can be reached.
+pub fn install() -> Result<(), String> {
     setup::install(setup::BASE)?;
     setup::install(setup::DOCKER)?;
     if has_plugin() { Ok(()) } else { setup::install(setup::COMPOSE) }

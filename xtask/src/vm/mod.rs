@@ -14,7 +14,6 @@ use crate::{
 };
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 /// Time limit of a run of all suites, on two emulated cores. If the machine's power is cut, the limit applies to each
@@ -114,6 +113,15 @@ pub fn quick() -> Result<(), String> {
     suites(SELECTION, &[], Boot { time_limit: QUICK_TIME_LIMIT, ..FULL })
 }
 
+/// Installs qemu and fetches the machine's kernel, if they are missing.
+///
+/// # Errors
+/// When no package archive can be reached.
+pub fn install() -> Result<(), String> {
+    setup::install(setup::MACHINE)?;
+    disk::Kernel::fetched().map(drop)
+}
+
 /// Runs the chaos test that sets the clock.
 ///
 /// # Errors
@@ -137,22 +145,21 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     let Boot { time_limit, has_power_cuts, chaos_seed } = boot;
     setup::install(setup::BASE)?;
     setup::install(setup::MACHINE)?;
-    programs::build_binaries()?;
+    let built = programs::build_everything()?;
     images::build_base()?;
-    let choice = |suite: &Suite| if suite.program.is_empty() { vec!["--lib"] } else { vec!["--test", suite.program] };
-    let mut choices: Vec<Vec<&str>> = suites.iter().map(choice).collect();
-    choices.sort();
-    choices.dedup();
-    let built = programs::build_some(&choices.concat())?;
-    let programs =
-        suites.iter().map(|suite| Ok((suite, executable(suite, &built)?))).collect::<Result<Vec<_>, String>>()?;
     // Programs without a matching test are left out. If no test matches at all, the run must fail: a success would be
     // misleading.
     let mut chosen = Vec::new();
-    for (suite, program) in programs {
+    for suite in suites {
+        let program = find(suite, built)?;
         let arguments = if filters.is_empty() { suite.arguments } else { filters };
-        if matching(&program, arguments)? > 0 {
-            chosen.push((suite, program, arguments));
+        let tests = program.tests(arguments)?;
+        if !tests.is_empty() {
+            // With `--exact`, only the full names choose tests. The flags among the arguments keep their effect.
+            let arguments = arguments.iter().copied().chain(["--exact"]).map(str::to_owned).chain(tests);
+            chosen.push((suite, program.executable.clone(), arguments.collect::<Vec<_>>()));
+        } else if filters.is_empty() {
+            return Err(format!("{} {}: {arguments:?} chooses no test", suite.dir, suite.program));
         }
     }
     if chosen.is_empty() {
@@ -174,6 +181,8 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     script.push_str("end $status\n");
     let work = Work::new()?;
     let mut files: Vec<PathBuf> = chosen.iter().map(|(_, program, _)| program.clone()).collect();
+    files.sort();
+    files.dedup();
     files.extend(BINARIES.iter().map(|name| run::bin_dir().join(name)));
     if chosen.iter().any(|(suite, ..)| suite.dir == CLOCK.dir) {
         files.extend(CLUSTER_BINARIES.iter().map(|name| run::bin_dir().join(name)));
@@ -186,19 +195,10 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     machine::run(&machine::Machine { kernel: &kernel.image, initramfs: &initramfs, disk, time_limit })
 }
 
-/// The number of a program's tests that these arguments choose.
-fn matching(program: &Path, arguments: &[&str]) -> Result<usize, String> {
-    let mut list = Command::new(program);
-    let listed = run::output(list.args(arguments).arg("--list"))?;
-    Ok(listed.lines().filter(|line| line.ends_with(": test")).count())
-}
-
 /// The test program of a suite.
-fn executable(suite: &Suite, built: &[Program]) -> Result<PathBuf, String> {
-    let dir = run::root().join(suite.dir);
-    let found = built.iter().find(|program| program.dir == dir && program.name == suite.program);
-    let found = found.ok_or_else(|| format!("{} has no test program {:?}", suite.dir, suite.program))?;
-    Ok(found.executable.clone())
+fn find<'a>(suite: &Suite, built: &'a [Program]) -> Result<&'a Program, String> {
+    let found = built.iter().find(|program| program.package() == suite.dir && program.name == suite.program);
+    found.ok_or_else(|| format!("{} has no test program {:?}", suite.dir, suite.program))
 }
 
 fn quoted(argument: &str) -> String {
