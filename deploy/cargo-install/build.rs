@@ -1,10 +1,10 @@
-//! Does the work of the build scripts of `program` and of `nodeagent/pause`.
+//! Does the work of the build scripts of `multicall` and of `nodeagent/pause`.
 
 #[path = "../../multicall/build.rs"]
-mod program;
+mod multicall;
 
 fn main() {
-    program::main();
+    multicall::main();
     for argument in include!("../../nodeagent/pause/link-arguments.in") {
         println!("cargo:rustc-link-arg-bin=minipod-pause={argument}");
     }

@@ -9,58 +9,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The floor of each crate. The crates in the folder `nodeagent` are parts and helper programs of the node agent. Only
-/// the agent, its other parts and the tests may use them.
-const FLOORS: &[(&str, u32)] = &[
-    ("minipod-proto", 0),
-    ("minipod-component-base", 0),
-    ("minipod-spdy", 0),
-    ("minipod-columns", 1),
-    ("minipod-kube-schema", 1),
-    ("minipod-identity", 1),
-    ("minipod-apiserver-custom", 2),
-    ("minipod-controllers", 2),
-    ("minipod-nodeagent-dns", 1),
-    ("minipod-store", 2),
-    ("minipod-transfer", 1),
-    ("minipod-podshim", 1),
-    ("minipod-pause", 1),
-    ("minipod-nodeagent-seccomp", 1),
-    ("minipod-client", 2),
-    ("minipod-nodeagent-image", 2),
-    ("minipod-nodeagent-logs", 2),
-    ("minipod-nodeagent-network", 2),
-    ("minipod-apiserver", 3),
-    ("minipod-scheduler", 3),
-    ("minipod-nodeagent", 3),
-    ("minictl", 3),
-    ("minipod-multicall", 4),
-    ("minipod-tests", 4),
-    ("xtask", 4),
-    ("minipod-test-operator", 5),
-];
+/// The page whose picture gives each crate its floor.
+const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
 
-/// Crates that only the listed crates may depend on, whatever their floors.
-const RESERVED: &[(&str, &[&str])] = &[
-    ("etcd-client", &["minipod-apiserver", "minipod-store"]),
-    ("minipod-store", &["minipod-apiserver", "minictl", "minipod-multicall", "minipod-tests"]),
-    ("minipod-nodeagent-dns", &["minipod-nodeagent", "minipod-tests"]),
-    ("minipod-nodeagent-image", &["minipod-nodeagent", "minipod-tests"]),
-    ("minipod-nodeagent-logs", &["minipod-nodeagent", "minipod-tests"]),
-    ("minipod-nodeagent-network", &["minipod-nodeagent", "minipod-tests"]),
-    (
-        "minipod-podshim",
-        &[
-            "minipod-nodeagent",
-            "minipod-nodeagent-image",
-            "minipod-nodeagent-logs",
-            "minipod-nodeagent-network",
-            "minipod-tests",
-        ],
-    ),
-    ("minipod-pause", &["minipod-nodeagent", "minipod-tests"]),
-    ("minipod-nodeagent-seccomp", &["minipod-nodeagent", "minipod-tests"]),
-];
+/// Programs that have their parts in their folder. Only the program, its other parts and the tests may use a part.
+const WITH_PARTS: &[&str] = &["apiserver", "nodeagent"];
+
+/// Crates that only the crates in the listed top folders may depend on, whatever their floors.
+const RESERVED: &[(&str, &[&str])] =
+    &[("etcd-client", &["apiserver", "store"]), ("store", &["apiserver", "minictl", "multicall", "tests"])];
+
+/// More folders at the top would hide the important ones.
+const MAX_TOP_FOLDERS: usize = 14;
 
 /// Crates that use the standard library only.
 const STD_ONLY: &[&str] = &["xtask"];
@@ -100,11 +60,11 @@ fn every_crate_depends_only_on_lower_floors() {
     let crates = workspace();
     let mut wrong = Vec::new();
     let unknown = crates.keys().filter(|name| floor(name).is_none());
-    wrong.extend(unknown.map(|name| format!("{name} is in the workspace but not in FLOORS: say on which floor it is")));
-    let gone = FLOORS.iter().filter(|(name, _)| !crates.contains_key(*name));
-    wrong.extend(gone.map(|(name, _)| format!("{name} is in FLOORS but not in the workspace")));
-    for (name, dependencies) in &crates {
-        wrong.extend(dependencies.iter().filter_map(|dependency| offence(name, dependency)));
+    wrong.extend(unknown.map(|name| format!("{name} is in the workspace: add it to the picture in ARCHITECTURE.md")));
+    let gone = floors().into_keys().filter(|name| !crates.contains_key(*name));
+    wrong.extend(gone.map(|name| format!("{name} is in the picture in ARCHITECTURE.md but not in the workspace")));
+    for (name, package) in &crates {
+        wrong.extend(dependencies(package).iter().filter_map(|dependency| offence(name, dependency)));
     }
     assert!(wrong.is_empty(), "dependencies against the floors:\n  {}", wrong.join("\n  "));
 }
@@ -112,24 +72,54 @@ fn every_crate_depends_only_on_lower_floors() {
 #[test]
 fn the_rules_refuse_what_they_should() {
     for (name, dependency) in [
-        ("minipod-scheduler", "minipod-apiserver"),
-        ("minipod-component-base", "minipod-proto"),
-        ("minipod-client", "minipod-nodeagent"),
-        ("minictl", "minipod-podshim"),
-        ("minipod-scheduler", "etcd-client"),
-        ("minipod-tests", "etcd-client"),
-        ("minipod-tests", "xtask"),
+        ("scheduler", "apiserver"),
+        ("libs/component-base", "proto"),
+        ("client", "nodeagent"),
+        ("minictl", "nodeagent/podshim"),
+        ("scheduler", "apiserver/cache"),
+        ("apiserver/write", "apiserver/grpc"),
+        ("scheduler", "store"),
+        ("scheduler", "etcd-client"),
+        ("tests", "etcd-client"),
+        ("tests", "xtask"),
         ("xtask", "serde"),
     ] {
         assert!(offence(name, dependency).is_some(), "{name} -> {dependency} must be refused");
     }
     for (name, dependency) in [
-        ("minipod-client", "minipod-proto"),
-        ("minipod-nodeagent", "minipod-podshim"),
-        ("minipod-component-base", "tokio"),
+        ("client", "proto"),
+        ("nodeagent", "nodeagent/podshim"),
+        ("apiserver/grpc", "apiserver/write"),
+        ("libs/component-base", "tokio"),
     ] {
         assert_eq!(offence(name, dependency), None, "{name} -> {dependency}");
     }
+}
+
+#[test]
+fn few_folders_are_at_the_top() {
+    let mut folders = names_in(&root());
+    folders.retain(|name| root().join(name).is_dir() && name != "target" && !name.starts_with('.'));
+    assert!(folders.len() <= MAX_TOP_FOLDERS, "want at most {MAX_TOP_FOLDERS} folders: {folders:?}");
+}
+
+#[test]
+fn every_file_of_tests_is_compiled() {
+    let mut forgotten = Vec::new();
+    for (name, package) in workspace() {
+        let dir = root().join(name).join("tests");
+        let Ok(main) = fs::read_to_string(dir.join("main.rs")) else { continue };
+        let targets = package["targets"].as_array().expect("targets");
+        for entry in names_in(&dir) {
+            let file = if entry.ends_with(".rs") { dir.join(&entry) } else { dir.join(&entry).join("main.rs") };
+            let is_program = targets.iter().any(|target| Path::new(&text(&target["src_path"])) == file);
+            let is_module = main.contains(&format!("mod {};", entry.trim_end_matches(".rs")));
+            if file.is_file() && !is_program && !is_module {
+                forgotten.push(file);
+            }
+        }
+    }
+    assert!(forgotten.is_empty(), "add `mod NAME;` to the crate's tests/main.rs for {forgotten:?}");
 }
 
 #[test]
@@ -252,21 +242,44 @@ fn circles_of_modules_are_found() {
     }
 }
 
-fn floor(name: &str) -> Option<u32> {
-    FLOORS.iter().find(|(known, _)| *known == name).map(|(_, floor)| *floor)
+/// The floor of each crate in the picture, by the crate's folder.
+fn floors() -> BTreeMap<&'static str, u32> {
+    let (_, section) = ARCHITECTURE.split_once("## The crates").expect("the section");
+    let picture = section.split("```").nth(1).expect("the picture");
+    let mut floors = BTreeMap::new();
+    let mut floor = None;
+    for line in picture.trim().lines() {
+        let mut words = line.split_whitespace();
+        if line.starts_with("floor ") {
+            floor = words.nth(1).and_then(|number| number.parse().ok());
+        }
+        floors.insert(words.next().expect("a crate's folder"), floor.expect("a floor's number"));
+    }
+    floors
 }
 
-/// Returns an error text if `name` may not depend on `dependency`.
+fn floor(name: &str) -> Option<u32> {
+    floors().get(name).copied()
+}
+
+/// Returns an error text if `name` may not depend on `dependency`. A crate of the workspace is named by its folder.
 fn offence(name: &str, dependency: &str) -> Option<String> {
     // A crate's own tests may depend on the crate, with other features.
     if name == dependency {
         return None;
     }
+    let top = name.split('/').next().unwrap_or(name);
     let reserved = RESERVED.iter().find(|(thing, _)| *thing == dependency);
     if let Some((_, users)) = reserved
-        && !users.contains(&name)
+        && !users.contains(&top)
     {
         return Some(format!("{name} -> {dependency}: only {} may use it", users.join(", ")));
+    }
+    if let Some((program, _)) = dependency.split_once('/')
+        && WITH_PARTS.contains(&program)
+        && ![program, "tests"].contains(&top)
+    {
+        return Some(format!("{name} -> {dependency}: only {program} and tests may use it"));
     }
     if STD_ONLY.contains(&name) {
         return Some(format!("{name} -> {dependency}: {name} uses the standard library only"));
@@ -279,8 +292,8 @@ fn offence(name: &str, dependency: &str) -> Option<String> {
     }
 }
 
-/// The crates of the workspace with all their dependencies, including dev- and build-dependencies.
-fn workspace() -> BTreeMap<String, Vec<String>> {
+/// The crates of the workspace by their folders, as `cargo metadata` describes them.
+fn workspace() -> BTreeMap<String, Value> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args(["metadata", "--no-deps", "--format-version", "1", "--offline"]).current_dir(root());
@@ -288,11 +301,28 @@ fn workspace() -> BTreeMap<String, Vec<String>> {
     assert!(output.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("cargo metadata prints JSON");
     let packages = metadata["packages"].as_array().expect("packages");
-    packages.iter().map(|package| (text(&package["name"]), dependencies(package))).collect()
+    let name = |package: &Value| folder(text(&package["manifest_path"]).trim_end_matches("/Cargo.toml"));
+    packages.iter().map(|package| (name(package), package.clone())).collect()
 }
 
+/// All dependencies of a crate, including dev- and build-dependencies. Crates of other projects appear as `name`, and
+/// ours as their folders.
 fn dependencies(package: &Value) -> Vec<String> {
-    package["dependencies"].as_array().into_iter().flatten().map(|dependency| text(&dependency["name"])).collect()
+    let name = |dependency: &Value| match dependency["path"].as_str() {
+        Some(path) => folder(path),
+        None => text(&dependency["name"]),
+    };
+    package["dependencies"].as_array().into_iter().flatten().map(name).collect()
+}
+
+/// A directory's path relative to the root.
+fn folder(path: &str) -> String {
+    Path::new(path).strip_prefix(root()).expect("below the root").to_string_lossy().into_owned()
+}
+
+fn names_in(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).expect("directories are readable");
+    entries.map(|entry| entry.expect("entries are readable").file_name().to_string_lossy().into_owned()).collect()
 }
 
 fn text(value: &Value) -> String {
