@@ -250,6 +250,8 @@ impl Kind {
         match self {
             Kind::Namespace | Kind::Service => names::dns_label(name),
             Kind::CertificateSigningRequest | Kind::IPAddress | Kind::APIService => names::path_segment(name),
+            // The name of an event begins with that of its object, which may be of any kind.
+            Kind::Event => names::path_segment(name),
             // Kubernetes' own roles have names such as `system:node`.
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding => names::path_segment(name),
             _ => names::dns_subdomain(name),

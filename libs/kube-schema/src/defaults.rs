@@ -7,13 +7,13 @@ use minipod_proto::{
     Kind,
     defaults::pull_policy,
     quantity,
-    v1::{Document, ObjectMeta},
+    v1::{Document, MicroTime, ObjectMeta, Time},
 };
 use serde_json::{Map, Value as Json, json};
 
 use crate::{
     elements,
-    table::{Field, Message, Shape, Type},
+    table::{Field, Message, OBJECT_META, Shape, Type},
     text,
 };
 
@@ -61,7 +61,13 @@ fn tidy(message: &'static Message, json: &mut Json, sets_defaults: bool) {
             (_, Type::Quantity, Json::String(text)) => *value = quantity::canonical(text).into(),
             (_, Type::Quantity, Json::Number(number)) => *value = quantity::canonical(&number.to_string()).into(),
             (_, Type::MicroTime, Json::String(text)) => {
-                if let Ok(time) = text.parse::<minipod_proto::v1::MicroTime>() {
+                if let Ok(time) = text.parse::<MicroTime>() {
+                    *value = time.to_string().into();
+                }
+            }
+            // The metadata of a template stays as it is, because it counts for the template's hash.
+            (_, Type::Time, Json::String(text)) if message.name != OBJECT_META => {
+                if let Ok(time) = text.parse::<Time>() {
                     *value = time.to_string().into();
                 }
             }
@@ -72,7 +78,7 @@ fn tidy(message: &'static Message, json: &mut Json, sets_defaults: bool) {
     }
 }
 
-fn is_unset(field: &Field, value: &Json) -> bool {
+pub(crate) fn is_unset(field: &Field, value: &Json) -> bool {
     match (field.shape, field.value, value) {
         (.., Json::Null) => true,
         (Shape::List, _, Json::Array(list)) => list.is_empty(),
@@ -217,6 +223,14 @@ mod tests {
         assert_eq!(spec["template"]["spec"]["containers"][0], container);
         apply(&mut document);
         assert_eq!(document, once);
+    }
+
+    #[test]
+    fn times_are_in_utc_and_whole_seconds() {
+        let job = json!({"kind": "Job", "status": {"startTime": "2030-01-01t02:00:00.5+02:00"}});
+        let mut job = Document::from_json(job).expect("JSON");
+        apply(&mut job);
+        assert_eq!(job.to_json()["status"]["startTime"], "2030-01-01T00:00:00Z");
     }
 
     #[test]

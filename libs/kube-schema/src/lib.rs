@@ -8,6 +8,7 @@
 //! - [`protobuf`] turns the protobuf body of a request into JSON.
 //! - [`defaults`] sets an object's defaults, and removes its unset fields.
 //! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
+//! - [`meaning`] keeps the stored spelling of what an update does not change. [`readable`] mends stored times.
 //! - [`review`] chooses the version in which a webhook is asked.
 //! - [`quota`] says which scopes of a ResourceQuota have an effect.
 //! - [`strategic`] applies strategic merge patches. [`three_way`] makes the patch of `kubectl apply`.
@@ -17,6 +18,8 @@
 
 pub mod check;
 pub mod defaults;
+mod immutable;
+pub mod meaning;
 mod network;
 pub mod openapi;
 pub mod owners;

@@ -1,4 +1,4 @@
-//! Validates the specs of Services and NetworkPolicies.
+//! Validates Services, their endpoints, and NetworkPolicies.
 
 use std::{collections::HashSet, net::IpAddr};
 
@@ -90,6 +90,36 @@ pub(crate) fn service(trail: &mut Trail, old: &Json, spec: &Json) {
             "1 to 65535, or the name of a container's port",
         );
     }
+}
+
+pub(crate) fn endpoints(trail: &mut Trail, endpoints: &Json) {
+    for (index, subset) in elements(&endpoints["subsets"]).iter().enumerate() {
+        for list in ["addresses", "notReadyAddresses"] {
+            for (number, address) in elements(&subset[list]).iter().enumerate() {
+                endpoint_address(trail, &format!("subsets[{index}].{list}[{number}].ip"), &address["ip"]);
+            }
+        }
+    }
+}
+
+pub(crate) fn endpoint_slice(trail: &mut Trail, slice: &Json) {
+    if slice["addressType"] == "FQDN" {
+        return;
+    }
+    for (index, endpoint) in elements(&slice["endpoints"]).iter().enumerate() {
+        for (number, address) in elements(&endpoint["addresses"]).iter().enumerate() {
+            endpoint_address(trail, &format!("endpoints[{index}].addresses[{number}]"), address);
+        }
+    }
+}
+
+/// A link-local address would lead to a service of the client's own node, such as its nameserver.
+fn endpoint_address(trail: &mut Trail, path: &str, address: &Json) {
+    let is_usable = text(address).parse::<IpAddr>().is_ok_and(|ip| match ip.to_canonical() {
+        IpAddr::V4(ip) => !ip.is_link_local(),
+        IpAddr::V6(ip) => !ip.is_unicast_link_local(),
+    });
+    trail.expect(is_usable, path, address, "an IP address that is not link-local");
 }
 
 pub(crate) fn policy(trail: &mut Trail, spec: &Json) {

@@ -11,31 +11,46 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Message, Trail, check, elements, network, quota, text};
+use crate::{Message, Trail, check, defaults, elements, immutable, network, quota, text};
 
 /// Finds the problems of the document `new`, whose defaults must already be applied. `old` is the stored document that
-/// `new` replaces. If `new` violates the schema, only those problems are returned.
+/// `new` replaces; its problems do not count in fields that stay the same. If `new` violates the schema, only those
+/// problems are returned.
 #[must_use]
 pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
     let Some((kind, message)) = new.kind_of().and_then(|kind| Some((kind, Message::of(kind)?))) else {
         return Vec::new();
     };
-    let (old, new) = (old.map(Document::to_json), new.to_json());
+    let old = old.map(with_defaults);
+    let new = new.to_json();
+    let without_stored = |mut found: Vec<Problem>, find: &dyn Fn(&Json) -> Vec<Problem>| {
+        if let Some(old) = old.as_ref().filter(|_| !found.is_empty()) {
+            validate::ratchet(&mut found, &find(old), old, &new);
+        }
+        found
+    };
     let mut trail = Trail::default();
-    trail.problems = check::problems(message, &new);
+    trail.problems = without_stored(check::problems(message, &new), &|old| check::problems(message, old));
     if !trail.problems.is_empty() {
         return trail.problems;
     }
-    for path in fixed_fields(kind).split_whitespace() {
-        if old.as_ref().is_some_and(|old| at(old, path) != at(&new, path)) {
-            trail.field(path, |trail| trail.problem("does not change after the creation"));
-        }
+    if let Some(old) = &old {
+        immutable::check(&mut trail, kind, old, &new);
     }
+    trail.problems.extend(without_stored(of_kind(kind, old.as_ref(), &new), &|old| of_kind(kind, None, old)));
+    trail.problems
+}
+
+/// An earlier version may have stored a document with fewer defaults.
+fn with_defaults(stored: &Document) -> Json {
+    let mut stored = stored.clone();
+    defaults::apply(&mut stored);
+    stored.to_json()
+}
+
+fn of_kind(kind: Kind, old: Option<&Json>, new: &Json) -> Vec<Problem> {
+    let mut trail = Trail::default();
     let spec = &new["spec"];
-    let address = |service: &Json| service["spec"]["clusterIP"].as_str().map(str::to_owned);
-    if kind == Kind::Service && old.as_ref().and_then(address).zip(address(&new)).is_some_and(|(old, new)| old != new) {
-        trail.field("spec.clusterIP", |trail| trail.problem("does not change after the creation"));
-    }
     // The name becomes part of a label value of each pod, which has at most 63 characters. CronJobs and StatefulSets
     // append up to 11 characters to it.
     let longest = if kind == Kind::Job { 63 } else { 52 };
@@ -43,12 +58,12 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
     if old.is_none() && matches!(kind, Kind::Job | Kind::CronJob | Kind::StatefulSet) {
         trail.expect(text(name).len() <= longest, "metadata.name", name, format_args!("at most {longest} characters"));
     }
-    let changes = |path: &str| old.as_ref().is_none_or(|old| at(old, path) != at(&new, path));
+    let changes = |path: &str| old.is_none_or(|old| at(old, path) != at(new, path));
     if kind == Kind::ResourceQuota && (changes("spec.scopes") || changes("spec.scopeSelector")) {
         trail.field("spec", |trail| quota::check(trail, spec));
     }
     // An unchanged spec is not checked again, so that a client can always change the metadata.
-    if old.as_ref().is_none_or(|old| old["spec"] != *spec || spec.is_null()) {
+    if old.is_none_or(|old| old["spec"] != *spec || spec.is_null()) {
         match kind {
             Kind::Deployment | Kind::ReplicaSet | Kind::StatefulSet | Kind::DaemonSet | Kind::ReplicationController => {
                 trail.field("spec", |trail| replicated(trail, kind, spec));
@@ -61,9 +76,11 @@ pub fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
                 trail.expect(most.as_i64() >= least.as_i64(), "spec.maxReplicas", most, "at least minReplicas");
             }
             Kind::APIService => api_service(&mut trail, name, spec),
+            Kind::Endpoints => network::endpoints(&mut trail, new),
+            Kind::EndpointSlice => network::endpoint_slice(&mut trail, new),
             Kind::NetworkPolicy => trail.field("spec", |trail| network::policy(trail, spec)),
             Kind::Service => {
-                let old = old.as_ref().map_or(&Json::Null, |old| &old["spec"]);
+                let old = old.map_or(&Json::Null, |old| &old["spec"]);
                 trail.field("spec", |trail| network::service(trail, old, spec));
             }
             Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {
@@ -119,20 +136,6 @@ pub fn pod_selector(kind: Kind, spec: &Json) -> Result<LabelSelector, String> {
     match kind {
         Kind::ReplicationController | Kind::Service => selector(&json!({"matchLabels": spec["selector"]})),
         _ => selector(&spec["selector"]),
-    }
-}
-
-/// The paths of the fields that cannot change after creation, separated by spaces.
-fn fixed_fields(kind: Kind) -> &'static str {
-    match kind {
-        Kind::Deployment | Kind::ReplicaSet | Kind::DaemonSet => "spec.selector",
-        Kind::StatefulSet => "spec.selector spec.serviceName spec.podManagementPolicy spec.volumeClaimTemplates",
-        Kind::Job => "spec.selector spec.completionMode spec.template.spec.containers",
-        Kind::ControllerRevision => "data",
-        Kind::CustomResourceDefinition => "spec.group spec.scope spec.names.plural spec.names.kind",
-        Kind::EndpointSlice => "addressType",
-        Kind::StorageClass => "provisioner parameters reclaimPolicy volumeBindingMode",
-        _ => "",
     }
 }
 
@@ -284,12 +287,61 @@ mod tests {
         document
     }
 
+    fn paths(old: Option<&Document>, new: &Document) -> String {
+        problems(old, new).into_iter().map(|one| one.path).collect::<Vec<_>>().join(" ")
+    }
+
+    const JOB: &str = "{suspend: false, template: {spec: {restartPolicy: Never, containers: [{name: c, image: d}]}}}";
+
+    #[test]
+    fn most_of_a_job_is_immutable() {
+        let affinity = "affinity: {nodeAffinity: {}}, restartPolicy";
+        for (is_suspended, from, to, want) in [
+            (false, "suspend", "parallelism: 2, completions: 1, suspend", ""),
+            (false, "suspend", "completions: 2, suspend", "spec.completions"),
+            (false, "suspend", "managedBy: a.example/b, suspend", "spec.managedBy"),
+            (false, "restartPolicy", "nodeSelector: {a: b}, restartPolicy", "spec.template"),
+            (true, "restartPolicy", "nodeSelector: {a: b}, restartPolicy", ""),
+            (true, "restartPolicy", affinity, ""),
+            (true, "restartPolicy", "serviceAccountName: b, restartPolicy", "spec.template"),
+        ] {
+            let old = document(Kind::Job, &JOB.replace("false", &is_suspended.to_string()));
+            assert_eq!(paths(Some(&old), &document(Kind::Job, &JOB.replace(from, to))), want, "{to}");
+        }
+        let indexed = |count: u8| {
+            let counts = format!("completionMode: Indexed, completions: {count}, parallelism: {count}, suspend");
+            document(Kind::Job, &JOB.replace("suspend", &counts))
+        };
+        assert_eq!(paths(Some(&indexed(2)), &indexed(3)), "");
+    }
+
+    #[test]
+    fn a_stored_problem_counts_only_when_its_field_changes() {
+        let service = |port: u32, range: &str| {
+            document(Kind::Service, &format!("{{ports: [{{port: {port}}}], loadBalancerSourceRanges: [{range}]}}"))
+        };
+        let stored = service(80, "192.0.2.0/24");
+        assert_eq!(paths(Some(&stored), &service(81, "192.0.2.0/24")), "");
+        assert_eq!(paths(Some(&stored), &service(70_000, "192.0.2.0/24")), "spec.ports[0].port");
+        assert_eq!(paths(Some(&stored), &service(80, "192.0.2.0/25")), "spec.loadBalancerSourceRanges");
+    }
+
+    #[test]
+    fn an_endpoint_has_an_address_that_is_not_link_local() {
+        for (address, is_valid) in [("192.0.2.1", true), ("169.254.20.10", false), ("no-address", false)] {
+            let slice =
+                json!({"kind": "EndpointSlice", "addressType": "IPv4", "endpoints": [{"addresses": [address]}]});
+            let endpoints = json!({"kind": "Endpoints", "subsets": [{"addresses": [{"ip": address}]}]});
+            for (json, path) in [(slice, "endpoints[0].addresses[0]"), (endpoints, "subsets[0].addresses[0].ip")] {
+                let found = paths(None, &Document::from_json(json).expect("an object"));
+                assert_eq!(found, if is_valid { "" } else { path }, "{address}");
+            }
+        }
+    }
+
     #[test]
     fn wrong_workloads_are_named() {
         let good = "{selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: d}]}}}";
-        let paths = |old: Option<&Document>, new| {
-            problems(old, &new).into_iter().map(|one| one.path).collect::<Vec<_>>().join(" ")
-        };
         for (kind, from, to, want) in [
             (Kind::Deployment, "", "", ""),
             (Kind::Deployment, "{selector:", "{replicas: -1, selector:", "spec.replicas"),
@@ -310,9 +362,9 @@ mod tests {
                 "spec.ports[0].name spec.ports[1].port",
             ),
         ] {
-            assert_eq!(paths(None, document(kind, &good.replacen(from, to, 1))), want, "{kind} {to}");
+            assert_eq!(paths(None, &document(kind, &good.replacen(from, to, 1))), want, "{kind} {to}");
         }
         let relabelled = document(Kind::Deployment, &good.replace("a: b", "a: c"));
-        assert_eq!(paths(Some(&document(Kind::Deployment, good)), relabelled), "spec.selector");
+        assert_eq!(paths(Some(&document(Kind::Deployment, good)), &relabelled), "spec.selector");
     }
 }

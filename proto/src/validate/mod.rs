@@ -7,6 +7,7 @@ mod container;
 mod meta;
 mod node_loss;
 mod pod;
+mod ratchet;
 mod resize;
 mod resources;
 mod scheduling;
@@ -20,6 +21,7 @@ mod warnings;
 use self::walk::Walk;
 pub use self::{
     meta::MAX_ANNOTATION_BYTES,
+    ratchet::ratchet,
     resize::resize,
     update::{carry_over, update, update_ephemeral},
     warnings::warnings,
@@ -39,6 +41,15 @@ pub fn create(object: &Object) -> Vec<Problem> {
         _ => {}
     }
     walk.problems
+}
+
+/// As [`checked`], without the problems that `old` has in fields that stay the same.
+fn checked_update(old: &Object, new: &Object) -> Walk {
+    let mut walk = checked(new);
+    if !walk.problems.is_empty() {
+        ratchet(&mut walk.problems, &checked(old).problems, &old.to_json(), &new.to_json());
+    }
+    walk
 }
 
 /// Runs the checks that apply to both new and changed objects.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Problem, checked, walk::Walk};
+use super::{Problem, checked_update, walk::Walk};
 use crate::{
     resize::is_resizable,
     resources::qos_class,
@@ -16,7 +16,7 @@ pub fn resize(old: &Pod, new: &Pod, request: &ResizeRequest) -> Vec<Problem> {
     let mut request_walk = Walk::default();
     check_request(&mut request_walk, old, request);
     let mut problems = request_walk.problems;
-    problems.extend(checked(&Object::from(new.clone())).problems);
+    problems.extend(checked_update(&Object::from(old.clone()), &Object::from(new.clone())).problems);
     let mut walk = Walk::default();
     check_pod_state(&mut walk, old);
     let (old_spec, new_spec) = (old.spec(), new.spec());

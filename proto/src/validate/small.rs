@@ -17,7 +17,7 @@ use crate::{
 const MAX_DATA_BYTES: usize = 1 << 20;
 /// Largest value of a user's PriorityClass. Larger values are reserved for the system.
 const MAX_USER_PRIORITY: i32 = 1_000_000_000;
-/// Maximum number of characters in an event's message.
+/// Maximum number of characters in the message of an event that has an `eventTime`.
 const MAX_MESSAGE_CHARS: usize = 1024;
 
 fn data<'a>(walk: &mut Walk, entries: impl Iterator<Item = (&'a str, &'a String, usize)>) {
@@ -161,13 +161,23 @@ pub(super) fn document(walk: &mut Walk, document: &Document, kind: Kind) {
     }
 }
 
+/// As in Kubernetes, an event with an `eventTime` follows the rules of `events.k8s.io`.
 pub(super) fn event(walk: &mut Walk, event: &Event) {
-    if event.involved_object.is_none() {
-        walk.missing("involvedObject", "want the object that the event is about");
+    let Some(involved) = &event.involved_object else {
+        return walk.missing("involvedObject", "want the object that the event is about");
+    };
+    let has_event_time = event.event_time.is_some();
+    let namespace = event.metadata.as_ref().map_or("", |meta| meta.namespace.as_str());
+    let is_in_place = match involved.namespace.as_str() {
+        "" => namespace == crate::defaults::NAMESPACE || (has_event_time && namespace == "kube-system"),
+        other => has_event_time || other == namespace,
+    };
+    if !is_in_place {
+        let wanted = format!("does not match event.namespace: want {namespace}");
+        walk.bad("involvedObject.namespace", &involved.namespace, wanted);
     }
-    walk.word("type", &event.r#type, &["Normal", "Warning"]);
     let length = event.message.chars().count();
-    if length > MAX_MESSAGE_CHARS {
+    if has_event_time && length > MAX_MESSAGE_CHARS {
         walk.wrong("message", format!("has {length} characters, want at most {MAX_MESSAGE_CHARS}"));
     }
 }

@@ -26,6 +26,23 @@ fn blocks(table: &str) -> Vec<(&str, &str, &str)> {
 }
 
 #[test]
+fn an_event_is_in_the_namespace_of_its_object() {
+    let paths = |namespace: &str, involved: &str, rest: &str| {
+        let text = format!(
+            "{{apiVersion: v1, kind: Event, metadata: {{name: 'system:A_b.1', namespace: {namespace}}}, type: Error, \
+             involvedObject: {{name: x, namespace: '{involved}'}}, message: {}, {rest}}}",
+            "m".repeat(2000)
+        );
+        create(&one(&text, "event")).into_iter().map(|problem| problem.path).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(paths("team", "team", ""), "");
+    assert_eq!(paths("default", "", ""), "");
+    assert_eq!(paths("team", "", ""), "involvedObject.namespace");
+    assert_eq!(paths("team", "other", ""), "involvedObject.namespace");
+    assert_eq!(paths("kube-system", "", "eventTime: '2030-01-01T00:00:00.000000Z'"), "message");
+}
+
+#[test]
 fn new_objects() {
     let blocks = blocks(include_str!("../../testdata/validate.txt"));
     assert!(blocks.len() > 15);

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Problem, checked, small, walk::Walk};
+use super::{Problem, checked_update, small, walk::Walk};
 use crate::{
     claims,
     quantity::Quantity,
@@ -20,7 +20,7 @@ pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
         let kind = |object: &Object| object.kind_of().map_or("nothing", crate::Kind::name);
         return vec![Problem::found("kind", kind(new), format!("want {}, the kind does not change", kind(old)))];
     }
-    let mut walk = checked(new);
+    let mut walk = checked_update(old, new);
     meta(&mut walk, old, new);
     match (&old.kind, &new.kind) {
         (Some(object::Kind::Pod(old)), Some(object::Kind::Pod(new))) => pod(&mut walk, old, new),
@@ -61,7 +61,7 @@ fn claim(walk: &mut Walk, old: &PersistentVolumeClaim, new: &PersistentVolumeCla
 /// The problems of an update that adds debug containers to a pod. Nothing else can change, and existing debug
 /// containers must stay as they are.
 pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
-    let mut walk = checked(new);
+    let mut walk = checked_update(old, new);
     meta(&mut walk, old, new);
     let (Some(old), Some(new)) = (old.as_pod(), new.as_pod()) else {
         walk.wrong("kind", "want Pod, others have no ephemeral containers");
@@ -128,11 +128,11 @@ fn meta(walk: &mut Walk, old: &Object, new: &Object) {
         [("name", &old.name, &new.name), ("namespace", &old.namespace, &new.namespace), ("uid", &old.uid, &new.uid)];
     for (field, old, new) in fixed {
         if old != new && !(field == "uid" && new.is_empty()) {
-            walk.bad(&format!("metadata.{field}"), new, format!("want {old}, it does not change"));
+            walk.bad(&format!("metadata.{field}"), new, format!("field is immutable: want {old}"));
         }
     }
     if new.creation_timestamp.is_some() && new.creation_timestamp != old.creation_timestamp {
-        walk.wrong("metadata.creationTimestamp", "does not change");
+        walk.wrong("metadata.creationTimestamp", "field is immutable");
     }
 }
 
@@ -269,7 +269,7 @@ fn config_map(walk: &mut Walk, old: &ConfigMap, new: &ConfigMap) {
 
 fn secret(walk: &mut Walk, old: &Secret, new: &Secret) {
     if old.r#type != new.r#type {
-        walk.bad("type", &new.r#type, format!("want {}, the type does not change", old.r#type));
+        walk.bad("type", &new.r#type, format!("field is immutable: want {}", old.r#type));
     }
     let same = old.data == new.data && new.string_data.is_empty();
     immutable(walk, old.immutable, new.immutable, same);
@@ -286,20 +286,20 @@ fn immutable(walk: &mut Walk, old: Option<bool>, new: Option<bool>, same: bool) 
             walk.wrong("immutable", "cannot be taken back, make an object of another name");
         }
         if !same {
-            walk.wrong("data", "does not change, the object is immutable");
+            walk.wrong("data", "field is immutable when `immutable` is set");
         }
     }
 }
 
 fn class(walk: &mut Walk, old: &PriorityClass, new: &PriorityClass) {
     if old.value != new.value {
-        walk.bad("value", new.value, format!("want {}, it does not change", old.value));
+        walk.bad("value", new.value, format!("field is immutable: want {}", old.value));
     }
     if old.preemption_policy != new.preemption_policy {
         walk.bad(
             "preemptionPolicy",
             &new.preemption_policy,
-            format!("want {}, it does not change", old.preemption_policy),
+            format!("field is immutable: want {}", old.preemption_policy),
         );
     }
 }

@@ -80,12 +80,15 @@ impl Owner {
 }
 
 impl Owners {
-    /// Reads the text of `managedFields`; `None` if the text is not a JSON list. Entries without fields are left out.
+    /// Reads the text of `managedFields`; `None` if the text is not a JSON list. Entries without fields are left out,
+    /// and so are times that are not valid.
     #[must_use]
     pub fn parse(json: &str) -> Option<Owners> {
         let owner = |entry: &Json| {
-            let [manager, api_version, subresource, time] =
-                ["manager", "apiVersion", "subresource", "time"].map(|name| text(&entry[name]).to_owned());
+            let [manager, api_version, subresource] =
+                ["manager", "apiVersion", "subresource"].map(|name| text(&entry[name]).to_owned());
+            let time = text(&entry["time"]).parse::<minipod_proto::v1::Time>();
+            let time = time.map(|time| time.to_string()).unwrap_or_default();
             let (has_applied, fields) =
                 (entry["operation"] == "Apply", Set::from_json(&entry["fieldsV1"]).without_identity());
             Owner { writer: Writer { manager, api_version, subresource, time }, has_applied, fields }

@@ -1,0 +1,56 @@
+//! Keeps stored objects usable that today's rules would refuse.
+
+use serde_json::Value;
+
+use crate::problem::{MAX_PROBLEMS, Problem};
+
+/// Removes from `found`, the problems of `new`, those that the stored object `old` has too and whose field the update
+/// leaves alone. `stored` are the problems of `old`.
+pub fn ratchet(found: &mut Vec<Problem>, stored: &[Problem], old: &Value, new: &Value) {
+    // A full list may lack problems, and those could be new ones.
+    if found.len() < MAX_PROBLEMS {
+        found.retain(|problem| !stored.contains(problem) || !is_unchanged(&problem.path, old, new));
+    }
+}
+
+/// Whether the values at a path such as `spec.ports[0].name` are equal. The rest of a path may be a key with dots.
+fn is_unchanged(path: &str, old: &Value, new: &Value) -> bool {
+    if old == new {
+        return true;
+    }
+    let path = path.trim_start_matches(['.', '[']);
+    if old.get(path).is_some() || new.get(path).is_some() {
+        return old[path] == new[path];
+    }
+    let (step, rest) = path.split_at(path.find(['.', '[']).unwrap_or(path.len()));
+    match step.strip_suffix(']').and_then(|index| index.parse::<usize>().ok()) {
+        Some(index) => is_unchanged(rest, &old[index], &new[index]),
+        None => !step.is_empty() && is_unchanged(rest, &old[step], &new[step]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{defaults, manifest, v1::Object, validate};
+
+    fn pod(port: i32, image: &str) -> Object {
+        let text = format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, \
+             spec: {{containers: [{{name: a, image: '{image}', ports: [{{containerPort: {port}}}]}}]}}}}"
+        );
+        let mut pod = manifest::parse(&text).expect("a pod").remove(0);
+        defaults::apply(&mut pod);
+        pod
+    }
+
+    #[test]
+    fn an_update_may_leave_a_wrong_field_alone() {
+        let stored = pod(70_000, "x:1");
+        assert_eq!(validate::create(&stored).len(), 1);
+        assert_eq!(validate::update(&stored, &pod(70_000, "x:2")), []);
+        let mut labelled = stored.clone();
+        labelled.meta_mut().expect("metadata").labels.insert("a b".into(), "c".into());
+        let paths: Vec<_> = validate::update(&stored, &labelled).into_iter().map(|problem| problem.path).collect();
+        assert_eq!(paths, ["metadata.labels"]);
+    }
+}
