@@ -20,7 +20,7 @@ struct Flags {
     /// Numbers of nodes.
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 5_000, 15_000, 100_000, 1_000_000])]
     nodes: Vec<u32>,
-    /// Workloads; all by default.
+    /// Workloads; by default all but `memory`. Run `memory` alone, with one number of nodes.
     #[arg(long, value_delimiter = ',')]
     workloads: Vec<String>,
     /// Seconds of CPU time after which a measurement stops. The rate then covers the pods placed so far.
@@ -59,7 +59,9 @@ fn main() -> std::process::ExitCode {
     }
     for nodes in &flags.nodes {
         for name in WORKLOADS {
-            if flags.workloads.is_empty() || flags.workloads.iter().any(|wanted| wanted == name) {
+            // `memory` needs a fresh process: it would reuse the pages that other workloads have freed, and print 0.
+            let is_default = flags.workloads.is_empty() && name != "memory";
+            if is_default || flags.workloads.iter().any(|wanted| wanted == name) {
                 let bench = Bench { nodes: *nodes, profile: flags.profile, limit: flags.seconds };
                 if let Err(error) = bench.run(name) {
                     eprintln!("minipod-scheduler-bench: {name}: {error}");
