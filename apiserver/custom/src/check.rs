@@ -13,9 +13,12 @@ use regex::Regex;
 use serde_json::Value as Json;
 
 use crate::{
-    cel::{self, Expression, Run, Variable},
-    shape::member,
+    cel::{Expression, Run, Variable, pattern},
+    shape::{as_integer, member},
 };
+
+/// The keyword under which a schema lists its CEL rules.
+pub const RULES: &str = "x-kubernetes-validations";
 
 /// A cache of the compiled patterns and CEL rules of a schema, by their source text. Each is compiled at its first use.
 #[derive(Debug, Default)]
@@ -31,16 +34,11 @@ fn remembered<T>(memo: &Memo<T>, source: &str, compile: impl Fn(&str) -> Result<
     known.entry(source.to_owned()).or_insert_with(|| compile(source).map(Arc::new)).clone()
 }
 
-/// Compiles the `pattern` of a schema.
-pub fn pattern(source: &str) -> Result<Regex, String> {
-    Regex::new(source).map_err(|error| error.to_string().lines().last().unwrap_or_default().to_owned())
-}
-
 /// The state for checking one object against its schema.
 pub struct Checker<'a> {
     compiled: &'a Compiled,
     /// All rules of the object share one time limit.
-    run: OnceCell<Run>,
+    run: OnceCell<Run<'static>>,
 }
 
 impl<'a> Checker<'a> {
@@ -82,14 +80,15 @@ impl<'a> Checker<'a> {
         // The CEL rules run only if the value has no other problem, because they rely on right types and required
         // fields.
         if trail.problems.len() == problems_before {
-            elements(&schema[cel::RULES]).iter().for_each(|rule| self.rule(trail, schema, rule, old, value));
+            elements(&schema[RULES]).iter().for_each(|rule| self.rule(trail, schema, rule, old, value));
         }
     }
 
     fn string(&self, trail: &mut Trail, schema: &Json, value: &Json, string: &str) {
         check_size(trail, schema, value, ("Length", string.chars().count(), "characters"));
         if let Some(source) = schema["pattern"].as_str()
-            && !remembered(&self.compiled.patterns, source, pattern).is_ok_and(|pattern| pattern.is_match(string))
+            && !remembered(&self.compiled.patterns, source, pattern::compile)
+                .is_ok_and(|pattern| pattern.is_match(string))
         {
             trail.found(value, format_args!("text that matches {source:.200}"));
         }
@@ -189,7 +188,7 @@ impl<'a> Checker<'a> {
 
 /// Checks the type of a value. The error describes the expected type.
 fn has_type(schema: &Json, value: &Json) -> Result<(), &'static str> {
-    let is_integer = value.as_f64().is_some_and(|number| number.fract() == 0.0);
+    let is_integer = as_integer(value).is_some();
     let (is_right, wanted) = match text(&schema["type"]) {
         _ if schema["x-kubernetes-int-or-string"] == true => (is_integer || value.is_string(), "an integer or text"),
         "object" => (value.is_object(), "a map"),

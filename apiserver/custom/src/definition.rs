@@ -114,6 +114,11 @@ fn check_schema(trail: &mut Trail, schema: &mut Json, is_structural: bool) {
     {
         trail.field(name, |trail| trail.unknown(name, KEYWORDS.split(' ')));
     }
+    for (name, value) in keywords.iter().filter(|(_, value)| !value.is_null()) {
+        if let Err(wanted) = keyword_type(name, value) {
+            trail.field(name, |trail| trail.found(value, wanted));
+        }
+    }
     let (kind, items, keys) = (&schema["type"], &schema["items"], &schema["x-kubernetes-list-map-keys"]);
     let needs_type = is_structural
         && schema["x-kubernetes-int-or-string"] != true
@@ -128,13 +133,13 @@ fn check_schema(trail: &mut Trail, schema: &mut Json, is_structural: bool) {
     );
     let has_keys = schema["x-kubernetes-list-type"] != "map" || !elements(keys).is_empty();
     trail.expect(has_keys, "x-kubernetes-list-map-keys", keys, "the fields that identify an element");
-    if let Some(Err(why)) = schema["pattern"].as_str().map(check::pattern) {
+    if let Some(Err(why)) = schema["pattern"].as_str().map(cel::pattern::compile) {
         trail.field("pattern", |trail| trail.problem(why));
     }
-    for (index, rule) in elements(&schema[cel::RULES]).iter().enumerate() {
+    for (index, rule) in elements(&schema[check::RULES]).iter().enumerate() {
         for name in ["rule", "messageExpression"].into_iter().filter(|name| *name == "rule" || !rule[name].is_null()) {
             if let Err(why) = Expression::compile(text(&rule[name])) {
-                trail.field(&format!("{}[{index}].{name}", cel::RULES), |trail| trail.problem(why));
+                trail.field(&format!("{}[{index}].{name}", check::RULES), |trail| trail.problem(why));
             }
         }
     }
@@ -142,6 +147,41 @@ fn check_schema(trail: &mut Trail, schema: &mut Json, is_structural: bool) {
         crate::shape::set_defaults(schema, &mut default);
         trail.field("default", |trail| Checker::new(&Compiled::default()).value(trail, schema, None, &default));
     }
+}
+
+/// Checks the type of a keyword's value. Go clients cannot list definitions if one has a wrong type. The error
+/// describes the expected type.
+fn keyword_type(keyword: &str, value: &Json) -> Result<(), &'static str> {
+    let is_list_of = |is_element: fn(&Json) -> bool| value.as_array().is_some_and(|list| list.iter().all(is_element));
+    let (is_right, wanted) = match keyword {
+        "description" | "format" | "pattern" | "title" | "x-kubernetes-list-type" | "x-kubernetes-map-type" => {
+            (value.is_string(), "text")
+        }
+        "exclusiveMaximum"
+        | "exclusiveMinimum"
+        | "nullable"
+        | "uniqueItems"
+        | "x-kubernetes-embedded-resource"
+        | "x-kubernetes-int-or-string"
+        | "x-kubernetes-preserve-unknown-fields" => (value.is_boolean(), "true or false"),
+        "maximum" | "minimum" | "multipleOf" => (value.is_number(), "a number"),
+        "maxItems" | "maxLength" | "maxProperties" | "minItems" | "minLength" | "minProperties" => {
+            (value.is_i64(), "an integer")
+        }
+        "required" | "x-kubernetes-list-map-keys" => (is_list_of(Json::is_string), "a list of field names"),
+        "allOf" | "anyOf" | "enum" | "oneOf" => (value.is_array(), "a list"),
+        "externalDocs" | "properties" => (value.is_object(), "a map"),
+        check::RULES => (is_list_of(is_rule), "a list of rules whose fields are text, except for optionalOldSelf"),
+        _ => return Ok(()),
+    };
+    is_right.then_some(()).ok_or(wanted)
+}
+
+fn is_rule(rule: &Json) -> bool {
+    let texts = ["rule", "message", "messageExpression", "reason", "fieldPath"];
+    rule.is_object()
+        && texts.iter().all(|name| matches!(rule[name], Json::Null | Json::String(_)))
+        && matches!(rule["optionalOldSelf"], Json::Null | Json::Bool(_))
 }
 
 /// Sets the status of a definition. The API server serves the kind at once, so the conditions are true from the

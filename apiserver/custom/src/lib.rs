@@ -6,7 +6,6 @@
 //! - [`cel`] runs rules in the Common Expression Language.
 #![forbid(unsafe_code)]
 
-pub mod cel;
 mod check;
 pub mod definition;
 mod served;
@@ -14,4 +13,5 @@ mod shape;
 #[cfg(test)]
 mod tests;
 
+pub use minipod_apiserver_cel as cel;
 pub use served::{Column, Converter, Definition, Scale, Version};

@@ -122,7 +122,7 @@ impl Version {
         let (mut schema, mut has_rules) = (version["schema"]["openAPIV3Schema"].clone(), false);
         definition::each_schema(&mut Trail::default(), &mut schema, true, &mut |_, schema, _| {
             schema.as_object_mut().map(|schema| schema.swap_remove("description"));
-            has_rules |= !schema[cel::RULES].is_null();
+            has_rules |= !schema[crate::check::RULES].is_null();
         });
         let path = |json: &Json| text(json).trim_start_matches('.').to_owned();
         let scale = version["subresources"].get("scale").map(|scale| Scale {

@@ -11,7 +11,13 @@ pub fn member<'a>(schema: &'a Json, name: &str) -> Option<&'a Json> {
 /// Removes unknown fields, and records them in `trail`. If `is_resource` is true, the value is a whole object, which
 /// may have `apiVersion`, `kind` and `metadata` even if the schema does not list them.
 pub fn remove_unknown(trail: &mut Trail, schema: &Json, value: &mut Json, is_resource: bool) {
-    let keeps_all = schema["x-kubernetes-preserve-unknown-fields"] == true || schema["additionalProperties"] == true;
+    prune(trail, schema, value, is_resource, false);
+}
+
+/// `is_preserved` is true for the elements of a list that preserves unknown fields.
+fn prune(trail: &mut Trail, schema: &Json, value: &mut Json, is_resource: bool, is_preserved: bool) {
+    let is_preserved = is_preserved || schema["x-kubernetes-preserve-unknown-fields"] == true;
+    let keeps_all = is_preserved || schema["additionalProperties"] == true;
     let is_resource = is_resource || schema["x-kubernetes-embedded-resource"] == true;
     match value {
         Json::Object(members) => members.retain(|name, value| {
@@ -37,14 +43,21 @@ pub fn remove_unknown(trail: &mut Trail, schema: &Json, value: &mut Json, is_res
         }),
         Json::Array(list) if schema["items"].is_object() => {
             for (index, value) in list.iter_mut().enumerate() {
-                trail.element(index, |trail| remove_unknown(trail, &schema["items"], value, false));
+                trail.element(index, |trail| prune(trail, &schema["items"], value, false, is_preserved));
             }
         }
         _ => {}
     }
 }
 
-/// Sets the defaults. A field whose value is null counts as absent, unless its schema is `nullable`.
+/// The integer that a number such as `1`, `1.0` or `1e3` stands for, if it fits into 64 bits.
+pub fn as_integer(value: &Json) -> Option<i64> {
+    let whole = || value.as_f64().filter(|number| number.fract() == 0.0);
+    value.as_i64().or_else(|| format!("{:.0}", whole()?).parse().ok())
+}
+
+/// Sets the defaults. A field whose value is null counts as absent, unless its schema is `nullable`. In an integer
+/// field, `1.0` becomes `1`, because Go clients read only that.
 pub fn set_defaults(schema: &Json, value: &mut Json) {
     match value {
         Json::Object(members) => {
@@ -61,6 +74,11 @@ pub fn set_defaults(schema: &Json, value: &mut Json) {
             }
         }
         Json::Array(list) => list.iter_mut().for_each(|value| set_defaults(&schema["items"], value)),
+        Json::Number(_) if schema["type"] == "integer" || schema["x-kubernetes-int-or-string"] == true => {
+            if let Some(integer) = as_integer(value) {
+                *value = integer.into();
+            }
+        }
         _ => {}
     }
 }

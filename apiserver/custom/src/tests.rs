@@ -72,6 +72,27 @@ fn unknown_fields_go_and_defaults_come() {
     assert_eq!(object, yaml("{kind: A, spec: {size: 1, none: null, free: {a: 1}, description: b}}"));
 }
 
+fn completed(schema: &str, spec: &Json) -> String {
+    let mut object = json!({"spec": spec});
+    Definition::read(&with_spec(&yaml(schema))).expect("a definition").versions[0].complete(&mut object);
+    object["spec"].to_string()
+}
+
+#[test]
+fn integers_get_the_form_that_go_reads() {
+    assert_eq!(completed("{type: array, items: {type: integer}}", &json!([1.0, 1e3, 1.5])), "[1,1000,1.5]");
+    for large in [json!(1e30), json!(1_u64 << 63)] {
+        assert!(problems(&json!({"type": "integer"}), None, &large).contains("an integer"), "{large}");
+    }
+}
+
+#[test]
+fn a_list_preserves_the_unknown_fields_of_its_elements() {
+    let schema = "{type: array, x-kubernetes-preserve-unknown-fields: true, \
+        items: {type: object, properties: {known: {type: object}}}}";
+    assert_eq!(completed(schema, &json!([{"k": 1, "known": {"k": 1}}])), r#"[{"k":1,"known":{}}]"#);
+}
+
 #[test]
 fn wrong_schemas_are_named() {
     let rule = |rule: &str| json!({"type": "string", "x-kubernetes-validations": [{"rule": rule}]}).to_string();
@@ -81,6 +102,13 @@ fn wrong_schemas_are_named() {
         ("{type: string, patern: a}".into(), "patern"),
         ("{type: string, pattern: '('}".into(), "pattern"),
         ("{type: string, default: 1}".into(), "default"),
+        ("{type: integer, maximum: '5'}".into(), "maximum"),
+        ("{type: object, required: true}".into(), "required"),
+        ("{type: string, maxLength: 1.5}".into(), "maxLength"),
+        ("{type: string, nullable: 'true'}".into(), "nullable"),
+        ("{type: string, description: 1}".into(), "description"),
+        ("{type: string, enum: a}".into(), "enum"),
+        ("{type: string, x-kubernetes-validations: [{rule: 'true', message: 1}]}".into(), "validations"),
         (rule("self =="), "rule"),
         (rule("a.B{c: 1} == 1"), "rule"),
         (rule(&("1+".repeat(4_000) + "1")), "rule"),

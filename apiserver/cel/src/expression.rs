@@ -1,0 +1,85 @@
+//! Compiles an expression.
+
+use std::collections::HashSet;
+
+use kube_cel::cel::{
+    IdedExpr,
+    common::ast::{EntryExpr, Expr},
+    parser::Parser,
+};
+
+/// Maximum size of an expression.
+const MAX_BYTES: usize = 8 << 10;
+/// Maximum nesting of an expression.
+const MAX_DEPTH: usize = 200;
+/// The stack size that the longest expression needs. Only the pages that a thread touches cost memory.
+const STACK_BYTES: usize = 256 << 20;
+
+/// Runs `work` in a thread of its own. Compiling and running an expression are recursive, and need a large stack.
+///
+/// # Errors
+/// When no thread can be started, or `work` panics.
+pub fn on_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, String> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        thread
+            .map_err(|error| format!("start a thread for CEL: {error}"))?
+            .join()
+            .map_err(|_| "CEL has crashed".to_owned())
+    })
+}
+
+/// A compiled expression.
+#[derive(Debug)]
+pub struct Expression {
+    pub(crate) tree: IdedExpr,
+    variables: HashSet<String>,
+}
+
+impl Expression {
+    /// Compiles an expression. Call it within [`on_large_stack`].
+    ///
+    /// # Errors
+    /// When the text is not a supported expression, or is too long or too deeply nested.
+    pub fn compile(source: &str) -> Result<Expression, String> {
+        if source.len() > MAX_BYTES {
+            return Err(format!("it has {} bytes: want at most {MAX_BYTES}", source.len()));
+        }
+        let tree = Parser::new().enable_optional_syntax(true).parse(source);
+        let tree = tree.map_err(|errors| errors.to_string().lines().next().unwrap_or_default().to_owned())?;
+        let mut variables = HashSet::new();
+        inspect(&tree, 0, &mut variables)?;
+        Ok(Expression { tree, variables })
+    }
+
+    /// Whether the expression reads this variable.
+    #[must_use]
+    pub fn uses(&self, variable: &str) -> bool {
+        self.variables.contains(variable)
+    }
+}
+
+/// Collects the names of the variables. Refuses too deep nesting, and messages.
+fn inspect(node: &IdedExpr, depth: usize, variables: &mut HashSet<String>) -> Result<(), String> {
+    let children: Vec<&IdedExpr> = match &node.expr {
+        _ if depth > MAX_DEPTH => return Err(format!("it is nested more than {MAX_DEPTH} deep")),
+        Expr::Struct(_) | Expr::Unspecified => return Err("it constructs a message: want a map".into()),
+        Expr::Literal(_) => Vec::new(),
+        Expr::Ident(name) => {
+            variables.insert(name.clone());
+            Vec::new()
+        }
+        Expr::Select(select) => vec![&select.operand],
+        Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).collect(),
+        Expr::List(list) => list.elements.iter().collect(),
+        Expr::Map(map) => {
+            let entries = map.entries.iter().flat_map(|entry| match &entry.expr {
+                EntryExpr::MapEntry(entry) => vec![&entry.key, &entry.value],
+                EntryExpr::StructField(field) => vec![&field.value],
+            });
+            entries.collect()
+        }
+        Expr::Comprehension(all) => vec![&all.iter_range, &all.accu_init, &all.loop_cond, &all.loop_step, &all.result],
+    };
+    children.into_iter().try_for_each(|child| inspect(child, depth + 1, variables))
+}

@@ -1,0 +1,177 @@
+//! Functions and operators. This module has those that the library lacks or gets wrong, and calls the library for
+//! the others.
+
+use std::cmp::Ordering;
+
+use chrono::{DateTime, FixedOffset, TimeDelta};
+use kube_cel::cel::{
+    IdedExpr, Value,
+    common::ast::{CallExpr, Expr, operators},
+};
+
+use crate::{
+    Run,
+    budget::ELEMENT_BYTES,
+    pattern,
+    value::{
+        Extra, Outcome, as_extra, as_key, as_list, as_optional, concatenate, contains, content, equal, for_library,
+        list, optional, type_name,
+    },
+};
+
+/// The bytes that a compiled pattern counts for.
+const PATTERN_BYTES: usize = 256 << 10;
+
+/// Calls a function. The target of a method is the first of the arguments.
+pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Value>) -> Outcome {
+    if let (operators::ADD, [left, right]) = (name, &mut arguments[..])
+        && let Some(added) = as_list(right)
+    {
+        return concatenate(&run.budget, std::mem::replace(left, Value::Null), added);
+    }
+    if let Some(result) = method_of_extra(run, name, &arguments) {
+        return Ok(result);
+    }
+    if let Some(holds) = comparison(name, &arguments) {
+        return Ok(Value::Bool(holds));
+    }
+    let size = |size: usize| Value::Int(i64::try_from(size).unwrap_or(i64::MAX));
+    let items = arguments.first().and_then(as_list);
+    Ok(match (name, &arguments[..], items) {
+        (operators::EQUALS, [left, right], _) => Value::Bool(equal(&run.budget, left, right)?),
+        (operators::NOT_EQUALS, [left, right], _) => Value::Bool(!equal(&run.budget, left, right)?),
+        (operators::LOGICAL_NOT, [Value::Bool(value)], _) => Value::Bool(!value),
+        (operators::NEGATE, [Value::Int(value)], _) => Value::Int(value.checked_neg().ok_or("integer overflow")?),
+        (operators::IN, [key, Value::Map(entries)], _) => Value::Bool(entries.get(&as_key(key)?).is_some()),
+        (operators::IN, [wanted, range], _) if as_list(range).is_some() => {
+            Value::Bool(contains(&run.budget, as_list(range).unwrap_or_default(), wanted)?)
+        }
+        ("type", [value], _) => Extra::Type(type_name(value).into()).into(),
+        ("dyn", [value], _) | ("bool", [value @ Value::Bool(_)], _) => value.clone(),
+        ("bool", [Value::String(text)], _) => match text.as_str() {
+            "1" | "t" | "T" | "true" | "True" | "TRUE" => Value::Bool(true),
+            "0" | "f" | "F" | "false" | "False" | "FALSE" => Value::Bool(false),
+            _ => return Err("type conversion error from 'string' to 'bool'".into()),
+        },
+        ("string", [Value::Bool(value)], _) => value.to_string().into(),
+        ("string", [Value::Duration(duration)], _) => format!("{}s", duration.as_seconds_f64()).into(),
+        ("size", [Value::String(text)], _) => size(text.chars().count()),
+        ("size", [Value::Map(entries)], _) => size(entries.map.len()),
+        ("size", [_], Some(items)) => size(items.len()),
+        ("first", [_], Some(items)) => optional(items.first().cloned()),
+        ("last", [_], Some(items)) => optional(items.last().cloned()),
+        ("optional.of", [value], _) => optional(Some(value.clone())),
+        ("hasValue", [value], _) => Value::Bool(content(value)?.is_some()),
+        ("value", [value], _) if as_optional(value).is_some() => {
+            content(value)?.ok_or("optional.none() dereference")?
+        }
+        ("unwrapOpt" | "optional.unwrap", [_], Some(items)) => {
+            run.budget.spend(items.len() * ELEMENT_BYTES)?;
+            list(items.iter().filter_map(|item| content(item).transpose()).collect::<Result<_, _>>()?)
+        }
+        ("matches", [Value::String(text), Value::String(source)], _) => Value::Bool(is_match(run, source, text)?),
+        ("find" | "findAll", [_, Value::String(source), ..], _) => {
+            arguments[1] = pattern::translate(source).into();
+            library(run, name, is_method, &arguments)?
+        }
+        ("url", [Value::String(text)], _) => {
+            Extra::Url { parsed: library(run, name, is_method, &arguments)?, port: port(text).into() }.into()
+        }
+        (_, [Value::Duration(duration)], _) if name.starts_with("get") => duration_in_unit(name, *duration)?,
+        (_, [Value::Timestamp(time)], _) if name.starts_with("get") => {
+            library(run, name, is_method, &[Value::Timestamp(time.to_utc().fixed_offset())])?
+        }
+        (_, [Value::Timestamp(time), Value::String(zone)], _) if name.starts_with("get") => {
+            let time = in_zone(*time, zone).ok_or_else(|| format!("unknown time zone {zone:.200}"))?;
+            library(run, name, is_method, &[Value::Timestamp(time)])?
+        }
+        _ => library(run, name, is_method, &arguments)?,
+    })
+}
+
+fn method_of_extra(run: &Run, name: &str, arguments: &[Value]) -> Option<Value> {
+    let (target, rest) = arguments.split_first()?;
+    match as_extra(target)? {
+        Extra::Access(request) => run.authorizer.as_ref()?.call(request, name, rest),
+        Extra::Decision(decision) => decision.call(name),
+        Extra::Url { port, .. } if name == "getPort" => Some(port.clone().into()),
+        _ => None,
+    }
+}
+
+/// Evaluates `<` and its relatives, also between numbers of different types.
+fn comparison(name: &str, arguments: &[Value]) -> Option<bool> {
+    let holds = match name {
+        operators::LESS => Ordering::is_lt,
+        operators::LESS_EQUALS => Ordering::is_le,
+        operators::GREATER => Ordering::is_gt,
+        operators::GREATER_EQUALS => Ordering::is_ge,
+        _ => return None,
+    };
+    let [left, right] = arguments else { return None };
+    left.partial_cmp(right).map(holds)
+}
+
+fn is_match(run: &Run, source: &str, text: &str) -> Result<bool, String> {
+    let mut patterns = run.patterns.borrow_mut();
+    if !patterns.contains_key(source) {
+        run.budget.spend(PATTERN_BYTES)?;
+        patterns.insert(source.to_owned(), pattern::compile(source)?);
+    }
+    Ok(patterns[source].is_match(text))
+}
+
+/// The port as the URL spells it; empty if there is none.
+fn port(url: &str) -> &str {
+    let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| !scheme.contains('/')) else { return "" };
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    let port = authority.rsplit_once(':').map_or("", |(_, port)| port);
+    if port.bytes().all(|byte| byte.is_ascii_digit()) { port } else { "" }
+}
+
+fn duration_in_unit(getter: &str, duration: TimeDelta) -> Outcome {
+    Ok(Value::Int(match getter {
+        "getHours" => duration.num_hours(),
+        "getMinutes" => duration.num_minutes(),
+        "getSeconds" => duration.num_seconds(),
+        "getMilliseconds" => duration.num_milliseconds(),
+        _ => return Err(format!("no such overload: a duration has no {getter}")),
+    }))
+}
+
+/// The same instant in a time zone such as `Europe/Berlin` or `+01:00`.
+fn in_zone(time: DateTime<FixedOffset>, zone: &str) -> Option<DateTime<FixedOffset>> {
+    let offset = zone.parse().ok().or_else(|| {
+        let instant = jiff::Timestamp::from_second(time.timestamp()).ok()?;
+        FixedOffset::east_opt(jiff::tz::TimeZone::get(zone).ok()?.to_offset(instant).seconds())
+    })?;
+    Some(time.with_timezone(&offset))
+}
+
+/// The size of the result, for the functions whose result can be far larger than their arguments.
+fn growth_bytes(name: &str, arguments: &[Value]) -> usize {
+    match (name, arguments) {
+        ("replace", [Value::String(text), Value::String(old), Value::String(new), ..]) => {
+            text.matches(old.as_str()).count().saturating_mul(new.len())
+        }
+        ("split" | "findAll", [Value::String(text), ..]) => text.len() * ELEMENT_BYTES,
+        ("join", [items, Value::String(separator)]) => as_list(items).map_or(0, <[_]>::len) * separator.len(),
+        ("lists.range", [Value::Int(count)]) => usize::try_from(*count).unwrap_or(0).saturating_mul(ELEMENT_BYTES),
+        _ => 0,
+    }
+}
+
+/// Calls a function of the library. The library takes only trees, so each argument becomes a variable.
+fn library(run: &Run, name: &str, is_method: bool, arguments: &[Value]) -> Outcome {
+    run.budget.spend(growth_bytes(name, arguments))?;
+    let mut scope = run.library.new_inner_scope();
+    let mut args = Vec::new();
+    for (index, argument) in arguments.iter().enumerate() {
+        let variable = format!("@{index}");
+        scope.add_variable_from_value(variable.clone(), for_library(&run.budget, argument)?);
+        args.push(IdedExpr { id: 0, expr: Expr::Ident(variable) });
+    }
+    let target = is_method.then(|| Box::new(args.remove(0)));
+    let call = IdedExpr { id: 0, expr: Expr::Call(CallExpr { func_name: name.into(), target, args }) };
+    scope.resolve(&call).map_err(|error| format!("{:.200}", error.to_string()))
+}

@@ -1,0 +1,29 @@
+//! Compiles and runs expressions in CEL, the Common Expression Language, as Kubernetes does. The crate does no I/O but
+//! to read time zones.
+//!
+//! The CEL library gives the parser, arithmetic and Kubernetes' functions. The evaluator is our own, because the
+//! library's has no limits, and differs from Kubernetes in errors, optional values and equality.
+//!
+//! - [`Expression`] is a compiled expression. A [`Run`] evaluates expressions within one budget.
+//! - `evaluate.rs` walks the tree, `macros.rs` has the loops, and `functions.rs` the functions.
+//! - `value.rs` has the values that the library lacks, and `json.rs` converts from and to JSON.
+//! - [`pattern`] compiles regular expressions in Go's syntax.
+#![forbid(unsafe_code)]
+
+mod authorizer;
+mod budget;
+mod evaluate;
+mod expression;
+mod functions;
+mod json;
+mod macros;
+pub mod pattern;
+mod run;
+#[cfg(test)]
+mod tests;
+mod value;
+
+pub use authorizer::{AccessRequest, Decision};
+pub use budget::TIME_LIMIT;
+pub use expression::{Expression, on_large_stack};
+pub use run::{Run, Variable};

@@ -1,0 +1,86 @@
+//! Regular expressions in Go's syntax, which Kubernetes uses. Rust's syntax differs in details, so this module
+//! rewrites those.
+
+use std::sync::LazyLock;
+
+use regex::{Regex, RegexBuilder};
+
+/// One token of a pattern: quoted text, an escape, a named class, a repetition, or a character.
+static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
+    let token = r"(?s)\\Q.*?(?:\\E|$)|\\[pPx]\{[^}]*\}|\\.|\[:\^?[a-z]+:\]|\{[0-9]+(?:,[0-9]*)?\}|.";
+    Regex::new(token).expect("a valid pattern")
+});
+
+/// Compiles a pattern.
+///
+/// # Errors
+/// When the pattern is not valid.
+pub fn compile(source: &str) -> Result<Regex, String> {
+    let compiled = RegexBuilder::new(&translate(source)).octal(true).build();
+    compiled.map_err(|error| error.to_string().lines().last().unwrap_or_default().to_owned())
+}
+
+/// Rewrites a pattern from Go's syntax into Rust's.
+pub(crate) fn translate(source: &str) -> String {
+    let mut tokens = TOKEN.find_iter(source).map(|token| token.as_str()).peekable();
+    let mut result = String::new();
+    while let Some(token) = tokens.next() {
+        match token {
+            "[" => {
+                result.push('[');
+                result.extend(tokens.next_if_eq(&"^"));
+                translate_class(&mut tokens, &mut result);
+            }
+            "{" | "}" => result.extend(["\\", token]),
+            r"\b" | r"\B" => result.extend(["(?-u:", token, ")"]),
+            _ => match token.strip_prefix(r"\Q") {
+                Some(quoted) => result.push_str(&regex::escape(quoted.strip_suffix(r"\E").unwrap_or(quoted))),
+                None => result.push_str(translate_escape(token)),
+            },
+        }
+    }
+    result
+}
+
+/// Rewrites the inside of brackets. Go has no nested classes and no operators, and a `-` is literal wherever it
+/// cannot make a range.
+fn translate_class<'a>(tokens: &mut std::iter::Peekable<impl Iterator<Item = &'a str>>, result: &mut String) {
+    let mut is_first = true;
+    let mut can_begin_range = false;
+    let mut is_in_range = false;
+    while let Some(token) = tokens.next() {
+        if token == "]" && !is_first {
+            return result.push(']');
+        }
+        is_first = false;
+        if token == "-" && can_begin_range && tokens.peek() != Some(&"]") {
+            result.push('-');
+            can_begin_range = false;
+            is_in_range = true;
+            continue;
+        }
+        let translated = translate_escape(token);
+        if matches!(token, "[" | "]" | "&" | "~" | "-" | "^") {
+            result.push('\\');
+        }
+        result.push_str(translated);
+        let is_class = translated.len() > 1 && translated.starts_with('[') || token.starts_with(r"\p");
+        can_begin_range = !is_class && !is_in_range;
+        is_in_range = false;
+    }
+}
+
+/// Go's short classes have only ASCII characters, and `\<` is no word boundary.
+fn translate_escape(token: &str) -> &str {
+    match token {
+        r"\d" => "[0-9]",
+        r"\D" => "[^0-9]",
+        r"\w" => "[0-9A-Za-z_]",
+        r"\W" => "[^0-9A-Za-z_]",
+        r"\s" => r"[\t\n\f\r ]",
+        r"\S" => r"[^\t\n\f\r ]",
+        r"\<" => "<",
+        r"\>" => ">",
+        _ => token,
+    }
+}

@@ -1,0 +1,88 @@
+//! Tests of the meaning of expressions, and of their limits.
+
+use std::cell::RefCell;
+
+use serde_json::{Value as Json, json};
+
+use crate::{AccessRequest, Decision, Expression, Run, Variable, on_large_stack, pattern};
+
+fn compile(source: &str) -> Expression {
+    Expression::compile(source).unwrap_or_else(|why| panic!("{source}: {why}"))
+}
+
+/// Evaluates an expression in which `self` is the object of `testdata/object.json`.
+fn evaluate(source: &str) -> Result<Json, String> {
+    let object: Json = serde_json::from_str(include_str!("../testdata/object.json")).expect("JSON");
+    let variables = [Variable { schema: &object["schema"], ..Variable::json("self", &object["value"]) }];
+    on_large_stack(|| Expression::compile(source).and_then(|expression| Run::new().json(&expression, &variables)))
+        .expect("no crash")
+}
+
+#[test]
+fn expressions_mean_what_they_mean_in_kubernetes() {
+    let mut wrong = Vec::new();
+    for line in include_str!("../testdata/expressions.txt").lines().filter(|line| !line.starts_with('#')) {
+        let (source, wanted) = line.split_once(" => ").unwrap_or((line, "true"));
+        match evaluate(source) {
+            Ok(found) if serde_json::from_str::<Json>(wanted).is_ok_and(|wanted| wanted == found) => {}
+            Err(why) if wanted.strip_prefix("error: ").is_some_and(|wanted| why.contains(wanted)) => {}
+            found => wrong.push(format!("{line}: {found:?}")),
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_value_cannot_grow_without_limit() {
+    let doubled = |step: &str| format!("['0123456789']{}", format!(".map(x, {step})").repeat(50));
+    for source in [doubled("x + x"), doubled("[x, x]"), doubled("x.replace('', x)"), "lists.range(99999999)".into()] {
+        assert!(evaluate(&source).is_err_and(|why| why.contains("cost limit exceeded")), "{source}");
+    }
+}
+
+#[test]
+fn a_variable_is_evaluated_once_and_only_if_used() {
+    let asked = RefCell::new(Vec::new());
+    let authorize = |request: &AccessRequest| {
+        asked.borrow_mut().push(request.clone());
+        Decision { allowed: request.verb == "get", reason: "a role".into() }
+    };
+    let sources = [("may", "authorizer.requestResource.check('get')"), ("bad", "1 / 0"), ("own", "variables.own")];
+    let compiled = sources.map(|(name, source)| (name, compile(source)));
+    let named: Vec<_> = compiled.iter().map(|(name, expression)| ((*name).to_owned(), expression)).collect();
+    let pods = AccessRequest { resource: "pods".into(), ..AccessRequest::default() };
+    let evaluate = |source| {
+        let expression = compile(source);
+        Run::new().with_variables(named.clone()).with_authorizer(pods.clone(), &authorize).json(&expression, &[])
+    };
+    assert_eq!(evaluate("[variables.may.allowed(), variables.may.reason()]"), Ok(json!([true, "a role"])));
+    assert_eq!(asked.take(), [AccessRequest { verb: "get".into(), ..pods.clone() }]);
+    assert!(evaluate("variables.bad").is_err_and(|why| why.contains("\"bad\" fails")));
+    assert!(evaluate("variables.own").is_err_and(|why| why.contains("no such key: own")));
+
+    let other = "authorizer.serviceAccount('a', 'b').group('g').resource('r').subresource('s').namespace('n').name('o')\
+        .check('delete').allowed()";
+    assert_eq!(evaluate(other), Ok(json!(false)));
+    let wanted = AccessRequest {
+        service_account: Some("system:serviceaccount:a:b".into()),
+        path: None,
+        group: "g".into(),
+        resource: "r".into(),
+        subresource: "s".into(),
+        namespace: "n".into(),
+        name: "o".into(),
+        verb: "delete".into(),
+    };
+    assert_eq!(asked.take(), [wanted]);
+}
+
+#[test]
+fn quoted_text_matches_itself_and_no_pattern_crashes() {
+    let characters: Vec<char> = r"[]{}()^$-&~\.*+?|,:dwbQ1ä<".chars().collect();
+    let mut random = fastrand::Rng::with_seed(7);
+    for _ in 0..500 {
+        let text: String = (0..random.usize(..9)).map(|_| characters[random.usize(..characters.len())]).collect();
+        let _ = pattern::compile(&text);
+        assert!(pattern::compile(&format!(r"^\Q{text}\E$")).is_ok_and(|quoted| quoted.is_match(&text)), "{text}");
+    }
+}
