@@ -12,9 +12,11 @@ use serde_json::json;
 
 use crate::{
     Context, Plan,
-    owner::{Owner, at_most, count, created_ms, int, share},
+    kinds::daemon_set::DaemonSet,
+    owner::{at_most, count, created_ms},
     pods::{self, BURST, is_available, is_ready},
     revisions::{LABEL, Revisions},
+    workload::UpdateStrategyType,
 };
 
 /// The pods of one node, oldest first.
@@ -31,10 +33,10 @@ struct Place<'a> {
     is_clearing: bool,
 }
 
-pub(crate) fn plan(set: &Owner, context: &Context, plan: &mut Plan) {
+pub(crate) fn plan(set: &DaemonSet, context: &Context, plan: &mut Plan) {
     let Some(owned) = set.claim((context.view, Kind::Pod), |_| true, plan) else { return };
     let Some(revisions) = Revisions::of(set, context, plan) else { return };
-    let Some(mut model) = pods::from_template(set, &set.spec()["template"]) else { return };
+    let Some(mut model) = pods::from_template(set, set.template(), plan) else { return };
     model.meta_mut().labels.insert(LABEL.to_owned(), revisions.newest().to_owned());
     tolerate_trouble(model.spec_mut());
 
@@ -57,7 +59,7 @@ pub(crate) fn plan(set: &Owner, context: &Context, plan: &mut Plan) {
             match if is_new { &mut place.new } else { &mut place.old } {
                 _ if !pods::is_active(pod) => place.is_clearing = true,
                 Some(_) => unwanted.push(object),
-                free => *free = Some((object, is_available(pod, int(&set.spec()["minReadySeconds"]), context, plan))),
+                free => *free = Some((object, is_available(pod, set.spec.min_ready_seconds, context, plan))),
             }
         }
         places.push(place);
@@ -80,7 +82,7 @@ pub(crate) fn plan(set: &Owner, context: &Context, plan: &mut Plan) {
     if set.is_deleted() {
         return;
     }
-    revisions.trim(set, (&owned, ""), plan);
+    revisions.trim(set.spec.revision_history_limit, &owned, "", plan);
     pods::delete_ended(&owned, context, plan);
     plan.delete_pods(unwanted, "the node needs no such pod");
     let (surged, outdated) = update(set, &places);
@@ -97,21 +99,23 @@ impl Place<'_> {
 }
 
 /// The next step of an update. Returns the nodes that get a new pod beside their old one, and the old pods to delete.
-fn update<'a>(set: &Owner, places: &[Place<'a>]) -> (Vec<&'a str>, Vec<&'a Object>) {
-    let strategy = &set.spec()["updateStrategy"];
-    let limit = |name: &str| share(&strategy["rollingUpdate"][name], count(places), true);
+fn update<'a>(set: &DaemonSet, places: &[Place<'a>]) -> (Vec<&'a str>, Vec<&'a Object>) {
+    let strategy = &set.spec.update_strategy;
+    let is_rolling = strategy.r#type == UpdateStrategyType::RollingUpdate;
+    let max_surge = strategy.rolling_update.max_surge.rounded_up(count(places));
+    let max_unavailable = strategy.rolling_update.max_unavailable.rounded_up(count(places));
     let (mut surged, mut outdated) = (Vec::new(), Vec::new());
-    let surges = strategy["type"] != "OnDelete" && limit("maxSurge") > 0;
+    let surges = is_rolling && max_surge > 0;
     let mut budget = at_most(match surges {
-        true => limit("maxSurge") - count(places.iter().filter(|place| place.new.and(place.old).is_some())),
-        false => limit("maxUnavailable").max(1) - count(places.iter().filter(|place| !place.is_available())),
+        true => max_surge - count(places.iter().filter(|place| place.new.and(place.old).is_some())),
+        false => max_unavailable.max(1) - count(places.iter().filter(|place| !place.is_available())),
     });
     for place in places {
         let Some((old, is_old_available)) = place.old else { continue };
         match place.new {
             Some((_, is_new_available)) if is_new_available || !is_old_available || !surges => outdated.push(old),
             Some(_) => {}
-            None if strategy["type"] == "OnDelete" || (is_old_available && budget == 0) => {}
+            None if !is_rolling || (is_old_available && budget == 0) => {}
             None => {
                 budget -= usize::from(is_old_available);
                 if surges { surged.push(place.node) } else { outdated.push(old) }

@@ -33,6 +33,7 @@ pub mod exposure;
 #[cfg(test)]
 mod fake;
 mod job;
+mod kinds;
 pub mod limits;
 pub mod network;
 mod owner;
@@ -46,6 +47,7 @@ mod stateful_set;
 mod sums;
 mod triggers;
 mod view;
+mod workload;
 
 pub use conditions::Conditions;
 pub use job::{TRACKING as JOB_TRACKING, indexes as job_indexes};
@@ -55,6 +57,8 @@ pub use triggers::{Task, Triggers};
 pub use view::{Context, SharedObject, View};
 
 use owner::Owner;
+use serde::de::DeserializeOwned;
+use workload::Workload;
 
 /// The next step for a task. An autoscaler needs measurements, so it has its own function: [`autoscaler::plan`].
 #[must_use]
@@ -81,16 +85,27 @@ fn next_step(task: &Task, context: &Context) -> Plan {
     };
     let mut plan = Plan::default();
     let Some(owner) = context.view.get(kind, key).and_then(Owner::of) else { return plan };
-    let control = match kind {
-        Kind::ReplicaSet | Kind::ReplicationController => replica_set::plan,
-        Kind::Deployment => deployment::plan,
-        Kind::StatefulSet => stateful_set::plan,
-        Kind::DaemonSet => daemon_set::plan,
-        Kind::Job => job::plan,
-        Kind::CronJob => cron_job::plan,
-        Kind::ResourceQuota => quota::plan,
-        _ => return plan,
-    };
-    control(&owner, context, &mut plan);
+    match kind {
+        Kind::ReplicaSet | Kind::ReplicationController => control(replica_set::plan, owner, context, &mut plan),
+        Kind::Deployment => control(deployment::plan, owner, context, &mut plan),
+        Kind::StatefulSet => control(stateful_set::plan, owner, context, &mut plan),
+        Kind::DaemonSet => control(daemon_set::plan, owner, context, &mut plan),
+        Kind::Job => control(job::plan, owner, context, &mut plan),
+        Kind::CronJob => control(cron_job::plan, owner, context, &mut plan),
+        Kind::ResourceQuota => quota::plan(&owner, context, &mut plan),
+        _ => {}
+    }
     plan
+}
+
+/// Runs a controller, if its object can be read.
+fn control<Spec: DeserializeOwned, Status: DeserializeOwned>(
+    controller: fn(&Workload<Spec, Status>, &Context, &mut Plan),
+    owner: Owner,
+    context: &Context,
+    plan: &mut Plan,
+) {
+    if let Some(workload) = Workload::read(owner, plan) {
+        controller(&workload, context, plan);
+    }
 }

@@ -188,4 +188,28 @@ mod tests {
             assert!(found.starts_with(want), "{item}, {given}: {found}");
         }
     }
+
+    #[test]
+    fn an_update_is_refused_only_for_the_amounts_that_it_changes() {
+        let claim =
+            |size: &str| format!("kind: PersistentVolumeClaim, spec: {{resources: {{requests: {{storage: {size}}}}}}}");
+        let pod = |size: &str| {
+            format!("kind: Pod, spec: {{containers: [{{name: c, resources: {{limits: {{memory: {size}}}}}}}]}}")
+        };
+        let ranges = [shared(
+            "spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 2Gi}}, {type: Container, max: {memory: 2Gi}}]}",
+        )];
+        for (old, new, is_allowed) in [("1Gi", "2Gi", true), ("1Gi", "3Gi", false), ("3Gi", "3Gi", true)] {
+            for (kind, pair) in [
+                (minipod_proto::Kind::PersistentVolumeClaim, [old, new].map(claim)),
+                (minipod_proto::Kind::Pod, [old, new].map(pod)),
+            ] {
+                let [before, after] = pair.map(|fields| {
+                    let json = manifest::parse_value(&format!("{{{fields}}}")).expect("YAML");
+                    Object::from_json(kind, json).expect("an object")
+                });
+                assert_eq!(check_update(&before, &after, &ranges).is_ok(), is_allowed, "{kind}: {old} to {new}");
+            }
+        }
+    }
 }

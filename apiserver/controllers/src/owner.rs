@@ -178,14 +178,6 @@ pub(crate) fn created_ms(object: &Object) -> i64 {
     object.meta().creation_timestamp.map_or(0, |time| time.unix_ms())
 }
 
-/// Resolves a value that is either a number, or a percentage of `total` such as `25%`.
-pub(crate) fn share(value: &Json, total: i64, rounds_up: bool) -> i64 {
-    match value.as_str().and_then(|text| text.strip_suffix('%')?.parse::<i32>().ok()) {
-        Some(percent) => (i64::from(percent) * total + if rounds_up { 99 } else { 0 }) / 100,
-        None => int(value),
-    }
-}
-
 /// A hash of `text` for use in names: `length` consonants and digits. The hash has enough bits for 13 characters, and
 /// is the same in all builds.
 pub(crate) fn letters(text: &str, length: usize) -> String {

@@ -21,9 +21,15 @@ pub(crate) fn pods(objects: &[SharedObject]) -> impl Iterator<Item = (&Object, &
     objects.iter().filter_map(|object| Some((&**object, object.as_pod()?)))
 }
 
-/// A new pod of `owner`, without a name. `None` if the template cannot be read, which validation prevents.
-pub(crate) fn from_template(owner: &Owner, template: &Json) -> Option<Pod> {
-    let mut pod = Pod::try_from(minipod_proto::manifest::from_value(Kind::Pod, template.clone()).ok()?).ok()?;
+/// A new pod of `owner`, without a name. If the template cannot be read, this plans a warning and returns `None`.
+pub(crate) fn from_template(owner: &Owner, template: &Json, plan: &mut Plan) -> Option<Pod> {
+    let mut pod = match minipod_proto::manifest::from_value(Kind::Pod, template.clone()) {
+        Ok(object) => Pod::try_from(object).ok()?,
+        Err(problems) => {
+            plan.warning = Some(("FailedCreate", format!("cannot read spec.template: {problems}")));
+            return None;
+        }
+    };
     let given = std::mem::replace(pod.meta_mut(), owner.child());
     let meta = pod.meta_mut();
     (meta.labels, meta.annotations, meta.finalizers) = (given.labels, given.annotations, given.finalizers);

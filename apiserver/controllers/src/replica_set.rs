@@ -8,29 +8,30 @@ use serde_json::json;
 use crate::{
     Context, Plan, SharedObject,
     conditions::Conditions,
-    owner::{Owner, at_most, count, created_ms, int},
+    kinds::replica_set::ReplicaSet,
+    owner::{at_most, count, created_ms},
     pods::{self, BURST, is_active, is_available, is_ready},
 };
 
 /// Number of ended pods that stay, so that the user can see why they have failed.
 const ENDED_PODS_KEPT: usize = 20;
 
-pub(crate) fn plan(set: &Owner, context: &Context, plan: &mut Plan) {
+pub(crate) fn plan(set: &ReplicaSet, context: &Context, plan: &mut Plan) {
     let Some(owned) = set.claim((context.view, Kind::Pod), |_| true, plan) else { return };
     let mut active: Vec<_> = pods::pods(&owned).filter(|(_, pod)| is_active(pod)).collect();
-    let (spec, present) = (set.spec(), count(&active));
-    let wanted = if set.is_deleted() { present } else { int(&spec["replicas"]) };
+    let present = count(&active);
+    let wanted = if set.is_deleted() { present } else { set.spec.replicas };
 
     let mut conditions = Conditions::of(set.status(), context.now, None);
     match context.refusal {
         Some(refusal) if present < wanted => conditions.set("ReplicaFailure", "True", "FailedCreate", refusal),
         _ => conditions.remove("ReplicaFailure"),
     }
-    let labels = spec["template"]["metadata"]["labels"].as_object().into_iter().flatten();
+    let labels = set.template()["metadata"]["labels"].as_object().into_iter().flatten();
     let has_all_labels = |pod: &Object| {
         labels.clone().all(|(name, value)| pod.meta().labels.get(name).map(String::as_str) == value.as_str())
     };
-    let min_ready_s = int(&spec["minReadySeconds"]);
+    let min_ready_s = set.spec.min_ready_seconds.unwrap_or(0);
     let status = json!({
         "replicas": present,
         "fullyLabeledReplicas": count(active.iter().filter(|(pod, _)| has_all_labels(pod))),
@@ -43,7 +44,7 @@ pub(crate) fn plan(set: &Owner, context: &Context, plan: &mut Plan) {
 
     let why = format!("{wanted} are wanted, and there were {present}");
     if present < wanted && !pods::waits_after_failures(&owned, context, plan) {
-        let pod = pods::from_template(set, &spec["template"]).map(Object::from);
+        let pod = pods::from_template(set, set.template(), plan).map(Object::from);
         plan.create_pods(pod.into_iter().cycle().take(at_most(wanted - present).min(BURST)), &why);
     } else if present > wanted {
         pods::sort_for_deletion(&mut active);

@@ -51,14 +51,14 @@ impl Revisions {
         Some(if index + 1 == self.all.len() { self.template.clone() } else { template(&self.all[index]) })
     }
 
-    /// Deletes the oldest unused revisions beyond `revisionHistoryLimit`. The newest revision, `current` and the
+    /// Deletes the oldest unused revisions beyond `limit`. The newest revision, `current` and the
     /// revisions of `pods` count as used.
-    pub fn trim(&self, set: &Owner, (pods, current): (&[SharedObject], &str), plan: &mut Plan) {
+    pub fn trim(&self, limit: i64, pods: &[SharedObject], current: &str, plan: &mut Plan) {
         let has_pods =
             |wanted: &str| pods.iter().any(|pod| pod.meta().labels.get(LABEL).is_some_and(|it| it == wanted));
         let is_used = |wanted: &str| wanted == current || wanted == self.newest() || has_pods(wanted);
         let unused = self.all.iter().rev().filter(|revision| !revision.is_deleted() && !is_used(label(revision)));
-        unused.skip(at_most(int(&set.spec()["revisionHistoryLimit"]))).for_each(|old| plan.delete(&old.object));
+        unused.skip(at_most(limit)).for_each(|old| plan.delete(&old.object));
     }
 }
 
@@ -106,4 +106,20 @@ fn create(set: &Owner, hash: String, revision: i64, plan: &mut Plan) {
     template["$patch"] = "replace".into();
     let content = json!({"revision": revision, "data": {"spec": {"template": template}}});
     plan.writes.push(Write::Create(document(Kind::ControllerRevision, meta, content)));
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fake::{Cluster, TEMPLATE};
+
+    /// Other hashes would make an upgrade replace the pods of all workloads.
+    #[test]
+    fn the_hashes_of_templates_never_change() {
+        let names =
+            [("Deployment", "ReplicaSet"), ("StatefulSet", "ControllerRevision"), ("DaemonSet", "ControllerRevision")]
+                .map(|(kind, child)| {
+                    Cluster::with(&format!("kind: {kind}\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}")).names(child)
+                });
+        assert_eq!(names, ["a-jj5tnv5t5r", "a-kp7lbrvrgr", "a-clhvngjqcv"]);
+    }
 }

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use minipod_kube_schema::{elements, text};
+use minipod_kube_schema::text;
 use minipod_proto::{
     Kind, Phase, Resource, manifest,
     v1::{Container, ContainerStatus, Object, ObjectMeta, PersistentVolumeClaimVolumeSource, Pod, Volume},
@@ -13,14 +13,16 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     Change, Context, ObjectRef, Plan, Propagation, Write,
-    owner::{Owner, count, int, reference_to},
+    kinds::stateful_set::{PodManagementPolicy, Retention, RetentionPolicy, StatefulSet},
+    owner::{count, reference_to},
     pods::{self, BURST, is_active, is_available, is_ready},
     revisions::{LABEL, Revisions},
+    workload::UpdateStrategyType,
 };
 
 /// A StatefulSet with its pods.
 struct Set<'a> {
-    owner: &'a Owner,
+    owner: &'a StatefulSet,
     context: &'a Context<'a>,
     /// The pod numbers (ordinals) that should have a pod.
     wanted: Range<i64>,
@@ -32,29 +34,30 @@ struct Set<'a> {
     partition: i64,
 }
 
-pub(crate) fn plan(owner: &Owner, context: &Context, plan: &mut Plan) {
+pub(crate) fn plan(owner: &StatefulSet, context: &Context, plan: &mut Plan) {
     let number = |pod: &Object| {
         let digits = pod.meta().name.strip_prefix(owner.name())?.strip_prefix('-')?;
         digits.parse::<u32>().ok().filter(|number| number.to_string() == digits).map(i64::from)
     };
     let Some(owned) = owner.claim((context.view, Kind::Pod), |pod| number(pod).is_some(), plan) else { return };
     let Some(revisions) = Revisions::of(owner, context, plan) else { return };
-    let (spec, current) = (owner.spec(), text(&owner.status()["currentRevision"]));
-    let start = int(&spec["ordinals"]["start"]);
+    let spec = &owner.spec;
+    let current = owner.status.current_revision.as_str();
+    let start = spec.ordinals.start;
     let set = Set {
         owner,
         context,
-        wanted: start..start + int(&spec["replicas"]),
+        wanted: start..start + spec.replicas,
         pods: pods::pods(&owned).filter_map(|pod| Some((number(pod.0)?, pod))).collect(),
         revisions: &revisions,
         current: if revisions.template(current).is_some() { current } else { revisions.newest() },
-        partition: start + int(&spec["updateStrategy"]["rollingUpdate"]["partition"]),
+        partition: start + spec.update_strategy.rolling_update.partition,
     };
     set.write_status(plan);
     if owner.is_deleted() {
         return;
     }
-    revisions.trim(owner, (&owned, set.current), plan);
+    revisions.trim(spec.revision_history_limit, &owned, set.current, plan);
     // A claim must have the right owner before its pod is deleted.
     if set.own_claims(plan) {
         pods::delete_ended(&owned, context, plan);
@@ -67,21 +70,24 @@ pub(crate) fn plan(owner: &Owner, context: &Context, plan: &mut Plan) {
 
 impl Set<'_> {
     fn is_ordered(&self) -> bool {
-        self.owner.spec()["podManagementPolicy"] != "Parallel"
+        self.owner.spec.pod_management_policy == PodManagementPolicy::OrderedReady
+    }
+
+    fn is_rolling(&self) -> bool {
+        self.owner.spec.update_strategy.r#type == UpdateStrategyType::RollingUpdate
     }
 
     fn is_well(&self, pod: &Pod, plan: &mut Plan) -> bool {
-        is_active(pod) && is_available(pod, int(&self.owner.spec()["minReadySeconds"]), self.context, plan)
+        is_active(pod) && is_available(pod, self.owner.spec.min_ready_seconds, self.context, plan)
     }
 
     fn write_status(&self, plan: &mut Plan) {
         let all = || self.pods.values().map(|(_, pod)| *pod);
         let with = |revision: &str| count(all().filter(|pod| !pod.is_terminating() && revision_of(pod) == revision));
         let (newest, replicas) = (self.revisions.newest(), self.wanted.end - self.wanted.start);
-        let (ready, min_ready_s) =
-            (count(all().filter(|pod| is_ready(pod))), int(&self.owner.spec()["minReadySeconds"]));
-        let is_rolling = self.owner.spec()["updateStrategy"]["type"] != "OnDelete";
-        let is_done = is_rolling && [count(all()), ready, with(newest)].iter().all(|count| *count == replicas);
+        let ready = count(all().filter(|pod| is_ready(pod)));
+        let min_ready_s = self.owner.spec.min_ready_seconds;
+        let is_done = self.is_rolling() && [count(all()), ready, with(newest)].iter().all(|count| *count == replicas);
         let current = if is_done { newest } else { self.current };
         let status = json!({
             "observedGeneration": self.owner.meta().generation,
@@ -100,11 +106,11 @@ impl Set<'_> {
     /// The name of each claim of a pod, with its template.
     fn claims(&self, number: i64) -> impl Iterator<Item = (String, &Json)> {
         let name = move |claim: &Json| format!("{}-{}-{number}", text(&claim["metadata"]["name"]), self.owner.name());
-        elements(&self.owner.spec()["volumeClaimTemplates"]).iter().map(move |claim| (name(claim), claim))
+        self.owner.spec.volume_claim_templates.iter().map(move |claim| (name(claim), claim))
     }
 
-    fn deletes_claims(&self, when: &str) -> bool {
-        self.owner.spec()["persistentVolumeClaimRetentionPolicy"][when] == "Delete"
+    fn retention(&self) -> &RetentionPolicy {
+        &self.owner.spec.persistent_volume_claim_retention_policy
     }
 
     /// Plans to give each claim the owner whose deletion should also delete the claim: its pod, the StatefulSet, or
@@ -112,9 +118,11 @@ impl Set<'_> {
     fn own_claims(&self, plan: &mut Plan) -> bool {
         let planned = plan.writes.len();
         for (number, (pod, _)) in &self.pods {
-            let goes_with_pod = !self.wanted.contains(number) && self.deletes_claims("whenScaled");
-            let owners =
-                [(*pod, goes_with_pod), (&*self.owner.object, !goes_with_pod && self.deletes_claims("whenDeleted"))];
+            let goes_with_pod = !self.wanted.contains(number) && self.retention().when_scaled == Retention::Delete;
+            let owners = [
+                (*pod, goes_with_pod),
+                (&*self.owner.object, !goes_with_pod && self.retention().when_deleted == Retention::Delete),
+            ];
             for (name, _) in self.claims(*number) {
                 let Some(claim) = self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
                     continue;
@@ -148,7 +156,7 @@ impl Set<'_> {
     /// Deletes the pods of an abandoned update that have never been ready or only crash, and returns whether there are
     /// any. They would hold up all other steps. Any other pod may be recovering its data, so it waits for its turn.
     fn delete_abandoned(&self, plan: &mut Plan) -> bool {
-        if self.owner.spec()["updateStrategy"]["type"] == "OnDelete" {
+        if !self.is_rolling() {
             return false;
         }
         let is_abandoned = |pod: &Pod| {
@@ -175,7 +183,9 @@ impl Set<'_> {
             let pod = self.pods.get(&number);
             if pod.is_none() {
                 missing += 1;
-                new.extend(self.has_claims(number, plan).then(|| self.new_pod(number)).flatten());
+                if self.has_claims(number, plan) {
+                    new.extend(self.new_pod(number, plan));
+                }
             }
             if missing == BURST || (self.is_ordered() && !pod.is_some_and(|(_, pod)| self.is_well(pod, plan))) {
                 may_follow = false;
@@ -218,15 +228,15 @@ impl Set<'_> {
         meta.annotations.retain(|name, class| name != "volume.beta.kubernetes.io/storage-class" || !class.is_empty());
         let selected = self.owner.spec()["selector"]["matchLabels"].as_object().into_iter().flatten();
         meta.labels.extend(selected.map(|(name, value)| (name.clone(), text(value).to_owned())));
-        meta.owner_references.retain(|_| self.deletes_claims("whenDeleted"));
+        meta.owner_references.retain(|_| self.retention().when_deleted == Retention::Delete);
         plan.writes.push(Write::Create(claim));
         // A claim without an owner triggers no new plan, so ask for one.
         plan.wake_at(self.context.now);
     }
 
-    fn new_pod(&self, number: i64) -> Option<Object> {
+    fn new_pod(&self, number: i64, plan: &mut Plan) -> Option<Object> {
         let revision = if number < self.partition { self.current } else { self.revisions.newest() };
-        let mut pod = pods::from_template(self.owner, &self.revisions.template(revision)?)?;
+        let mut pod = pods::from_template(self.owner, &self.revisions.template(revision)?, plan)?;
         let name = format!("{}-{number}", self.owner.name());
         let labels = [
             (LABEL, revision.to_owned()),
@@ -236,7 +246,8 @@ impl Set<'_> {
         pod.meta_mut().labels.extend(labels.map(|(label, value)| (label.to_owned(), value)));
         pod.meta_mut().name.clone_from(&name);
         let spec = pod.spec_mut();
-        (spec.hostname, spec.subdomain) = (name, text(&self.owner.spec()["serviceName"]).to_owned());
+        spec.hostname = name;
+        spec.subdomain.clone_from(&self.owner.spec.service_name);
         for (claim_name, template) in self.claims(number) {
             let name = text(&template["metadata"]["name"]).to_owned();
             let source = PersistentVolumeClaimVolumeSource { claim_name, ..Default::default() };
@@ -257,7 +268,7 @@ impl Set<'_> {
 
     /// Deletes the pod with the highest number that has an old template, if all pods above it are available.
     fn update(&self, plan: &mut Plan) {
-        if self.owner.spec()["updateStrategy"]["type"] == "OnDelete" {
+        if !self.is_rolling() {
             return;
         }
         for number in (self.partition.max(self.wanted.start)..self.wanted.end).rev() {

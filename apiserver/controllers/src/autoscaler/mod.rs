@@ -3,7 +3,7 @@
 mod meter;
 
 use meter::{Figure, Meter};
-use minipod_kube_schema::{elements, rules::pod_selector, text};
+use minipod_kube_schema::rules::pod_selector;
 use minipod_proto::{
     Kind, Resource,
     quantity::Quantity,
@@ -15,7 +15,8 @@ use serde_json::{Value as Json, json};
 use crate::{
     Context, ObjectRef, Plan, View, Write,
     conditions::Conditions,
-    owner::{Owner, count, int},
+    kinds::autoscaler::{Autoscaler, Behavior, Metric, Policy, PolicyType, Scalable, SelectPolicy},
+    owner::{Owner, count},
     pods,
 };
 
@@ -39,19 +40,22 @@ pub struct History {
     meter: Meter,
 }
 
-/// The autoscaler, and its workload if that exists.
-fn find(key: &str, view: &dyn View) -> Option<(Owner, Option<Owner>)> {
-    let scaler = view.get(Kind::HorizontalPodAutoscaler, key).and_then(Owner::of)?;
-    let target = &scaler.spec()["scaleTargetRef"];
-    let kind = Kind::from_name(text(&target["kind"])).filter(|kind| kind.has_scale());
-    let workload = kind.and_then(|kind| view.get(kind, &scaler.key_of(text(&target["name"])))).and_then(Owner::of);
+/// The autoscaler, and its workload if that exists. If one of them cannot be read, this plans a warning.
+fn find(key: &str, view: &dyn View, plan: &mut Plan) -> Option<(Autoscaler, Option<Scalable>)> {
+    let scaler = Autoscaler::read(view.get(Kind::HorizontalPodAutoscaler, key).and_then(Owner::of)?, plan)?;
+    let target = &scaler.spec.scale_target_ref;
+    let kind = Kind::from_name(&target.kind).filter(|kind| kind.has_scale());
+    let workload = match kind.and_then(|kind| view.get(kind, &scaler.key_of(&target.name))).and_then(Owner::of) {
+        Some(owner) => Some(Scalable::read(owner, plan)?),
+        None => None,
+    };
     Some((scaler, workload))
 }
 
 /// The label selector of the pods that must be measured for an autoscaler.
 #[must_use]
 pub fn selector(key: &str, view: &dyn View) -> Option<String> {
-    let workload = find(key, view)?.1?;
+    let workload = find(key, view, &mut Plan::default())?.1?;
     Some(pod_selector(workload.kind, workload.spec()).ok()?.to_string())
 }
 
@@ -60,14 +64,21 @@ pub fn selector(key: &str, view: &dyn View) -> Option<String> {
 #[must_use]
 pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), context: &Context) -> Plan {
     let mut plan = Plan::default();
-    let Some((scaler, workload)) = find(key, context.view) else { return plan };
+    let Some((scaler, workload)) = find(key, context.view, &mut plan) else {
+        // A correction of the workload triggers no plan of its autoscaler.
+        if plan.warning.is_some() {
+            plan.wake_at(context.now.plus_seconds(PERIOD_S));
+        }
+        return plan;
+    };
     plan.wake_at(context.now.plus_seconds(PERIOD_S));
     let mut conditions = Conditions::of(scaler.status(), context.now, None);
     let mut status = json!({"lastScaleTime": scaler.status()["lastScaleTime"]});
     if let Some(workload) = workload {
         conditions.set("AbleToScale", "True", "ReadyForNewScale", "the workload exists");
-        let present = int(&workload.spec()["replicas"]);
-        let (least, most) = (scaler.spec()["minReplicas"].as_i64().unwrap_or(1), int(&scaler.spec()["maxReplicas"]));
+        let present = workload.spec.replicas;
+        let least = scaler.spec.min_replicas.unwrap_or(1);
+        let most = scaler.spec.max_replicas;
         // The work of a pod's start is no load, so the readings begin when the pod is ready.
         let is_ready = |name: &str| {
             let pod = context.view.get(Kind::Pod, &scaler.key_of(name));
@@ -76,7 +87,7 @@ pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), cont
         let figures = history.meter.read(usage.iter().filter(|it| is_ready(&it.pod)), context.now);
         let (wish, metrics) = measure(&scaler, &workload, &figures, &mut conditions, context);
         let steady =
-            wish.map_or(present, |wish| history.steady(&scaler.spec()["behavior"], (present, wish), context.now));
+            wish.map_or(present, |wish| history.steady(scaler.spec.behavior.as_ref(), present, wish, context.now));
         let wanted = if present == 0 { 0 } else { steady.max(least).min(most) };
         match steady {
             _ if steady > most => {
@@ -111,13 +122,13 @@ pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), cont
 /// The replicas that the metrics ask for, and the metrics for the status. The replicas are `None` if the metrics allow
 /// no decision. Also sets the condition `ScalingActive`.
 fn measure(
-    scaler: &Owner,
-    workload: &Owner,
+    scaler: &Autoscaler,
+    workload: &Scalable,
     usage: &[Figure],
     conditions: &mut Conditions,
     context: &Context,
 ) -> (Option<i64>, Json) {
-    let present = int(&workload.spec()["replicas"]);
+    let present = workload.spec.replicas;
     if present == 0 {
         conditions.set("ScalingActive", "False", "ScalingDisabled", "the workload has 0 replicas");
         return (None, Json::Null);
@@ -126,8 +137,7 @@ fn measure(
     let selected = context.view.select(Kind::Pod, &scaler.meta().namespace, &selector);
     let complete: Vec<_> = selected.iter().filter_map(|pod| context.view.get(Kind::Pod, &pod.key())).collect();
     let active: Vec<&Pod> = pods::pods(&complete).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect();
-    let results: Vec<_> =
-        elements(&scaler.spec()["metrics"]).iter().map(|metric| wish(metric, &active, usage, present)).collect();
+    let results: Vec<_> = scaler.spec.metrics.iter().map(|metric| wish(metric, &active, usage, present)).collect();
     let problem = results.iter().find_map(|result| result.as_ref().err());
     // If a metric has no measurements, it might need all current pods. So the other metrics may not scale down.
     let most =
@@ -140,14 +150,17 @@ fn measure(
 }
 
 /// The replicas that one metric asks for, and its entry for the status.
-fn wish(metric: &Json, pods: &[&Pod], usage: &[Figure], present: i64) -> Result<(i64, Json), String> {
-    let field = if metric["type"] == "ContainerResource" { "containerResource" } else { "resource" };
-    let (source, target) = (&metric[field], &metric[field]["target"]);
-    let resource = text(&source["name"]);
+fn wish(metric: &Metric, pods: &[&Pod], usage: &[Figure], present: i64) -> Result<(i64, Json), String> {
+    let (field, source) = match metric.r#type.as_deref() {
+        Some("ContainerResource") => ("containerResource", &metric.container_resource),
+        _ => ("resource", &metric.resource),
+    };
+    let target = &source.target;
+    let resource = source.name.as_str();
     if ![CPU, MEMORY].contains(&resource) {
         return Err("minipod measures only the resources cpu and memory".to_owned());
     }
-    let is_meant = |container: &str| source["container"].is_null() || source["container"] == container;
+    let is_meant = |container: &str| source.container.as_ref().is_none_or(|name| name == container);
     let amount =
         |quantity: Quantity| if resource == CPU { quantity.milli_value_ceil() } else { quantity.value_ceil() } as f64;
     let (mut used, mut aim, mut requested, mut measured) = (0.0, 0.0, 0.0, 0);
@@ -161,12 +174,12 @@ fn wish(metric: &Json, pods: &[&Pod], usage: &[Figure], present: i64) -> Result<
             .filter(|it| is_meant(&it.name))
             .map(|it| resources::container_requests(it).map_or(0, |it| it.get(resource)));
         let request = requests.map(|request| (request > 0).then_some(request as f64)).sum::<Option<f64>>();
-        let own_aim = match target["averageUtilization"].as_f64() {
+        let own_aim = match target.average_utilization {
             Some(percent) => {
                 request.ok_or_else(|| format!("a container of pod {} requests no {resource}", pod.name()))? * percent
                     / 100.0
             }
-            None => text(&target["averageValue"]).parse().map(amount).unwrap_or_default(),
+            None => target.average_value.parse().map(amount).unwrap_or_default(),
         };
         let figures = usage.iter().filter(|it| it.pod == pod.name() && is_meant(it.container));
         let figures = figures.map(|it| if resource == CPU { it.cpu_milli } else { Some(it.memory_bytes) });
@@ -186,10 +199,12 @@ fn wish(metric: &Json, pods: &[&Pod], usage: &[Figure], present: i64) -> Result<
     }
     let current = json!({
         "averageValue": resources::amount_text(resource, (used / measured as f64) as i64),
-        "averageUtilization": target.get("averageUtilization").map(|_| (used * 100.0 / requested) as i32),
+        "averageUtilization": target.average_utilization.map(|_| (used * 100.0 / requested) as i32),
     });
-    let mut status = json!({"type": metric["type"], field: {"name": resource, "current": current}});
-    source.get("container").into_iter().for_each(|container| status[field]["container"] = container.clone());
+    let mut status = json!({"type": metric.r#type, field: {"name": resource, "current": current}});
+    if let Some(container) = &source.container {
+        status[field]["container"] = container.as_str().into();
+    }
     // Unmeasured pods dampen the change. For scaling up, they count as idle. For scaling down, ready pods count as
     // exactly on target, and pods that are not ready are ignored.
     let goes_up = used > aim;
@@ -204,7 +219,7 @@ fn wish(metric: &Json, pods: &[&Pod], usage: &[Figure], present: i64) -> Result<
 impl History {
     /// Records `wish`, and returns the number of replicas that the stabilization windows and the rate limits of
     /// `behavior` allow for it.
-    fn steady(&mut self, behavior: &Json, (present, wish): (i64, i64), now: Time) -> i64 {
+    fn steady(&mut self, behavior: Option<&Behavior>, present: i64, wish: i64, now: Time) -> i64 {
         let within = |list: &[(Time, i64)], seconds: i64| -> Vec<(Time, i64)> {
             list.iter().filter(|(time, _)| (0..seconds).contains(&(now.seconds - time.seconds))).copied().collect()
         };
@@ -214,31 +229,26 @@ impl History {
             self.wishes.push((now, present));
         }
         (self.wishes, self.changes) = (within(&self.wishes, MEMORY_S), within(&self.changes, MEMORY_S));
-        let (up, down) = (&behavior["scaleUp"], &behavior["scaleDown"]);
+        let up_window_s = behavior.and_then(|it| it.scale_up.stabilization_window_seconds).unwrap_or(0);
+        let down_window_s = behavior.and_then(|it| it.scale_down.stabilization_window_seconds).unwrap_or(DOWN_WINDOW_S);
         let wishes = |seconds: i64| within(&self.wishes, seconds).into_iter().map(|(_, wish)| wish);
-        let floor = wishes(int(&up["stabilizationWindowSeconds"])).fold(wish, i64::min);
-        let ceiling = wishes(down["stabilizationWindowSeconds"].as_i64().unwrap_or(DOWN_WINDOW_S)).fold(wish, i64::max);
+        let floor = wishes(up_window_s).fold(wish, i64::min);
+        let ceiling = wishes(down_window_s).fold(wish, i64::max);
         let steady = present.max(floor).min(ceiling);
         self.wishes.push((now, wish));
-        if behavior.is_null() {
-            return steady.min((2 * present).max(4));
-        }
-        let (rules, sign) = if steady > present { (up, 1) } else { (down, -1) };
-        let step = |policy: &Json| {
-            let start =
-                within(&self.changes, int(&policy["periodSeconds"])).first().map_or(present, |(_, before)| *before);
-            let allowed = if policy["type"] == "Pods" {
-                int(&policy["value"])
-            } else {
-                (start * int(&policy["value"]) + 99) / 100
-            };
+        let Some(behavior) = behavior else { return steady.min((2 * present).max(4)) };
+        let (rules, sign) = if steady > present { (&behavior.scale_up, 1) } else { (&behavior.scale_down, -1) };
+        let step = |policy: &Policy| {
+            let start = within(&self.changes, policy.period_seconds).first().map_or(present, |(_, before)| *before);
+            let allowed =
+                if policy.r#type == PolicyType::Pods { policy.value } else { (start * policy.value + 99) / 100 };
             (allowed - sign * (present - start)).max(0)
         };
-        let steps = elements(&rules["policies"]).iter().map(step);
-        let step = match text(&rules["selectPolicy"]) {
-            "Disabled" => Some(0),
-            "Min" => steps.min(),
-            _ => steps.max(),
+        let steps = rules.policies.iter().map(step);
+        let step = match rules.select_policy {
+            SelectPolicy::Disabled => Some(0),
+            SelectPolicy::Min => steps.min(),
+            SelectPolicy::Max => steps.max(),
         };
         present + sign * (steady - present).abs().min(step.unwrap_or(i64::MAX))
     }

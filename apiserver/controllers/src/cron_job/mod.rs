@@ -20,7 +20,11 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     Context, Plan, Write, job,
-    owner::{Owner, at_most, created_ms, document, int, name_with, time},
+    kinds::{
+        cron_job::{ConcurrencyPolicy, CronJob},
+        job::Job,
+    },
+    owner::{at_most, created_ms, document, name_with},
 };
 
 /// The annotation that holds a Job's scheduled time.
@@ -94,47 +98,49 @@ pub fn problem(spec: &Json) -> Option<Problem> {
     Timetable::of(spec).err()
 }
 
-fn job_name(cron: &Owner, due: Time) -> String {
+fn job_name(cron: &CronJob, due: Time) -> String {
     name_with(cron.name(), &(due.seconds / 60).to_string(), 63)
 }
 
-pub(crate) fn plan(cron: &Owner, context: &Context, plan: &mut Plan) {
-    let mut jobs: Vec<Owner> = cron.children(context.view, Kind::Job).into_iter().filter_map(Owner::of).collect();
+pub(crate) fn plan(cron: &CronJob, context: &Context, plan: &mut Plan) {
+    let Some(mut jobs) = Job::read_all(cron.children(context.view, Kind::Job), plan) else { return };
     jobs.sort_by_key(|job| created_ms(&job.object));
-    let active: Vec<&Owner> = jobs.iter().filter(|job| job::end(job.status()).is_none()).collect();
-    let latest = |field: &str, of_job: &dyn Fn(&Owner) -> Option<Time>| {
-        jobs.iter().filter_map(of_job).chain(time(&cron.status()[field])).max_by_key(Time::unix_ms)
+    let active: Vec<&Job> = jobs.iter().filter(|job| job::end(&job.status).is_none()).collect();
+    let latest = |stored: Option<Time>, of_job: &dyn Fn(&Job) -> Option<Time>| {
+        jobs.iter().filter_map(of_job).chain(stored).max_by_key(Time::unix_ms)
     };
-    let last = latest("lastScheduleTime", &|job| job.meta().annotations.get(SCHEDULED)?.parse().ok());
+    let last = latest(cron.status.last_schedule_time, &|job| job.meta().annotations.get(SCHEDULED)?.parse().ok());
     let since = last.or(cron.meta().creation_timestamp);
     let times = Timetable::of(cron.spec()).map(|timetable| timetable.around(context.now, since));
     let (due, next) = times.as_ref().ok().copied().unwrap_or_default();
     let due = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms()));
     // The name shows that a time has its Job, even if a webhook has removed the Job's annotation or owner.
     let started = due.filter(|due| context.view.get(Kind::Job, &cron.key_of(&job_name(cron, *due))).is_some());
-    let reference = |job: &&Owner| {
+    let reference = |job: &&Job| {
         let meta = job.meta();
         json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": meta.namespace, "name": meta.name, "uid": meta.uid})
     };
     let status = json!({
         "active": active.iter().map(reference).collect::<Json>(),
         "lastScheduleTime": started.or(last),
-        "lastSuccessfulTime": latest("lastSuccessfulTime", &|job| time(&job.status()["completionTime"])),
+        "lastSuccessfulTime": latest(cron.status.last_successful_time, &|job| job.status.completion_time),
     });
     cron.set_status(status, plan);
     // Write the status first. A Job may be deleted only after the status has recorded its scheduled time.
     if !plan.writes.is_empty() || cron.is_deleted() {
         return;
     }
-    for (has_succeeded, limit) in [(true, "successfulJobsHistoryLimit"), (false, "failedJobsHistoryLimit")] {
+    for (has_succeeded, limit) in
+        [(true, cron.spec.successful_jobs_history_limit), (false, cron.spec.failed_jobs_history_limit)]
+    {
         let ended = jobs
             .iter()
             .rev()
-            .filter(|job| !job.is_deleted() && job::end(job.status()).is_some_and(|end| end.0 == has_succeeded));
-        ended.skip(at_most(int(&cron.spec()[limit]))).for_each(|job| plan.delete(&job.object));
+            .filter(|job| !job.is_deleted() && job::end(&job.status).is_some_and(|end| end.0 == has_succeeded));
+        ended.skip(at_most(limit)).for_each(|job| plan.delete(&job.object));
     }
     match times {
-        Ok(_) if cron.spec()["suspend"] == true => {}
+        Ok(_) if cron.spec.suspend => {}
         Ok(_) => {
             // The clock may jump, so plan again at least once a minute.
             plan.wake_at(context.now.plus_seconds(60));
@@ -150,17 +156,19 @@ pub(crate) fn plan(cron: &Owner, context: &Context, plan: &mut Plan) {
 }
 
 /// Starts the Job for the most recent scheduled time, if the spec allows it. Missed times before it get no Job.
-fn start(cron: &Owner, due: Time, active: &[&Owner], context: &Context, plan: &mut Plan) {
+fn start(cron: &CronJob, due: Time, active: &[&Job], context: &Context, plan: &mut Plan) {
     let spec = cron.spec();
-    if spec["startingDeadlineSeconds"].as_i64().is_some_and(|seconds| context.now.seconds - due.seconds > seconds) {
+    if cron.spec.starting_deadline_seconds.is_some_and(|seconds| context.now.seconds - due.seconds > seconds) {
         return plan.warning =
             Some(("MissSchedule", format!("the job of {due} is later than startingDeadlineSeconds allows")));
     }
-    match text(&spec["concurrencyPolicy"]) {
-        "Forbid" if !active.is_empty() => {
+    match cron.spec.concurrency_policy {
+        ConcurrencyPolicy::Forbid if !active.is_empty() => {
             return plan.events.push(("JobAlreadyActive", format!("the job of {due} waits for {}", active[0].name())));
         }
-        "Replace" => active.iter().filter(|job| !job.is_deleted()).for_each(|job| plan.delete(&job.object)),
+        ConcurrencyPolicy::Replace => {
+            active.iter().filter(|job| !job.is_deleted()).for_each(|job| plan.delete(&job.object))
+        }
         _ => {}
     }
     let name = job_name(cron, due);

@@ -17,7 +17,11 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     Context, ObjectRef, Plan, Propagation, Write,
-    owner::{Owner, at_most, created_ms, document, int, letters, name_with},
+    kinds::{
+        deployment::{Deployment, StrategyType},
+        replica_set::ReplicaSet,
+    },
+    owner::{at_most, created_ms, document, letters, name_with},
 };
 
 /// The label that tells the pods of different ReplicaSets apart.
@@ -43,11 +47,11 @@ enum NewSet {
     Missing(String),
 }
 
-pub(crate) fn plan(deployment: &Owner, context: &Context, plan: &mut Plan) {
+pub(crate) fn plan(deployment: &Deployment, context: &Context, plan: &mut Plan) {
     let Some(owned) = deployment.claim((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
-    let mut sets: Vec<Owner> = owned.into_iter().filter_map(Owner::of).collect();
+    let Some(mut sets) = ReplicaSet::read_all(owned, plan) else { return };
     sets.sort_by_key(|set| created_ms(&set.object));
-    let spec = deployment.spec();
+    let spec = &deployment.spec;
     let found = find_new(deployment, &sets, context);
     let new = match found {
         NewSet::Equal(index) | NewSet::Altered(index) => Some(index),
@@ -64,7 +68,7 @@ pub(crate) fn plan(deployment: &Owner, context: &Context, plan: &mut Plan) {
         )
     });
     let is_complete =
-        status::write(deployment, (&sets, new.zip(revision)), alteration.as_deref(), &limits, context, plan);
+        status::write(deployment, &sets, new.zip(revision), alteration.as_deref(), &limits, context, plan);
     // Warn only together with a new status, so that a Deployment at rest writes no events.
     if let Some(message) = alteration
         && !plan.writes.is_empty()
@@ -73,40 +77,40 @@ pub(crate) fn plan(deployment: &Owner, context: &Context, plan: &mut Plan) {
     }
     // The next step depends on the counts in the ReplicaSets' statuses. So wait until each status reflects the latest
     // spec of its ReplicaSet.
-    let is_seen = |set: &Owner| int(&set.status()["observedGeneration"]) >= set.meta().generation;
+    let is_seen = |set: &ReplicaSet| set.status.observed_generation >= set.meta().generation;
     if deployment.is_deleted() || !sets.iter().filter(|set| !set.is_deleted()).all(is_seen) {
         return;
     }
 
     let mut sizes: Vec<Size> = sets.iter().map(size).collect();
-    let (is_paused, recreates) = (spec["paused"] == true, spec["strategy"]["type"] == "Recreate");
-    let is_rescaled = |set: &Owner| {
+    let recreates = spec.strategy.r#type == StrategyType::Recreate;
+    let is_rescaled = |set: &ReplicaSet| {
         size(set).replicas > 0
             && set.meta().annotations.get(DESIRED).is_some_and(|was| *was != limits.replicas.to_string())
     };
-    if is_paused || sets.iter().any(is_rescaled) {
+    if spec.paused || sets.iter().any(is_rescaled) {
         scaling::rescale(&mut sizes, new, &limits, recreates);
     } else if recreates && old().any(|set| size(set).replicas > 0 || has_pods(set, context)) {
         sizes.iter_mut().enumerate().filter(|(index, _)| Some(*index) != new).for_each(|(_, size)| size.replicas = 0);
     } else if let Some(new) = new {
         scaling::roll(&mut sizes, new, &limits);
     } else if let NewSet::Missing(hash) = &found {
-        return create(deployment, hash, (next_revision, scaling::room(&sizes, 0, &limits)), &limits, plan);
+        return create(deployment, hash, next_revision, scaling::room(&sizes, 0, &limits), &limits, plan);
     }
     for (index, (set, size)) in sets.iter().zip(&sizes).enumerate() {
-        update(deployment, set, (size.replicas, revision.filter(|_| Some(index) == new)), &limits, plan);
+        update(deployment, set, size.replicas, revision.filter(|_| Some(index) == new), &limits, plan);
     }
-    if is_complete || is_paused {
-        delete_history(old().collect(), int(&spec["revisionHistoryLimit"]), plan);
+    if is_complete || spec.paused {
+        delete_history(old().collect(), spec.revision_history_limit, plan);
     }
 }
 
 /// Finds the new ReplicaSet by its template, or else by its name. Without the second way, a webhook that changes the
 /// template of each ReplicaSet would make the Deployment create ever more of them.
-fn find_new(deployment: &Owner, sets: &[Owner], context: &Context) -> NewSet {
-    let template = &deployment.spec()["template"];
+fn find_new(deployment: &Deployment, sets: &[ReplicaSet], context: &Context) -> NewSet {
+    let template = deployment.template();
     let wanted = without_hash(template);
-    if let Some(index) = sets.iter().position(|set| without_hash(&set.spec()["template"]) == wanted) {
+    if let Some(index) = sets.iter().position(|set| without_hash(set.template()) == wanted) {
         return NewSet::Equal(index);
     }
     // A ReplicaSet of another owner may already have the name.
@@ -123,7 +127,7 @@ fn find_new(deployment: &Owner, sets: &[Owner], context: &Context) -> NewSet {
     }
 }
 
-fn set_name(deployment: &Owner, hash: &str) -> String {
+fn set_name(deployment: &Deployment, hash: &str) -> String {
     name_with(deployment.name(), hash, 253)
 }
 
@@ -142,18 +146,18 @@ fn without_hash(template: &Json) -> Json {
 }
 
 /// The number in an annotation; 0 if there is none.
-fn number(set: &Owner, annotation: &str) -> i64 {
+fn number(set: &ReplicaSet, annotation: &str) -> i64 {
     set.meta().annotations.get(annotation).and_then(|text| text.parse::<i32>().ok()).map_or(0, i64::from)
 }
 
-fn size(set: &Owner) -> Size {
-    let replicas = int(&set.spec()["replicas"]);
+fn size(set: &ReplicaSet) -> Size {
+    let replicas = set.spec.replicas;
     // The status of a ReplicaSet still counts the pods that it is about to delete.
-    Size { replicas, available: int(&set.status()["availableReplicas"]).min(replicas), former_max: number(set, MAX) }
+    Size { replicas, available: set.status.available_replicas.min(replicas), former_max: number(set, MAX) }
 }
 
 /// Whether processes of a ReplicaSet may still run.
-fn has_pods(set: &Owner, context: &Context) -> bool {
+fn has_pods(set: &ReplicaSet, context: &Context) -> bool {
     set.children(context.view, Kind::Pod).iter().any(|pod| pod.as_pod().is_some_and(|pod| !pod.is_terminal()))
 }
 
@@ -163,7 +167,7 @@ fn note_size(annotations: &mut BTreeMap<String, String>, limits: &Limits) {
 }
 
 /// Gives the new ReplicaSet its revision, and the user's annotations such as the cause of the change.
-fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Owner, revision: i64) {
+fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Deployment, revision: i64) {
     let is_copied = |name: &str| !name.starts_with(OURS) && name != "kubectl.kubernetes.io/last-applied-configuration";
     annotations.extend(deployment.meta().annotations.clone().into_iter().filter(|(name, _)| is_copied(name)));
     if let Some(former) = annotations.insert(REVISION.to_owned(), revision.to_string())
@@ -175,7 +179,7 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Owner,
     }
 }
 
-fn create(deployment: &Owner, hash: &str, (revision, replicas): (i64, i64), limits: &Limits, plan: &mut Plan) {
+fn create(deployment: &Deployment, hash: &str, revision: i64, replicas: i64, limits: &Limits, plan: &mut Plan) {
     let spec = deployment.spec();
     let mut template = spec["template"].clone();
     let mut selector = spec["selector"].clone();
@@ -202,14 +206,21 @@ fn create(deployment: &Owner, hash: &str, (revision, replicas): (i64, i64), limi
 
 /// Plans to write the replicas, annotations and `minReadySeconds` of a ReplicaSet, if they have changed. `revision` is
 /// given only for the new ReplicaSet.
-fn update(deployment: &Owner, set: &Owner, (replicas, revision): (i64, Option<i64>), limits: &Limits, plan: &mut Plan) {
+fn update(
+    deployment: &Deployment,
+    set: &ReplicaSet,
+    replicas: i64,
+    revision: Option<i64>,
+    limits: &Limits,
+    plan: &mut Plan,
+) {
     let (mut meta, before) = (set.meta().clone(), size(set).replicas);
     if replicas != before || replicas > 0 {
         note_size(&mut meta.annotations, limits);
     }
     revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
-    let min_ready_s = &if revision.is_some() { deployment } else { set }.spec()["minReadySeconds"];
-    if replicas == before && meta == *set.meta() && *min_ready_s == set.spec()["minReadySeconds"] {
+    let min_ready_s = if revision.is_some() { deployment.spec.min_ready_seconds } else { set.spec.min_ready_seconds };
+    if replicas == before && meta == *set.meta() && min_ready_s == set.spec.min_ready_seconds {
         return;
     }
     if replicas != before {
@@ -217,16 +228,17 @@ fn update(deployment: &Owner, set: &Owner, (replicas, revision): (i64, Option<i6
         plan.events.push(("ScalingReplicaSet", message));
     }
     let mut json = set.json.clone();
-    (json["spec"]["replicas"], json["spec"]["minReadySeconds"]) = (replicas.into(), min_ready_s.clone());
+    json["spec"]["replicas"] = replicas.into();
+    json["spec"]["minReadySeconds"] = min_ready_s.into();
     plan.writes.push(Write::Update(document(Kind::ReplicaSet, meta, json)));
 }
 
 /// Keeps the `limit` newest of the old ReplicaSets, and deletes the others if they have no replicas.
-fn delete_history(mut old: Vec<&Owner>, limit: i64, plan: &mut Plan) {
+fn delete_history(mut old: Vec<&ReplicaSet>, limit: i64, plan: &mut Plan) {
     old.retain(|set| !set.is_deleted());
     old.sort_by_key(|set| number(set, REVISION));
     for set in &old[..old.len().saturating_sub(at_most(limit))] {
-        if size(set).replicas == 0 && int(&set.status()["replicas"]) == 0 {
+        if size(set).replicas == 0 && set.status.replicas == 0 {
             plan.writes.push(Write::Delete(ObjectRef::unchanged(&set.object), Propagation::Background));
         }
     }

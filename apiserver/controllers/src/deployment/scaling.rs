@@ -2,9 +2,7 @@
 
 use std::cmp::Reverse;
 
-use serde_json::Value as Json;
-
-use crate::owner::{int, share};
+use crate::kinds::deployment::Spec;
 
 /// The bounds within which a Deployment keeps its pods.
 pub(super) struct Limits {
@@ -16,16 +14,13 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    pub fn of(spec: &Json) -> Limits {
-        let (replicas, rolling) = (int(&spec["replicas"]), &spec["strategy"]["rollingUpdate"]);
-        let surge = share(&rolling["maxSurge"], replicas, true);
+    pub fn of(spec: &Spec) -> Limits {
+        let replicas = spec.replicas;
+        let Some(rolling) = &spec.strategy.rolling_update else { return Limits { replicas, surge: 0, unavailable: 0 } };
+        let surge = rolling.max_surge.rounded_up(replicas);
         // If `maxSurge` and `maxUnavailable` were both rounded to 0, a rolling update could not begin.
-        let least = i64::from(surge == 0 && !rolling.is_null());
-        Limits {
-            replicas,
-            surge,
-            unavailable: share(&rolling["maxUnavailable"], replicas, false).max(least).min(replicas),
-        }
+        let least = i64::from(surge == 0);
+        Limits { replicas, surge, unavailable: rolling.max_unavailable.rounded_down(replicas).max(least).min(replicas) }
     }
 
     pub fn max(&self) -> i64 {

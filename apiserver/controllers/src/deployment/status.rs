@@ -2,13 +2,17 @@
 
 use minipod_kube_schema::text;
 use minipod_proto::Kind;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use super::{REVISION, scaling::Limits};
 use crate::{
     Context, Plan, Write,
     conditions::Conditions,
-    owner::{Owner, document, int, is_same, time},
+    kinds::{
+        deployment::{Deployment, Status},
+        replica_set::ReplicaSet,
+    },
+    owner::{document, is_same, time},
 };
 
 const PROGRESSING: &str = "Progressing";
@@ -22,24 +26,34 @@ pub(super) const TEMPLATE_CHANGED: &str = "TemplateChanged";
 /// has the new ReplicaSet's index in `sets`, and its revision. `alteration` is the message for a new ReplicaSet whose
 /// template differs from the Deployment's.
 pub(super) fn write(
-    deployment: &Owner,
-    (sets, new): (&[Owner], Option<(usize, i64)>),
+    deployment: &Deployment,
+    sets: &[ReplicaSet],
+    new: Option<(usize, i64)>,
     alteration: Option<&str>,
     limits: &Limits,
     context: &Context,
     plan: &mut Plan,
 ) -> bool {
-    let sum = |part: &str, field: &str| sets.iter().map(|set| int(&set.json[part][field])).sum::<i64>();
-    let (all, available) = (sum("status", "replicas"), sum("status", "availableReplicas"));
-    let updated = new.map_or(0, |(new, _)| int(&sets[new].status()["replicas"]));
+    let all: i64 = sets.iter().map(|set| set.status.replicas).sum();
+    let wanted: i64 = sets.iter().map(|set| set.spec.replicas).sum();
+    let ready: i64 = sets.iter().map(|set| set.status.ready_replicas).sum();
+    let available: i64 = sets.iter().map(|set| set.status.available_replicas).sum();
+    let updated = new.map_or(0, |(new, _)| sets[new].status.replicas);
+    let counts = Status {
+        observed_generation: deployment.meta().generation,
+        replicas: all,
+        updated_replicas: updated,
+        ready_replicas: ready,
+        available_replicas: available,
+    };
     let is_complete = new.is_some() && [all, updated, available].iter().all(|count| *count == limits.replicas);
     let mut status = json!({
         "observedGeneration": deployment.meta().generation,
         "replicas": all,
         "updatedReplicas": updated,
-        "readyReplicas": sum("status", "readyReplicas"),
+        "readyReplicas": ready,
         "availableReplicas": available,
-        "unavailableReplicas": (sum("spec", "replicas") - available).max(0),
+        "unavailableReplicas": (wanted - available).max(0),
     });
 
     let mut conditions = Conditions::of(deployment.status(), context.now, Some("lastUpdateTime"));
@@ -52,10 +66,17 @@ pub(super) fn write(
     meta.annotations.extend(new.map(|(_, revision)| (REVISION.to_owned(), revision.to_string())));
     let has_new_revision = meta != *deployment.meta();
     let name = new.map_or("the new replica set".to_owned(), |(new, _)| format!("replica set {}", sets[new].name()));
-    let has_new_template = new.is_none() && deployment.status()["observedGeneration"] != status["observedGeneration"];
-    let has_moved = has_new_revision || has_new_template || has_progressed(deployment.status(), &status);
+    let has_new_template = new.is_none() && deployment.status.observed_generation != counts.observed_generation;
+    let has_moved = has_new_revision || has_new_template || has_progressed(&deployment.status, &counts);
     let is_only_scaled = new.is_some() && all == updated && !has_new_revision;
-    note_progress(deployment, &name, (is_complete, has_moved, is_only_scaled), &mut conditions, context, plan);
+    note_progress(
+        deployment,
+        &name,
+        Progress { is_complete, has_moved, is_only_scaled },
+        &mut conditions,
+        context,
+        plan,
+    );
 
     let failures = sets.iter().rev().map(|set| Conditions::of(set.status(), context.now, None));
     let failure =
@@ -76,27 +97,37 @@ pub(super) fn write(
     is_complete
 }
 
-fn has_progressed(before: &Json, after: &Json) -> bool {
-    let old_pods = |status: &Json| int(&status["replicas"]) - int(&status["updatedReplicas"]);
-    let has_grown = |field: &&str| int(&after[field]) > int(&before[field]);
+fn has_progressed(before: &Status, after: &Status) -> bool {
+    let old_pods = |status: &Status| status.replicas - status.updated_replicas;
     old_pods(after) < old_pods(before)
-        || ["updatedReplicas", "readyReplicas", "availableReplicas"].iter().any(has_grown)
+        || after.updated_replicas > before.updated_replicas
+        || after.ready_replicas > before.ready_replicas
+        || after.available_replicas > before.available_replicas
+}
+
+/// The state of a rollout.
+#[derive(Clone, Copy)]
+struct Progress {
+    is_complete: bool,
+    has_moved: bool,
+    is_only_scaled: bool,
 }
 
 /// Sets the condition `Progressing`. Its `lastUpdateTime` is the time of the last progress.
 fn note_progress(
-    deployment: &Owner,
+    deployment: &Deployment,
     set: &str,
-    (is_complete, has_moved, is_only_scaled): (bool, bool, bool),
+    progress: Progress,
     conditions: &mut Conditions,
     context: &Context,
     plan: &mut Plan,
 ) {
-    let deadline_s = int(&deployment.spec()["progressDeadlineSeconds"]);
+    let Progress { is_complete, has_moved, is_only_scaled } = progress;
+    let deadline_s = deployment.spec.progress_deadline_seconds;
     let reason = conditions.reason(PROGRESSING).to_owned();
     if deadline_s == i64::from(i32::MAX) {
         return conditions.remove(PROGRESSING);
-    } else if deployment.spec()["paused"] == true {
+    } else if deployment.spec.paused {
         if reason != TIMED_OUT {
             conditions.set(PROGRESSING, "Unknown", PAUSED, "the deployment is paused");
         }

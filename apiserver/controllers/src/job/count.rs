@@ -10,21 +10,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind, Phase, Resource,
     v1::{Object, Pod},
 };
 use serde_json::{Value as Json, json};
 
-use super::{
-    FAILURE, SUCCESS, indexes,
-    verdict::{self, Action},
-};
+use super::{FAILURE, SUCCESS, indexes, verdict};
 use crate::{
     Change, Context, Plan, SharedObject,
     conditions::Conditions,
-    owner::{Owner, count, int},
+    kinds::job::{Action, Job, PodReplacementPolicy},
+    owner::count,
     pods,
 };
 
@@ -44,10 +41,10 @@ pub(super) struct Counter<'a> {
 
 impl<'a> Counter<'a> {
     /// Reads the stored counter, and counts the listed pods that have lost the finalizer.
-    fn of(status: &'a Json, field: &str, tracked: &BTreeSet<&str>) -> Counter<'a> {
-        let all = elements(&status["uncountedTerminatedPods"][field]).iter().map(text);
+    fn of(counted: i64, uncounted: &'a [String], tracked: &BTreeSet<&str>) -> Counter<'a> {
+        let all = uncounted.iter().map(String::as_str);
         let (listed, free): (BTreeSet<&str>, BTreeSet<&str>) = all.partition(|uid| tracked.contains(uid));
-        Counter { counted: int(&status[field]) + count(free), listed }
+        Counter { counted: counted + count(free), listed }
     }
 
     pub fn total(&self) -> i64 {
@@ -83,37 +80,38 @@ pub(super) fn annotation(pod: &Pod, name: &str) -> Option<i64> {
 }
 
 /// Whether a pod that is being deleted must stop before it counts as failed and is replaced.
-pub(super) fn waits_for_stop(job: &Owner) -> bool {
-    job.spec()["podReplacementPolicy"] == "Failed"
+pub(super) fn waits_for_stop(job: &Job) -> bool {
+    job.spec.pod_replacement_policy == PodReplacementPolicy::Failed
 }
 
 impl<'a> Tally<'a> {
     /// Counts the pods, and plans to remove the finalizer from each pod whose result is stored in the Job's status.
     pub fn of(
-        job: &'a Owner,
+        job: &'a Job,
         owned: &'a [SharedObject],
         conditions: &Conditions,
         context: &Context,
         plan: &mut Plan,
     ) -> Self {
-        let (spec, status) = (job.spec(), job.status());
+        let spec = &job.spec;
+        let status = &job.status;
         let tracked: BTreeSet<&str> = owned.iter().filter(|pod| is_tracked(pod)).map(|pod| &*pod.meta().uid).collect();
-        let stored = |field: &str| indexes::parse(text(&status[field]), int(&spec["completions"]));
-        let (stored_completed, stored_failed) = (stored("completedIndexes"), stored("failedIndexes"));
+        let stored_completed = indexes::parse(&status.completed_indexes, spec.index_count());
+        let stored_failed = indexes::parse(&status.failed_indexes, spec.index_count());
         let mut tally = Tally {
             active: pods::pods(owned).filter(|(_, pod)| pods::is_active(pod)).collect(),
             terminating: count(pods::pods(owned).filter(|(_, pod)| pod.is_terminating() && !pod.is_terminal())),
-            succeeded: Counter::of(status, "succeeded", &tracked),
-            failed: Counter::of(status, "failed", &tracked),
-            is_indexed: spec["completionMode"] == "Indexed",
-            has_limit_per_index: !spec["backoffLimitPerIndex"].is_null(),
+            succeeded: Counter::of(status.succeeded, &status.uncounted_terminated_pods.succeeded, &tracked),
+            failed: Counter::of(status.failed, &status.uncounted_terminated_pods.failed, &tracked),
+            is_indexed: spec.is_indexed(),
+            has_limit_per_index: spec.backoff_limit_per_index.is_some(),
             completed_indexes: stored_completed.clone(),
             failed_indexes: stored_failed.clone(),
             is_tracking: !tracked.is_empty(),
             ..Tally::default()
         };
         let (has_succeeded, has_failed) = (conditions.is_true(SUCCESS.0), conditions.is_true(FAILURE.0));
-        let index_of = |pod: &Pod| annotation(pod, INDEX).filter(|index| *index < int(&spec["completions"]));
+        let index_of = |pod: &Pod| annotation(pod, INDEX).filter(|index| *index < spec.index_count());
         let mut newest: BTreeMap<Option<i64>, i64> = BTreeMap::new();
         for (object, pod) in pods::pods(owned) {
             let known = newest.entry(index_of(pod)).or_default();
@@ -153,17 +151,17 @@ impl<'a> Tally<'a> {
 
     /// Applies the Job's `podFailurePolicy` and `backoffLimitPerIndex` to a failed pod. Returns true if the policy
     /// ignores the failure.
-    fn note_failure(&mut self, job: &Owner, pod: &Pod, index: Option<i64>, context: &Context) -> bool {
+    fn note_failure(&mut self, job: &Job, pod: &Pod, index: Option<i64>, context: &Context) -> bool {
         let complete = context.view.get(Kind::Pod, &pod.key());
         let complete = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod);
-        let (action, message) = verdict::action(&job.spec()["podFailurePolicy"], complete);
+        let (action, message) = verdict::action(&job.spec.pod_failure_policy, complete);
         if action == Action::FailJob {
             self.fatal.get_or_insert(message);
         }
-        if let Some(index) = index.filter(|_| self.has_limit_per_index) {
+        if let Some((index, limit)) = index.zip(job.spec.backoff_limit_per_index) {
             let failures = annotation(pod, INDEX_FAILURES).unwrap_or(0) + i64::from(action != Action::Ignore);
             self.index_failures.entry(index).and_modify(|known| *known = failures.max(*known)).or_insert(failures);
-            if action == Action::FailIndex || failures > int(&job.spec()["backoffLimitPerIndex"]) {
+            if action == Action::FailIndex || failures > limit {
                 self.failed_indexes.insert(index);
             }
         }

@@ -10,14 +10,15 @@ mod verdict;
 pub(crate) use count::INDEX;
 pub use count::TRACKING;
 use count::Tally;
-use minipod_kube_schema::{elements, text};
+use minipod_kube_schema::text;
 use minipod_proto::{Kind, v1::Time};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use crate::{
     Change, Context, ObjectRef, Plan, Propagation, SharedObject, Write,
     conditions::Conditions,
-    owner::{Owner, count, time},
+    kinds::job::{Condition, Job, Status},
+    owner::count,
     pods::{self, is_ready},
 };
 
@@ -27,25 +28,25 @@ const SUCCESS: (&str, &str) = ("SuccessCriteriaMet", "Complete");
 const FAILURE: (&str, &str) = ("FailureTarget", "Failed");
 
 /// Whether a Job has succeeded, and when it ended. `None` if it has not ended yet.
-pub(crate) fn end(status: &Json) -> Option<(bool, Time)> {
-    let is_final = |one: &&Json| (one["type"] == SUCCESS.1 || one["type"] == FAILURE.1) && one["status"] == "True";
-    let last = elements(&status["conditions"]).iter().find(is_final)?;
-    Some((last["type"] == SUCCESS.1, time(&last["lastTransitionTime"]).unwrap_or_default()))
+pub(crate) fn end(status: &Status) -> Option<(bool, Time)> {
+    let is_final = |one: &&Condition| (one.r#type == SUCCESS.1 || one.r#type == FAILURE.1) && one.status == "True";
+    let last = status.conditions.iter().find(is_final)?;
+    Some((last.r#type == SUCCESS.1, last.last_transition_time.unwrap_or_default()))
 }
 
-pub(crate) fn plan(job: &Owner, context: &Context, plan: &mut Plan) {
-    if let Some((_, ended)) = end(job.status()) {
+pub(crate) fn plan(job: &Job, context: &Context, plan: &mut Plan) {
+    if let Some((_, ended)) = end(&job.status) {
         return clean_up(job, ended, context, plan);
     }
-    if !matches!(text(&job.spec()["managedBy"]), "" | "kubernetes.io/job-controller") {
+    if !matches!(job.spec.managed_by.as_str(), "" | "kubernetes.io/job-controller") {
         return;
     }
     let Some(owned) = job.claim((context.view, Kind::Pod), |_| true, plan) else { return };
     let mut conditions = Conditions::of(job.status(), context.now, Some("lastProbeTime"));
     let tally = Tally::of(job, &owned, &conditions, context, plan);
-    let is_suspended = job.spec()["suspend"] == true;
+    let is_suspended = job.spec.suspend;
     let is_resumed = !is_suspended && conditions.is_true("Suspended");
-    let start = time(&job.status()["startTime"]).filter(|_| !is_resumed).or((!is_suspended).then_some(context.now));
+    let start = job.status.start_time.filter(|_| !is_resumed).or((!is_suspended).then_some(context.now));
 
     if !conditions.is_true(SUCCESS.0) && !conditions.is_true(FAILURE.0) {
         if let Some((kind, reason, message)) =
@@ -89,11 +90,11 @@ fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, pl
 }
 
 /// Removes the finalizer from the pods of an ended Job, and deletes the Job after its `ttlSecondsAfterFinished`.
-fn clean_up(job: &Owner, ended: Time, context: &Context, plan: &mut Plan) {
+fn clean_up(job: &Job, ended: Time, context: &Context, plan: &mut Plan) {
     for pod in job.children(context.view, Kind::Pod).iter().filter(|pod| count::is_tracked(pod)) {
         plan.change(pod, Change::RemoveFinalizer(TRACKING));
     }
-    match job.spec()["ttlSecondsAfterFinished"].as_i64().map(|seconds| ended.plus_seconds(seconds)) {
+    match job.spec.ttl_seconds_after_finished.map(|seconds| ended.plus_seconds(seconds)) {
         Some(due) if !context.is_past(due) => plan.wake_at(due),
         Some(_) if !job.is_deleted() => {
             plan.writes.push(Write::Delete(ObjectRef::unchanged(&job.object), Propagation::Foreground));

@@ -10,7 +10,8 @@ use minipod_proto::{
 use super::count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, waits_for_stop};
 use crate::{
     Change, Context, Plan, SharedObject,
-    owner::{Owner, at_most, count, created_ms, int, letters, name_with},
+    kinds::job::Job,
+    owner::{at_most, count, created_ms, letters, name_with},
     pods::{self, BURST},
 };
 
@@ -18,11 +19,11 @@ use crate::{
 const PAUSE_S: (i64, i64) = (10, 600);
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
-pub(super) fn adjust(job: &Owner, owned: &[SharedObject], tally: &Tally, context: &Context, plan: &mut Plan) {
-    let spec = job.spec();
-    let (parallelism, active) =
-        (if spec["suspend"] == true { 0 } else { int(&spec["parallelism"]) }, count(&tally.active));
-    let wanted = parallelism.min(match spec["completions"].as_i64() {
+pub(super) fn adjust(job: &Job, owned: &[SharedObject], tally: &Tally, context: &Context, plan: &mut Plan) {
+    let spec = &job.spec;
+    let parallelism = if spec.suspend { 0 } else { spec.parallelism };
+    let active = count(&tally.active);
+    let wanted = parallelism.min(match spec.completions {
         Some(completions) => completions - tally.successes(),
         // Without `completions`, the pods share a work queue. The first success means that the queue is empty.
         None if tally.successes() > 0 => active,
@@ -35,9 +36,12 @@ pub(super) fn adjust(job: &Owner, owned: &[SharedObject], tally: &Tally, context
         return plan.delete_pods(surplus, "the job needs fewer pods");
     }
     let room = at_most(wanted - active - if waits_for_stop(job) { tally.terminating } else { 0 }).min(BURST);
-    let Some(mut model) = pods::from_template(job, &spec["template"]).filter(|_| room > 0) else { return };
+    if room == 0 {
+        return;
+    }
+    let Some(mut model) = pods::from_template(job, job.template(), plan) else { return };
     model.meta_mut().finalizers.push(TRACKING.to_owned());
-    let has_limit_per_index = !spec["backoffLimitPerIndex"].is_null();
+    let has_limit_per_index = spec.backoff_limit_per_index.is_some();
     if !has_limit_per_index && pauses(failures_in_a_row(owned, context), context, plan) {
         return;
     }
@@ -50,7 +54,7 @@ pub(super) fn adjust(job: &Owner, owned: &[SharedObject], tally: &Tally, context
         (first..i64::MAX).map(move |serial| name_with(job.name(), &end(serial), 63)).filter(is_free)
     };
     let mut new = Vec::new();
-    if spec["completionMode"] != "Indexed" {
+    if !spec.is_indexed() {
         new.extend(names(None, tally.successes() + tally.failed.total()).take(room).map(|name| named(&model, name)));
     } else {
         let occupies = |pod: &Pod| !pod.is_terminal() && (!pod.is_terminating() || waits_for_stop(job));
@@ -65,7 +69,7 @@ pub(super) fn adjust(job: &Owner, owned: &[SharedObject], tally: &Tally, context
         let is_open = |index: &i64| {
             [&busy, &tally.completed_indexes, &tally.failed_indexes].iter().all(|set| !set.contains(index))
         };
-        for index in (0..int(&spec["completions"])).filter(is_open).take(room) {
+        for index in (0..spec.index_count()).filter(is_open).take(room) {
             let failures = tally.index_failures.get(&index).copied().unwrap_or(0);
             if !pauses(last_ends.get(&Some(index)).map(|pod| (failures, ended(pod, context))), context, plan) {
                 let pod = names(Some(index), 0).next().map(|name| named(&model, name));
@@ -77,12 +81,12 @@ pub(super) fn adjust(job: &Owner, owned: &[SharedObject], tally: &Tally, context
 }
 
 /// The active pods to delete: those with an invalid or duplicate index, and those beyond the `wanted` number.
-fn surplus<'a>(job: &Owner, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
+fn surplus<'a>(job: &Job, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
     let (mut active, mut seen) = (tally.active.clone(), BTreeSet::new());
     pods::sort_for_deletion(&mut active);
     let mut is_right = |pod: &Pod| {
-        job.spec()["completionMode"] != "Indexed"
-            || annotation(pod, INDEX).is_some_and(|index| index < int(&job.spec()["completions"]) && seen.insert(index))
+        !job.spec.is_indexed()
+            || annotation(pod, INDEX).is_some_and(|index| index < job.spec.index_count() && seen.insert(index))
     };
     let (right, wrong): (Vec<_>, Vec<_>) = active.into_iter().rev().partition(|(_, pod)| is_right(pod));
     wrong.into_iter().chain(right.into_iter().skip(at_most(wanted))).map(|(pod, _)| pod).take(BURST).collect()
@@ -123,7 +127,7 @@ fn named(model: &Pod, name: String) -> Pod {
     pod
 }
 
-fn with_index(mut pod: Pod, job: &Owner, index: i64, failures: Option<i64>) -> Pod {
+fn with_index(mut pod: Pod, job: &Job, index: i64, failures: Option<i64>) -> Pod {
     let meta = pod.meta_mut();
     meta.labels.insert(INDEX.to_owned(), index.to_string());
     meta.annotations.insert(INDEX.to_owned(), index.to_string());

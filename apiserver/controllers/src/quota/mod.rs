@@ -175,9 +175,8 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
     }
     let (mut json, name) = (quota.to_json(), &quota.meta().name);
     let (mut status, spec) = (json["status"].take(), &json["spec"]);
-    if let Some(missing) =
-        new.as_pod().filter(|_| old.is_none() && is_in_scope(new, spec)).and_then(|pod| unstated(pod, spec))
-    {
+    let enters_scope = is_in_scope(new, spec) && old.is_none_or(|old| !is_in_scope(old, spec));
+    if let Some(missing) = new.as_pod().filter(|_| enters_scope).and_then(|pod| unstated(pod, spec)) {
         return Err(format!("failed quota: {name}: {missing}"));
     }
     let (before, mut more) = (old.map(|old| usage(old, spec)).unwrap_or_default(), usage(new, spec));

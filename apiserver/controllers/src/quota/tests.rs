@@ -81,3 +81,16 @@ fn affinity_to_other_namespaces_counts_once_the_quota_is_written() {
         }
     }
 }
+
+#[test]
+fn an_update_is_charged_when_it_moves_a_pod_into_the_scope() {
+    let old = object(Kind::Pod, "{containers: [{name: c}]}");
+    let new = object(Kind::Pod, "{containers: [{name: c}], activeDeadlineSeconds: 5}");
+    let cluster = Cluster::default();
+    for (hard, want) in [("pods: '0'", "exceeded quota: a: pods"), ("cpu: '1'", "failed quota: a: container c")] {
+        let quota = object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}, scopes: [Terminating]}}"));
+        let charged = |old, new| charge(&quota, (Some(old), new), cluster.context().view);
+        assert!(charged(&old, &new).is_err_and(|why| why.starts_with(want)), "{hard}");
+        assert_eq!(charged(&new, &new), Ok(None), "{hard}");
+    }
+}

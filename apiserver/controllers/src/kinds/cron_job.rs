@@ -1,0 +1,36 @@
+//! The fields of a CronJob that the controllers read.
+
+use minipod_proto::v1::Time;
+use serde::Deserialize;
+
+use crate::workload::{Workload, lenient_time};
+
+pub(crate) type CronJob = Workload<Spec, Status>;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Spec {
+    pub suspend: bool,
+    pub starting_deadline_seconds: Option<i64>,
+    pub concurrency_policy: ConcurrencyPolicy,
+    pub successful_jobs_history_limit: i64,
+    pub failed_jobs_history_limit: i64,
+}
+
+#[derive(Clone, Copy, Default, Deserialize, PartialEq)]
+pub(crate) enum ConcurrencyPolicy {
+    Forbid,
+    Replace,
+    #[default]
+    #[serde(other)]
+    Allow,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Status {
+    #[serde(deserialize_with = "lenient_time")]
+    pub last_schedule_time: Option<Time>,
+    #[serde(deserialize_with = "lenient_time")]
+    pub last_successful_time: Option<Time>,
+}

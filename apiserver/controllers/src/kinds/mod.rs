@@ -1,0 +1,9 @@
+//! The types of the workloads. An enum takes a word that it does not know for its default.
+
+pub(crate) mod autoscaler;
+pub(crate) mod cron_job;
+pub(crate) mod daemon_set;
+pub(crate) mod deployment;
+pub(crate) mod job;
+pub(crate) mod replica_set;
+pub(crate) mod stateful_set;
