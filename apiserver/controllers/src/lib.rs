@@ -92,7 +92,7 @@ fn next_step(task: &Task, context: &Context) -> Plan {
         Kind::DaemonSet => control(daemon_set::plan, owner, context, &mut plan),
         Kind::Job => control(job::plan, owner, context, &mut plan),
         Kind::CronJob => control(cron_job::plan, owner, context, &mut plan),
-        Kind::ResourceQuota => quota::plan(&owner, context, &mut plan),
+        Kind::ResourceQuota => control(quota::plan, owner, context, &mut plan),
         _ => {}
     }
     plan

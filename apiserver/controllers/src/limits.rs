@@ -1,20 +1,33 @@
 //! Applies the LimitRanges of a namespace to a new pod or claim: first their defaults, then their bounds.
 
-use std::collections::BTreeMap;
-
-use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     quantity::Quantity,
     resources,
     v1::{Object, ResourceRequirements},
 };
-use serde_json::Value as Json;
 
-use crate::{SharedObject, sums::saturated};
+use crate::{
+    SharedObject,
+    kinds::limit_range::{Amounts, Item, LimitType, Spec},
+    sums::saturated,
+    workload::parse,
+};
 
-/// The amounts in a field of a LimitRange's item, by resource.
-fn amounts<'a>(item: &'a Json, field: &str) -> impl Iterator<Item = (&'a String, &'a str)> {
-    item[field].as_object().into_iter().flatten().map(|(resource, amount)| (resource, text(amount)))
+/// The items of all ranges, each with the name of its range.
+fn items(ranges: &[SharedObject]) -> Result<Vec<(&str, Item)>, String> {
+    let mut items = Vec::new();
+    for range in ranges {
+        let spec: Spec = parse(range, "spec", &range.to_json())?;
+        items.extend(spec.limits.into_iter().map(|item| (range.meta().name.as_str(), item)));
+    }
+    Ok(items)
+}
+
+/// Adds the amounts that are missing. The first source with a resource wins.
+fn fill(amounts: &mut Amounts, sources: &[&Amounts]) {
+    for (resource, amount) in sources.iter().copied().flatten() {
+        amounts.entry(resource.clone()).or_insert_with(|| amount.clone());
+    }
 }
 
 /// Fills in the default requests and limits from `ranges`, and checks the bounds. The API's own defaults must already
@@ -23,27 +36,19 @@ fn amounts<'a>(item: &'a Json, field: &str) -> impl Iterator<Item = (&'a String,
 /// # Errors
 /// The message for the user when an amount is out of bounds.
 pub fn apply(object: &mut Object, ranges: &[SharedObject]) -> Result<(), String> {
-    let ranges: Vec<Json> = ranges.iter().map(|range| range.to_json()).collect();
-    let items =
-        || ranges.iter().flat_map(|range| elements(&range["spec"]["limits"]).iter().map(move |item| (range, item)));
+    let items = items(ranges)?;
     if let Some(spec) = object.as_pod_mut().map(|pod| pod.spec_mut()) {
         for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
             let given = container.resources.get_or_insert_default();
-            for (_, item) in items().filter(|(_, item)| item["type"] == "Container") {
-                let fill = |map: &mut BTreeMap<String, String>, fields: &[&str]| {
-                    for (resource, amount) in fields.iter().flat_map(|field| amounts(item, field)) {
-                        map.entry(resource.clone()).or_insert_with(|| amount.to_owned());
-                    }
-                };
-                fill(&mut given.limits, &["default", "max"]);
-                fill(&mut given.requests, &["defaultRequest", "default", "max", "min"]);
+            for (_, item) in items.iter().filter(|(_, item)| item.r#type == LimitType::Container) {
+                fill(&mut given.limits, &[&item.default, &item.max]);
+                fill(&mut given.requests, &[&item.default_request, &item.default, &item.max, &item.min]);
             }
         }
     }
-    for (range, item) in items() {
-        for (subject, given) in subjects(object, text(&item["type"])) {
-            check(item, None, &given)
-                .map_err(|why| format!("{subject}: {why} (LimitRange {})", text(&range["metadata"]["name"])))?;
+    for (range, item) in &items {
+        for (subject, given) in subjects(object, item.r#type) {
+            check(item, None, &given).map_err(|why| format!("{subject}: {why} (LimitRange {range})"))?;
         }
     }
     Ok(())
@@ -55,14 +60,11 @@ pub fn apply(object: &mut Object, ranges: &[SharedObject]) -> Result<(), String>
 /// # Errors
 /// The message for the user when a changed amount is out of bounds.
 pub fn check_update(old: &Object, new: &Object, ranges: &[SharedObject]) -> Result<(), String> {
-    for range in ranges {
-        for item in elements(&range.to_json()["spec"]["limits"]) {
-            let before = subjects(old, text(&item["type"]));
-            for (subject, given) in subjects(new, text(&item["type"])) {
-                let before = before.iter().find(|(name, _)| *name == subject).map(|(_, before)| before);
-                check(item, before, &given)
-                    .map_err(|why| format!("{subject}: {why} (LimitRange {})", range.meta().name))?;
-            }
+    for (range, item) in items(ranges)? {
+        let before = subjects(old, item.r#type);
+        for (subject, given) in subjects(new, item.r#type) {
+            let before = before.iter().find(|(name, _)| *name == subject).map(|(_, before)| before);
+            check(&item, before, &given).map_err(|why| format!("{subject}: {why} (LimitRange {range})"))?;
         }
     }
     Ok(())
@@ -70,18 +72,18 @@ pub fn check_update(old: &Object, new: &Object, ranges: &[SharedObject]) -> Resu
 
 /// The parts of an object to which a LimitRange item of type `kind` applies. Each has its name for messages, and its
 /// requests and limits.
-fn subjects(object: &Object, kind: &str) -> Vec<(String, ResourceRequirements)> {
+fn subjects(object: &Object, kind: LimitType) -> Vec<(String, ResourceRequirements)> {
     match (kind, object.as_pod().map(|pod| pod.spec()), object.as_claim()) {
-        ("Container", Some(spec), _) => spec
+        (LimitType::Container, Some(spec), _) => spec
             .all_containers()
             .map(|it| (format!("container {}", it.name), it.resources.clone().unwrap_or_default()))
             .collect(),
-        ("Pod", Some(spec), _) => {
+        (LimitType::Pod, Some(spec), _) => {
             let [requests, limits] =
                 [resources::pod_requests, resources::pod_limits].map(|sum| saturated(spec, sum).to_map());
             vec![("the pod".to_owned(), ResourceRequirements { requests, limits })]
         }
-        ("PersistentVolumeClaim", _, Some(claim)) => {
+        (LimitType::PersistentVolumeClaim, _, Some(claim)) => {
             let requests = claim.spec.as_ref().and_then(|spec| spec.resources.clone()).unwrap_or_default().requests;
             vec![("the claim".to_owned(), ResourceRequirements { limits: requests.clone(), requests })]
         }
@@ -89,16 +91,23 @@ fn subjects(object: &Object, kind: &str) -> Vec<(String, ResourceRequirements)> 
     }
 }
 
-fn check(item: &Json, before: Option<&ResourceRequirements>, given: &ResourceRequirements) -> Result<(), String> {
-    let of = |map: &BTreeMap<String, String>, resource: &String| {
-        map.get(resource).and_then(|text| text.parse::<Quantity>().ok())
-    };
+#[derive(Clone, Copy)]
+enum Bound {
+    Min,
+    Max,
+    MaxLimitRequestRatio,
+}
+
+fn check(item: &Item, before: Option<&ResourceRequirements>, given: &ResourceRequirements) -> Result<(), String> {
+    let of = |map: &Amounts, resource: &String| map.get(resource).and_then(|text| text.parse::<Quantity>().ok());
     let shown = |amount: Option<Quantity>| amount.map_or("none".to_owned(), |amount| amount.to_string());
     // A claim has no limit: its request counts against the maximum.
-    let upper = if item["type"] == "PersistentVolumeClaim" { "requests" } else { "limits" };
-    for field in ["min", "max", "maxLimitRequestRatio"] {
+    let upper = if item.r#type == LimitType::PersistentVolumeClaim { "requests" } else { "limits" };
+    for (field, amounts) in
+        [(Bound::Min, &item.min), (Bound::Max, &item.max), (Bound::MaxLimitRequestRatio, &item.max_limit_request_ratio)]
+    {
         for (resource, bound) in
-            amounts(item, field).filter_map(|(name, bound)| Some((name, bound.parse::<Quantity>().ok()?)))
+            amounts.iter().filter_map(|(name, bound)| Some((name, bound.parse::<Quantity>().ok()?)))
         {
             let (request, limit) = (of(&given.requests, resource), of(&given.limits, resource));
             if before.is_some_and(|it| (of(&it.requests, resource), of(&it.limits, resource)) == (request, limit)) {
@@ -109,13 +118,13 @@ fn check(item: &Json, before: Option<&ResourceRequirements>, given: &ResourceReq
                 .zip(limit)
                 .is_some_and(|(request, limit)| milli(limit) * 1_000 <= milli(request) * milli(bound));
             return Err(match field {
-                "min" if request.is_none_or(|request| request < bound) => {
+                Bound::Min if request.is_none_or(|request| request < bound) => {
                     format!("requests.{resource}: found {}: want at least {bound}", shown(request))
                 }
-                "max" if limit.is_none_or(|limit| limit > bound) => {
+                Bound::Max if limit.is_none_or(|limit| limit > bound) => {
                     format!("{upper}.{resource}: found {}: want at most {bound}", shown(limit))
                 }
-                "maxLimitRequestRatio" if !is_within_ratio => {
+                Bound::MaxLimitRequestRatio if !is_within_ratio => {
                     format!(
                         "limits.{resource}: found {}: want at most {bound} times the request {}",
                         shown(limit),
@@ -131,6 +140,7 @@ fn check(item: &Json, before: Option<&ResourceRequirements>, given: &ResourceReq
 
 #[cfg(test)]
 mod tests {
+    use minipod_kube_schema::text;
     use minipod_proto::manifest;
 
     use super::*;

@@ -5,7 +5,10 @@
 
 use std::ops::Deref;
 
-use minipod_proto::v1::Time;
+use minipod_proto::{
+    Kind,
+    v1::{Object, Time},
+};
 use serde::{Deserialize, Deserializer, de::DeserializeOwned, de::IgnoredAny};
 use serde_json::Value as Json;
 
@@ -48,18 +51,25 @@ impl<Spec, Status> Deref for Workload<Spec, Status> {
 }
 
 fn read_part<T: DeserializeOwned>(owner: &Owner, part: &str, plan: &mut Plan) -> Option<T> {
-    let json = match &owner.json[part] {
-        Json::Null => Json::Object(serde_json::Map::new()),
-        stored => without_nulls(stored),
-    };
-    match serde_json::from_value(json) {
+    match parse(&owner.object, part, &owner.json) {
         Ok(value) => Some(value),
-        Err(error) => {
-            let message = format!("cannot read the {part} of {} {}: {error}", owner.kind, owner.name());
-            plan.warning = Some(("FailedRead", format!("{message}; nothing changes until it is corrected")));
+        Err(why) => {
+            plan.warning = Some(("FailedRead", format!("{why}; nothing changes until it is corrected")));
             None
         }
     }
+}
+
+/// Reads a part such as `spec` from `json`, which has the fields of `object`. The error is a message for the user.
+pub(crate) fn parse<T: DeserializeOwned>(object: &Object, part: &str, json: &Json) -> Result<T, String> {
+    let json = match &json[part] {
+        Json::Null => Json::Object(serde_json::Map::new()),
+        stored => without_nulls(stored),
+    };
+    serde_json::from_value(json).map_err(|error| {
+        let kind = object.kind_of().unwrap_or(Kind::Custom);
+        format!("cannot read the {part} of {kind} {}: {error}", object.meta().name)
+    })
 }
 
 /// In Kubernetes' JSON, null means absent.

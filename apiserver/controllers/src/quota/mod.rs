@@ -9,11 +9,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{
-    elements,
-    quota::{CROSS_NAMESPACE, is_dormant},
-    text,
-};
+use minipod_kube_schema::{elements, quota::is_dormant, text};
 use minipod_proto::{
     Kind, claims,
     quantity::Quantity,
@@ -24,8 +20,10 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     Context, Plan, View,
-    owner::{Owner, count},
+    kinds::resource_quota::{Operator, Requirement, ResourceQuota, Scope, Spec},
+    owner::count,
     sums::saturated,
+    workload::parse,
 };
 
 /// Pause between two counts.
@@ -56,7 +54,7 @@ fn kind_of(name: &str) -> Option<Kind> {
     }
 }
 
-fn usage(object: &Object, quota: &Json) -> Usage {
+fn usage(object: &Object, quota: &Spec) -> Usage {
     let (mut usage, one) = (Usage::new(), Quantity::from_units(1));
     let Some(kind) = object.kind_of().filter(|_| is_in_scope(object, quota)) else { return usage };
     usage.insert(count_name(kind), one);
@@ -92,24 +90,28 @@ fn usage(object: &Object, quota: &Json) -> Usage {
 }
 
 /// Whether an object matches all scopes of a quota. Only pods can match a scope.
-fn is_in_scope(object: &Object, quota: &Json) -> bool {
-    let meets = |pod: &Pod, scope: &str, rule: &Json| {
-        let (spec, is_best_effort) = (pod.spec(), resources::qos_class(pod.spec()) == Ok(QosClass::BestEffort));
-        let is_listed = elements(&rule["values"]).iter().any(|value| *value == spec.priority_class_name);
-        match (scope, text(&rule["operator"])) {
-            ("Terminating" | "NotTerminating", _) => spec.active_deadline_seconds.is_some() == (scope == "Terminating"),
-            ("BestEffort" | "NotBestEffort", _) => is_best_effort == (scope == "BestEffort"),
-            ("PriorityClass", "In") => is_listed,
-            ("PriorityClass", "NotIn") => !is_listed,
-            ("PriorityClass", operator) => spec.priority_class_name.is_empty() == (operator == "DoesNotExist"),
-            (CROSS_NAMESPACE, _) => looks_at_other_namespaces(spec),
-            _ => false,
+fn is_in_scope(object: &Object, quota: &Spec) -> bool {
+    let meets = |pod: &Pod, rule: &Requirement| {
+        let spec = pod.spec();
+        let is_best_effort = resources::qos_class(spec) == Ok(QosClass::BestEffort);
+        match rule.scope_name {
+            Scope::Terminating => spec.active_deadline_seconds.is_some(),
+            Scope::NotTerminating => spec.active_deadline_seconds.is_none(),
+            Scope::BestEffort => is_best_effort,
+            Scope::NotBestEffort => !is_best_effort,
+            Scope::PriorityClass => match rule.operator {
+                Operator::In => rule.values.contains(&spec.priority_class_name),
+                Operator::NotIn => !rule.values.contains(&spec.priority_class_name),
+                Operator::DoesNotExist => spec.priority_class_name.is_empty(),
+                Operator::Exists => !spec.priority_class_name.is_empty(),
+            },
+            Scope::CrossNamespacePodAffinity => looks_at_other_namespaces(spec),
+            Scope::Other => false,
         }
     };
-    let plain = elements(&quota["scopes"]).iter().map(|scope| (text(scope), &Json::Null));
-    let rules =
-        elements(&quota["scopeSelector"]["matchExpressions"]).iter().map(|rule| (text(&rule["scopeName"]), rule));
-    plain.chain(rules).all(|(scope, rule)| object.as_pod().is_some_and(|pod| meets(pod, scope, rule)))
+    let is_met = |rule: &Requirement| object.as_pod().is_some_and(|pod| meets(pod, rule));
+    quota.scopes.iter().all(|scope| is_met(&Requirement { scope_name: *scope, ..Requirement::default() }))
+        && quota.scope_selector.match_expressions.iter().all(is_met)
 }
 
 /// Whether a term of a pod's affinity or anti-affinity names or selects namespaces.
@@ -143,9 +145,9 @@ fn quantity(value: &Json) -> Quantity {
     text(value).parse().unwrap_or(Quantity::ZERO)
 }
 
-/// Computes the status of a quota from the objects that exist.
-fn counted(spec: &Json, namespace: &str, view: &dyn View) -> Json {
-    let names = spec["hard"].as_object().into_iter().flatten().map(|(name, _)| name);
+/// Computes the status of a quota from the objects that exist. `hard` is `spec.hard` as it is stored.
+fn counted(spec: &Spec, hard: &Json, namespace: &str, view: &dyn View) -> Json {
+    let names = spec.hard.keys();
     let mut used: Usage =
         names.filter(|name| kind_of(name).is_some()).map(|name| (name.clone(), Quantity::ZERO)).collect();
     let kinds: std::collections::BTreeSet<Kind> = used.keys().filter_map(|name| kind_of(name)).collect();
@@ -156,11 +158,11 @@ fn counted(spec: &Json, namespace: &str, view: &dyn View) -> Json {
             used.entry(name).and_modify(|sum| *sum = amount.checked_add(*sum).unwrap_or_else(|_| largest()));
         }
     }
-    json!({"hard": spec["hard"], "used": used.into_iter().map(|(name, sum)| (name, sum.to_string())).collect::<Json>()})
+    json!({"hard": hard, "used": used.into_iter().map(|(name, sum)| (name, sum.to_string())).collect::<Json>()})
 }
 
-pub(crate) fn plan(quota: &Owner, context: &Context, plan: &mut Plan) {
-    quota.set_status(counted(quota.spec(), &quota.meta().namespace, context.view), plan);
+pub(crate) fn plan(quota: &ResourceQuota, context: &Context, plan: &mut Plan) {
+    quota.set_status(counted(&quota.spec, &quota.spec()["hard"], &quota.meta().namespace, context.view), plan);
     plan.wake_at(context.now.plus_seconds(RECOUNT_S));
 }
 
@@ -173,8 +175,11 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
     if quota.as_document().is_some_and(is_dormant) {
         return Ok(None);
     }
-    let (mut json, name) = (quota.to_json(), &quota.meta().name);
-    let (mut status, spec) = (json["status"].take(), &json["spec"]);
+    let mut json = quota.to_json();
+    let name = &quota.meta().name;
+    let mut status = json["status"].take();
+    let spec: &Spec = &parse(quota, "spec", &json).map_err(|why| format!("failed quota: {name}: {why}"))?;
+    let stored_hard = &json["spec"]["hard"];
     let enters_scope = is_in_scope(new, spec) && old.is_none_or(|old| !is_in_scope(old, spec));
     if let Some(missing) = new.as_pod().filter(|_| enters_scope).and_then(|pod| unstated(pod, spec)) {
         return Err(format!("failed quota: {name}: {missing}"));
@@ -182,16 +187,17 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
     let (before, mut more) = (old.map(|old| usage(old, spec)).unwrap_or_default(), usage(new, spec));
     more.retain(|name, amount| {
         *amount = amount.checked_sub(before.get(name).copied().unwrap_or(Quantity::ZERO)).unwrap_or(*amount);
-        amount.sign() > 0 && !spec["hard"][name].is_null()
+        amount.sign() > 0 && spec.hard.contains_key(name)
     });
     if more.is_empty() {
         return Ok(None);
     }
-    if status["hard"] != spec["hard"] {
-        status = counted(spec, &quota.meta().namespace, view);
+    if status["hard"] != *stored_hard {
+        status = counted(spec, stored_hard, &quota.meta().namespace, view);
     }
     for (resource, amount) in more {
-        let (used, hard) = (quantity(&status["used"][&resource]), quantity(&spec["hard"][&resource]));
+        let used = quantity(&status["used"][&resource]);
+        let hard = quantity(&stored_hard[&resource]);
         let exceeded =
             || format!("exceeded quota: {name}: {resource}: {used} of {hard} are used, and this needs {amount} more");
         let sum = amount.checked_add(used).ok().filter(|sum| *sum <= hard).ok_or_else(exceeded)?;
@@ -202,10 +208,10 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
 
 /// Returns a message if a container omits a CPU or memory amount that the quota limits. Such a container could use any
 /// amount.
-fn unstated(pod: &Pod, quota: &Json) -> Option<String> {
+fn unstated(pod: &Pod, quota: &Spec) -> Option<String> {
     let limited = |part: &str, resource: &str| {
-        !quota["hard"][format!("{part}.{resource}")].is_null()
-            || (part == "requests" && !quota["hard"][resource].is_null())
+        quota.hard.contains_key(&format!("{part}.{resource}"))
+            || (part == "requests" && quota.hard.contains_key(resource))
     };
     let pairs = [("requests", CPU), ("requests", MEMORY), ("limits", CPU), ("limits", MEMORY)];
     pairs.into_iter().filter(|(part, resource)| limited(part, resource)).find_map(|(part, resource)| {
