@@ -4,8 +4,7 @@
 //! A failpoint is a named place in the agent's code, such as `before:spawn-shim`. A special build of the agent kills
 //! itself there if the variable `FAILPOINTS` names it.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use minipod_nodeagent::pod::failpoints::FAILPOINTS;
@@ -14,17 +13,8 @@ use nix::sys::signal::Signal;
 
 use crate::support::*;
 
-/// Builds the agent with failpoints, next to the other programs.
 fn agent_with_failpoints() -> PathBuf {
-    let name = "minipod-nodeagent-failpoints";
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-    let built = Command::new(env!("CARGO"))
-        // Build the whole workspace, so that cargo reuses the dependencies that it has already built.
-        .args(["build", "--quiet", "--workspace", "--features", "minipod-nodeagent/failpoints", "--bin", name])
-        .current_dir(root)
-        .status();
-    assert!(built.expect("run cargo").success(), "cargo build of {name} failed");
-    Path::new(env!("CARGO_BIN_EXE_minipod-nodeagent")).with_file_name(name)
+    env!("CARGO_BIN_EXE_minipod-nodeagent-failpoints").into()
 }
 
 fn all_running(status: &PodStatus) -> bool {

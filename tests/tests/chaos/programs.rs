@@ -1,8 +1,7 @@
-//! Builds the programs that the ordinary build lacks.
+//! Special programs: the daemons with failpoints, and an old supervisor.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 
 use minipod_tests::cluster::bin_dir;
 
@@ -23,27 +22,16 @@ fn cargo(dir: &Path) -> Command {
 
 /// A directory with the daemons under their usual names, in which API server and agent have failpoints.
 pub fn with_failpoints() -> PathBuf {
-    static DIR: OnceLock<PathBuf> = OnceLock::new();
-    let build = || {
-        // With the whole workspace, cargo reuses the dependencies that it has already built.
-        let mut build = cargo(Path::new(env!("CARGO_MANIFEST_DIR")));
-        for name in WITH_FAILPOINTS {
-            build.args([format!("--features={name}/failpoints"), format!("--bin={name}-failpoints")]);
-        }
-        // A directory that the user names must have these programs already.
-        if std::env::var_os("MINIPOD_BIN_DIR").is_none() {
-            output(build.arg("--workspace"));
-        }
-        let dir = bin_dir().join("with-failpoints");
-        std::fs::create_dir_all(&dir).expect("created");
-        let programs = WITH_FAILPOINTS.map(|name| (name, format!("{name}-failpoints")));
-        for (name, program) in programs.into_iter().chain([("minipod-scheduler", "minipod-scheduler".to_owned())]) {
-            // The link may exist from an earlier run. If it is missing, the start of the cluster says so.
-            let _ = std::os::unix::fs::symlink(bin_dir().join(program), dir.join(name));
-        }
-        dir
-    };
-    DIR.get_or_init(build).clone()
+    let dir = bin_dir().join("with-failpoints");
+    std::fs::create_dir_all(&dir).expect("created");
+    let programs = WITH_FAILPOINTS.map(|name| (name, format!("{name}-failpoints")));
+    for (name, program) in programs.into_iter().chain([("minipod-scheduler", "minipod-scheduler".to_owned())]) {
+        let program = bin_dir().join(program);
+        assert!(program.is_file(), "{} is missing: run the test with `cargo xtask chaos`", program.display());
+        // The link may exist from an earlier run. If it is missing, the start of the cluster says so.
+        let _ = std::os::unix::fs::symlink(program, dir.join(name));
+    }
+    dir
 }
 
 /// The supervisor of version 0.1.0, built from its source in `testdata`.
