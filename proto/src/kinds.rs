@@ -143,8 +143,8 @@ kinds! {
     CertificateSigningRequest "certificatesigningrequests" "csr" "certificates.k8s.io/v1" Cluster Json Status Idle;
     FlowSchema "flowschemas" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;
     PriorityLevelConfiguration "prioritylevelconfigurations" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;
-    ValidatingAdmissionPolicy "validatingadmissionpolicies" "" "admissionregistration.k8s.io/v1" Cluster Json Status Idle;
-    ValidatingAdmissionPolicyBinding "validatingadmissionpolicybindings" "" "admissionregistration.k8s.io/v1" Cluster Json Idle;
+    ValidatingAdmissionPolicy "validatingadmissionpolicies" "" "admissionregistration.k8s.io/v1" Cluster Json Status;
+    ValidatingAdmissionPolicyBinding "validatingadmissionpolicybindings" "" "admissionregistration.k8s.io/v1" Cluster Json;
 }
 
 impl Kind {

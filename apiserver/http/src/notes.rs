@@ -24,6 +24,8 @@ pub struct Notes {
 pub struct Facts {
     /// The violations of the Pod Security Standard named by the label `pod-security.kubernetes.io/audit`.
     pub violations: Vec<Violation>,
+    /// The annotations that admission policies give the audit event, as key and value.
+    pub annotations: Vec<(String, String)>,
     /// Kubernetes' HTTP API: the name of the object in the body, or the generated name. The URL of a creation has none.
     pub name: String,
     /// Kubernetes' HTTP API: whether the write is a dry run.

@@ -227,7 +227,12 @@ impl Parts {
             binder: Arc::new(Binder::new(registry(), self.recorder.clone(), Arc::clone(&self.metrics))),
             recorder: self.recorder.clone(),
             access: Arc::clone(&self.access),
-            extensions: Arc::new(Extensions::new(registry(), Arc::clone(&self.tunnels), self.pki.clone())),
+            extensions: Arc::new(Extensions::new(
+                registry(),
+                Arc::clone(&self.tunnels),
+                self.pki.clone(),
+                Arc::clone(&self.access),
+            )),
         })
     }
 

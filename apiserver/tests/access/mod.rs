@@ -5,6 +5,7 @@ mod daemons;
 mod deletions;
 mod kubernetes;
 mod oidc;
+mod policies;
 mod reviews;
 mod roles;
 mod services;

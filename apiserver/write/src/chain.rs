@@ -150,9 +150,6 @@ impl Writes {
             }
             Ok(new)
         };
-        // A webhook for the whole object must also see a change of its replicas, so `scale` counts as a plain update.
-        let attempt =
-            &Attempt { subresource: if attempt.subresource == "scale" { "" } else { attempt.subresource }, ..*attempt };
         let can_grow =
             matches!(attempt.kind, Kind::Service | Kind::PersistentVolumeClaim) && attempt.subresource.is_empty();
         if let Some(old) = can_grow.then(|| self.limited(attempt.kind, key)).flatten() {

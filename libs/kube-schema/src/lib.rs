@@ -11,11 +11,13 @@
 //! - [`meaning`] keeps the stored spelling of what an update does not change. [`readable`] mends stored times.
 //! - [`review`] chooses the version in which a webhook is asked.
 //! - [`quota`] says which scopes of a ResourceQuota have an effect.
+//! - [`admission_policy`] says whether a stored ValidatingAdmissionPolicy has an effect.
 //! - [`strategic`] applies strategic merge patches. [`three_way`] makes the patch of `kubectl apply`.
 //! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
 //! - [`openapi`] describes objects for `kubectl explain`.
 #![forbid(unsafe_code)]
 
+pub mod admission_policy;
 pub mod check;
 pub mod defaults;
 mod immutable;

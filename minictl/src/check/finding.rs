@@ -6,6 +6,8 @@ use minipod_proto::Kind;
 pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::Service, &[Invariant::Network]),
     (Kind::ResourceQuota, &[]),
+    (Kind::ValidatingAdmissionPolicy, &[]),
+    (Kind::ValidatingAdmissionPolicyBinding, &[]),
     (Kind::PersistentVolumeClaim, &[Invariant::Volumes]),
 ];
 

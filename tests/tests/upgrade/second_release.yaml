@@ -96,3 +96,17 @@ metadata: {name: no-affinity}
 spec:
   hard: {pods: "0"}
   scopeSelector: {matchExpressions: [{scopeName: CrossNamespacePodAffinity, operator: Exists}]}
+---
+# Version 0.1.1 stores policies without effect. The upgrade must not make this one deny pods.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: no-pods}
+spec:
+  matchConstraints:
+    resourceRules: [{operations: [CREATE], apiGroups: [""], apiVersions: [v1], resources: [pods]}]
+  validations: [{expression: "false"}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: no-pods}
+spec: {policyName: no-pods, validationActions: [Deny]}

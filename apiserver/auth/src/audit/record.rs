@@ -235,6 +235,9 @@ impl Record {
         if target.is_dry_run || facts.is_dry_run {
             event["annotations"]["minipod.dev/dry-run"] = "true".into();
         }
+        for (key, value) in &facts.annotations {
+            event["annotations"][key] = value.as_str().into();
+        }
         // Only `CreateMany` has several objects. In the other calls, a refused object with `generateName` has no name
         // by which its violation could be found.
         let is_about_target = |one: &&Violation| {

@@ -2,9 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use minipod_apiserver_policies::{Attributes, Named, Rule};
 use minipod_identity::User;
-use minipod_kube_schema::{elements, review, rules, text};
+use minipod_kube_schema::{elements, review, rules};
 use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
+use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::{Extensions, Served};
@@ -59,6 +61,28 @@ impl<'a> Attempt<'a> {
         self.served.map_or(self.kind.api_version(), |served| &served.version().api_version)
     }
 
+    /// The same request, as rules on the whole object see it. Such rules must also see a change of the scale.
+    pub(super) fn whole(&self) -> Attempt<'a> {
+        Attempt { subresource: if self.is_scale() { "" } else { self.subresource }, ..*self }
+    }
+
+    /// The forms in which the request is checked: as [`Attempt::whole`], and a change of the scale also as itself.
+    pub(super) fn forms(&self) -> impl Iterator<Item = Attempt<'a>> + use<'a> {
+        self.is_scale().then_some(*self).into_iter().chain([self.whole()])
+    }
+
+    pub(super) fn is_scale(&self) -> bool {
+        self.subresource == "scale"
+    }
+
+    /// The facts that rules look at. `name` is the name of the object, if it is known.
+    pub(super) fn attributes(&self, name: Option<&'a str>) -> Attributes<'a> {
+        let [group, version, resource, _] = self.names();
+        let is_namespaced = self.served.map_or(self.kind.namespaced(), |served| served.definition.is_namespaced);
+        let operation = self.operation.name();
+        Attributes { operation, group, version, resource, subresource: self.subresource, is_namespaced, name }
+    }
+
     /// The group, the version, the plural name and the kind.
     pub(super) fn names(&self) -> [&'a str; 4] {
         let (group, version) = self.api_version().rsplit_once('/').unwrap_or(("", self.api_version()));
@@ -77,6 +101,8 @@ pub(super) struct Hook {
     pub json: Json,
     /// The version of the `AdmissionReview` that the webhook gets, such as `v1`.
     pub review_version: &'static str,
+    pub conditions: Arc<[Named]>,
+    rules: Vec<Rule>,
     namespaces: LabelSelector,
     objects: LabelSelector,
 }
@@ -87,26 +113,25 @@ impl Hook {
             let [namespaces, objects] =
                 ["namespaceSelector", "objectSelector"].map(|name| rules::selector(&json[name]).ok());
             let review_version = review::version(&json["admissionReviewVersions"]).unwrap_or("v1");
-            Some(Hook { json: json.clone(), review_version, namespaces: namespaces?, objects: objects? })
+            let rules =
+                elements(&json["rules"]).iter().map(|rule| Rule::deserialize(rule).ok()).collect::<Option<_>>()?;
+            let conditions = elements(&json["matchConditions"]).iter().map(|one| Named::deserialize(one).ok());
+            let conditions = conditions.collect::<Option<_>>()?;
+            Some(Hook {
+                json: json.clone(),
+                review_version,
+                conditions,
+                rules,
+                namespaces: namespaces?,
+                objects: objects?,
+            })
         };
         elements(&configuration["webhooks"]).iter().map(hook).collect()
     }
 
     fn has_rule_for(&self, attempt: &Attempt) -> bool {
-        let [group, version, plural, _] = attempt.names();
-        let is_namespaced = attempt.served.map_or(attempt.kind.namespaced(), |served| served.definition.is_namespaced);
-        elements(&self.json["rules"]).iter().any(|rule| {
-            let has = |list: &str, wanted: &str| elements(&rule[list]).iter().any(|one| one == "*" || one == wanted);
-            let is_resource = |pattern: &Json| {
-                let (resource, part) = text(pattern).split_once('/').unwrap_or((text(pattern), ""));
-                (resource == "*" || resource == plural) && (part == "*" || part == attempt.subresource)
-            };
-            has("operations", attempt.operation.name())
-                && has("apiGroups", group)
-                && has("apiVersions", version)
-                && elements(&rule["resources"]).iter().any(is_resource)
-                && rule["scope"] != if is_namespaced { "Cluster" } else { "Namespaced" }
-        })
+        let attributes = attempt.attributes(None);
+        self.rules.iter().any(|rule| rule.matches(&attributes))
     }
 
     /// `None` if no rule of the webhook matches the request. Otherwise the inner value is the version in which the
@@ -145,15 +170,17 @@ impl Extensions {
         self.configurations(of, attempt).iter().flat_map(|hooks| hooks.iter()).any(|hook| hook.wants(attempt).is_some())
     }
 
-    /// Whether the rules of any validating webhook match a request.
+    /// Whether the rules of any policy or validating webhook match a request.
     pub fn validates(&self, attempt: &Attempt) -> bool {
-        self.has_hooks_of(Kind::ValidatingWebhookConfiguration, attempt)
+        attempt
+            .forms()
+            .any(|form| self.has_hooks_of(Kind::ValidatingWebhookConfiguration, &form) || self.has_policies(&form))
     }
 
-    /// Whether a request is about a custom resource, or matches the rules of any webhook.
+    /// Whether a request is about a custom resource, or matches the rules of any policy or webhook.
     pub fn concern(&self, attempt: &Attempt) -> bool {
         attempt.served.is_some()
             || self.validates(attempt)
-            || self.has_hooks_of(Kind::MutatingWebhookConfiguration, attempt)
+            || self.has_hooks_of(Kind::MutatingWebhookConfiguration, &attempt.whole())
     }
 }

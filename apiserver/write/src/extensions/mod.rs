@@ -1,4 +1,4 @@
-//! The extensions that users add to the API: custom kinds, APIServices, and webhooks that change or refuse writes.
+//! The extensions that users add to the API: custom kinds, APIServices, webhooks and admission policies.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -6,13 +6,17 @@
 //! | `aggregated.rs` | passes requests on to the servers of APIServices |
 //! | `hooks.rs` | decides which webhooks get a request |
 //! | `review.rs` | asks these webhooks |
+//! | `policies.rs` | runs the ValidatingAdmissionPolicies |
+//! | `scale.rs` | shows an object as a `Scale` |
 //! | `dial.rs` | sends HTTP requests to a URL, or to a pod through the tunnel of its node |
 
 pub mod aggregated;
 mod custom;
 pub mod dial;
 mod hooks;
+mod policies;
 mod review;
+pub mod scale;
 
 use std::{
     collections::HashMap,
@@ -24,9 +28,11 @@ use std::{
 
 pub use custom::Served;
 pub use hooks::{Attempt, Operation};
+use minipod_apiserver_auth::Access;
 use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_custom::Definition;
 use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_policies::{Binding, Policy};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_proto::Kind;
@@ -34,14 +40,22 @@ use minipod_proto::Kind;
 use crate::registry::Registry;
 
 /// The kinds whose objects extend the API.
-pub const KINDS: [Kind; 3] =
-    [Kind::CustomResourceDefinition, Kind::MutatingWebhookConfiguration, Kind::ValidatingWebhookConfiguration];
+pub const KINDS: [Kind; 5] = [
+    Kind::CustomResourceDefinition,
+    Kind::MutatingWebhookConfiguration,
+    Kind::ValidatingWebhookConfiguration,
+    Kind::ValidatingAdmissionPolicy,
+    Kind::ValidatingAdmissionPolicyBinding,
+];
 
 /// The extensions of the API. It reads them from the cache.
 pub struct Extensions {
     registry: Arc<Registry>,
     tunnels: Arc<Tunnels>,
     pki: PkiSlot,
+    access: Arc<Access>,
+    policies: Parsed<Policy>,
+    bindings: Parsed<Binding>,
     definitions: Parsed<Definition>,
     backends: Parsed<aggregated::Backend>,
     offers: Mutex<Arc<aggregated::Offers>>,
@@ -53,12 +67,15 @@ pub struct Extensions {
 
 impl Extensions {
     /// Makes the extensions. Requests reach pods through `tunnels`.
-    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>, pki: PkiSlot) -> Extensions {
+    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>, pki: PkiSlot, access: Arc<Access>) -> Extensions {
         let (definitions, backends, offers, mutating, validating) = Default::default();
         Extensions {
             registry,
             tunnels,
             pki,
+            access,
+            policies: Parsed::default(),
+            bindings: Parsed::default(),
             definitions,
             backends,
             offers,

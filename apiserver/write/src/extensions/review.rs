@@ -1,22 +1,24 @@
 //! Sends Kubernetes' `AdmissionReview` to webhooks, and carries out their answers.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use minipod_apiserver_custom::cel::{self, Expression, Run, Variable};
+use minipod_apiserver_cel::on_large_stack;
 use minipod_apiserver_http::{notes, operations};
+use minipod_apiserver_policies::{Input, conditions_hold};
 use minipod_apiserver_storage::error::ApiError;
+use minipod_identity::User;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, base64, manifest, v1::Object};
 use serde_json::{Value as Json, json};
 
-use super::{Attempt, Extensions, Operation, Served, aside, hooks::Hook};
+use super::{Attempt, Extensions, Operation, Served, aside, hooks::Hook, scale};
 use crate::registry::admission;
 
 /// The states of the object that a request is about.
 #[derive(Clone, Copy)]
-struct Subject<'a> {
-    old: Option<&'a Object>,
-    new: Option<&'a Object>,
+pub(super) struct Subject<'a> {
+    pub old: Option<&'a Object>,
+    pub new: Option<&'a Object>,
     /// The options of a request such as exec. A webhook gets them in place of the object.
     options: Option<&'a Json>,
 }
@@ -33,6 +35,7 @@ impl Extensions {
         mut new: Object,
     ) -> Result<Object, ApiError> {
         admission::set_defaults(&mut new);
+        let attempt = &attempt.whole();
         let configurations = self.configurations(Kind::MutatingWebhookConfiguration, attempt);
         let hooks: Vec<&Hook> = configurations.iter().flat_map(|hooks| hooks.iter()).collect();
         let mut last_change = 0;
@@ -48,23 +51,28 @@ impl Extensions {
         Ok(new)
     }
 
-    /// Asks all validating webhooks at the same time whether an object may get its new state.
+    /// Asks the policies, and then all validating webhooks at the same time, whether an object may get its new state.
     ///
     /// # Errors
     /// As [`Extensions::mutate`].
     pub async fn validate(&self, attempt: &Attempt<'_>, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
-        self.call_all(Kind::ValidatingWebhookConfiguration, attempt, Subject { old, new: Some(new), options: None })
-            .await
+        let subject = Subject { old, new: Some(new), options: None };
+        for form in attempt.forms() {
+            self.check_policies(&form, subject).await?;
+            self.call_all(Kind::ValidatingWebhookConfiguration, &form, subject).await?;
+        }
+        Ok(())
     }
 
-    /// Asks all webhooks about a request that they can only allow or refuse: a deletion, or one with `options` such as
-    /// exec.
+    /// Asks all webhooks and policies about a request that they can only allow or refuse: a deletion, or one with
+    /// `options` such as exec.
     ///
     /// # Errors
     /// As [`Extensions::mutate`].
     pub async fn permit(&self, attempt: &Attempt<'_>, object: &Object, options: Option<&Json>) -> Result<(), ApiError> {
         let subject = Subject { old: Some(object), new: None, options };
         self.call_all(Kind::MutatingWebhookConfiguration, attempt, subject).await?;
+        self.check_policies(attempt, subject).await?;
         self.call_all(Kind::ValidatingWebhookConfiguration, attempt, subject).await
     }
 
@@ -87,7 +95,7 @@ impl Extensions {
         }
         let name = text(&hook.json["name"]);
         let request = self.request(attempt, served.as_ref(), subject).await?;
-        let response = match self.send(hook, request.clone()).await {
+        let response = match self.send(hook, attempt.user, request.clone()).await {
             Ok(Some(response)) => response,
             Ok(None) => return Ok(None),
             Err(why) if hook.json["failurePolicy"] == "Ignore" => {
@@ -109,7 +117,10 @@ impl Extensions {
             let message = format!("admission webhook {name:?} denied the request: {why:.2000}");
             return Err(ApiError::Refused { code: code.unwrap_or(400), message });
         }
-        let (Some(patch), Some(new)) = (response["patch"].as_str(), subject.new) else { return Ok(None) };
+        let (Some(patch), Some(new)) = (response["patch"].as_str().filter(|patch| !patch.is_empty()), subject.new)
+        else {
+            return Ok(None);
+        };
         match patched(new, &request["object"], patch).map_err(|why| failed(name, &format!("its patch: {why}")))? {
             Some(changed) => self.convert_one(attempt.served, changed).await.map(Some),
             None => Ok(None),
@@ -118,7 +129,7 @@ impl Extensions {
 
     /// The labels that a `namespaceSelector` is matched against: those of the object's namespace, or of the object
     /// itself if it is a Namespace. `None` for other cluster-scoped objects.
-    async fn namespace_labels(
+    pub(super) async fn namespace_labels(
         &self,
         kind: Kind,
         object: &Object,
@@ -135,7 +146,7 @@ impl Extensions {
     }
 
     /// The field `request` of the review. `served` is the version in which the webhook wants a custom resource.
-    async fn request(
+    pub(super) async fn request(
         &self,
         attempt: &Attempt<'_>,
         served: Option<&Served>,
@@ -144,15 +155,17 @@ impl Extensions {
         let mut states = [Json::Null, subject.options.cloned().unwrap_or_default()];
         for (json, object) in states.iter_mut().zip([subject.old.filter(|_| subject.options.is_none()), subject.new]) {
             if let Some(object) = object {
-                *json = self.convert_one(served, object.clone()).await?.to_json();
+                let object = self.convert_one(served, object.clone()).await?;
+                *json = if attempt.is_scale() { scale::of(&object, &scale::paths(served)) } else { object.to_json() };
             }
         }
         let describe = |[group, version, plural, kind]: [&str; 4]| {
             let kind = subject.options.map_or(kind, |options| text(&options["kind"]));
-            (
-                json!({"group": group, "version": version, "kind": kind}),
-                json!({"group": group, "version": version, "resource": plural}),
-            )
+            let kind = match attempt.is_scale() {
+                true => json!({"group": "autoscaling", "version": "v1", "kind": "Scale"}),
+                false => json!({"group": group, "version": version, "kind": kind}),
+            };
+            (kind, json!({"group": group, "version": version, "resource": plural}))
         };
         let ((kind, resource), asked) = (describe(Attempt { served, ..*attempt }.names()), describe(attempt.names()));
         let ([old, new], meta) = (states, subject.new.or(subject.old).map(Object::meta).cloned().unwrap_or_default());
@@ -179,10 +192,14 @@ impl Extensions {
 
     /// Sends a request to a webhook and returns the response; `None` if one of the webhook's `matchConditions` is
     /// false.
-    async fn send(&self, hook: &Hook, mut request: Json) -> Result<Option<Json>, String> {
-        let conditions = elements(&hook.json["matchConditions"]).to_vec();
-        if !conditions.is_empty() {
-            let check = move || (cel::on_large_stack(|| meets(&conditions, &request)), request);
+    async fn send(&self, hook: &Hook, user: &User, mut request: Json) -> Result<Option<Json>, String> {
+        if !hook.conditions.is_empty() {
+            let conditions = Arc::clone(&hook.conditions);
+            let authorize = self.authorizer(user);
+            let check = move || {
+                let input = || Input { request: &request, namespace: &Json::Null, authorize: &authorize };
+                (on_large_stack(|| conditions_hold(&conditions, &input())), request)
+            };
             let is_met;
             (is_met, request) = aside(check).await.map_err(|error| error.to_string())?;
             if !is_met?? {
@@ -197,20 +214,6 @@ impl Extensions {
 
 fn failed(webhook: &str, why: &str) -> ApiError {
     ApiError::Refused { code: 500, message: format!("failed calling webhook {webhook:?}: {why}") }
-}
-
-/// Whether a request meets all conditions. If one condition is false, the errors of the others are ignored.
-fn meets(conditions: &[Json], request: &Json) -> Result<bool, String> {
-    let values = [("object", &request["object"]), ("oldObject", &request["oldObject"]), ("request", request)];
-    let variables =
-        values.map(|(name, value)| Variable { name, schema: &Json::Null, value: Some(value), is_optional: false });
-    let run = Run::new();
-    let results = conditions.iter().map(|condition| {
-        let result = Expression::compile(text(&condition["expression"])).and_then(|one| run.is_true(&one, &variables));
-        result.map_err(|why| format!("the condition {}: {why}", condition["name"]))
-    });
-    let results: Vec<_> = results.collect();
-    if results.contains(&Ok(false)) { Ok(false) } else { results.into_iter().find(Result::is_err).unwrap_or(Ok(true)) }
 }
 
 /// The object after a webhook's patch; `None` if nothing changes. `sent` is the JSON that was sent to the webhook.

@@ -28,6 +28,10 @@ pub(super) fn prepare(object: &mut Object) {
             defaults::apply(document);
             quota::enforce_scopes(document);
         }
+        Some(Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding) => {
+            defaults::apply(document);
+            minipod_apiserver_policies::prepare(document);
+        }
         Some(kind) if kind.is_open() => defaults::apply(document),
         _ => rewrite(document, |_: &mut Json| {}),
     }
@@ -118,6 +122,12 @@ pub(super) fn check(old: Option<&Object>, new: &Object) -> Vec<Problem> {
             none if none.is_empty() => cron_job::problem(&document.to_json()["spec"]).into_iter().collect(),
             problems => problems,
         }),
+        Some(Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding) => {
+            Ok(match rules::problems(old, document) {
+                none if none.is_empty() => minipod_apiserver_policies::validate(document),
+                problems => problems,
+            })
+        }
         Some(kind) if kind.is_open() => Ok(rules::problems(old, document)),
         _ => Ok(Vec::new()),
     };

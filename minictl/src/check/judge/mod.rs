@@ -6,6 +6,7 @@ mod init_order;
 mod kernel;
 mod ledgers;
 mod placement;
+mod policies;
 mod quotas;
 mod services;
 mod settings;
@@ -46,6 +47,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     convergence::judge(&facts.store, &mut out.findings);
     init_order::judge(facts, &pods, &mut out.findings);
     quotas::judge(facts, &mut out);
+    policies::judge(facts, &mut out);
     kernel::judge(facts, &pods, &mut out.findings);
     twice::judge(facts, &pods, &mut out.findings);
     placement::judge(facts, &mut out);

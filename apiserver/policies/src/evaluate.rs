@@ -1,0 +1,202 @@
+//! Runs the expressions of a policy for one request. Call these functions within `on_large_stack`.
+
+use minipod_apiserver_cel::{AccessRequest, Decision, Run, Variable};
+use minipod_kube_schema::text;
+use serde_json::{Value as Json, json};
+
+use crate::types::{Action, Binding, FailurePolicy, Named, Policy, Reason, Source, Validation};
+
+/// The annotation of an audit event that lists the failed validations of bindings with the action `Audit`.
+pub const AUDIT_KEY: &str = "validation.policy.admission.k8s.io/validation_failure";
+/// Maximum size of the result of a `messageExpression`, as in Kubernetes.
+const MAX_MESSAGE_BYTES: usize = 5 << 10;
+/// Maximum size of the value of an audit annotation, as in Kubernetes.
+const MAX_ANNOTATION_BYTES: usize = 10 << 10;
+
+/// The facts that expressions can read.
+pub struct Input<'a> {
+    /// The field `request` of an `AdmissionReview`, with `object` and `oldObject`.
+    pub request: &'a Json,
+    /// The Namespace of the object; null if the object has none.
+    pub namespace: &'a Json,
+    /// Answers the questions of `authorizer`.
+    pub authorize: &'a dyn Fn(&AccessRequest) -> Decision,
+}
+
+impl<'a> Input<'a> {
+    fn run(&self) -> Run<'a> {
+        let field = |path: &str| self.request.pointer(path).map(text).unwrap_or_default().to_owned();
+        let request_resource = AccessRequest {
+            group: field("/requestResource/group"),
+            resource: field("/requestResource/resource"),
+            subresource: field("/requestSubResource"),
+            namespace: field("/namespace"),
+            name: field("/name"),
+            ..AccessRequest::default()
+        };
+        Run::new().with_authorizer(request_resource, self.authorize)
+    }
+
+    fn variables(&self, params: &'a Json) -> [Variable<'a>; 5] {
+        [
+            Variable::json("object", &self.request["object"]),
+            Variable::json("oldObject", &self.request["oldObject"]),
+            Variable::json("request", self.request),
+            Variable::json("namespaceObject", self.namespace),
+            Variable::json("params", params),
+        ]
+    }
+}
+
+/// The result of the policies for one request.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// The first denial.
+    pub denial: Option<Denial>,
+    /// Warnings for the client.
+    pub warnings: Vec<String>,
+    /// The elements of the list in the annotation [`AUDIT_KEY`].
+    pub audited: Vec<Json>,
+    /// The policies' own annotations for the audit event, as key and value.
+    pub annotations: Vec<(String, String)>,
+}
+
+/// The refusal of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Denial {
+    /// The HTTP code.
+    pub code: u16,
+    /// Names the policy, the binding and the reason.
+    pub message: String,
+}
+
+/// A validation that is false, or that has an error.
+struct Failure {
+    index: usize,
+    reason: Reason,
+    message: String,
+}
+
+impl Verdict {
+    /// Adds the result of a policy with one binding and one parameter. `params` is null if there is none.
+    pub fn evaluate(&mut self, policy: &Policy, binding: &Binding, params: &Json, input: &Input) {
+        let named = policy.variables.iter().filter_map(|one| Some((one.name.clone(), one.expression.compiled().ok()?)));
+        let run = input.run().with_variables(named.collect());
+        let variables = input.variables(params);
+        let of_error = |index, message| {
+            let counts = policy.failure_policy == FailurePolicy::Fail;
+            counts.then_some(Failure { index, reason: Reason::Invalid, message })
+        };
+        match all_true(&policy.match_conditions, &run, &variables) {
+            Ok(true) => {}
+            Ok(false) => return,
+            Err(why) => return self.act(policy, binding, of_error(0, why)),
+        }
+        for (index, validation) in policy.validations.iter().enumerate() {
+            let failure = match is_true(&validation.expression, &run, &variables) {
+                Ok(true) => None,
+                Ok(false) => {
+                    Some(Failure { index, reason: validation.reason, message: message(validation, &run, &variables) })
+                }
+                Err(why) => of_error(index, why),
+            };
+            self.act(policy, binding, failure);
+        }
+        for annotation in &policy.audit_annotations {
+            let source = &annotation.value_expression;
+            match source.compiled().and_then(|expression| run.json(expression, &variables)) {
+                Ok(Json::Null) => {}
+                Ok(Json::String(value)) => self.annotate(format!("{}/{}", policy.name, annotation.key), value.trim()),
+                Ok(_) => self.fail(policy, binding, &error_of(source, "want a string or null")),
+                Err(why) => self.fail(policy, binding, &error_of(source, &why)),
+            }
+        }
+    }
+
+    /// Adds an error that is not about one validation, such as a missing parameter. As in Kubernetes, only the
+    /// `failurePolicy` decides, and the binding's actions do not.
+    pub fn fail(&mut self, policy: &Policy, binding: &Binding, why: &str) {
+        if policy.failure_policy == FailurePolicy::Fail {
+            self.deny(policy, binding, Reason::Invalid, why);
+        }
+    }
+
+    fn act(&mut self, policy: &Policy, binding: &Binding, failure: Option<Failure>) {
+        let Some(Failure { index, reason, message }) = failure else { return };
+        for action in &binding.validation_actions {
+            match action {
+                Action::Deny => self.deny(policy, binding, reason, &message),
+                Action::Warn => {
+                    self.warnings.push(format!("Validation failed for {}: {message}", names(policy, binding)));
+                }
+                Action::Audit => self.audited.push(json!({
+                    "message": message, "policy": policy.name, "binding": binding.name,
+                    "expressionIndex": index, "validationActions": binding.validation_actions,
+                })),
+            }
+        }
+    }
+
+    fn deny(&mut self, policy: &Policy, binding: &Binding, reason: Reason, why: &str) {
+        let message = format!("{} denied request: {why}", names(policy, binding));
+        self.denial.get_or_insert(Denial { code: reason as u16, message });
+    }
+
+    /// Different values of one key, from several bindings or parameters, are joined with commas.
+    fn annotate(&mut self, key: String, value: &str) {
+        let value = &value[..value.floor_char_boundary(MAX_ANNOTATION_BYTES)];
+        match self.annotations.iter_mut().find(|(known, _)| *known == key) {
+            _ if value.is_empty() => {}
+            None => self.annotations.push((key, value.to_owned())),
+            Some((_, known)) if known == value || known.split(", ").any(|one| one == value) => {}
+            Some((_, known)) => *known = format!("{known}, {value}"),
+        }
+    }
+}
+
+/// Whether a request meets the `matchConditions` of a webhook.
+///
+/// # Errors
+/// When a condition has an error, and no other condition is false.
+pub fn conditions_hold(conditions: &[Named], input: &Input) -> Result<bool, String> {
+    all_true(conditions, &input.run(), &input.variables(&Json::Null))
+}
+
+fn all_true(conditions: &[Named], run: &Run, variables: &[Variable]) -> Result<bool, String> {
+    let mut result = Ok(true);
+    for condition in conditions {
+        match is_true(&condition.expression, run, variables) {
+            Ok(false) => return Ok(false),
+            other => result = result.and(other),
+        }
+    }
+    result
+}
+
+fn is_true(source: &Source, run: &Run, variables: &[Variable]) -> Result<bool, String> {
+    source.compiled().and_then(|expression| run.is_true(expression, variables)).map_err(|why| error_of(source, &why))
+}
+
+fn error_of(source: &Source, why: &str) -> String {
+    format!("expression '{}' resulted in error: {why}", source.text)
+}
+
+fn names(policy: &Policy, binding: &Binding) -> String {
+    format!("ValidatingAdmissionPolicy '{}' with binding '{}'", policy.name, binding.name)
+}
+
+/// The message of a validation that is false. A `messageExpression` counts only if it gives one line of text.
+fn message(validation: &Validation, run: &Run, variables: &[Variable]) -> String {
+    let source = &validation.message_expression;
+    if !source.text.is_empty()
+        && let Ok(Json::String(line)) = source.compiled().and_then(|expression| run.json(expression, variables))
+        && (1..=MAX_MESSAGE_BYTES).contains(&line.trim().len())
+        && !line.trim().contains('\n')
+    {
+        return line.trim().to_owned();
+    }
+    match validation.message.trim() {
+        "" => format!("failed expression: {}", validation.expression.text.trim()),
+        message => message.to_owned(),
+    }
+}

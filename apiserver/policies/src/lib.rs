@@ -1,0 +1,22 @@
+//! The decisions of ValidatingAdmissionPolicies and their bindings. The crate does no I/O: the caller supplies the
+//! request, the parameters and the namespace, and carries out the [`Verdict`].
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `types.rs` | the specs of a policy and of a binding |
+//! | `rules.rs` | decides which requests a policy, a binding or a webhook is about |
+//! | `evaluate.rs` | runs the expressions of a policy |
+//! | `validation.rs` | finds the problems of a policy or a binding that a client writes |
+#![forbid(unsafe_code)]
+
+mod evaluate;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod types;
+mod validation;
+
+pub use evaluate::{AUDIT_KEY, Denial, Input, Verdict, conditions_hold};
+pub use rules::{Attributes, Labels, MatchPolicy, MatchResources, Rule, Selector};
+pub use types::{Binding, Named, NotFoundAction, ParamKind, ParamRef, Policy};
+pub use validation::{prepare, validate};

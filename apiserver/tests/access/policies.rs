@@ -1,0 +1,75 @@
+//! Tests of ValidatingAdmissionPolicies in a running API server.
+
+use minipod_proto::manifest;
+use serde_json::{Value as Json, json};
+
+use super::kubernetes::User;
+use crate::identity::Secure;
+
+const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+
+fn deployment(name: &str, label: &str, replicas: u32) -> Json {
+    let labels = json!({"app": name});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "a", "image": "a"}]}});
+    let spec = json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template});
+    json!({"metadata": {"name": name, "labels": {label: "yes"}}, "spec": spec})
+}
+
+async fn expect(user: &User<'_>, request: String, body: Json, code: u16) -> String {
+    let (found, answer) = user.ask(&request, body).await;
+    assert_eq!(found, code, "{request}: {answer}");
+    answer["message"].as_str().unwrap_or_default().to_owned()
+}
+
+#[tokio::test]
+async fn the_example_limits_replicas() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    for object in manifest::parse(include_str!("../../../deploy/extensions/policy.yaml")).expect("the example") {
+        let plural = object.kind_of().expect("a kind").plural();
+        let path = if plural == "configmaps" { MAPS.to_owned() } else { format!("{ADMISSION}/{plural}") };
+        expect(&admin, format!("POST {path}"), object.to_json(), 201).await;
+    }
+    assert_eq!(
+        expect(&admin, format!("POST {DEPLOYMENTS}"), deployment("web", "limited", 6), 422).await,
+        "deployments.apps \"web\" is forbidden: ValidatingAdmissionPolicy 'replica-limit' with binding 'replica-limit' \
+         denied request: want at most 5 replicas"
+    );
+    expect(&admin, format!("POST {DEPLOYMENTS}"), deployment("free", "other", 6), 201).await;
+    expect(&admin, format!("POST {DEPLOYMENTS}?dryRun=All"), deployment("web", "limited", 5), 201).await;
+    let label = json!({"metadata": {"labels": {"limited": "yes"}}});
+    expect(&admin, format!("PATCH {DEPLOYMENTS}/free"), label.clone(), 422).await;
+
+    let warn = json!({"spec": {"validationActions": ["Warn"]}});
+    expect(&admin, format!("PATCH {ADMISSION}/validatingadmissionpolicybindings/replica-limit"), warn, 200).await;
+    let answer = admin.send(&format!("PATCH {DEPLOYMENTS}/free"), "application/json", label.to_string()).await;
+    assert_eq!(answer.status(), 200);
+    assert!(format!("{:?}", answer.headers().get("warning")).contains("want at most 5 replicas"), "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_policy_guards_scales_and_deletions_but_not_itself() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    expect(&admin, format!("POST {DEPLOYMENTS}"), deployment("web", "other", 0), 201).await;
+    let policy = |expression: &str| {
+        let rule = |operation: &str, resource: &str| json!({"operations": [operation], "apiGroups": ["*"], "apiVersions": ["*"], "resources": [resource]});
+        let rules = json!({"resourceRules": [rule("DELETE", "*"), rule("UPDATE", "deployments/scale")]});
+        json!({"metadata": {"name": "a"}, "spec": {"matchConstraints": rules, "validations": [{"expression": expression}]}})
+    };
+    let policies = format!("{ADMISSION}/validatingadmissionpolicies");
+    assert!(expect(&admin, format!("POST {policies}"), policy("1 +"), 422).await.contains("compilation failed"));
+    let expression = "object != null && object.kind == 'Scale' && object.spec.replicas < 2 \
+        && authorizer.requestResource.check('update').allowed()";
+    expect(&admin, format!("POST {policies}"), policy(expression), 201).await;
+    let binding = json!({"metadata": {"name": "a"}, "spec": {"policyName": "a", "validationActions": ["Deny"]}});
+    expect(&admin, format!("POST {ADMISSION}/validatingadmissionpolicybindings"), binding, 201).await;
+
+    expect(&admin, format!("PATCH {DEPLOYMENTS}/web/scale"), json!({"spec": {"replicas": 2}}), 422).await;
+    expect(&admin, format!("PATCH {DEPLOYMENTS}/web/scale"), json!({"spec": {"replicas": 1}}), 200).await;
+    expect(&admin, format!("DELETE {DEPLOYMENTS}/web"), json!({}), 422).await;
+    expect(&admin, format!("DELETE {policies}/a"), json!({}), 200).await;
+    expect(&admin, format!("DELETE {DEPLOYMENTS}/web"), json!({}), 200).await;
+}

@@ -1,0 +1,231 @@
+//! Finds the ValidatingAdmissionPolicies of a request and their parameters, and carries out their verdict. The crate
+//! minipod-apiserver-policies makes the decisions.
+
+use std::sync::Arc;
+
+use minipod_apiserver_cache::Filter;
+use minipod_apiserver_cel::{AccessRequest, Decision, on_large_stack};
+use minipod_apiserver_http::notes;
+use minipod_apiserver_policies::{
+    AUDIT_KEY, Binding, Denial, Input, MatchResources, NotFoundAction, ParamRef, Policy, Verdict,
+};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_identity::{User, rbac, user};
+use minipod_kube_schema::admission_policy::is_dormant;
+use minipod_proto::{Kind, v1::Object};
+use serde_json::Value as Json;
+
+use super::{Attempt, Extensions, Served, aside, review::Subject};
+
+/// No policy sees a write of these kinds, so that an operator can always remove a policy or a webhook.
+const EXEMPT: [Kind; 4] = [
+    Kind::ValidatingAdmissionPolicy,
+    Kind::ValidatingAdmissionPolicyBinding,
+    Kind::MutatingWebhookConfiguration,
+    Kind::ValidatingWebhookConfiguration,
+];
+
+/// A policy and one of its bindings, whose rules both match a request.
+struct Bound {
+    policy: Arc<Policy>,
+    binding: Arc<Binding>,
+    /// The version in which the policy wants a custom resource.
+    served: Option<Served>,
+}
+
+/// Everything that the expressions of one binding read, but for the namespace.
+struct Evaluation {
+    bound: Bound,
+    request: Arc<Json>,
+    /// The policy runs once for each element.
+    params: Result<Vec<Json>, String>,
+}
+
+impl Extensions {
+    /// Whether the rules of any bound policy may match a request.
+    pub(super) fn has_policies(&self, attempt: &Attempt) -> bool {
+        !self.bound(attempt, None).is_empty()
+    }
+
+    /// Runs the policies that match a request.
+    pub(super) async fn check_policies(&self, attempt: &Attempt<'_>, subject: Subject<'_>) -> Result<(), ApiError> {
+        let Some(object) = subject.new.or(subject.old) else { return Ok(()) };
+        let meta = object.meta();
+        let mut all = self.bound(attempt, Some(&meta.name));
+        if all.is_empty() {
+            return Ok(());
+        }
+        let labels = self.namespace_labels(attempt.kind, object).await?;
+        let states: Vec<_> = [subject.old, subject.new].into_iter().flatten().map(|it| &it.meta().labels).collect();
+        all.retain(|Bound { policy, binding, .. }| {
+            [&policy.match_constraints, &binding.match_resources].iter().all(|it| it.selects(labels.as_ref(), &states))
+        });
+        if all.is_empty() {
+            return Ok(());
+        }
+        let mut evaluations: Vec<Evaluation> = Vec::new();
+        for bound in all {
+            let version = |bound: &Bound| bound.served.as_ref().map(|served| served.version().api_version.clone());
+            let request = match evaluations.iter().find(|earlier| version(&earlier.bound) == version(&bound)) {
+                Some(earlier) => Arc::clone(&earlier.request),
+                None => Arc::new(self.request(attempt, bound.served.as_ref(), subject).await?),
+            };
+            let params = self.params(&bound, &meta.namespace).await;
+            evaluations.push(Evaluation { bound, request, params });
+        }
+        let namespace = match meta.namespace.as_str() {
+            "" => Json::Null,
+            name => self.registry.get_by_key(Kind::Namespace, name).await?.to_json(),
+        };
+        let authorize = self.authorizer(attempt.user);
+        let verdict = aside(move || on_large_stack(|| evaluate(&evaluations, &namespace, &authorize))).await?;
+        let verdict = verdict.map_err(|message| ApiError::Refused { code: 500, message })?;
+        carry_out(verdict, attempt, &meta.name)
+    }
+
+    /// The bindings whose rules match a request, with their policies. `name` is the name of the object, if it is known.
+    fn bound(&self, attempt: &Attempt, name: Option<&str>) -> Vec<Bound> {
+        let cache = &self.registry.cache;
+        let mut bindings = cache.all(Kind::ValidatingAdmissionPolicyBinding);
+        if bindings.is_empty() || EXEMPT.contains(&attempt.kind) {
+            return Vec::new();
+        }
+        let mut policies = cache.all(Kind::ValidatingAdmissionPolicy);
+        for entries in [&mut bindings, &mut policies] {
+            entries.retain(|entry| !entry.object.as_document().is_some_and(is_dormant));
+        }
+        let others: Vec<Served> = attempt.served.iter().flat_map(|served| Served::all(&served.definition)).collect();
+        let versions = std::iter::once(attempt.served).chain(others.iter().map(Some));
+        let matching = |rules: &MatchResources| {
+            rules.matching_version(versions.clone().map(|served| Attempt { served, ..*attempt }.attributes(name)))
+        };
+        let bindings = self.bindings.of_all(&bindings, |json| Binding::read(json).ok());
+        let mut all = Vec::new();
+        for policy in self.policies.of_all(&policies, |json| Policy::read(json).ok()) {
+            let Some(position) = matching(&policy.match_constraints) else { continue };
+            let served = versions.clone().nth(position).flatten();
+            for binding in &bindings {
+                if binding.policy_name == policy.name && matching(&binding.match_resources).is_some() {
+                    let binding = Arc::clone(binding);
+                    all.push(Bound { policy: Arc::clone(&policy), binding, served: served.cloned() });
+                }
+            }
+        }
+        all
+    }
+
+    /// The values of `params`. `namespace` is that of the request.
+    async fn params(&self, bound: &Bound, namespace: &str) -> Result<Vec<Json>, String> {
+        let (Some(wanted), Some(reference)) = (&bound.policy.param_kind, &bound.binding.param_ref) else {
+            return Ok(vec![Json::Null]);
+        };
+        let built_in = Kind::from_name(&wanted.kind).filter(|kind| kind.api_version() == wanted.api_version);
+        let is_wanted =
+            |it: &Served| it.definition.kind() == wanted.kind && it.version().api_version == wanted.api_version;
+        let served = if built_in.is_some() { None } else { self.all_served().into_iter().find(is_wanted) };
+        let Some(kind) = built_in.or(served.as_ref().map(|_| Kind::Custom)) else {
+            let name = format!("{}, Kind={}", wanted.api_version, wanted.kind);
+            return Err(format!(
+                "failed to configure policy: failed to find resource referenced by paramKind: '{name}'"
+            ));
+        };
+        let failed = |why: &str| format!("failed to configure binding: {why}");
+        let is_namespaced = served.as_ref().map_or(kind.namespaced(), |served| served.definition.is_namespaced);
+        let namespace = match (is_namespaced, reference.namespace.as_str()) {
+            (false, "") => "",
+            (false, _) => {
+                return Err(failed("paramRef.namespace must not be provided for a cluster-scoped `paramKind`"));
+            }
+            (true, "") if namespace.is_empty() => {
+                let why = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
+                return Err(failed(why));
+            }
+            (true, "") => namespace,
+            (true, named) => named,
+        };
+        let found = self.find_params(kind, served.as_ref(), namespace, reference).await;
+        let found = found.map_err(|error| failed(&error.to_string()))?;
+        if found.is_empty() && reference.parameter_not_found_action == Some(NotFoundAction::Deny) {
+            return Err(failed("no params found for policy binding with `Deny` parameterNotFoundAction"));
+        }
+        Ok(found.iter().map(Object::to_json).collect())
+    }
+
+    async fn find_params(
+        &self,
+        kind: Kind,
+        served: Option<&Served>,
+        namespace: &str,
+        reference: &ParamRef,
+    ) -> Result<Vec<Object>, ApiError> {
+        let cache = &self.registry.cache;
+        let collection = served.map(Served::collection).unwrap_or_default();
+        let entries = match (&reference.selector, served) {
+            (Some(selector), _) => {
+                let labels = selector.0.clone();
+                cache.list(kind, &Filter { collection, labels, ..Filter::parse(kind, namespace, "", "")? }).0
+            }
+            (None, Some(_)) => {
+                Vec::from_iter(cache.get(kind, &keys::custom_key(&collection, namespace, &reference.name)?))
+            }
+            (None, None) => Vec::from_iter(cache.get(kind, &keys::object_key(kind, namespace, &reference.name)?)),
+        };
+        let mut objects: Vec<Object> = entries.iter().map(|entry| Object::clone(&entry.object)).collect();
+        if let Some(served) = served {
+            self.convert(served, &mut objects).await?;
+        }
+        Ok(objects)
+    }
+
+    /// Answers the questions that an expression asks with `authorizer`.
+    pub(super) fn authorizer(&self, caller: &User) -> impl Fn(&AccessRequest) -> Decision + Send + Sync + use<> {
+        let access = Arc::clone(&self.access);
+        let caller = caller.clone();
+        move |question| {
+            let account = question.service_account.as_deref().map(service_account);
+            let user = account.as_ref().unwrap_or(&caller);
+            let AccessRequest { verb, group, resource, subresource, namespace, name, .. } = question;
+            let decision = match &question.path {
+                Some(path) => access.roles.policy().authorize_path(&rbac::PathRequest { user, verb, path }),
+                None => access.authorize(&rbac::Request { user, verb, group, resource, subresource, namespace, name }),
+            };
+            match decision {
+                rbac::Decision::Allowed => Decision { allowed: true, reason: String::new() },
+                rbac::Decision::Denied { reason } => Decision { allowed: false, reason },
+            }
+        }
+    }
+}
+
+/// The service account with the user name `system:serviceaccount:NAMESPACE:NAME`.
+fn service_account(name: &str) -> User {
+    let namespace = name.split(':').nth(2).unwrap_or_default();
+    let groups = vec![user::SERVICE_ACCOUNTS.to_owned(), format!("{}:{namespace}", user::SERVICE_ACCOUNTS)];
+    User { name: name.to_owned(), groups }
+}
+
+fn evaluate(evaluations: &[Evaluation], namespace: &Json, authorize: &dyn Fn(&AccessRequest) -> Decision) -> Verdict {
+    let mut verdict = Verdict::default();
+    for Evaluation { bound: Bound { policy, binding, .. }, request, params } in evaluations {
+        let input = Input { request, namespace, authorize };
+        match params {
+            Ok(all) => all.iter().for_each(|params| verdict.evaluate(policy, binding, params, &input)),
+            Err(why) => verdict.fail(policy, binding, why),
+        }
+    }
+    verdict
+}
+
+/// Passes the warnings to the client and the annotations to the audit log, and turns a denial into the error.
+fn carry_out(verdict: Verdict, attempt: &Attempt, name: &str) -> Result<(), ApiError> {
+    let Verdict { denial, warnings, audited, mut annotations } = verdict;
+    if !audited.is_empty() {
+        annotations.push((AUDIT_KEY.to_owned(), Json::Array(audited).to_string()));
+    }
+    notes::add(|notes| notes.warnings.extend(warnings));
+    notes::audit(|facts| facts.annotations.extend(annotations));
+    let Some(Denial { code, message }) = denial else { return Ok(()) };
+    let [group, _, plural, _] = attempt.names();
+    let dot = if group.is_empty() { "" } else { "." };
+    Err(ApiError::Refused { code, message: format!("{plural}{dot}{group} {name:?} is forbidden: {message}") })
+}
