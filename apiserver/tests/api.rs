@@ -69,7 +69,7 @@ fn patch(name: &str, json: &str) -> PatchRequest {
         namespace: "default".into(),
         name: name.into(),
         merge_patch: json.to_owned().into(),
-        ..PatchRequest::default()
+        status: false,
     }
 }
 

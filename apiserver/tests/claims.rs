@@ -284,7 +284,7 @@ async fn a_claim_is_had_by_a_gang_as_a_whole_and_goes_with_its_last_pod() {
         namespace: "default".into(),
         name: "data".into(),
         merge_patch: merge_patch.as_bytes().to_vec().into(),
-        ..PatchRequest::default()
+        status: false,
     };
     let more = patch(r#"{"metadata":{"annotations":null},"spec":{"resources":{"requests":{"storage":"2Gi"}}}}"#);
     server.objects().await.patch(more).await.expect("it may ask for more");
@@ -338,7 +338,7 @@ async fn a_claim_that_is_let_go_still_waits_for_its_data() {
         namespace: "default".into(),
         name: "data".into(),
         merge_patch: br#"{"metadata":{"finalizers":null}}"#.to_vec().into(),
-        ..PatchRequest::default()
+        status: false,
     };
     server.objects().await.patch(patch).await.expect("let go");
     // The node has no agent that could remove the data, so the claim must stay.

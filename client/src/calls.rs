@@ -449,7 +449,7 @@ impl Client {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             merge_patch: merge_patch.as_bytes().to_vec().into(),
-            ..PatchRequest::default()
+            status: false,
         };
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.patch(request).await };
         self.objects(operation, Retry::NeverSent, request, call).await
@@ -474,7 +474,6 @@ impl Client {
             grace_period_seconds: options.grace_seconds,
             uid: options.uid.clone(),
             resource_version: options.resource_version.clone(),
-            ..DeleteRequest::default()
         };
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.delete(request).await };
         let answer = self.objects(operation.clone(), Retry::NeverSent, request, call).await?;

@@ -330,7 +330,6 @@ impl Objects for Shared {
             grace_period_seconds: request.grace_period_seconds,
             uid: request.uid,
             resource_version: request.resource_version,
-            ..DeleteRequest::default()
         };
         self.delete(Request::new(delete)).await
     }

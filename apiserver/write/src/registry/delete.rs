@@ -38,7 +38,7 @@ pub struct Deletion {
 impl Deletion {
     /// The kind, the key and the options of a request.
     pub(crate) fn of(request: DeleteRequest) -> Result<(Kind, String, Deletion), ApiError> {
-        let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version, .. } = request;
+        let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = request;
         let (kind, deletion) =
             (keys::kind(&kind)?, Deletion { grace_period_seconds, uid, resource_version, ..Deletion::default() });
         Ok((kind, keys::object_key(kind, &namespace, &name)?, deletion))
