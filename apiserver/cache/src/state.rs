@@ -383,8 +383,8 @@ impl State {
             self.count(Some(&before), None);
             return Some(Change::deletion(revision, before));
         };
-        // Most writes of a running pod are reports, which edit its bytes. So a large cache frees the decoded pod as soon
-        // as the watchers have it.
+        // Most writes of a running pod are reports, which edit its bytes. So a large cache frees the decoded pod as
+        // soon as the watchers have it.
         let keeps_bytes = entry.outline.has_container_statuses && objects.len() > self.limits.decoded;
         let kept = |entry: &Arc<Entry>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
         // One lookup for reading and writing: with many objects, comparing keys is a large part of a change's cost.

@@ -181,8 +181,8 @@ impl Encoded for EncodedMessage {
 }
 
 /// Decodes an `Encoded` message into its prost type. The traits of the generated services require a function for every
-/// method, even for the methods that `minipod_apiserver_grpc::encoded` answers itself. Only those functions, which are never
-/// called, and the tests need `decoded`.
+/// method, even for the methods that `minipod_apiserver_grpc::encoded` answers itself. Only those functions,
+/// which are never called, and the tests need `decoded`.
 pub fn decoded<M: Message + Default>(encoded: &impl Encoded) -> Result<M, Status> {
     let mut bytes = Vec::new();
     encoded.put(&mut bytes);

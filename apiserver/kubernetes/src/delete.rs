@@ -62,8 +62,10 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<Deletion, Failure> 
         return Err(Failure::found("dryRun", other, "All"));
     }
     let policy = options.propagation_policy.as_deref().unwrap_or(query.text("propagationPolicy"));
+    let in_query = (!query.text("orphanDependents").is_empty()).then(|| query.is_on("orphanDependents"));
+    let orphan_dependents = options.orphan_dependents.or(in_query);
     // In Kubernetes, these two kinds orphan their dependents by default.
-    let orphans = options.orphan_dependents.unwrap_or(matches!(kind, Kind::Job | Kind::ReplicationController));
+    let orphans = orphan_dependents.unwrap_or(matches!(kind, Kind::Job | Kind::ReplicationController));
     let propagation = match policy {
         "" if orphans => Propagation::Orphan,
         "Orphan" => Propagation::Orphan,
@@ -79,6 +81,7 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<Deletion, Failure> 
         resource_version: resource_version.unwrap_or_default(),
         dry_run,
         propagation,
+        is_propagation_chosen: !policy.is_empty() || orphan_dependents.is_some(),
     })
 }
 

@@ -90,18 +90,7 @@ impl Edit {
         };
         let mut new = self.change(target, with_owners)?;
         target.remove_unknown(&mut new, unknown, call)?;
-        without_new_finalizers(Some(old), target.object(new, call)?)
-    }
-}
-
-/// Refuses a new finalizer on an object that is being deleted, as Kubernetes does.
-fn without_new_finalizers(old: Option<&Object>, new: Object) -> Result<Object, ApiError> {
-    let Some(old) = old.map(Object::meta).filter(|old| old.deletion_timestamp.is_some()) else { return Ok(new) };
-    match new.meta().finalizers.iter().find(|name| !old.finalizers.contains(name)) {
-        Some(name) => Err(ApiError::Invalid(format!(
-            "metadata.finalizers: found {name:?}: want no new one, the object is being deleted"
-        ))),
-        None => Ok(new),
+        target.object(new, call)
     }
 }
 
@@ -152,7 +141,7 @@ impl<'a> Apply<'a> {
                 ApiError::Invalid(format!("{}: is in its list twice: want it once", path.trim_start_matches('.')))
             }
         })?;
-        let mut object = without_new_finalizers(old, target.object(merged, call)?)?;
+        let mut object = target.object(merged, call)?;
         object.meta_mut().into_iter().for_each(|meta| meta.managed_fields_json = record.to_text());
         Ok(object)
     }

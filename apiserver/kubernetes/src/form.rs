@@ -86,6 +86,7 @@ impl Form {
     /// Writes an item of a list.
     pub fn write_item(self, out: &mut Vec<u8>, target: &Target, mut object: Object, now: Time) {
         object.set_type();
+        minipod_kube_schema::readable::mend(&mut object);
         let start = out.len();
         match self {
             Form::Whole if !target.is_as_stored() => write(out, &target.json(&object)),

@@ -215,7 +215,7 @@ impl Target {
         let record =
             fields.get_mut("metadata").and_then(Json::as_object_mut).and_then(|meta| meta.swap_remove("managedFields"));
         let mut object =
-            manifest::from_value(self.kind, json).map_err(|problems| ApiError::Invalid(problems.to_string()))?;
+            manifest::from_request(self.kind, json).map_err(|problems| ApiError::Invalid(problems.to_string()))?;
         if let (Some(document), Some(served)) = (object.as_document_mut(), &self.served) {
             document.collection = served.collection();
         }

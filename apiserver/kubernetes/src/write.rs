@@ -122,7 +122,8 @@ impl KubernetesApi {
         update: impl Fn(&Object) -> Result<Object, ApiError>,
     ) -> Result<Object, ApiError> {
         let old = self.registry.get_by_key(Kind::Pod, key).await?;
-        let new = update(&old)?;
+        let mut new = update(&old)?;
+        minipod_kube_schema::meaning::keep_spelling(&old, &mut new);
         let (containers, meta) = (resized(&old, &new)?, new.meta().clone());
         // A patch that names no resourceVersion must not fail because the pod's status changes meanwhile.
         let is_stated = matches!(edit, Edit::Replace(_)) || meta.resource_version != old.meta().resource_version;

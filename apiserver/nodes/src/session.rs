@@ -24,7 +24,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use minipod_apiserver_cache::{Cut, Delivery, Filter, Subscription, wire::EncodedMessage};
-use minipod_apiserver_storage::{Guard, StoreError, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{Guard, Outcome, Part, StoreError, Write, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{Ending, SessionSlot, Sessions};
 use minipod_apiserver_write::{
     events::Recorder,
@@ -127,12 +127,24 @@ pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool
     }
     let filter = Filter::parse(Kind::Pod, "", "", &format!("spec.nodeName={node}"))?;
     let pods = shared.registry.cache.subscribe(Kind::Pod, filter, 0)?.without_bookmarks();
-    let guard = shared.sessions.write_record(&shared.registry, &node).await?;
+    let guard = write_record(&shared, &node).await?;
     let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
     let (out, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
     tokio::spawn(run(shared, slot, guard, inbound, pods, out, hello));
     Ok(ReceiverStream::new(receiver))
+}
+
+/// Writes into the store that a node's session begins on this server. Returns a guard that makes transactions fail
+/// once another session of the node has begun, on any API server.
+async fn write_record(shared: &Shared, node: &str) -> Result<Guard, ApiError> {
+    let write = Write::Put(keys::session(node), shared.sessions.encoded_record());
+    match shared.registry.write_batched(Part { guards: Vec::new(), writes: vec![write] }).await? {
+        Outcome::Done { revision } => Ok(Guard::new(keys::session(node), revision)),
+        // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
+        // guards.
+        Outcome::Lost { .. } => Err(ApiError::Unavailable(format!("the session of node {node} was not written"))),
+    }
 }
 
 type Out = mpsc::Sender<Result<EncodedMessage, Status>>;

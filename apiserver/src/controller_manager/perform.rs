@@ -23,6 +23,9 @@ use super::{Controllers, queue::Outcome};
 /// Maximum number of concurrent writes for one plan.
 const WRITES_AT_ONCE: usize = 128;
 
+/// The name under which the autoscaler owns fields, as in Kubernetes.
+const FIELD_MANAGER: &str = "kube-controller-manager";
+
 /// Collects the effects of one plan's writes for its brake.
 struct Observer {
     counting: Counting,
@@ -106,6 +109,7 @@ impl Controllers {
             Write::Create(object) => self.create(object, observer).await,
             Write::Update(object) => self.replace(object, "", observer).await,
             Write::Status(object) => self.replace(object, "status", observer).await,
+            Write::Scale(workload, replicas) => self.scale(workload, replicas, observer).await,
             Write::Change(ObjectRef { kind, key, uid, resource_version }, change) => {
                 let edit = |old: &Object| {
                     let mut new = old.clone();
@@ -152,6 +156,27 @@ impl Controllers {
         let stored = Box::pin(send(wanted.clone(), false)).await?.object()?;
         observer.note(Effect::of_creation(&wanted, &stored, &observer.counting));
         check(&stored)
+    }
+
+    /// Sets the replicas of a workload. The controllers take the field from its former owner, so that an apply without
+    /// `replicas` keeps the number.
+    async fn scale(&self, workload: ObjectRef, replicas: i32, observer: &Observer) -> Result<(), ApiError> {
+        let ObjectRef { kind, key, uid, resource_version } = workload;
+        let attempt = Attempt { subresource: "scale", ..Attempt::new(&self.user, Operation::Update, kind) };
+        let edit = |old: &Object| {
+            let mut new = old.clone();
+            if let Some(document) = new.as_document_mut() {
+                let mut json = document.to_json();
+                json["spec"]["replicas"] = replicas.into();
+                document.set_content(json);
+                document.meta_mut().uid.clone_from(&uid);
+                document.meta_mut().resource_version.clone_from(&resource_version);
+            }
+            Ok(new)
+        };
+        let stored = self.writes.update(&attempt, &key, Some(FIELD_MANAGER), edit).await?;
+        observer.note(Effect::of_scale(replicas, &stored));
+        Ok(())
     }
 
     async fn replace(&self, wanted: Object, subresource: &'static str, observer: &Observer) -> Result<(), ApiError> {

@@ -11,6 +11,7 @@ use minipod_apiserver_cache::{Cache, ReplicaSummary, SessionRecord};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::metrics::{Gauge, Registry as Metrics};
 use minipod_proto::v1::{NodeDeleted, OpenStream, ServerMessage, server_message};
+use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
 use crate::servers;
@@ -64,7 +65,7 @@ pub struct Sessions {
     /// The time of the last contact, by node. The clock is monotonic.
     contacts: Mutex<HashMap<String, Instant>>,
     /// The addresses of the secure ports of all running API servers. Sessions send them to the agents.
-    servers: watch::Sender<Vec<String>>,
+    pub servers: watch::Sender<Vec<String>>,
     count: Arc<Gauge>,
 }
 
@@ -122,6 +123,13 @@ impl Sessions {
             contacts: Mutex::default(),
             count: metrics.gauge("minipod_node_sessions", &[], "Sessions of node agents held by this server."),
         })
+    }
+
+    /// The encoded record which says that a node's session is on this server.
+    pub fn encoded_record(&self) -> Vec<u8> {
+        let Identity { id, relay, key, .. } = &self.identity;
+        let record = SessionRecord { replica: id.clone(), relay: relay.clone(), key: key.clone() };
+        record.encode_to_vec()
     }
 
     /// Adds the session that began at this revision to the list. An earlier session of the node ends.

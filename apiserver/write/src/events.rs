@@ -25,7 +25,9 @@ pub struct PendingEvent {
     pub kind: Kind,
     /// The fields `pod` and `uid` hold the name and the uid of the object, even if the object is not a pod.
     pub report: EventReport,
+    /// The component that reports the event.
     pub component: String,
+    /// The node of that component; empty for the control plane.
     pub host: String,
     /// Whether a pod is about to start, whose own writes should reach the store first.
     pub precedes_start: bool,
@@ -126,6 +128,8 @@ impl Recorder {
 
 /// The events that wait to be written.
 pub struct Queue {
+    /// The events, oldest first.
     pub receiver: mpsc::Receiver<PendingEvent>,
+    /// Counts the events that were not written.
     pub dropped: Arc<Counter>,
 }

@@ -10,4 +10,5 @@ pub mod registry;
 pub mod settings;
 #[cfg(test)]
 #[path = "../../tests/support/test_rng.rs"]
+#[allow(dead_code, reason = "other tests share the file, and use more of it")]
 mod test_rng;

@@ -184,7 +184,8 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
 
         // The upgrade denies nothing that was allowed.
         user.run(&["get", "clusterrolebinding", "minipod:external-ips"]);
-        planted::apply(POD_WITH_AFFINITY, |apply| user.try_once(apply)).expect("the stored quota and policy have no effect");
+        planted::apply(POD_WITH_AFFINITY, |apply| user.try_once(apply))
+            .expect("the stored quota and policy have no effect");
 
         // A pod that the new programs create finds the data of the old one.
         for pod in PODS_WITH_DATA {

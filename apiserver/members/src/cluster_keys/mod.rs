@@ -18,7 +18,7 @@ mod rotation;
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_pki::{Directory, PkiError, PkiSlot, Settings, keyring::Keyring};
+use minipod_apiserver_pki::{Directory, FilesError, PkiError, PkiSlot, Settings, keyring::Keyring};
 use minipod_apiserver_storage::{Encryption, Storage, StoreError, error::ApiError};
 use minipod_apiserver_tunnels::{relay::Dialer, sessions::Identity};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;

@@ -325,6 +325,7 @@ impl Registry {
     }
 }
 
+/// Decodes the stored ledger of a node.
 pub fn decode_ledger(node: &str, item: &Item) -> Result<Ledger, ApiError> {
     Ledger::decode(item.value.as_slice()).map_err(|source| ApiError::Corrupt {
         kind: "ledger",

@@ -33,11 +33,13 @@ pub struct Deletion {
     pub dry_run: bool,
     /// Tells the garbage collector how to treat the object's dependents.
     pub propagation: Propagation,
+    /// Whether the client has chosen `propagation`. Then it replaces the policy that the object's finalizers have.
+    pub is_propagation_chosen: bool,
 }
 
 impl Deletion {
     /// The kind, the key and the options of a request.
-    pub(crate) fn of(request: DeleteRequest) -> Result<(Kind, String, Deletion), ApiError> {
+    pub fn of(request: DeleteRequest) -> Result<(Kind, String, Deletion), ApiError> {
         let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = request;
         let (kind, deletion) =
             (keys::kind(&kind)?, Deletion { grace_period_seconds, uid, resource_version, ..Deletion::default() });
@@ -56,26 +58,17 @@ impl Registry {
     }
 
     /// As [`Registry::delete`], with the key and the options already parsed.
-    pub(crate) async fn delete_by_key(
-        &self,
-        kind: Kind,
-        key: &str,
-        how: &Deletion,
-    ) -> Result<DeleteResponse, ApiError> {
+    pub async fn delete_by_key(&self, kind: Kind, key: &str, how: &Deletion) -> Result<DeleteResponse, ApiError> {
         let now = self.now();
         let decide_deletion = |object: &Object, lacks_node: bool| {
             check_preconditions(object, &how.uid, &how.resource_version)?;
-            let mut object = Cow::Borrowed(object);
-            let finalizer = match how.propagation {
-                Propagation::Background => None,
-                Propagation::Foreground => Some(FOREGROUND),
-                Propagation::Orphan => Some(ORPHAN),
-            };
-            let has_policy = object.meta().finalizers.iter().any(|name| name == FOREGROUND || name == ORPHAN);
-            if let Some(finalizer) = finalizer.filter(|_| !has_policy) {
-                object.to_mut().meta_mut().into_iter().for_each(|meta| meta.finalizers.push(finalizer.into()));
-            }
-            decide(&object, if lacks_node { Some(0) } else { how.grace_period_seconds }, now)
+            let with_policy = with_propagation(object, how);
+            let grace = if lacks_node { Some(0) } else { how.grace_period_seconds };
+            Ok(match (decide(&with_policy, grace, now)?, with_policy) {
+                // The object is marked already, and only its policy changes.
+                (Verdict::Keep, Cow::Owned(changed)) => Verdict::put(changed),
+                (verdict, _) => verdict,
+            })
         };
         let (object, gone) = if how.dry_run {
             let object = self.get_by_key(kind, key).await?;
@@ -92,7 +85,7 @@ impl Registry {
 
     /// Deletes the object of a cache entry by its key, as a client's request would. Returns the error, if there is one.
     /// An object that is already gone is not an error.
-    pub(crate) async fn delete_seen(&self, kind: Kind, entry: Arc<Entry>) -> Option<ApiError> {
+    pub async fn delete_seen(&self, kind: Kind, entry: Arc<Entry>) -> Option<ApiError> {
         let deleted = self.delete_by_key(kind, &entry.key, &Deletion::default()).await;
         deleted.err().filter(|error| !matches!(error, ApiError::NotFound { .. }))
     }
@@ -101,7 +94,7 @@ impl Registry {
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub(crate) async fn remove_without_node(&self, pod: &Entry) -> Result<(), ApiError> {
+    pub async fn remove_without_node(&self, pod: &Entry) -> Result<(), ApiError> {
         let now = self.now();
         let decide_deletion = |object: &Object, lacks_node: bool| {
             let is_the_same = lacks_node && object.meta().uid == pod.object.meta().uid;
@@ -160,9 +153,31 @@ impl Registry {
     }
 }
 
+/// The object with the finalizer that stands for the deletion's policy. As in Kubernetes, the latest policy that a
+/// client has chosen wins. A default policy leaves such a finalizer alone.
+fn with_propagation<'a>(object: &'a Object, how: &Deletion) -> Cow<'a, Object> {
+    let is_policy = |name: &String| name == FOREGROUND || name == ORPHAN;
+    let wanted = match how.propagation {
+        Propagation::Background => None,
+        Propagation::Foreground => Some(FOREGROUND),
+        Propagation::Orphan => Some(ORPHAN),
+    };
+    let present = || object.meta().finalizers.iter().filter(|name| is_policy(name)).map(String::as_str);
+    let has_policy = present().next().is_some() || object.meta().deletion_timestamp.is_some();
+    if present().eq(wanted) || (has_policy && !how.is_propagation_chosen) {
+        return Cow::Borrowed(object);
+    }
+    let mut object = object.clone();
+    if let Some(meta) = object.meta_mut() {
+        meta.finalizers.retain(|name| !is_policy(name));
+        meta.finalizers.extend(wanted.map(str::to_owned));
+    }
+    Cow::Owned(object)
+}
+
 /// Whether containers of the pod may be running on a node, and the deletion is not forced. Then the pod stays until the
 /// node's agent reports that the containers have ended.
-pub(crate) fn waits_for_node(object: &Object) -> bool {
+pub fn waits_for_node(object: &Object) -> bool {
     let is_forced = object.meta().deletion_grace_period_seconds == Some(0);
     object.as_pod().is_some_and(|pod| pod.node_name().is_some() && !pod.is_terminal() && !is_forced)
 }
@@ -194,6 +209,12 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<V
             if object.meta().name == DEFAULT_NAMESPACE {
                 return Err(ApiError::Precondition("namespace default cannot be deleted".into()));
             }
+            if matches!(object.meta().name.as_str(), "kube-system" | "kube-public") {
+                let name = &object.meta().name;
+                return Err(ApiError::Forbidden(format!(
+                    "namespaces {name:?} is forbidden: this namespace may not be deleted"
+                )));
+            }
             if object.meta().deletion_timestamp.is_some() {
                 return Ok(Verdict::Keep);
             }
@@ -209,7 +230,7 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<V
 /// Decides to remove a pod without waiting for its node. If a finalizer keeps the pod, a pod that has not ended gets
 /// the phase `Failed`, so that its owner can count it. `disruption` is the message of the `DisruptionTarget` condition,
 /// if something outside the pod has caused its end.
-pub(crate) fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> Verdict {
+pub fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> Verdict {
     let Some(mut pod) = object.as_pod().filter(|_| !object.meta().finalizers.is_empty()).cloned() else {
         return Verdict::Remove;
     };
@@ -255,6 +276,28 @@ mod tests {
         meta.generation = 1;
         meta.deletion_timestamp = marked_s.map(|s| Time::from_unix(s, 0));
         object
+    }
+
+    #[test]
+    fn the_latest_chosen_policy_wins() {
+        use Propagation::{Background, Foreground, Orphan};
+        for (before, marked_s, propagation, is_propagation_chosen, want) in [
+            (None, None, Orphan, false, Some(ORPHAN)),
+            (None, Some(1), Orphan, true, Some(ORPHAN)),
+            (None, Some(1), Foreground, false, None),
+            (Some(FOREGROUND), Some(1), Orphan, true, Some(ORPHAN)),
+            (Some(FOREGROUND), Some(1), Background, true, None),
+            (Some(ORPHAN), None, Background, false, Some(ORPHAN)),
+            (Some(ORPHAN), None, Foreground, false, Some(ORPHAN)),
+        ] {
+            let finalizers = |policy: Option<&str>| -> Vec<String> {
+                ["example.com/own"].into_iter().chain(policy).map(str::to_owned).collect()
+            };
+            let mut object = pod("n", "Running", marked_s);
+            object.meta_mut().expect("a pod").finalizers = finalizers(before);
+            let how = Deletion { propagation, is_propagation_chosen, ..Deletion::default() };
+            assert_eq!(with_propagation(&object, &how).meta().finalizers, finalizers(want), "{before:?} {how:?}");
+        }
     }
 
     #[test]

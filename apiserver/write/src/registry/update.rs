@@ -1,6 +1,7 @@
 //! Changes existing objects. The spec and the status change by separate requests.
 
 use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_kube_schema::meaning::keep_spelling;
 use minipod_proto::{
     Kind, defaults, node_loss,
     v1::{NodeStatus, Object, Time, UpdateRequest, object},
@@ -169,6 +170,8 @@ fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, Ap
         (Some(object::Kind::Document(old)), Some(object::Kind::Document(new))) => documents::carry_over(old, new),
         _ => {}
     }
+    keep_spelling(old, &mut new);
+    check_finalizers(old, &new)?;
     admission::validate_update(old, &new)?;
     check_immutable(old, &new)?;
     if content_differs(old, &new)
@@ -181,6 +184,17 @@ fn with_new_spec(old: &Object, mut new: Object, now: Time) -> Result<Verdict, Ap
         return Ok(Verdict::Remove);
     }
     Ok(put_if_changed(old, new))
+}
+
+/// Refuses a new finalizer on an object that is being deleted, as Kubernetes does.
+fn check_finalizers(old: &Object, new: &Object) -> Result<(), ApiError> {
+    let old = old.meta();
+    match new.meta().finalizers.iter().find(|name| !old.finalizers.contains(name)) {
+        Some(name) if old.deletion_timestamp.is_some() => Err(ApiError::Invalid(format!(
+            "metadata.finalizers: found {name:?}: want no new one, the object is being deleted"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn put_if_changed(old: &Object, new: Object) -> Verdict {
@@ -206,6 +220,7 @@ fn with_new_debug_containers(old: &Object, mut given: Object) -> Result<Verdict,
     if let Some(object::Kind::Pod(pod)) = &mut new.kind {
         pod.spec_mut().ephemeral_containers = given.spec.unwrap_or_default().ephemeral_containers;
     }
+    keep_spelling(old, &mut new);
     admission::validate_ephemeral(old, &new)?;
     if *old == new {
         return Ok(Verdict::Keep);
