@@ -15,30 +15,17 @@
 //!                  └──Relay──▶ the API server that holds the node's session, which does the same
 //! ```
 //!
-//! [`serve`] starts a server: it opens the store, starts the tasks in [`loops`] and in [`cache::feed`], and serves the
-//! gRPC API in [`services`] and Kubernetes' API in [`kubernetes`]. Each watch and each session has a task of its own. A
-//! tunnel and a relay have one for each direction. [`controllers`] performs the plans for Deployments, Jobs and the like.
+//! A request passes the crates beside this one in this order: `auth`, then `grpc` or `kubernetes`, then `write` for a
+//! write or `cache` for a read, and at last `storage`. This crate joins them:
 //!
-//! A module uses only modules that are on lower lines in this list, so no two modules use each other:
+//! | module | what it does |
+//! |---|---|
+//! | `program` | reads the flags |
+//! | `serve` | opens the store and the ports, and starts the tasks |
+//! | `tasks` | the background work, such as noticing silent nodes and emptying deleted namespaces |
+//! | `controller_manager` | performs the plans for Deployments, Jobs and the like |
 //!
-//! ```text
-//!  program
-//!  serve
-//!  kubernetes  controllers
-//!  services  loops
-//!  cluster_keys  extensions
-//!  members  auth
-//!  tunnels  binding
-//!  nodes
-//!  registry  wire
-//!  cache
-//!  rules
-//!  entry  space  rest
-//!  keys  settings
-//!  error  notes
-//!  storage  ledger  events  pki  plain_door  pod_security
-//!  keyring  planted
-//! ```
+//! Each watch and each session has a task of its own. A tunnel and a relay have one for each direction.
 #![forbid(unsafe_code)]
 
 pub mod controller_manager;

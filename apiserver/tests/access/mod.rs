@@ -10,6 +10,7 @@ mod reviews;
 mod roles;
 mod services;
 mod table;
+mod updates;
 
 use minipod_client::{Client, ClientError, Options};
 use minipod_identity::{

@@ -1,4 +1,14 @@
-//! The write chain.
+//! Checks and stores the writes that reach an API server.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`chain`] | leads the writes of clients and controllers past webhooks, policies and quotas |
+//! | [`registry`] | sets defaults, validates, and writes an object if it has not changed meanwhile |
+//! | [`binding`] | gives pods their nodes, in one transaction with the nodes' ledgers |
+//! | [`extensions`] | custom kinds, APIServices, webhooks and admission policies |
+//! | [`pod_security`] | the rules of the Pod Security Standards |
+//! | [`settings`] | the settings of the whole cluster |
+//! | [`events`] | queues the events that the server records |
 #![forbid(unsafe_code)]
 
 pub mod binding;

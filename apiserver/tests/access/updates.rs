@@ -1,0 +1,59 @@
+//! Tests of updates and deletions in the forms that Kubernetes' client libraries send.
+
+use minipod_client::DeleteOptions;
+use minipod_proto::Kind;
+use serde_json::{Value as Json, json};
+
+use super::{kubernetes::User, object, policies::expect};
+use crate::identity::Secure;
+
+const PODS: &str = "/api/v1/namespaces/default/pods";
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
+#[tokio::test]
+async fn a_pod_in_another_spelling_is_the_same_pod() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let containers = json!([
+        {"name": "a", "image": "a"},
+        {"name": "b", "image": "b", "resources": {"requests": {"memory": "1Gi"}}},
+    ]);
+    let volumes = json!([{"name": "kube-api-access-abcde", "emptyDir": {}}]);
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": containers, "volumes": volumes}});
+    let (_, mut pod) = admin.ask(&format!("POST {PODS}"), pod).await;
+    pod["metadata"]["resourceVersion"] = Json::Null;
+    pod["metadata"]["labels"] = json!({"new": "yes"});
+    pod["spec"]["containers"][0]["resources"] = json!({});
+    pod["spec"]["containers"][1]["resources"]["requests"]["memory"] = "1073741824".into();
+    let (code, stored) = admin.ask(&format!("PUT {PODS}/p"), pod.clone()).await;
+    assert_eq!((code, &stored["metadata"]["generation"]), (200, &json!(1)), "{stored}");
+    assert_eq!(stored["spec"]["volumes"][0]["name"], "kube-api-access-abcde");
+    pod["spec"]["containers"][1]["resources"]["requests"]["memory"] = "2Gi".into();
+    expect(&admin, format!("PUT {PODS}/p"), pod, 422).await;
+}
+
+#[tokio::test]
+async fn a_later_deletion_changes_the_policy_but_no_update_adds_a_finalizer() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    secure.add(object("ConfigMap", "name: m, finalizers: [example.com/a]", "")).await;
+    let grpc = secure.admin();
+    grpc.delete_object(Kind::ConfigMap, "default", "m", &DeleteOptions::default()).await.expect("marked");
+
+    let both = object("ConfigMap", "name: m, namespace: default, finalizers: [example.com/a, example.com/b]", "");
+    let refusal = expect(&admin, format!("PUT {MAPS}/m"), both.to_json(), 422).await;
+    assert!(refusal.contains("want no new one"), "{refusal}");
+
+    let (_, marked) = admin.ask(&format!("DELETE {MAPS}/m?orphanDependents=true"), json!({})).await;
+    assert_eq!(marked["metadata"]["finalizers"], json!(["example.com/a", "orphan"]), "{marked}");
+}
+
+#[tokio::test]
+async fn the_namespaces_of_the_system_stay() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    for name in ["kube-system", "kube-public"] {
+        secure.add(object("ConfigMap", &format!("name: m, namespace: {name}"), "")).await;
+        expect(&admin, format!("DELETE /api/v1/namespaces/{name}"), json!({}), 403).await;
+    }
+}
