@@ -1,13 +1,18 @@
 //! The garbage collector: deletes an object when all its owners are gone, and finishes the deletions that wait for
 //! dependents. It also ends the deleted pods that have no node.
 
-use minipod_kube_schema::text;
 use minipod_proto::{
     Kind, Phase,
     v1::{Object, OwnerReference},
 };
 
-use crate::{Change, Context, ObjectRef, Plan, Propagation, SharedObject, View, Write, job::TRACKING, owner::Owner};
+use crate::{
+    Change, Context, ObjectRef, Plan, Propagation, SharedObject, View, Write,
+    job::TRACKING,
+    kinds::custom_resource_definition::{Scope, Spec},
+    lenient,
+    owner::Owner,
+};
 
 /// The finalizer that keeps a deleted object until its dependents are gone.
 pub const FOREGROUND: &str = "foregroundDeletion";
@@ -48,11 +53,9 @@ pub(crate) fn locate(view: &dyn View, owner: &OwnerReference, namespace: &str) -
     }
     let mut definitions = view.list(Kind::CustomResourceDefinition, "");
     definitions.retain(|definition| definition.meta().name.split_once('.').is_some_and(|(_, its)| its == group));
-    let mut definitions = definitions.into_iter().filter_map(Owner::of);
-    let definition = definitions.find(|definition| definition.spec()["names"]["kind"] == owner.kind)?;
-    let (plural, is_namespaced) =
-        (text(&definition.spec()["names"]["plural"]), definition.spec()["scope"] == "Namespaced");
-    Some((Kind::Custom, format!("{group}/{plural}/{}", key(is_namespaced)?)))
+    let mut specs = definitions.into_iter().filter_map(Owner::of).map(|it| lenient::read::<Spec>(it.spec()));
+    let spec = specs.find(|spec| spec.names.kind == owner.kind)?;
+    Some((Kind::Custom, format!("{group}/{}/{}", spec.names.plural, key(spec.scope == Scope::Namespaced)?)))
 }
 
 fn state(view: &dyn View, owner: &OwnerReference, namespace: &str) -> State {

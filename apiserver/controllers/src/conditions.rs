@@ -28,6 +28,16 @@ impl Conditions {
         text(&self.get(kind)["reason"])
     }
 
+    /// The message of a condition; empty if it is absent.
+    pub fn message(&self, kind: &str) -> &str {
+        text(&self.get(kind)["message"])
+    }
+
+    /// When a condition was last written, if its kind records that.
+    pub(crate) fn touched_at(&self, kind: &str) -> Option<Time> {
+        crate::owner::time(&self.get(kind)[self.touched?])
+    }
+
     /// Whether a condition has the status `True`.
     pub fn is_true(&self, kind: &str) -> bool {
         self.get(kind)["status"] == "True"
@@ -48,7 +58,9 @@ impl Conditions {
         let since = if old["status"] == status { old["lastTransitionTime"].clone() } else { json!(self.now) };
         let mut new =
             json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
-        self.touched.into_iter().for_each(|field| new[field] = json!(self.now));
+        if let Some(field) = self.touched {
+            new[field] = json!(self.now);
+        }
         match self.list.iter_mut().find(|one| one["type"] == kind) {
             Some(old) => *old = new,
             None => self.list.push(new),

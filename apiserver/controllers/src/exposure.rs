@@ -6,11 +6,13 @@
 
 use std::{collections::BTreeMap, fmt, net::IpAddr};
 
-use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, v1::Object};
-use serde_json::Value as Json;
 
-use crate::{SharedObject, View, owner::created_ms};
+use crate::{
+    SharedObject, View,
+    kinds::service::{Service, ServicePort, ServiceType, Spec},
+    owner::created_ms,
+};
 
 /// The annotation with the later additions: entries such as `TCP/80=TIME`, `192.0.2.1=TIME` and `LoadBalancer=TIME`,
 /// with commas between them. A time is in milliseconds since 1970.
@@ -86,27 +88,20 @@ impl Exposure {
     /// The exposure of a Service, which need not be valid.
     #[must_use]
     pub fn of(service: &Object) -> Exposure {
-        let fields = service.as_document().and_then(|document| document.fields().ok()).unwrap_or_default();
-        Exposure::with_spec(service, fields.get("spec").unwrap_or(&Json::Null))
+        Exposure::with_spec(service, &Service::of(service).spec)
     }
 
-    pub(crate) fn with_spec(service: &Object, spec: &Json) -> Exposure {
+    pub(crate) fn with_spec(service: &Object, spec: &Spec) -> Exposure {
         let key = service.key();
         let mut places = Vec::new();
-        if spec["type"] != "ExternalName" && spec["clusterIP"] != "None" && key != API_SERVICE {
-            places.extend((spec["type"] == BALANCER && spec["loadBalancerClass"].is_null()).then_some(Place::Nodes));
-            places.extend(
-                elements(&spec["externalIPs"]).iter().filter_map(|ip| text(ip).parse().ok().map(Place::Address)),
-            );
+        if spec.r#type != ServiceType::ExternalName && !spec.is_headless() && key != API_SERVICE {
+            if spec.r#type == ServiceType::LoadBalancer && spec.load_balancer_class.is_none() {
+                places.push(Place::Nodes);
+            }
+            places.extend(spec.external_ips.iter().filter_map(|ip| ip.parse().ok().map(Place::Address)));
         }
-        let ports = |field: &str| -> Vec<Port> {
-            let port = |port: &Json| {
-                Some(Port {
-                    protocol: port["protocol"].as_str().unwrap_or("TCP").to_owned(),
-                    number: port[field].as_u64()?,
-                })
-            };
-            elements(&spec["ports"]).iter().filter_map(port).collect()
+        let numbered = |port: &ServicePort, number: i64| {
+            Some(Port { protocol: port.protocol().to_owned(), number: number.try_into().ok()? })
         };
         let entries = service.meta().annotations.get(ADDED_AT).into_iter().flat_map(|entries| entries.split(','));
         let entry = |entry: &str| {
@@ -116,8 +111,8 @@ impl Exposure {
         Exposure {
             key,
             places,
-            ports: ports("port"),
-            node_ports: ports("nodePort"),
+            ports: spec.ports.iter().filter_map(|port| numbered(port, port.port)).collect(),
+            node_ports: spec.ports.iter().filter_map(|port| numbered(port, port.node_port?)).collect(),
             created_ms: created_ms(service),
             added_ms: entries.filter_map(entry).collect(),
         }

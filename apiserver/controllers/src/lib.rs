@@ -33,7 +33,8 @@ pub mod exposure;
 #[cfg(test)]
 mod fake;
 mod job;
-mod kinds;
+pub mod kinds;
+mod lenient;
 pub mod limits;
 pub mod network;
 mod owner;

@@ -1,21 +1,24 @@
 //! Puts a Service into the form that nodes need: addresses and ports instead of selectors and names.
 
-use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind,
     v1::{ServiceRoute, service_route},
 };
-use serde_json::Value as Json;
 
 use crate::{
     SharedObject, View,
     endpoints::SERVICE_NAME,
     exposure::{self, Exposure, Place},
-    owner::{Owner, int},
+    kinds::{
+        endpoint_slice::{AddressType, EndpointSlice},
+        service::{IpMode, Service, ServicePort, ServiceType, SessionAffinity, TrafficPolicy},
+    },
+    lenient,
+    owner::Owner,
 };
 
-fn number(value: &Json) -> u32 {
-    u32::try_from(int(value)).unwrap_or(0)
+fn number(value: i64) -> u32 {
+    u32::try_from(value).unwrap_or(0)
 }
 
 /// The key of the Service that an EndpointSlice belongs to.
@@ -27,53 +30,53 @@ pub fn service_of(slice: &minipod_proto::v1::Object) -> Option<String> {
 /// The Service with this key and the endpoints of its `slices`; `None` if it does not exist.
 #[must_use]
 pub fn route(key: &str, slices: &[SharedObject], view: &dyn View) -> Option<ServiceRoute> {
-    let service = view.get(Kind::Service, key).and_then(Owner::of)?;
+    let stored = view.get(Kind::Service, key).and_then(Owner::of)?;
+    let service = Service::from_json(&stored.json);
+    let spec = &service.spec;
     let mut endpoints = Vec::new();
-    let (spec, ports) = (service.spec(), elements(&service.spec()["ports"]));
-    for slice in slices.iter().cloned().filter_map(Owner::of).filter(|slice| slice.json["addressType"] == "IPv4") {
-        let target =
-            |port: &Json| elements(&slice.json["ports"]).iter().find(|its| text(&its["name"]) == text(&port["name"]));
-        let targets: Vec<u32> = ports.iter().map(|port| target(port).map_or(0, |its| number(&its["port"]))).collect();
-        for one in elements(&slice.json["endpoints"]) {
-            let (state, is_ready) = (&one["conditions"], one["conditions"]["ready"] != false);
-            if is_ready || (state["serving"] == true && state["terminating"] == true) {
-                let [ip, node, hostname] =
-                    [&one["addresses"][0], &one["nodeName"], &one["hostname"]].map(|it| text(it).to_owned());
+    for slice in slices.iter().cloned().filter_map(Owner::of) {
+        let slice: EndpointSlice = lenient::read(&slice.json);
+        if slice.address_type != AddressType::IPv4 {
+            continue;
+        }
+        let target = |port: &ServicePort| slice.ports.iter().find(|its| its.name == port.name);
+        let targets: Vec<u32> = spec.ports.iter().map(|port| target(port).map_or(0, |its| number(its.port))).collect();
+        for one in slice.endpoints {
+            if one.is_ready() || (one.conditions.serving == Some(true) && one.is_terminating()) {
                 endpoints.push(service_route::Endpoint {
-                    ip,
-                    node,
-                    hostname,
+                    ip: one.address().to_owned(),
+                    is_ending: !one.is_ready(),
+                    node: one.node_name.unwrap_or_default(),
+                    hostname: one.hostname.unwrap_or_default(),
                     ports: targets.clone(),
-                    is_ending: !is_ready,
                 });
             }
         }
     }
     endpoints.sort_by(|a, b| a.ip.cmp(&b.ip));
-    let port = |port: &Json| service_route::Port {
-        name: text(&port["name"]).to_owned(),
-        protocol: text(&port["protocol"]).to_owned(),
-        port: number(&port["port"]),
-        node_port: number(&port["nodePort"]),
+    let port = |port: &ServicePort| service_route::Port {
+        name: port.name.clone(),
+        protocol: port.protocol().to_owned(),
+        port: number(port.port),
+        node_port: port.node_port.map_or(0, number),
     };
     let mut route = ServiceRoute {
         key: key.to_owned(),
-        cluster_ip: text(&spec["clusterIP"]).to_owned(),
-        external_name: text(&spec["externalName"]).to_owned(),
-        is_sticky: spec["sessionAffinity"] == "ClientIP",
-        is_internal_local: spec["internalTrafficPolicy"] == "Local",
-        is_external_local: spec["externalTrafficPolicy"] == "Local",
-        ports: ports.iter().map(port).collect(),
+        cluster_ip: spec.cluster_ip.clone(),
+        external_name: spec.external_name.clone(),
+        is_sticky: spec.session_affinity == SessionAffinity::ClientIP,
+        is_internal_local: spec.internal_traffic_policy == TrafficPolicy::Local,
+        is_external_local: spec.external_traffic_policy == TrafficPolicy::Local,
+        ports: spec.ports.iter().map(port).collect(),
         endpoints,
         ..ServiceRoute::default()
     };
-    expose(&service, exposure::is_balancer_on(view), &mut route);
+    expose(&service, &Exposure::with_spec(&stored.object, spec), exposure::is_balancer_on(view), &mut route);
     Some(route)
 }
 
 /// Adds the addresses at which nodes answer beside the cluster IP, and since when the Service asks for them.
-fn expose(service: &Owner, is_balancer_on: bool, route: &mut ServiceRoute) {
-    let exposure = Exposure::with_spec(&service.object, service.spec());
+fn expose(service: &Service, exposure: &Exposure, is_balancer_on: bool, route: &mut ServiceRoute) {
     for ip in exposure.external_ips() {
         route.external_ips.push(ip.to_string());
         route.external_ips_since_ms.push(exposure.since_ms(&ip));
@@ -95,10 +98,10 @@ fn expose(service: &Owner, is_balancer_on: bool, route: &mut ServiceRoute) {
 
 /// The addresses that another controller has given to a LoadBalancer, and whose packets it leaves to the nodes. None
 /// for a Service that limits its clients, because nodes would let everybody in.
-fn assigned_addresses(service: &Owner) -> impl Iterator<Item = &str> {
-    let sources = elements(&service.spec()["loadBalancerSourceRanges"]);
+fn assigned_addresses(service: &Service) -> impl Iterator<Item = &str> {
+    let sources = &service.spec.load_balancer_source_ranges;
     let is_open = sources.is_empty() || sources.iter().any(|range| range == "0.0.0.0/0");
-    let is_wanted = is_open && service.spec()["type"] == "LoadBalancer";
-    let ingress = elements(&service.status()["loadBalancer"]["ingress"]).iter();
-    ingress.filter(move |it| is_wanted && it["ipMode"] != "Proxy").filter_map(|it| it["ip"].as_str())
+    let is_wanted = is_open && service.spec.r#type == ServiceType::LoadBalancer;
+    let ingress = service.status.load_balancer.ingress.iter();
+    ingress.filter(move |it| is_wanted && it.ip_mode != IpMode::Proxy && !it.ip.is_empty()).map(|it| it.ip.as_str())
 }

@@ -40,6 +40,11 @@ impl Owner {
         &self.json["status"]
     }
 
+    /// The template of the pods, exactly as it is stored.
+    pub fn template(&self) -> &Json {
+        &self.spec()["template"]
+    }
+
     pub fn is_deleted(&self) -> bool {
         self.meta().deletion_timestamp.is_some()
     }
@@ -152,11 +157,6 @@ pub(crate) fn is_same(a: &Json, b: &Json) -> bool {
         },
         _ => a == b,
     }
-}
-
-/// The number in a JSON value; 0 for any other value.
-pub(crate) fn int(value: &Json) -> i64 {
-    value.as_i64().unwrap_or(0)
 }
 
 /// Counts the items. The result is an `i64`, like the counts in JSON.

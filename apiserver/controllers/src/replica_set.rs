@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::{
     Context, Plan, SharedObject,
     conditions::Conditions,
-    kinds::replica_set::ReplicaSet,
+    kinds::{replica_set::ReplicaSet, template::Template},
     owner::{at_most, count, created_ms},
     pods::{self, BURST, is_active, is_available, is_ready},
 };
@@ -27,10 +27,8 @@ pub(crate) fn plan(set: &ReplicaSet, context: &Context, plan: &mut Plan) {
         Some(refusal) if present < wanted => conditions.set("ReplicaFailure", "True", "FailedCreate", refusal),
         _ => conditions.remove("ReplicaFailure"),
     }
-    let labels = set.template()["metadata"]["labels"].as_object().into_iter().flatten();
-    let has_all_labels = |pod: &Object| {
-        labels.clone().all(|(name, value)| pod.meta().labels.get(name).map(String::as_str) == value.as_str())
-    };
+    let labels = Template::of(set.template()).metadata.labels;
+    let has_all_labels = |pod: &Object| labels.iter().all(|(name, value)| pod.meta().labels.get(name) == Some(value));
     let min_ready_s = set.spec.min_ready_seconds.unwrap_or(0);
     let status = json!({
         "replicas": present,

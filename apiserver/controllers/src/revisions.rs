@@ -1,21 +1,45 @@
 //! Keeps the templates of a StatefulSet or a DaemonSet as ControllerRevisions, which `rollout undo` reads.
 
-use minipod_kube_schema::text;
 use minipod_proto::{Kind, v1::ObjectMeta};
 use serde_json::{Value as Json, json};
 
 use crate::{
     Context, Plan, SharedObject, Write,
-    owner::{Owner, at_most, document, int, letters, name_with},
+    kinds::{
+        controller_revision::{ControllerRevision, Patch, PatchSpec},
+        template::Template,
+    },
+    lenient,
+    owner::{Owner, at_most, document, letters, name_with},
 };
 
 /// The label of a pod that names its revision.
 pub(crate) const LABEL: &str = "controller-revision-hash";
 
+/// The directive with which the data of a revision replaces the whole template.
+const DIRECTIVE: &str = "$patch";
+
+struct Revision {
+    stored: Owner,
+    number: i64,
+    template: Json,
+}
+
+impl Revision {
+    fn read(stored: Owner) -> Revision {
+        let content: ControllerRevision = lenient::read(&stored.json);
+        let mut template = content.data.spec.template;
+        if let Some(fields) = template.as_object_mut() {
+            fields.swap_remove(DIRECTIVE);
+        }
+        Revision { stored, number: content.revision, template }
+    }
+}
+
 /// The revisions of one object.
 pub(crate) struct Revisions {
     /// Oldest first. The newest revision is that of the current template.
-    all: Vec<Owner>,
+    all: Vec<Revision>,
     /// The current template. The newest revision has another one if a webhook has changed it.
     template: Json,
 }
@@ -26,15 +50,15 @@ impl Revisions {
     /// newest revision lacks the current template.
     pub fn of(set: &Owner, context: &Context, plan: &mut Plan) -> Option<Revisions> {
         let owned = set.claim((context.view, Kind::ControllerRevision), |_| true, plan)?;
-        let mut all: Vec<Owner> = owned.into_iter().filter_map(Owner::of).collect();
-        all.sort_by_key(|revision| int(&revision.json["revision"]));
-        let next = all.last().map_or(0, |last| int(&last.json["revision"])).saturating_add(1);
-        let wanted = &set.spec()["template"];
-        let equal = all.iter().rposition(|revision| template(revision) == *wanted);
+        let mut all: Vec<Revision> = owned.into_iter().filter_map(Owner::of).map(Revision::read).collect();
+        all.sort_by_key(|revision| revision.number);
+        let next = all.last().map_or(0, |last| last.number).saturating_add(1);
+        let wanted = set.template();
+        let equal = all.iter().rposition(|revision| revision.template == *wanted);
         match equal.map_or_else(|| find_by_name(set, &all, context), Ok) {
             Ok(index) if index + 1 == all.len() => return Some(Revisions { all, template: wanted.clone() }),
             _ if set.is_deleted() => {}
-            Ok(index) => plan.writes.push(Write::Update(all[index].with(|json| json["revision"] = next.into()))),
+            Ok(index) => plan.writes.push(Write::Update(all[index].stored.with(|json| json["revision"] = next.into()))),
             Err(hash) => create(set, hash, next, plan),
         }
         None
@@ -48,7 +72,7 @@ impl Revisions {
     /// The template for pods with this value of [`LABEL`].
     pub fn template(&self, wanted: &str) -> Option<Json> {
         let index = self.all.iter().position(|revision| label(revision) == wanted)?;
-        Some(if index + 1 == self.all.len() { self.template.clone() } else { template(&self.all[index]) })
+        Some(if index + 1 == self.all.len() { self.template.clone() } else { self.all[index].template.clone() })
     }
 
     /// Deletes the oldest unused revisions beyond `limit`. The newest revision, `current` and the
@@ -57,32 +81,27 @@ impl Revisions {
         let has_pods =
             |wanted: &str| pods.iter().any(|pod| pod.meta().labels.get(LABEL).is_some_and(|it| it == wanted));
         let is_used = |wanted: &str| wanted == current || wanted == self.newest() || has_pods(wanted);
-        let unused = self.all.iter().rev().filter(|revision| !revision.is_deleted() && !is_used(label(revision)));
-        unused.skip(at_most(limit)).for_each(|old| plan.delete(&old.object));
+        let unused =
+            self.all.iter().rev().filter(|revision| !revision.stored.is_deleted() && !is_used(label(revision)));
+        unused.skip(at_most(limit)).for_each(|old| plan.delete(&old.stored.object));
     }
 }
 
 /// The value of `LABEL` for the pods of a revision. For a DaemonSet it is only the revision's hash, and for a
 /// StatefulSet the revision's whole name.
-fn label(revision: &Owner) -> &str {
-    revision.meta().labels.get(LABEL).map_or(revision.name(), String::as_str)
-}
-
-fn template(revision: &Owner) -> Json {
-    let mut template = revision.json["data"]["spec"]["template"].clone();
-    template.as_object_mut().map(|fields| fields.swap_remove("$patch"));
-    template
+fn label(revision: &Revision) -> &str {
+    revision.stored.meta().labels.get(LABEL).map_or(revision.stored.name(), String::as_str)
 }
 
 /// The index of the revision that was created for the current template, whatever a webhook has made of its data. If
 /// there is none, the error has the hash for a new revision.
-fn find_by_name(set: &Owner, all: &[Owner], context: &Context) -> Result<usize, String> {
+fn find_by_name(set: &Owner, all: &[Revision], context: &Context) -> Result<usize, String> {
     // A revision of another owner may already have the name.
     let mut attempt = 0_u64;
     loop {
-        let hash = letters(&format!("{}{}{attempt}", set.kind, set.spec()["template"]), 10);
+        let hash = letters(&format!("{}{}{attempt}", set.kind, set.template()), 10);
         let name = name(set, &hash);
-        if let Some(index) = all.iter().position(|revision| revision.name() == name) {
+        if let Some(index) = all.iter().position(|revision| revision.stored.name() == name) {
             return Ok(index);
         } else if context.view.get(Kind::ControllerRevision, &set.key_of(&name)).is_none() {
             return Err(hash);
@@ -96,15 +115,13 @@ fn name(set: &Owner, hash: &str) -> String {
 }
 
 fn create(set: &Owner, hash: String, revision: i64, plan: &mut Plan) {
-    let mut template = set.spec()["template"].clone();
+    let mut template = set.template().clone();
     let mut meta = ObjectMeta { name: name(set, &hash), annotations: set.meta().annotations.clone(), ..set.child() };
     meta.annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
-    let labels = template["metadata"]["labels"].as_object().into_iter().flatten();
-    meta.labels = labels.map(|(name, value)| (name.clone(), text(value).to_owned())).collect();
+    meta.labels = Template::of(&template).metadata.labels;
     meta.labels.insert(if set.kind == Kind::DaemonSet { LABEL } else { "controller.kubernetes.io/hash" }.into(), hash);
-    // The data is a strategic merge patch that restores the template.
-    template["$patch"] = "replace".into();
-    let content = json!({"revision": revision, "data": {"spec": {"template": template}}});
+    template[DIRECTIVE] = "replace".into();
+    let content = json!(ControllerRevision { revision, data: Patch { spec: PatchSpec { template } } });
     plan.writes.push(Write::Create(document(Kind::ControllerRevision, meta, content)));
 }
 

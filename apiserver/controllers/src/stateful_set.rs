@@ -4,7 +4,6 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use minipod_kube_schema::text;
 use minipod_proto::{
     Kind, Phase, Resource, manifest,
     v1::{Container, ContainerStatus, Object, ObjectMeta, PersistentVolumeClaimVolumeSource, Pod, Volume},
@@ -13,7 +12,10 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     Change, Context, ObjectRef, Plan, Propagation, Write,
-    kinds::stateful_set::{PodManagementPolicy, Retention, RetentionPolicy, StatefulSet},
+    kinds::{
+        stateful_set::{PodManagementPolicy, Retention, RetentionPolicy, StatefulSet},
+        template::Template,
+    },
     owner::{count, reference_to},
     pods::{self, BURST, is_active, is_available, is_ready},
     revisions::{LABEL, Revisions},
@@ -105,7 +107,7 @@ impl Set<'_> {
 
     /// The name of each claim of a pod, with its template.
     fn claims(&self, number: i64) -> impl Iterator<Item = (String, &Json)> {
-        let name = move |claim: &Json| format!("{}-{}-{number}", text(&claim["metadata"]["name"]), self.owner.name());
+        let name = move |claim: &Json| format!("{}-{}-{number}", Template::of(claim).metadata.name, self.owner.name());
         self.owner.spec.volume_claim_templates.iter().map(move |claim| (name(claim), claim))
     }
 
@@ -226,8 +228,7 @@ impl Set<'_> {
         (meta.labels, meta.annotations) = (given.labels, given.annotations);
         // Only StatefulSets of earlier versions can have a template with an empty storage class. They go on working.
         meta.annotations.retain(|name, class| name != "volume.beta.kubernetes.io/storage-class" || !class.is_empty());
-        let selected = self.owner.spec()["selector"]["matchLabels"].as_object().into_iter().flatten();
-        meta.labels.extend(selected.map(|(name, value)| (name.clone(), text(value).to_owned())));
+        meta.labels.extend(self.owner.spec.selector.match_labels.clone());
         meta.owner_references.retain(|_| self.retention().when_deleted == Retention::Delete);
         plan.writes.push(Write::Create(claim));
         // A claim without an owner triggers no new plan, so ask for one.
@@ -249,7 +250,7 @@ impl Set<'_> {
         spec.hostname = name;
         spec.subdomain.clone_from(&self.owner.spec.service_name);
         for (claim_name, template) in self.claims(number) {
-            let name = text(&template["metadata"]["name"]).to_owned();
+            let name = Template::of(template).metadata.name;
             let source = PersistentVolumeClaimVolumeSource { claim_name, ..Default::default() };
             spec.volumes.retain(|volume| volume.name != name);
             spec.volumes.push(Volume { name, persistent_volume_claim: Some(source), ..Volume::default() });

@@ -12,7 +12,7 @@ use minipod_proto::{
 use serde::{Deserialize, Deserializer, de::DeserializeOwned, de::IgnoredAny};
 use serde_json::Value as Json;
 
-use crate::{Plan, SharedObject, owner::Owner};
+use crate::{Plan, SharedObject, lenient, owner::Owner};
 
 /// An [`Owner`] whose spec and status have been read.
 pub(crate) struct Workload<Spec, Status = IgnoredAny> {
@@ -36,9 +36,16 @@ impl<Spec: DeserializeOwned, Status: DeserializeOwned> Workload<Spec, Status> {
 }
 
 impl<Spec, Status> Workload<Spec, Status> {
-    /// The template of the pods, exactly as it is stored.
-    pub fn template(&self) -> &Json {
-        &self.owner.spec()["template"]
+    /// Reads an object whose controller must go on even if a field is wrong. For such a field, this plans a warning.
+    pub fn read_leniently(owner: Owner, plan: &mut Plan) -> Self
+    where
+        Spec: DeserializeOwned + Default,
+        Status: DeserializeOwned + Default,
+    {
+        if let Err(why) = parse::<Spec>(&owner.object, "spec", &owner.json) {
+            plan.warning = Some(("FailedRead", format!("{why}; the field counts as empty")));
+        }
+        Workload { spec: lenient::read(owner.spec()), status: lenient::read(owner.status()), owner }
     }
 }
 

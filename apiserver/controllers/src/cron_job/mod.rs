@@ -9,7 +9,6 @@ use croner::{
 };
 pub use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
-use minipod_kube_schema::text;
 use minipod_proto::{
     Kind,
     problem::Problem,
@@ -21,9 +20,10 @@ use serde_json::{Value as Json, json};
 use crate::{
     Context, Plan, Write, job,
     kinds::{
-        cron_job::{ConcurrencyPolicy, CronJob},
+        cron_job::{ConcurrencyPolicy, CronJob, Timing},
         job::Job,
     },
+    lenient,
     owner::{at_most, created_ms, document, name_with},
 };
 
@@ -46,7 +46,8 @@ enum Rule {
 
 impl Timetable {
     fn of(spec: &Json) -> Result<Timetable, Problem> {
-        let schedule = text(&spec["schedule"]);
+        let timing: Timing = lenient::read(spec);
+        let schedule = timing.schedule.as_str();
         let wrong = |why: &str| {
             let message = format!("found {schedule:.60?}: want five fields such as \"*/5 * * * *\" ({why})");
             Problem::new("spec.schedule", message)
@@ -62,7 +63,7 @@ impl Timetable {
                 Rule::Extended(Box::new(parser.build().parse(schedule).map_err(|_| wrong(&why))?))
             }
         };
-        let zone = match text(&spec["timeZone"]) {
+        let zone = match timing.time_zone.as_str() {
             "" | "UTC" | "Etc/UTC" => TimeZone::UTC,
             name => TimeZone::get(name).map_err(|_| {
                 let wanted = "a zone such as Europe/Berlin, from the package tzdata on the API server's machine";

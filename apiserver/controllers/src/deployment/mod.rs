@@ -10,7 +10,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{rules::pod_selector, text};
+use minipod_kube_schema::rules::pod_selector;
 use minipod_proto::{Kind, v1::ObjectMeta};
 use scaling::{Limits, Size};
 use serde_json::{Value as Json, json};
@@ -20,6 +20,7 @@ use crate::{
     kinds::{
         deployment::{Deployment, StrategyType},
         replica_set::ReplicaSet,
+        template::Template,
     },
     owner::{at_most, created_ms, document, letters, name_with},
 };
@@ -181,10 +182,9 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Deploy
 
 fn create(deployment: &Deployment, hash: &str, revision: i64, replicas: i64, limits: &Limits, plan: &mut Plan) {
     let spec = deployment.spec();
-    let mut template = spec["template"].clone();
+    let mut template = deployment.template().clone();
     let mut selector = spec["selector"].clone();
-    let given = template["metadata"]["labels"].as_object().into_iter().flatten();
-    let mut labels: BTreeMap<_, _> = given.map(|(name, value)| (name.clone(), text(value).to_owned())).collect();
+    let mut labels = Template::of(&template).metadata.labels;
     let mut hashed = labels.clone();
     hashed.insert(HASH.to_owned(), hash.to_owned());
     // If the user's selector asks for another value of the label, the Deployment would not select its own ReplicaSet.
@@ -199,7 +199,8 @@ fn create(deployment: &Deployment, hash: &str, revision: i64, replicas: i64, lim
     note_size(&mut meta.annotations, limits);
     plan.events.push(("ScalingReplicaSet", format!("created replica set {} with {replicas} replicas", meta.name)));
     let spec = json!({
-        "replicas": replicas, "minReadySeconds": spec["minReadySeconds"], "selector": selector, "template": template,
+        "replicas": replicas, "minReadySeconds": deployment.spec.min_ready_seconds,
+        "selector": selector, "template": template,
     });
     plan.writes.push(Write::Create(document(Kind::ReplicaSet, meta, json!({"spec": spec}))));
 }

@@ -1,6 +1,5 @@
 //! Computes the status of a Deployment from the statuses of its ReplicaSets.
 
-use minipod_kube_schema::text;
 use minipod_proto::Kind;
 use serde_json::json;
 
@@ -12,9 +11,10 @@ use crate::{
         deployment::{Deployment, Status},
         replica_set::ReplicaSet,
     },
-    owner::{document, is_same, time},
+    owner::{document, is_same},
 };
 
+const FAILURE: &str = "ReplicaFailure";
 const PROGRESSING: &str = "Progressing";
 const FINISHED: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
@@ -78,12 +78,10 @@ pub(super) fn write(
         plan,
     );
 
-    let failures = sets.iter().rev().map(|set| Conditions::of(set.status(), context.now, None));
-    let failure =
-        failures.filter(|of_set| of_set.is_true("ReplicaFailure")).map(|it| it.get("ReplicaFailure").clone()).next();
-    match failure {
-        Some(failure) => conditions.set("ReplicaFailure", "True", text(&failure["reason"]), text(&failure["message"])),
-        None => conditions.remove("ReplicaFailure"),
+    let mut of_sets = sets.iter().rev().map(|set| Conditions::of(set.status(), context.now, None));
+    match of_sets.find(|of_set| of_set.is_true(FAILURE)) {
+        Some(of_set) => conditions.set(FAILURE, "True", of_set.reason(FAILURE), of_set.message(FAILURE)),
+        None => conditions.remove(FAILURE),
     }
     match alteration {
         Some(message) => conditions.set(TEMPLATE_CHANGED, "True", TEMPLATE_CHANGED, message),
@@ -142,7 +140,7 @@ fn note_progress(
         return;
     }
     // The stored time is rounded down to whole seconds, so add one second.
-    match time(&conditions.get(PROGRESSING)["lastUpdateTime"]).unwrap_or(context.now).plus_seconds(deadline_s + 1) {
+    match conditions.touched_at(PROGRESSING).unwrap_or(context.now).plus_seconds(deadline_s + 1) {
         due if context.is_past(due) => {
             conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{set} has made no progress for {deadline_s} s"));
         }

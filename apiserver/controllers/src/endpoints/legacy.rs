@@ -2,13 +2,17 @@
 
 use std::net::Ipv4Addr;
 
-use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, v1::ObjectMeta};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
-use super::{Groups, slices};
+use super::{Group, Groups, StoredService, group_for, slices};
 use crate::{
     Plan, Write,
+    kinds::{
+        endpoint_slice::{Endpoint, EndpointConditions},
+        endpoints::{Address, Endpoints, Subset},
+    },
+    lenient,
     owner::{Owner, document, is_same},
 };
 
@@ -22,19 +26,9 @@ pub(super) fn is_ours(endpoints: &Owner) -> bool {
     !endpoints.is_deleted() && endpoints.meta().labels.get(MANAGED_BY.0).is_some_and(|value| value == MANAGED_BY.1)
 }
 
-pub(super) fn write(service: &Owner, stored: Option<&Owner>, groups: &Groups, plan: &mut Plan) {
-    let subset = |(ports, endpoints): (&String, &Vec<Json>)| {
-        let addresses = |is_ready: bool| -> Vec<Json> {
-            let is_listed = |state: &Json| state["ready"] == is_ready && (is_ready || state["terminating"] == false);
-            let address = |one: &Json| json!({"ip": one["addresses"][0], "hostname": one["hostname"], "nodeName": one["nodeName"], "targetRef": one["targetRef"]});
-            endpoints.iter().filter(|one| is_listed(&one["conditions"])).take(MAX_ADDRESSES).map(address).collect()
-        };
-        let (ready, others, ports) = (addresses(true), addresses(false), serde_json::from_str::<Json>(ports).ok()?);
-        let has_ports = !elements(&ports).is_empty() || service.spec()["ports"].is_null();
-        (has_ports && ready.len() + others.len() > 0)
-            .then(|| json!({"addresses": ready, "notReadyAddresses": others, "ports": ports}))
-    };
-    let content = json!({"subsets": groups.iter().filter_map(subset).collect::<Json>()});
+pub(super) fn write(service: &StoredService, stored: Option<&Owner>, groups: &Groups, plan: &mut Plan) {
+    let usable = groups.values().filter(|group| !group.ports.is_empty() || service.spec.ports.is_empty());
+    let content = json!(Endpoints { subsets: usable.filter_map(subset).collect() });
     let mut labels = slices::labels(service);
     labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
     plan.writes.push(match stored {
@@ -53,6 +47,24 @@ pub(super) fn write(service: &Owner, stored: Option<&Owner>, groups: &Groups, pl
     });
 }
 
+/// `None` if the group has no address to list.
+fn subset(group: &Group) -> Option<Subset> {
+    let address = |one: &Endpoint| Address {
+        ip: one.address().to_owned(),
+        hostname: one.hostname.clone(),
+        node_name: one.node_name.clone(),
+        target_ref: one.target_ref.clone(),
+    };
+    let ready = group.endpoints.iter().filter(|one| one.is_ready());
+    let not_ready = group.endpoints.iter().filter(|one| !one.is_ready() && !one.is_terminating());
+    let subset = Subset {
+        addresses: ready.take(MAX_ADDRESSES).map(address).collect(),
+        not_ready_addresses: not_ready.take(MAX_ADDRESSES).map(address).collect(),
+        ports: group.ports.clone(),
+    };
+    (!subset.addresses.is_empty() || !subset.not_ready_addresses.is_empty()).then_some(subset)
+}
+
 /// Reads the endpoints of an Endpoints object that the user has written. `None` if the object has the label
 /// `skip-mirror`, which asks for no EndpointSlices.
 pub(super) fn read(stored: &Owner) -> Option<Groups> {
@@ -60,15 +72,16 @@ pub(super) fn read(stored: &Owner) -> Option<Groups> {
         return None;
     }
     let mut groups = Groups::new();
-    for subset in elements(&stored.json["subsets"]) {
-        let group = groups.entry(subset["ports"].to_string()).or_default();
-        for (list, is_ready) in [("addresses", true), ("notReadyAddresses", false)] {
-            let usable = elements(&subset[list]).iter().filter(|one| text(&one["ip"]).parse::<Ipv4Addr>().is_ok());
-            group.extend(usable.map(|one| {
-                json!({
-                    "addresses": [one["ip"]], "conditions": {"ready": is_ready},
-                    "hostname": one["hostname"], "nodeName": one["nodeName"], "targetRef": one["targetRef"],
-                })
+    for subset in lenient::read::<Endpoints>(&stored.json).subsets {
+        let group = group_for(&mut groups, subset.ports);
+        for (list, is_ready) in [(subset.addresses, true), (subset.not_ready_addresses, false)] {
+            let usable = list.into_iter().filter(|one| one.ip.parse::<Ipv4Addr>().is_ok());
+            group.endpoints.extend(usable.map(|one| Endpoint {
+                addresses: vec![one.ip],
+                conditions: EndpointConditions { ready: Some(is_ready), ..EndpointConditions::default() },
+                hostname: one.hostname,
+                node_name: one.node_name,
+                target_ref: one.target_ref,
             }));
         }
     }

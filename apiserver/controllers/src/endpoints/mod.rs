@@ -7,51 +7,86 @@
 mod legacy;
 mod slices;
 mod status;
+#[cfg(test)]
+mod tests;
 pub(crate) mod triggers;
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{elements, rules::pod_selector, text};
+use minipod_kube_schema::rules::pod_selector;
 use minipod_proto::{Kind, Resource, v1::Pod};
-use serde_json::{Value as Json, json};
+use serde_json::{Map, json};
 pub(crate) use slices::SERVICE_NAME;
 
-use crate::{Context, Plan, owner::Owner, pods};
+use crate::{
+    Context, Plan,
+    kinds::{
+        endpoint_slice::{Endpoint, EndpointConditions, EndpointPort, ObjectReference},
+        service::{ServicePort, ServiceType, Spec, Status, TargetPort},
+    },
+    owner::Owner,
+    pods,
+    workload::Workload,
+};
 
-/// Endpoints in the JSON form of an EndpointSlice, grouped by their ports. The key is the list of ports as JSON text.
-type Groups = BTreeMap<String, Vec<Json>>;
+type StoredService = Workload<Spec, Status>;
+
+/// The endpoints that have the same ports.
+struct Group {
+    ports: Vec<EndpointPort>,
+    endpoints: Vec<Endpoint>,
+}
+
+/// The key is the list of ports as JSON text. It decides the order of the subsets in an Endpoints object.
+type Groups = BTreeMap<String, Group>;
+
+fn group_for(groups: &mut Groups, ports: Vec<EndpointPort>) -> &mut Group {
+    groups.entry(json!(ports).to_string()).or_insert(Group { ports, endpoints: Vec::new() })
+}
 
 pub(crate) fn plan(key: &str, context: &Context) -> Plan {
     let mut plan = Plan::default();
     let stored = context.view.get(Kind::Endpoints, key).and_then(Owner::of);
-    let Some(service) = context.view.get(Kind::Service, key).and_then(Owner::of) else {
-        stored.iter().for_each(|stored| slices::delete(stored, context, &mut plan));
-        stored.iter().filter(|stored| legacy::is_ours(stored)).for_each(|stored| plan.delete(&stored.object));
+    let Some(service) = context.view.get(Kind::Service, key) else {
+        if let Some(stored) = &stored {
+            slices::delete(stored, context, &mut plan);
+            if legacy::is_ours(stored) {
+                plan.delete(&stored.object);
+            }
+        }
+        return plan;
+    };
+    let Some(service) = Owner::of(service) else {
+        plan.warning = Some(("FailedRead", format!("cannot read Service {key}: its content is no JSON object")));
         return plan;
     };
     if service.is_deleted() {
         return plan;
     }
+    let service = StoredService::read_leniently(service, &mut plan);
     status::write(&service, context, &mut plan);
-    let spec = service.spec();
-    let selector = pod_selector(Kind::Service, spec).ok();
-    match selector.filter(|selector| !selector.is_everything() && spec["type"] != "ExternalName") {
+    let has_endpoints = service.spec.r#type != ServiceType::ExternalName;
+    let selector = pod_selector(Kind::Service, service.spec()).ok();
+    match selector.filter(|selector| !selector.is_everything() && has_endpoints) {
         Some(selector) => {
             let mut groups = Groups::new();
             let selected = context.view.select(Kind::Pod, &service.meta().namespace, &selector);
             for (_, pod) in
                 pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && !pod.status().pod_ip.is_empty())
             {
-                groups.entry(ports(spec, pod).to_string()).or_default().push(endpoint(&service, pod));
+                let ports = service.spec.ports.iter().filter_map(|port| resolve(port, pod)).collect();
+                group_for(&mut groups, ports).endpoints.push(endpoint(&service, pod));
             }
             legacy::write(&service, stored.as_ref(), &groups, &mut plan);
             slices::write(&service, &service, groups, context, &mut plan);
-            stored.iter().for_each(|stored| slices::delete(stored, context, &mut plan));
+            if let Some(stored) = &stored {
+                slices::delete(stored, context, &mut plan);
+            }
         }
         None => {
             slices::delete(&service, context, &mut plan);
             let Some(stored) = stored.filter(|stored| !stored.is_deleted()) else { return plan };
-            match legacy::read(&stored).filter(|_| spec["type"] != "ExternalName") {
+            match legacy::read(&stored).filter(|_| has_endpoints) {
                 Some(groups) => slices::write(&service, &stored, groups, context, &mut plan),
                 None => slices::delete(&stored, context, &mut plan),
             }
@@ -60,27 +95,41 @@ pub(crate) fn plan(key: &str, context: &Context) -> Plan {
     plan
 }
 
-/// The ports of a Service with the numbers that they have in this pod. A named port that the pod lacks is left out.
-fn ports(spec: &Json, pod: &Pod) -> Json {
-    let resolved = |port: &Json| {
-        let mut declared = pod.spec().all_containers().flat_map(|container| &container.ports);
-        let named = declared.find(|one| port["targetPort"] == one.name && port["protocol"] == one.protocol);
-        let number = port["targetPort"].as_i64().or(named.map(|one| one.container_port.into()))?;
-        Some(
-            json!({"name": text(&port["name"]), "port": number, "protocol": port["protocol"], "appProtocol": port["appProtocol"]}),
-        )
+/// A port of a Service with the number that it has in this pod; `None` for a named port that the pod lacks.
+fn resolve(port: &ServicePort, pod: &Pod) -> Option<EndpointPort> {
+    let number = match &port.target_port {
+        TargetPort::Number(number) => *number,
+        TargetPort::Name(name) => {
+            let mut declared = pod.spec().all_containers().flat_map(|container| &container.ports);
+            declared.find(|one| one.name == *name && one.protocol == port.protocol())?.container_port.into()
+        }
+        TargetPort::Unset => return None,
     };
-    elements(&spec["ports"]).iter().filter_map(resolved).collect()
+    Some(EndpointPort {
+        name: port.name.clone(),
+        port: number,
+        protocol: port.protocol().to_owned(),
+        app_protocol: port.app_protocol.clone(),
+        other: Map::new(),
+    })
 }
 
-fn endpoint(service: &Owner, pod: &Pod) -> Json {
-    let (serving, terminating) = (pods::is_ready(pod), pod.is_terminating());
-    let ready = service.spec()["publishNotReadyAddresses"] == true || (serving && !terminating);
-    json!({
-        "addresses": [pod.status().pod_ip],
-        "conditions": {"ready": ready, "serving": serving, "terminating": terminating},
-        "hostname": Some(&pod.spec().hostname).filter(|name| !name.is_empty() && pod.spec().subdomain == service.name()),
-        "nodeName": pod.node_name(),
-        "targetRef": {"kind": "Pod", "namespace": pod.namespace(), "name": pod.name(), "uid": pod.uid()},
-    })
+fn endpoint(service: &StoredService, pod: &Pod) -> Endpoint {
+    let serving = pods::is_ready(pod);
+    let terminating = pod.is_terminating();
+    let ready = service.spec.publish_not_ready_addresses || (serving && !terminating);
+    let has_hostname = !pod.spec().hostname.is_empty() && pod.spec().subdomain == service.name();
+    Endpoint {
+        addresses: vec![pod.status().pod_ip.clone()],
+        conditions: EndpointConditions { ready: Some(ready), serving: Some(serving), terminating: Some(terminating) },
+        hostname: has_hostname.then(|| pod.spec().hostname.clone()),
+        node_name: pod.node_name().map(str::to_owned),
+        target_ref: Some(ObjectReference {
+            kind: Kind::Pod.name().to_owned(),
+            namespace: pod.namespace().to_owned(),
+            name: pod.name().to_owned(),
+            uid: pod.uid().to_owned(),
+            other: Map::new(),
+        }),
+    }
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, v1::ObjectMeta};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
-use super::Groups;
+use super::{Group, Groups, StoredService};
 use crate::{
     Context, Plan, Write,
+    kinds::endpoint_slice::{AddressType, Endpoint, EndpointPort, EndpointSlice},
+    lenient,
     owner::{Owner, document, is_same},
 };
 
@@ -18,11 +19,9 @@ const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const ENDPOINTS_PER_SLICE: usize = 100;
 
 /// The labels of a Service's slices and of its Endpoints.
-pub(super) fn labels(service: &Owner) -> BTreeMap<String, String> {
+pub(super) fn labels(service: &StoredService) -> BTreeMap<String, String> {
     let mut labels = service.meta().labels.clone();
-    labels.extend(
-        (service.spec()["clusterIP"] == "None").then(|| ("service.kubernetes.io/headless".into(), String::new())),
-    );
+    labels.extend(service.spec.is_headless().then(|| ("service.kubernetes.io/headless".into(), String::new())));
     labels
 }
 
@@ -46,39 +45,55 @@ pub(super) fn delete(owner: &Owner, context: &Context, plan: &mut Plan) {
     stored(owner, context).iter().for_each(|slice| plan.delete(&slice.object));
 }
 
+/// The content of a slice, and the stored object that has it or gets it.
+#[derive(Default)]
+struct Slice {
+    stored: Option<Owner>,
+    ports: Vec<EndpointPort>,
+    endpoints: Vec<Endpoint>,
+}
+
+impl Slice {
+    fn read(stored: Owner) -> Slice {
+        let EndpointSlice { ports, endpoints, .. } = lenient::read(&stored.json);
+        Slice { stored: Some(stored), ports, endpoints }
+    }
+}
+
 /// Makes the slices of `owner` have exactly these endpoints. The owner is the Service, or its Endpoints object.
-pub(super) fn write(service: &Owner, owner: &Owner, groups: Groups, context: &Context, plan: &mut Plan) {
-    let mut stored = stored(owner, context);
-    let mut wanted: Vec<(Option<Owner>, Json, Vec<Json>)> = Vec::new();
-    for (ports, endpoints) in groups {
-        let (ports, first): (Json, _) = (serde_json::from_str(&ports).unwrap_or_default(), wanted.len());
-        let mut homeless: BTreeMap<String, Json> = endpoints.into_iter().map(|one| (identity(&one), one)).collect();
-        for slice in stored.extract_if(.., |slice| is_same(&slice.json["ports"], &ports)) {
-            let kept =
-                elements(&slice.json["endpoints"]).iter().filter_map(|one| homeless.remove(&identity(one))).collect();
-            wanted.push((Some(slice), ports.clone(), kept));
+pub(super) fn write(service: &StoredService, owner: &Owner, groups: Groups, context: &Context, plan: &mut Plan) {
+    let mut unused: Vec<Slice> = stored(owner, context).into_iter().map(Slice::read).collect();
+    let mut wanted: Vec<Slice> = Vec::new();
+    for Group { ports, endpoints } in groups.into_values() {
+        let first = wanted.len();
+        let mut homeless: BTreeMap<String, Endpoint> = endpoints.into_iter().map(|one| (identity(&one), one)).collect();
+        for slice in unused.extract_if(.., |slice| slice.ports == ports) {
+            let kept = slice.endpoints.iter().filter_map(|one| homeless.remove(&identity(one))).collect();
+            wanted.push(Slice { endpoints: kept, ..slice });
         }
         let mut homeless = homeless.into_values().peekable();
-        for (.., endpoints) in &mut wanted[first..] {
+        for Slice { endpoints, .. } in &mut wanted[first..] {
             endpoints.extend(homeless.by_ref().take(ENDPOINTS_PER_SLICE.saturating_sub(endpoints.len())));
         }
         while homeless.peek().is_some() {
-            wanted.push((None, ports.clone(), homeless.by_ref().take(ENDPOINTS_PER_SLICE).collect()));
+            let endpoints = homeless.by_ref().take(ENDPOINTS_PER_SLICE).collect();
+            wanted.push(Slice { stored: None, ports: ports.clone(), endpoints });
         }
     }
-    stored.extend(wanted.extract_if(.., |(.., endpoints)| endpoints.is_empty()).filter_map(|(slice, ..)| slice));
+    unused.extend(wanted.extract_if(.., |slice| slice.endpoints.is_empty()));
+    let mut unused: Vec<Owner> = unused.into_iter().filter_map(|slice| slice.stored).collect();
     // An empty slice shows clients that the Service has no endpoints. Without any slice, the controller might just be
     // late.
     if owner.kind == Kind::Service && wanted.is_empty() {
-        wanted.push((None, Json::Null, Vec::new()));
+        wanted.push(Slice::default());
     }
     let mut labels = labels(service);
     labels.extend([(SERVICE_NAME.into(), service.name().into()), (MANAGED_BY.into(), manager(owner).into())]);
-    for (slice, ports, endpoints) in wanted {
-        let (content, labels) =
-            (json!({"addressType": "IPv4", "ports": ports, "endpoints": endpoints}), labels.clone());
+    for Slice { stored, ports, endpoints } in wanted {
+        let content = json!(EndpointSlice { address_type: AddressType::IPv4, ports, endpoints });
+        let labels = labels.clone();
         let slice_of = |meta: ObjectMeta, content| document(Kind::EndpointSlice, meta, content);
-        match slice.or_else(|| stored.pop()) {
+        match stored.or_else(|| unused.pop()) {
             Some(slice) if slice.meta().labels == labels && is_same(&slice.json, &content) => {}
             Some(slice) => {
                 plan.writes.push(Write::Update(slice_of(ObjectMeta { labels, ..slice.meta().clone() }, content)))
@@ -90,11 +105,12 @@ pub(super) fn write(service: &Owner, owner: &Owner, groups: Groups, context: &Co
             }
         }
     }
-    stored.iter().for_each(|slice| plan.delete(&slice.object));
+    unused.iter().for_each(|slice| plan.delete(&slice.object));
 }
 
-fn identity(endpoint: &Json) -> String {
-    format!("{} {}", text(&endpoint["targetRef"]["name"]), text(&endpoint["addresses"][0]))
+fn identity(endpoint: &Endpoint) -> String {
+    let name = endpoint.target_ref.as_ref().map_or("", |target| &target.name);
+    format!("{name} {}", endpoint.address())
 }
 
 #[cfg(test)]

@@ -4,17 +4,18 @@
 //! The controller sees by itself when two Services ask for the same port in the same way. The nodes report all other
 //! conflicts, in their `status.refusedPorts`.
 
-use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind, Resource, refused_ports,
     v1::{Node, RefusedPort, Time},
 };
 use serde_json::{Value as Json, json};
 
+use super::StoredService;
 use crate::{
     Conditions, Context, Plan, SharedObject, Write,
     exposure::{self, Exposure, Place},
-    owner::{Owner, is_same, letters},
+    kinds::service::{IpMode, LoadBalancerIngress},
+    owner::{is_same, letters},
 };
 
 /// Maximum number of nodes in the status of a LoadBalancer.
@@ -45,8 +46,8 @@ struct Outcome<'a> {
     gaps: Vec<String>,
 }
 
-pub(super) fn write(service: &Owner, context: &Context, plan: &mut Plan) {
-    let mut exposure = Exposure::with_spec(&service.object, service.spec());
+pub(super) fn write(service: &StoredService, context: &Context, plan: &mut Plan) {
+    let mut exposure = Exposure::with_spec(&service.object, &service.spec);
     let is_on = exposure::is_balancer_on(context.view);
     let is_classless_balancer = exposure.places.contains(&Place::Nodes);
     exposure.places.retain(|place| is_on || *place != Place::Nodes);
@@ -55,16 +56,17 @@ pub(super) fn write(service: &Owner, context: &Context, plan: &mut Plan) {
     let nodes: Vec<&Node> = held.iter().filter_map(|node| node.as_node()).collect();
     let outcome = judge(&exposure, &exposure::rivals(context.view, &exposure), &nodes);
 
-    let mut status = service.status().clone();
+    let mut status = Json::Object(service.status().as_object().cloned().unwrap_or_default());
     let mut listed = service.meta().annotations.get(LISTED).cloned();
-    let stored = elements(&service.status()["loadBalancer"]["ingress"]);
+    let stored = &service.status.load_balancer.ingress;
     let may_list = match is_classless_balancer {
         true => stored.is_empty() || listed == Some(hash(stored)) || (is_on && are_of_nodes(stored, &nodes)),
         // The Service is no LoadBalancer, unless it has a class. Then it belongs to another controller.
-        false => service.spec()["loadBalancerClass"].is_null(),
+        false => service.spec.load_balancer_class.is_none(),
     };
     if may_list {
-        let mut ingress: Vec<Json> = outcome.addresses.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect();
+        let entry = |ip: &str| LoadBalancerIngress { ip: ip.to_owned(), hostname: String::new(), ip_mode: IpMode::Vip };
+        let mut ingress: Vec<_> = outcome.addresses.iter().copied().map(entry).collect();
         if stored.is_empty()
             && !ingress.is_empty()
             && let Some(end) = end_of_objections(&exposure, context)
@@ -86,15 +88,15 @@ pub(super) fn write(service: &Owner, context: &Context, plan: &mut Plan) {
     }
 }
 
-fn hash(ingress: &[Json]) -> String {
-    let names: Vec<&str> = ingress.iter().flat_map(|it| [text(&it["ip"]), text(&it["hostname"])]).collect();
+fn hash(ingress: &[LoadBalancerIngress]) -> String {
+    let names: Vec<&str> = ingress.iter().flat_map(|it| [it.ip.as_str(), it.hostname.as_str()]).collect();
     letters(&names.join(","), 10)
 }
 
 /// Whether a list looks like one of version 0.1.1, which wrote no hash.
-fn are_of_nodes(ingress: &[Json], nodes: &[&Node]) -> bool {
+fn are_of_nodes(ingress: &[LoadBalancerIngress], nodes: &[&Node]) -> bool {
     let mut addresses = nodes.iter().flat_map(|node| &node.status().addresses);
-    addresses.any(|address| ingress.iter().any(|it| it["ip"] == address.address && it["ipMode"] == "VIP"))
+    addresses.any(|address| ingress.iter().any(|it| it.ip == address.address && it.ip_mode == IpMode::Vip))
 }
 
 /// The time until which nodes may still refuse the newest port of a LoadBalancer; `None` if that time has passed.
@@ -154,7 +156,7 @@ fn judge<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Ou
 }
 
 /// The Service's conditions. Plans an event when the conflicts have changed.
-fn conditions(service: &Owner, outcome: &Outcome, context: &Context, plan: &mut Plan) -> Json {
+fn conditions(service: &StoredService, outcome: &Outcome, context: &Context, plan: &mut Plan) -> Json {
     let mut conditions = Conditions::of(service.status(), context.now, None);
     let all: Vec<&str> = outcome.lost.iter().chain(&outcome.gaps).map(String::as_str).collect();
     if all.is_empty() {
@@ -166,7 +168,7 @@ fn conditions(service: &Owner, outcome: &Outcome, context: &Context, plan: &mut 
         message += "; and more";
     }
     let reason = if outcome.lost.is_empty() { "PortTakenOnSomeNodes" } else { "PortTaken" };
-    if conditions.get(CONFLICT)["message"] != message {
+    if conditions.message(CONFLICT) != message {
         plan.warning = Some((CONFLICT, message.clone()));
     }
     conditions.set(CONFLICT, "True", reason, &message);

@@ -10,7 +10,6 @@ mod verdict;
 pub(crate) use count::INDEX;
 pub use count::TRACKING;
 use count::Tally;
-use minipod_kube_schema::text;
 use minipod_proto::{Kind, v1::Time};
 use serde_json::json;
 
@@ -80,11 +79,12 @@ fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, pl
     let (target, last) = if conditions.is_true(FAILURE.0) { FAILURE } else { SUCCESS };
     plan.delete_pods(tally.active.iter().map(|(pod, _)| *pod), "the job has its result");
     if tally.is_settled() && pods::pods(owned).all(|(_, pod)| pod.is_terminal()) {
-        let target = conditions.get(target).clone();
-        conditions.set(last, "True", text(&target["reason"]), text(&target["message"]));
+        let reason = conditions.reason(target).to_owned();
+        let message = conditions.message(target).to_owned();
+        conditions.set(last, "True", &reason, &message);
         match last == SUCCESS.1 {
-            true => plan.events.push(("Completed", text(&target["message"]).to_owned())),
-            false => plan.warning = Some(("Failed", text(&target["message"]).to_owned())),
+            true => plan.events.push(("Completed", message)),
+            false => plan.warning = Some(("Failed", message)),
         }
     }
 }

@@ -8,7 +8,10 @@ use minipod_proto::{
 use super::{FAILURE, SUCCESS, count::Tally, indexes};
 use crate::{
     Context, Plan,
-    kinds::job::{Action, FailureRule, Job, OnExitCodes, OnPodCondition, Operator, PodFailurePolicy, SuccessRule},
+    kinds::{
+        job::{Action, FailureRule, Job, OnExitCodes, OnPodCondition, Operator, PodFailurePolicy, SuccessRule},
+        template::{RestartPolicy, Template},
+    },
     owner::count,
 };
 
@@ -89,7 +92,7 @@ fn restarts(job: &Job, tally: &Tally, context: &Context) -> Option<i64> {
         all.map(|container| i64::from(container.restart_count)).sum::<i64>()
     };
     let complete = tally.active.iter().filter_map(|(pod, _)| context.view.get(Kind::Pod, &pod.key()));
-    let restarts = job.template()["spec"]["restartPolicy"] == "OnFailure";
+    let restarts = Template::of(job.template()).spec.restart_policy == RestartPolicy::OnFailure;
     restarts.then(|| complete.filter_map(|pod| pod.as_pod().map(of_pod)).sum())
 }
 

@@ -34,3 +34,11 @@ pub(crate) struct Status {
     #[serde(deserialize_with = "lenient_time")]
     pub last_successful_time: Option<Time>,
 }
+
+/// The fields of the spec that give the times. Validation reads them from a spec that may be invalid.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Timing {
+    pub schedule: String,
+    pub time_zone: String,
+}

@@ -1,5 +1,6 @@
 //! The fields of a StatefulSet that the controllers read.
 
+use minipod_proto::v1::LabelSelector;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -16,6 +17,8 @@ pub(crate) struct Spec {
     pub min_ready_seconds: i64,
     #[serde(default)]
     pub revision_history_limit: i64,
+    #[serde(default)]
+    pub selector: LabelSelector,
     #[serde(default)]
     pub service_name: String,
     #[serde(default)]

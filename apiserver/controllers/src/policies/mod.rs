@@ -77,7 +77,7 @@ impl Resolver {
     fn refresh_policy(&mut self, key: &str, view: &dyn View) {
         let stored = view.get(Kind::NetworkPolicy, key);
         // The new state takes its groups before the old one gives them up, so that common groups stay.
-        let new = stored.and_then(|stored| spec::read(stored, &mut |query| self.groups.acquire(query, view)));
+        let new = stored.map(|stored| spec::read(stored, &mut |query| self.groups.acquire(query, view)));
         let old = match new.clone() {
             Some(new) => self.policies.insert(key.to_owned(), new),
             None => self.policies.remove(key),

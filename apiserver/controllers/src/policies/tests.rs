@@ -211,3 +211,28 @@ fn an_old_agent_gets_the_policies_of_its_pods_with_addresses() {
     let policy = cluster.for_old_agent("a/web").remove(0);
     assert!(policy.isolates_egress && policy.egress.is_empty(), "a rule beyond the limit allows nothing");
 }
+
+#[test]
+fn an_unreadable_part_allows_nothing() {
+    let read =
+        |spec: Json| Cluster::default().put(Kind::NetworkPolicy, "a/p", json!({"spec": spec})).policies.remove(0);
+    for odd in [
+        json!(null),
+        json!([]),
+        json!({"from": "a"}),
+        json!({"from": [null]}),
+        json!({"from": [{"podSelector": 1}]}),
+        json!({"from": [{"ipBlock": {"cidr": "192.0.2.0/24", "except": "192.0.2.1/32"}}]}),
+        json!({"ports": 80}),
+        json!({"ports": [null]}),
+        json!({"ports": [{"port": -1}]}),
+    ] {
+        let policy = read(json!({"ingress": [odd, {"ports": [{"port": 53}]}]}));
+        assert!(policy.isolates_ingress && !policy.isolates_egress, "{odd}");
+        let allowing: Vec<_> = policy.ingress.iter().filter(|it| !it.blocks.is_empty() || it.peer_group != 0).collect();
+        assert_eq!((allowing.len(), allowing[0].ports[0].first), (1, 53), "{odd}");
+    }
+    let policy = read(json!({"podSelector": 1, "policyTypes": "Egress", "ingress": [{}]}));
+    assert!(policy.isolates_ingress && policy.isolates_egress && policy.ingress.is_empty());
+    assert_eq!(policy.pod_selector, Some(minipod_proto::v1::LabelSelector::default()));
+}

@@ -9,7 +9,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{elements, quota::is_dormant, text};
+use minipod_kube_schema::{quota::is_dormant, text};
 use minipod_proto::{
     Kind, claims,
     quantity::Quantity,
@@ -20,7 +20,10 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     Context, Plan, View,
-    kinds::resource_quota::{Operator, Requirement, ResourceQuota, Scope, Spec},
+    kinds::{
+        resource_quota::{Operator, Requirement, ResourceQuota, Scope, Spec},
+        service::{Service, ServiceType},
+    },
     owner::count,
     sums::saturated,
     workload::parse,
@@ -78,13 +81,10 @@ fn usage(object: &Object, quota: &Spec) -> Usage {
             (of_class(kind.plural()), one),
         ]);
     } else if kind == Kind::Service {
-        let spec = object.to_json()["spec"].take();
-        let is_external = matches!(text(&spec["type"]), "NodePort" | "LoadBalancer");
-        let gets_all = spec["allocateLoadBalancerNodePorts"] != false;
-        let gets_one = |port: &&Json| is_external && (gets_all || !port["nodePort"].is_null());
-        let node_ports = count(elements(&spec["ports"]).iter().filter(gets_one));
+        let spec = Service::of(object).spec;
+        let node_ports = count(spec.ports.iter().filter(|port| spec.uses_node_port(port)));
         usage.insert("services.nodeports".to_owned(), Quantity::from_units(node_ports));
-        usage.extend((spec["type"] == "LoadBalancer").then(|| ("services.loadbalancers".to_owned(), one)));
+        usage.extend((spec.r#type == ServiceType::LoadBalancer).then(|| ("services.loadbalancers".to_owned(), one)));
     }
     usage
 }

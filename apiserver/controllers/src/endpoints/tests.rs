@@ -1,0 +1,48 @@
+//! Tests of Services and Endpoints with fields that the types do not expect.
+
+use std::sync::Arc;
+
+use minipod_proto::{
+    Kind,
+    v1::{ObjectMeta, Time},
+};
+use serde_json::json;
+
+use crate::{
+    Context, SharedObject,
+    fake::{Cluster, Objects, Stored},
+    network,
+    owner::document,
+};
+
+#[test]
+fn a_service_with_a_wrong_field_keeps_its_route_and_gets_a_warning() {
+    for odd in [json!(1.5), json!("a"), json!([[]]), json!({"a": 1})] {
+        let spec = json!({
+            "clusterIP": "10.43.0.9", "externalIPs": [odd, "192.0.2.1"], "type": odd, "publishNotReadyAddresses": odd,
+            "ports": [{"port": 80, "targetPort": odd, "nodePort": odd}, odd],
+        });
+        let meta = ObjectMeta { namespace: "a".into(), name: "s".into(), ..ObjectMeta::default() };
+        let service = document(Kind::Service, meta, json!({"spec": spec, "status": odd}));
+        let view = Objects([((Kind::Service, service.key()), SharedObject(Arc::new(Stored(service))))].into());
+        let route = network::route("a/s", &[], &view).expect("a route");
+        assert_eq!((route.cluster_ip.as_str(), route.ports[0].port), ("10.43.0.9", 80));
+        assert_eq!(route.external_ips, ["192.0.2.1"]);
+        let plan = super::plan("a/s", &Context { view: &view, now: Time::default(), refusal: None });
+        assert_eq!(plan.warning.map(|(reason, _)| reason), Some("FailedRead"));
+    }
+}
+
+#[test]
+fn a_mirrored_slice_keeps_the_fields_of_its_endpoints() {
+    let target = json!({"name": "p", "fieldPath": "spec", "resourceVersion": "7"});
+    let ports = json!([{"name": "web", "port": 80, "protocol": "TCP", "appProtocol": "http"}]);
+    let subset = json!({"ports": ports, "notReadyAddresses": [{"ip": "192.0.2.1", "targetRef": target}]});
+    let service = "kind: Service\nmetadata: {name: s}\nspec: {ports: [{name: web, port: 80}]}";
+    let cluster =
+        Cluster::with(&format!("{service}\n---\nkind: Endpoints\nmetadata: {{name: s}}\nsubsets: [{subset}]"));
+    let slice = &cluster.all("EndpointSlice")[0];
+    assert_eq!(slice["ports"], ports);
+    let endpoint = json!({"addresses": ["192.0.2.1"], "conditions": {"ready": false}, "targetRef": target});
+    assert_eq!(slice["endpoints"], json!([endpoint]));
+}
