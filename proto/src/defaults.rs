@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    DEFAULT_GRACE_SECONDS, Kind, apparmor, claims,
+    Kind, apparmor, claims,
+    pod_defaults::SetDefaults,
     resources::{CPU, MEMORY, amount_text},
     v1::{
-        ConfigMapVolumeSource, Container, ContainerPort, EnvVar, EphemeralContainer, Event, HttpGetAction, Namespace,
+        Container, ContainerPort, DownwardApiVolumeFile, EnvVar, EphemeralContainer, Event, HttpGetAction, Namespace,
         NamespaceStatus, NodeStatus, Object, Pod, PodSpec, Probe, ResourceRequirements, Secret, Volume, object,
     },
 };
@@ -20,9 +21,6 @@ pub const NAMESPACE: &str = "default";
 const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 /// The scheduler of pods whose manifest names none.
 pub const SCHEDULER: &str = "default-scheduler";
-
-/// The mode of files from ConfigMaps, Secrets and the downward API.
-const FILE_MODE: i32 = 0o644;
 
 /// Fills in the defaults of any kind of object, including its apiVersion, kind and namespace.
 pub fn apply(object: &mut Object) {
@@ -71,12 +69,6 @@ fn set_if_empty(field: &mut String, value: &str) {
     }
 }
 
-fn set_if_zero(field: &mut i32, value: i32) {
-    if *field == 0 {
-        *field = value;
-    }
-}
-
 fn apply_secret(secret: &mut Secret) {
     for (key, text) in std::mem::take(&mut secret.string_data) {
         secret.data.insert(key, text.into());
@@ -99,10 +91,7 @@ fn apply_event(event: &mut Event) {
 fn apply_pod(pod: &mut Pod) {
     apparmor_from_annotations(pod);
     let spec = pod.spec_mut();
-    set_if_empty(&mut spec.restart_policy, "Always");
-    set_if_empty(&mut spec.dns_policy, "ClusterFirst");
-    set_if_empty(&mut spec.scheduler_name, SCHEDULER);
-    spec.termination_grace_period_seconds.get_or_insert(DEFAULT_GRACE_SECONDS);
+    spec.set_defaults();
     spec.enable_service_links.get_or_insert(true);
     spec.security_context.get_or_insert_default();
     // A manifest template leaves a reference without a name if the template's variable is empty. Kubernetes ignores
@@ -171,8 +160,7 @@ fn requests_from_limits(resources: &mut ResourceRequirements) {
 /// these.
 fn ephemeral(debug: &mut EphemeralContainer) {
     set_if_empty(&mut debug.image_pull_policy, pull_policy(&debug.image));
-    set_if_empty(&mut debug.termination_message_path, "/dev/termination-log");
-    set_if_empty(&mut debug.termination_message_policy, "File");
+    debug.set_defaults();
     debug.env.iter_mut().for_each(variable);
     // kubectl sends `resources: {}`, which sets nothing.
     debug.resources.take_if(|resources| *resources == ResourceRequirements::default());
@@ -180,8 +168,7 @@ fn ephemeral(debug: &mut EphemeralContainer) {
 
 fn container(container: &mut Container, host_network: bool) {
     set_if_empty(&mut container.image_pull_policy, pull_policy(&container.image));
-    set_if_empty(&mut container.termination_message_path, "/dev/termination-log");
-    set_if_empty(&mut container.termination_message_policy, "File");
+    container.set_defaults();
     if let Some(resources) = &mut container.resources {
         requests_from_limits(resources);
     }
@@ -194,44 +181,40 @@ fn container(container: &mut Container, host_network: bool) {
     probes.into_iter().flatten().for_each(|one| probe(one));
     if let Some(lifecycle) = &mut container.lifecycle {
         let handlers = [&mut lifecycle.post_start, &mut lifecycle.pre_stop];
-        handlers.into_iter().flatten().filter_map(|handler| handler.http_get.as_mut()).for_each(http_get);
+        handlers
+            .into_iter()
+            .flatten()
+            .filter_map(|handler| handler.http_get.as_mut())
+            .for_each(HttpGetAction::set_defaults);
     }
 }
 
 fn variable(variable: &mut EnvVar) {
     if let Some(source) = &mut variable.value_from {
         if let Some(field) = &mut source.field_ref {
-            set_if_empty(&mut field.api_version, "v1");
+            field.set_defaults();
         }
         if let Some(field) = &mut source.resource_field_ref {
-            set_if_empty(&mut field.divisor, "0");
+            field.set_defaults();
         }
     }
 }
 
 fn port(port: &mut ContainerPort, host_network: bool) {
-    set_if_empty(&mut port.protocol, "TCP");
-    if host_network {
-        set_if_zero(&mut port.host_port, port.container_port);
+    port.set_defaults();
+    if host_network && port.host_port == 0 {
+        port.host_port = port.container_port;
     }
 }
 
 fn probe(probe: &mut Probe) {
-    set_if_zero(&mut probe.timeout_seconds, 1);
-    set_if_zero(&mut probe.period_seconds, 10);
-    set_if_zero(&mut probe.success_threshold, 1);
-    set_if_zero(&mut probe.failure_threshold, 3);
+    probe.set_defaults();
     if let Some(action) = &mut probe.http_get {
-        http_get(action);
+        action.set_defaults();
     }
     if let Some(action) = &mut probe.grpc {
-        action.service.get_or_insert_default();
+        action.set_defaults();
     }
-}
-
-fn http_get(action: &mut HttpGetAction) {
-    set_if_empty(&mut action.path, "/");
-    set_if_empty(&mut action.scheme, "HTTP");
 }
 
 fn volume(volume: &mut Volume) {
@@ -247,23 +230,39 @@ fn volume(volume: &mut Volume) {
         // As in Kubernetes, a volume without a type is an emptyDir.
         volume.empty_dir.get_or_insert_default();
     }
-    if let Some(ConfigMapVolumeSource { default_mode, .. }) = &mut volume.config_map {
-        default_mode.get_or_insert(FILE_MODE);
+    if let Some(source) = &mut volume.config_map {
+        source.set_defaults();
     }
     if let Some(source) = &mut volume.secret {
-        source.default_mode.get_or_insert(FILE_MODE);
+        source.set_defaults();
     }
     if let Some(source) = &mut volume.downward_api {
-        source.default_mode.get_or_insert(FILE_MODE);
-        let fields = source.items.iter_mut().filter_map(|item| item.field_ref.as_mut());
-        fields.for_each(|field| set_if_empty(&mut field.api_version, "v1"));
+        source.set_defaults();
+        source.items.iter_mut().for_each(downward_file);
     }
     if let Some(source) = &mut volume.projected {
-        source.default_mode.get_or_insert(FILE_MODE);
+        source.set_defaults();
+        for projection in &mut source.sources {
+            if let Some(token) = &mut projection.service_account_token {
+                token.set_defaults();
+            }
+            if let Some(files) = &mut projection.downward_api {
+                files.items.iter_mut().for_each(downward_file);
+            }
+        }
     }
     if let Some(source) = &mut volume.image {
         let policy = pull_policy(&source.reference);
         set_if_empty(&mut source.pull_policy, policy);
+    }
+}
+
+fn downward_file(file: &mut DownwardApiVolumeFile) {
+    if let Some(field) = &mut file.field_ref {
+        field.set_defaults();
+    }
+    if let Some(field) = &mut file.resource_field_ref {
+        field.set_defaults();
     }
 }
 

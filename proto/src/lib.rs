@@ -6,7 +6,7 @@
 //!
 //! A new object passes through these modules:
 //! 1. [`manifest`] reads it from text, strictly, and reports problems with line numbers.
-//! 2. [`defaults`] fills in its defaults.
+//! 2. [`defaults`] fills in its defaults. Pods share those in [`pod_defaults`] with templates.
 //! 3. [`validate`] checks it. Then the API server stores it.
 //!
 //! Other modules:
@@ -36,6 +36,7 @@ pub mod manifest;
 pub mod names;
 pub mod node_loss;
 mod objects;
+pub mod pod_defaults;
 pub mod policies;
 pub mod problem;
 pub mod quantity;

@@ -247,3 +247,7 @@ mod tests {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "pod_defaults_tests.rs"]
+mod pod_tests;

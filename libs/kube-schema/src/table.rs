@@ -4,6 +4,8 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use minipod_proto::pod_defaults;
+
 static TABLE: &str = include_str!(concat!(env!("OUT_DIR"), "/table.txt"));
 static TEXTS: &str = include_str!(concat!(env!("OUT_DIR"), "/texts.txt"));
 static FACTS: &str = include_str!("../facts.txt");
@@ -214,6 +216,14 @@ fn read() -> HashMap<&'static str, Message> {
         members.iter_mut().for_each(|field| field.facts = facts.get(&(short, field.name)).copied().unwrap_or_default());
         messages.entry(name).and_modify(|message| message.members = members);
     }
+    // Templates take these defaults from the same table as Pods. A test compares that table with `facts.txt`.
+    for shared in pod_defaults::ALL {
+        if let Some(message) = messages.get_mut(format!("api.core.v1.{}", shared.message).as_str())
+            && let Some(field) = message.members.iter_mut().find(|field| field.name == shared.field)
+        {
+            field.facts.default = shared.json;
+        }
+    }
     messages
 }
 
@@ -273,6 +283,15 @@ mod tests {
     use minipod_proto::{Kind, schema};
 
     use super::*;
+
+    #[test]
+    fn the_defaults_of_pods_are_those_of_kubernetes() {
+        let facts: HashMap<(&str, &str), Facts> = FACTS.lines().map(read_facts).collect();
+        for shared in pod_defaults::ALL {
+            let message = format!("core.v1.{}", shared.message);
+            assert_eq!(facts[&(message.as_str(), shared.field)].default, shared.json, "{shared:?}");
+        }
+    }
 
     /// Appends to `missing` the fields of minipod's message that Kubernetes' message lacks.
     fn compare(ours: &schema::Message, theirs: &'static Message, missing: &mut Vec<String>) {
