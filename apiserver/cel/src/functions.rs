@@ -12,7 +12,7 @@ use kube_cel::cel::{
 use crate::{
     Run,
     budget::ELEMENT_BYTES,
-    pattern,
+    pattern, quantity,
     value::{
         Extra, Outcome, as_extra, as_key, as_list, as_optional, concatenate, contains, content, equal, for_library,
         list, optional, type_name,
@@ -21,6 +21,8 @@ use crate::{
 
 /// The bytes that a compiled pattern counts for.
 const PATTERN_BYTES: usize = 256 << 10;
+/// Maximum precision in a format such as `%.2f`. The library panics at a very large one.
+const MAX_PRECISION: u64 = 100;
 
 /// Calls a function. The target of a method is the first of the arguments.
 pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Value>) -> Outcome {
@@ -31,6 +33,9 @@ pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Va
     }
     if let Some(result) = method_of_extra(run, name, &arguments) {
         return Ok(result);
+    }
+    if let Some(outcome) = quantity::method(name, &arguments) {
+        return outcome;
     }
     if let Some(holds) = comparison(name, &arguments) {
         return Ok(Value::Bool(holds));
@@ -60,6 +65,15 @@ pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Va
         ("size", [_], Some(items)) => size(items.len()),
         ("first", [_], Some(items)) => optional(items.first().cloned()),
         ("last", [_], Some(items)) => optional(items.last().cloned()),
+        ("sum", _, Some([first, rest @ ..])) => rest.iter().try_fold(first.clone(), |sum, item| add(&sum, item))?,
+        // The library panics in the next three cases.
+        ("sort", _, Some(items)) if !has_total_order(items) => {
+            return Err("cannot sort the list: want comparable elements of one type, and no NaN".into());
+        }
+        ("contains", [Value::Bytes(_), Value::Bytes(part), ..], _) if part.is_empty() => Value::Bool(true),
+        ("format", [Value::String(format), ..], _) if is_too_precise(format) => {
+            return Err(format!("the precision in the format is too large: want at most {MAX_PRECISION}"));
+        }
         ("optional.of", [value], _) => optional(Some(value.clone())),
         ("hasValue", [value], _) => Value::Bool(content(value)?.is_some()),
         ("value", [value], _) if as_optional(value).is_some() => {
@@ -74,6 +88,7 @@ pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Va
             arguments[1] = pattern::translate(source).into();
             library(run, name, is_method, &arguments)?
         }
+        ("quantity" | "isQuantity", ..) => quantity::from_text(name, &arguments)?,
         ("url", [Value::String(text)], _) => {
             Extra::Url { parsed: library(run, name, is_method, &arguments)?, port: port(text).into() }.into()
         }
@@ -112,6 +127,31 @@ fn comparison(name: &str, arguments: &[Value]) -> Option<bool> {
     left.partial_cmp(right).map(holds)
 }
 
+/// One step of `sum`. The library does not check for overflow.
+fn add(left: &Value, right: &Value) -> Outcome {
+    let sum = match (left, right) {
+        (Value::Int(left), Value::Int(right)) => left.checked_add(*right).map(Value::Int),
+        (Value::UInt(left), Value::UInt(right)) => left.checked_add(*right).map(Value::UInt),
+        (Value::Float(left), Value::Float(right)) => Some(Value::Float(left + right)),
+        (Value::Duration(left), Value::Duration(right)) => left.checked_add(right).map(Value::Duration),
+        _ => return Err(format!("no such overload: cannot sum {} and {}", type_name(left), type_name(right))),
+    };
+    sum.ok_or_else(|| "integer overflow".into())
+}
+
+fn has_total_order(items: &[Value]) -> bool {
+    items
+        .iter()
+        .zip(items.iter().skip(1))
+        .all(|(left, right)| type_name(left) == type_name(right) && left.partial_cmp(right).is_some())
+}
+
+fn is_too_precise(format: &str) -> bool {
+    let clauses = format.split("%%").flat_map(|part| part.split("%.").skip(1));
+    let mut precisions = clauses.filter_map(|clause| clause.split(|it: char| !it.is_ascii_digit()).next());
+    precisions.any(|digits| digits.parse::<u64>().is_ok_and(|precision| precision > MAX_PRECISION))
+}
+
 fn is_match(run: &Run, source: &str, text: &str) -> Result<bool, String> {
     let mut patterns = run.patterns.borrow_mut();
     if !patterns.contains_key(source) {
@@ -148,15 +188,16 @@ fn in_zone(time: DateTime<FixedOffset>, zone: &str) -> Option<DateTime<FixedOffs
     Some(time.with_timezone(&offset))
 }
 
-/// The size of the result, for the functions whose result can be far larger than their arguments.
+/// The size of the result, for the functions whose result can be far larger than their arguments. The library
+/// ignores surplus arguments, so the patterns must allow them.
 fn growth_bytes(name: &str, arguments: &[Value]) -> usize {
     match (name, arguments) {
         ("replace", [Value::String(text), Value::String(old), Value::String(new), ..]) => {
             text.matches(old.as_str()).count().saturating_mul(new.len())
         }
         ("split" | "findAll", [Value::String(text), ..]) => text.len() * ELEMENT_BYTES,
-        ("join", [items, Value::String(separator)]) => as_list(items).map_or(0, <[_]>::len) * separator.len(),
-        ("lists.range", [Value::Int(count)]) => usize::try_from(*count).unwrap_or(0).saturating_mul(ELEMENT_BYTES),
+        ("join", [items, Value::String(separator), ..]) => as_list(items).map_or(0, <[_]>::len) * separator.len(),
+        ("lists.range", [Value::Int(count), ..]) => usize::try_from(*count).unwrap_or(0).saturating_mul(ELEMENT_BYTES),
         _ => 0,
     }
 }

@@ -7,6 +7,7 @@
 //! - [`Expression`] is a compiled expression. A [`Run`] evaluates expressions within one budget.
 //! - `evaluate.rs` walks the tree, `macros.rs` has the loops, and `functions.rs` the functions.
 //! - `value.rs` has the values that the library lacks, and `json.rs` converts from and to JSON.
+//! - `quantity.rs` computes with quantities.
 //! - [`pattern`] compiles regular expressions in Go's syntax.
 #![forbid(unsafe_code)]
 
@@ -18,6 +19,7 @@ mod functions;
 mod json;
 mod macros;
 pub mod pattern;
+mod quantity;
 mod run;
 #[cfg(test)]
 mod tests;

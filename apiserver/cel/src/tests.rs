@@ -1,10 +1,16 @@
 //! Tests of the meaning of expressions, and of their limits.
 
-use std::cell::RefCell;
+use std::{
+    cell::RefCell,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use serde_json::{Value as Json, json};
 
-use crate::{AccessRequest, Decision, Expression, Run, Variable, on_large_stack, pattern};
+use crate::{
+    AccessRequest, Decision, Expression, Run, Variable, budget::Budget, evaluate::Evaluator, functions, on_large_stack,
+    pattern,
+};
 
 fn compile(source: &str) -> Expression {
     Expression::compile(source).unwrap_or_else(|why| panic!("{source}: {why}"))
@@ -85,4 +91,56 @@ fn quoted_text_matches_itself_and_no_pattern_crashes() {
         let _ = pattern::compile(&text);
         assert!(pattern::compile(&format!(r"^\Q{text}\E$")).is_ok_and(|quoted| quoted.is_match(&text)), "{text}");
     }
+}
+
+/// A release build aborts at a panic, so a function that panics would end the API server.
+#[test]
+fn no_function_crashes_on_extreme_arguments() {
+    let (names, sources) = include_str!("../testdata/extremes.txt").split_once("\n\n").expect("two parts");
+    let value = |source| Evaluator::new(&Run::new(), &[]).evaluate(&compile(source).tree).expect(source);
+    let values =
+        on_large_stack(|| sources.lines().map(|source| (source, value(source))).collect::<Vec<_>>()).expect("no crash");
+    let mut random = fastrand::Rng::with_seed(7);
+    let mut lists = Vec::new();
+    for first in &values {
+        lists.push(vec![first]);
+        for second in &values {
+            lists.push(vec![first, second]);
+            lists.push(vec![first, second, &values[random.usize(..values.len())]]);
+        }
+    }
+    let mut run = Run::new();
+    let mut crashes = Vec::new();
+    for name in names.split_whitespace() {
+        for list in &lists {
+            let (sources, arguments): (Vec<_>, Vec<_>) = list.iter().copied().cloned().unzip();
+            run.budget = Budget::new();
+            let method = name.strip_prefix('.');
+            let call = || functions::call(&run, method.unwrap_or(name), method.is_some(), arguments);
+            if catch_unwind(AssertUnwindSafe(call)).is_err() {
+                crashes.push(format!("{name} {sources:?}"));
+            }
+        }
+    }
+    assert!(crashes.is_empty(), "{}", crashes.join("\n"));
+}
+
+#[test]
+fn no_damaged_expression_crashes() {
+    let lines = include_str!("../testdata/expressions.txt").lines().filter(|line| !line.starts_with('#'));
+    let sources: Vec<&str> = lines.filter_map(|line| line.split(" => ").next()).collect();
+    let characters: Vec<char> = r#"()[]{}.,?:!-'"\`0uxeb ä"#.chars().collect();
+    let mut random = fastrand::Rng::with_seed(7);
+    let mut crashes = Vec::new();
+    for _ in 0..1_500 {
+        let mut source: Vec<char> = sources[random.usize(..sources.len())].chars().collect();
+        let start = random.usize(..=source.len());
+        let end = source.len().min(start + random.usize(..4));
+        source.splice(start..end, [characters[random.usize(..characters.len())]]);
+        let source = String::from_iter(source);
+        if catch_unwind(|| evaluate(&source)).is_err() {
+            crashes.push(source);
+        }
+    }
+    assert!(crashes.is_empty(), "{}", crashes.join("\n"));
 }

@@ -10,6 +10,7 @@ use kube_cel::cel::{
 use crate::{
     AccessRequest, Decision,
     budget::{Budget, ELEMENT_BYTES},
+    quantity::Quantity,
 };
 
 /// A value, or the error that takes its place.
@@ -29,6 +30,7 @@ pub(crate) enum Extra {
         parsed: Value,
         port: String,
     },
+    Quantity(Quantity),
     Access(AccessRequest),
     Decision(Decision),
 }
@@ -41,6 +43,7 @@ impl Opaque for Extra {
             Extra::Type(_) => "type",
             Extra::Unordered { .. } => "list",
             Extra::Url { .. } => "kubernetes.URL",
+            Extra::Quantity(_) => "kubernetes.Quantity",
             Extra::Access(_) => "kubernetes.authorization.Authorizer",
             Extra::Decision(_) => "kubernetes.authorization.Decision",
         }
