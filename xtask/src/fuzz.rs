@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 9] = [
+const TARGETS: [(&str, Option<&str>); 11] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -17,6 +17,8 @@ const TARGETS: [(&str, Option<&str>); 9] = [
     ("cron_schedule", None),
     ("socket_tables", None),
     ("rules_file", None),
+    ("cel", Some("apiserver/cel/testdata")),
+    ("pattern", None),
 ];
 
 /// The version of cargo-fuzz that the targets were written for.
