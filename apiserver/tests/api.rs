@@ -2,13 +2,10 @@
 
 mod deletions;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use minipod_apiserver_cache::{Cache, Limits, feed};
 use minipod_apiserver_storage::{Storage, StoreError, Write};
-use minipod_apiserver_write::registry::Registry;
-use minipod_component_base::{metrics::Registry as Metrics, shutdown::Shutdown};
 use minipod_proto::v1::{
     BindBatchRequest, ConfigMap, CreateManyRequest, Namespace, Object, PatchRequest, Pod, PodSchedulingGate,
     PriorityClass, ReportUnschedulableRequest, UpdateRequest, WatchEvent, bind_batch_request::Item, bind_result::Code,
@@ -381,21 +378,21 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn namespace_default_is_there_for_the_first_who_needs_it() {
-    let etcd = Etcd::start();
-    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("an address");
-    let (_trigger, shutdown) = Shutdown::manual();
-    let metrics = Metrics::default();
-    let cache = Cache::new(Limits::default(), &metrics);
-    tokio::spawn(feed::follow(Arc::clone(&cache), storage.clone(), shutdown));
-    // The server's background tasks are not running, so only this request can create the namespace.
-    let registry = Registry::new(storage, cache, &metrics);
-    let made = registry.create(create(pod("first", "1m", "1Mi"))).await.expect("made");
-    let namespace = registry.get(get("Namespace", "", "default")).await.expect("made with it");
-    assert!(namespace.meta().resource_version < made.meta().resource_version, "{namespace:?}");
+async fn a_well_known_namespace_is_there_for_the_first_who_needs_it() {
+    let cluster = Cluster::start().await;
+    let mut objects = cluster.server.objects().await;
+    // No background task creates `kube-public`, so only the request can.
+    for name in ["default", "kube-public"] {
+        let mut first = pod("first", "1m", "1Mi");
+        first.metadata.get_or_insert_default().namespace = name.into();
+        let made = objects.create(create(first)).await.expect("made").into_inner();
+        let namespace = objects.get(get("Namespace", "", name)).await.expect("made with it").into_inner();
+        let revision = |object: &Object| object.meta().resource_version.parse::<i64>().expect("a revision");
+        assert!(revision(&namespace) < revision(&made), "{namespace:?}");
+    }
     let mut elsewhere = pod("second", "1m", "1Mi");
     elsewhere.metadata.get_or_insert_default().namespace = "absent".into();
-    let error = registry.create(create(elsewhere)).await.expect_err("no other is made by itself");
+    let error = objects.create(create(elsewhere)).await.expect_err("no other is made by itself");
     assert!(error.to_string().contains("Namespace absent does not exist"), "{error}");
 }
 

@@ -6,36 +6,30 @@ use minipod_identity::{
     rbac::{Escalation, RoleBinding},
 };
 use minipod_proto::{
-    Kind, defaults,
+    Kind,
     v1::{Document, Object},
-    validate,
 };
 
 use crate::Access;
 
 impl Access {
-    /// Checks that a user may write this object, if it is a role, a binding or a Service. `old`: the stored object
+    /// Checks that a user may write this valid object, if it is a role, a binding or a Service. `old`: the stored object
     /// that the new one replaces.
     ///
     /// # Errors
     /// [`ApiError::Forbidden`] when the object would grant rights that the user lacks. [`ApiError::Invalid`] when the
-    /// server cannot tell what the object would grant, or when a document of any kind fails `check_content`.
+    /// server cannot tell what the object would grant.
     pub fn may_write(&self, user: &User, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
         let (Some(kind), Some(document)) = (new.kind_of(), new.as_document()) else { return Ok(()) };
-        check_content(document)?;
         if kind == Kind::Service {
             return self.may_use_external_ips(user, old, new);
         }
         if !super::roles::KINDS.contains(&kind) {
             return Ok(());
         }
-        let mut document = document.clone();
-        if kind.namespaced() && document.meta().namespace.is_empty() {
-            defaults::NAMESPACE.clone_into(&mut document.meta_mut().namespace);
-        }
-        match self.may_grant(user, kind, old.and_then(Object::as_document), &document) {
+        match self.may_grant(user, kind, old.and_then(Object::as_document), document) {
             Ok(decision) => decision.map_err(|refused| ApiError::Forbidden(refused.to_string())),
-            Err(error) => Err(unreadable(document, &error)),
+            Err(error) => Err(ApiError::Invalid(format!("object: {error}"))),
         }
     }
 
@@ -61,20 +55,4 @@ impl Access {
             _ => Ok(()),
         })
     }
-}
-
-/// A document keeps `apiVersion`, `kind` and `metadata` apart from its JSON content. This refuses content that repeats
-/// them, because the check of rights would read one value and the store would use the other.
-fn check_content(document: &Document) -> Result<(), ApiError> {
-    let fields = document.fields().unwrap_or_default();
-    match ["apiVersion", "kind", "metadata"].into_iter().find(|name| fields.contains_key(*name)) {
-        Some(name) => Err(ApiError::Invalid(format!("content: found {name:?}: want it in the document's own field"))),
-        None => Ok(()),
-    }
-}
-
-/// The error for a document that cannot be parsed. If validation finds problems too, its clearer messages are used.
-fn unreadable(document: Document, error: &serde_json::Error) -> ApiError {
-    let problems: Vec<String> = validate::create(&document.into()).iter().map(ToString::to_string).collect();
-    ApiError::Invalid(if problems.is_empty() { format!("object: {error}") } else { problems.join("\n") })
 }

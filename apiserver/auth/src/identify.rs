@@ -102,15 +102,38 @@ pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Rig
         None => right("users", name),
     }];
     rights.extend(groups.iter().map(|group| right("groups", group)));
-    let user = match account {
+    let mut user = match account {
         Some((namespace, account)) if groups.is_empty() => User::service_account(namespace, account),
         _ if name == ANONYMOUS && groups.is_empty() => User::anonymous(),
         _ => User::new(name, groups),
     };
+    rights.extend(impersonate_details(headers, &mut user)?);
     Ok(Some((user, rights)))
 }
 
-fn texts(headers: &HeaderMap, name: &'static str) -> Result<Vec<String>, Status> {
+/// Gives an impersonated user the uid and the extra facts from the headers. Returns the rights that this needs.
+fn impersonate_details(headers: &HeaderMap, user: &mut User) -> Result<Vec<Right>, Status> {
+    let right = |resource: String, name: &str| Right {
+        resource,
+        name: name.to_owned(),
+        ..Right::new("impersonate", "authentication.k8s.io", "")
+    };
+    let mut rights = Vec::new();
+    if let Some(uid) = texts(headers, "impersonate-uid")?.into_iter().next() {
+        rights.push(right("uids".to_owned(), &uid));
+        user.uid = uid;
+    }
+    for header in headers.keys().map(|name| name.as_str()) {
+        let Some(key) = header.strip_prefix("impersonate-extra-") else { continue };
+        let key = percent_encoding::percent_decode_str(key).decode_utf8_lossy().into_owned();
+        let values = texts(headers, header)?;
+        rights.extend(values.iter().map(|value| right(format!("userextras/{key}"), value)));
+        user.extra.insert(key, values);
+    }
+    Ok(rights)
+}
+
+fn texts(headers: &HeaderMap, name: &str) -> Result<Vec<String>, Status> {
     let texts = headers.get_all(name).iter().map(|value| match std::str::from_utf8(value.as_bytes()) {
         Ok(text) if !text.is_empty() => Ok(text.to_owned()),
         _ => Err(Status::invalid_argument(format!("{name}: found {value:?}: want a name in UTF-8"))),
@@ -121,6 +144,18 @@ fn texts(headers: &HeaderMap, name: &'static str) -> Result<Vec<String>, Status>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_impersonated_uid_and_each_extra_value_need_a_right() {
+        let mut headers = HeaderMap::new();
+        for (name, value) in [(IMPERSONATE_USER, "a"), ("impersonate-uid", "1"), ("impersonate-extra-b%2fc", "d")] {
+            headers.insert(name, value.parse().expect("a value"));
+        }
+        let (user, rights) = impersonation(&headers).expect("valid").expect("another user");
+        assert_eq!((user.uid.as_str(), user.extra["b/c"].join(",")), ("1", "d".to_owned()));
+        let rights: Vec<_> = rights.iter().map(|right| format!("{} {}", right.resource, right.name)).collect();
+        assert_eq!(rights, ["users a", "uids 1", "userextras/b/c d"]);
+    }
 
     #[test]
     fn the_scheme_may_have_any_case() {

@@ -129,7 +129,11 @@ impl Review {
                 )));
             }
             Review::SubjectAccess | Review::LocalSubjectAccess => {
-                let user = User { name: spec.user.clone(), groups: spec.groups.clone().unwrap_or_default() };
+                let user = User {
+                    name: spec.user.clone(),
+                    groups: spec.groups.clone().unwrap_or_default(),
+                    ..User::default()
+                };
                 if user == User::default() {
                     return Err(Failure::bad_request("spec.user: missing: want a user, or spec.groups"));
                 }
@@ -195,15 +199,15 @@ impl Access {
         let of_provider =
             if wanted.is_empty() || wanted.contains(&API) { self.user_of_provider(token).await } else { None };
         let found = match of_provider {
-            Some(Ok(user)) => Ok((user, String::new(), vec![API.to_owned()])),
+            Some(Ok(user)) => Ok((user, vec![API.to_owned()])),
             Some(Err(refusal)) => Err(refusal.message().to_owned()),
             None => {
                 let claims = self.check_token(token, &wanted).await;
-                claims.map(|claims| (tokens::user(&claims), claims.kubernetes.serviceaccount.uid, claims.aud))
+                claims.map(|claims| (tokens::user(&claims), claims.aud))
             }
         };
         match found {
-            Ok((User { name: user, groups }, uid, valid_for)) => {
+            Ok((User { name: user, groups, uid, .. }, valid_for)) => {
                 audiences.retain(|audience| valid_for.contains(audience));
                 ReviewTokenResponse { authenticated: true, user, uid, groups, audiences, error: String::new() }
             }

@@ -139,7 +139,21 @@ pub fn ends_tokens(object: &Object, now: Time) -> bool {
 /// The service account of a token.
 #[must_use]
 pub fn user(claims: &Claims) -> User {
-    User::service_account(&claims.kubernetes.namespace, &claims.kubernetes.serviceaccount.name)
+    let Bound { namespace, serviceaccount, pod, node, .. } = &claims.kubernetes;
+    let mut user = User::service_account(namespace, &serviceaccount.name);
+    user.uid.clone_from(&serviceaccount.uid);
+    let mut add =
+        |key: &str, value: String| user.extra.insert(format!("authentication.kubernetes.io/{key}"), vec![value]);
+    add("credential-id", format!("JTI={}", claims.jti));
+    if let Some(pod) = pod {
+        add("pod-name", pod.name.clone());
+        add("pod-uid", pod.uid.clone());
+    }
+    if let Some(node) = node {
+        add("node-name", node.name.clone());
+        add("node-uid", node.uid.clone());
+    }
+    user
 }
 
 fn now_s() -> i64 {

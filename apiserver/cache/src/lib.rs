@@ -127,12 +127,12 @@ pub struct RuleKeys {
     /// The revision of each conflict key's last write; 0: never.
     pub conflict_keys: [i64; CONFLICT_KEYS],
     /// The servers that hold conflict keys, by key.
-    pub held: [Option<Held>; CONFLICT_KEYS],
+    pub held: [Option<Reservation>; CONFLICT_KEYS],
 }
 
 /// The reservation of a conflict key by an API server whose bindings keep losing against those of faster servers.
 #[derive(Debug, Clone)]
-pub struct Held {
+pub struct Reservation {
     /// The id of the server's binder.
     pub by: Arc<[u8]>,
     /// When this server learned of it, by its own clock.

@@ -16,7 +16,7 @@ use minipod_proto::{
 use tokio::sync::mpsc;
 
 use crate::{
-    Cache, Follower, Held, LeaderSeen, Limits, Locked, ReplicaSeen, SessionSeen,
+    Cache, Follower, LeaderSeen, Limits, Locked, ReplicaSeen, Reservation, SessionSeen,
     change::Change,
     counts::Counts,
     entry::Entry,
@@ -75,7 +75,7 @@ pub(super) struct State {
     /// The revision of each conflict key's last write; 0: never. See [`super::RuleKeys`] for conflict keys.
     pub conflict_keys: [i64; CONFLICT_KEYS],
     /// The API server that has reserved each conflict key, if any.
-    pub held: [Option<Held>; CONFLICT_KEYS],
+    pub held: [Option<Reservation>; CONFLICT_KEYS],
     /// The revision at which the labels of any namespace changed last.
     pub namespaces_relabelled: i64,
     pub locked: Locked,
@@ -526,7 +526,7 @@ impl State {
                 {
                     *conflict_key = if holder.is_some() { revision } else { 0 };
                     let holder = holder.filter(|holder| !holder.is_empty());
-                    *held = holder.map(|by| Held { by: by.into(), seen: Instant::now() });
+                    *held = holder.map(|by| Reservation { by: by.into(), seen: Instant::now() });
                 }
             }
             Record::Leader(holder) => {

@@ -56,7 +56,14 @@ impl<'a> Checker<'a> {
             return trail.found(value, wanted);
         }
         let problems_before = trail.problems.len();
-        if let Some(allowed) = schema["enum"].as_array().filter(|allowed| !allowed.contains(value)) {
+        let is_value = |allowed: &Json| {
+            // The value has its whole numbers as integers, and the schema may have them as `1.0`.
+            let mut normal = allowed.clone();
+            crate::shape::set_defaults(&Json::Null, &mut normal);
+            normal == *value
+        };
+        let lacks_value = |allowed: &&Vec<Json>| !allowed.contains(value) && !allowed.iter().any(is_value);
+        if let Some(allowed) = schema["enum"].as_array().filter(lacks_value) {
             trail.found(value, format_args!("one of {:.200}", Json::from(allowed.clone()).to_string()));
         }
         match value {

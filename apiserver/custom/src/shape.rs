@@ -56,8 +56,8 @@ pub fn as_integer(value: &Json) -> Option<i64> {
     value.as_i64().or_else(|| format!("{:.0}", whole()?).parse().ok())
 }
 
-/// Sets the defaults. A field whose value is null counts as absent, unless its schema is `nullable`. In an integer
-/// field, `1.0` becomes `1`, because Go clients read only that.
+/// Sets the defaults. A field whose value is null counts as absent, unless its schema is `nullable`. `1.0` becomes
+/// `1`, as Go writes it: Go clients read only that into an integer, and their updates must not count as changes.
 pub fn set_defaults(schema: &Json, value: &mut Json) {
     match value {
         Json::Object(members) => {
@@ -70,11 +70,11 @@ pub fn set_defaults(schema: &Json, value: &mut Json) {
                 }
             }
             for (name, value) in members {
-                member(schema, name).into_iter().for_each(|inner| set_defaults(inner, value));
+                set_defaults(member(schema, name).unwrap_or(&Json::Null), value);
             }
         }
         Json::Array(list) => list.iter_mut().for_each(|value| set_defaults(&schema["items"], value)),
-        Json::Number(_) if schema["type"] == "integer" || schema["x-kubernetes-int-or-string"] == true => {
+        Json::Number(number) if number.is_f64() => {
             if let Some(integer) = as_integer(value) {
                 *value = integer.into();
             }

@@ -39,6 +39,15 @@ fn each_keyword_takes_one_value_and_refuses_another() {
 }
 
 #[test]
+fn a_whole_number_has_one_form() {
+    let mut value = json!({"a": [1.0, 1.5, 1e30]});
+    crate::shape::set_defaults(&Json::Null, &mut value);
+    assert_eq!(value, json!({"a": [1, 1.5, 1e30]}));
+    let schema = json!({"type": "number", "enum": [1.0], "x-kubernetes-validations": [{"rule": "self + 0.5 == 1.5"}]});
+    assert_eq!(problems(&schema, None, &json!(1)), "");
+}
+
+#[test]
 fn rules_about_changes_get_the_old_value() {
     let rule = |rule: Json| json!({"type": "integer", "x-kubernetes-validations": [rule]});
     let grows = rule(json!({"rule": "self > oldSelf", "messageExpression": "'was ' + string(oldSelf)"}));

@@ -13,7 +13,6 @@ use std::{
 use bytes::Buf;
 use minipod_apiserver_cache::wire::{Encoded, EncodedEvent, EncodedList, EncodedObject};
 use minipod_apiserver_nodes::reports::{Inbound, InboundStream};
-use minipod_apiserver_write::chain::Creator;
 use minipod_proto::v1::{
     CreateRequest, ListRequest, WatchRequest, nodes_server::NodesServer, objects_server::ObjectsServer,
 };
@@ -26,6 +25,7 @@ use tonic::{
     server::{Grpc, NamedService, ServerStreamingService, UnaryService},
 };
 
+use crate::decode::Creator;
 use crate::{
     REQUEST_LIMIT_BYTES, frames,
     nodes::NodesApi,

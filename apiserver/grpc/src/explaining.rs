@@ -13,11 +13,11 @@ use std::{
 };
 
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_write::registry::Registry;
+use minipod_apiserver_write::chain::WriteChain;
 use minipod_proto::{
     Kind, Resource,
     v1::{
-        CreateRequest, ExplainRequest, Explanation, FitRequest, FitResponse, Pod, SchedulerMessage, SchedulerQuestion,
+        ExplainRequest, Explanation, FitRequest, FitResponse, Pod, SchedulerMessage, SchedulerQuestion,
         explaining_server::Explaining,
         scheduler_message::{Failure, Message},
         scheduler_question::{Explain, Question},
@@ -44,7 +44,7 @@ const COPIES_LIMIT: i32 = 10_000;
 /// The service Explaining.
 #[derive(Clone)]
 pub struct ExplainingApi {
-    registry: Arc<Registry>,
+    chain: Arc<WriteChain>,
     schedulers: Arc<Schedulers>,
 }
 
@@ -154,16 +154,15 @@ impl Drop for StreamGuard {
 
 impl ExplainingApi {
     /// Makes the service.
-    pub fn new(registry: Arc<Registry>) -> ExplainingApi {
-        ExplainingApi { registry, schedulers: Arc::default() }
+    pub fn new(chain: Arc<WriteChain>) -> ExplainingApi {
+        ExplainingApi { chain, schedulers: Arc::default() }
     }
 
     /// The pod as the API server would create it. This creates nothing.
     async fn as_created(&self, mut pod: Pod) -> Result<Pod, ApiError> {
         // A manifest that was read from the cluster has a resourceVersion, which a new object must not have.
         pod.meta_mut().resource_version.clear();
-        let request = CreateRequest { object: Some(pod.into()), dry_run: true };
-        let object = self.registry.create(request).await?;
+        let object = self.chain.preview(pod.into()).await?;
         Pod::try_from(object).map_err(|_| ApiError::Invalid("pods: want pods".into()))
     }
 }
@@ -180,7 +179,7 @@ impl Explaining for ExplainingApi {
         let request = request.into_inner();
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
         let name = format!("{}/{}", request.namespace, request.pod);
-        let entry = self.registry.cache.get(Kind::Pod, &key);
+        let entry = self.chain.registry.cache.get(Kind::Pod, &key);
         let pod = entry.as_ref().and_then(|entry| entry.object.as_pod());
         let pod = pod.ok_or(ApiError::NotFound { kind: Kind::Pod, key: name.clone() })?;
         let scheduler = pod.spec().scheduler_name.clone();

@@ -13,11 +13,16 @@ use minipod_apiserver_auth::{
     tokens::{WantedToken, ends_tokens},
 };
 use minipod_apiserver_cache::{NodeIdentity, entry::Entry};
+use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::{Guard, Item, Outcome, Write, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::Identity;
-use minipod_apiserver_write::registry::Registry;
+use minipod_apiserver_write::{
+    chain::WriteChain,
+    registry::Registry,
+    request::{Operation, WriteRequest},
+};
 use minipod_identity::{
     User,
     authority::{MONTH, Subject, YEAR},
@@ -38,6 +43,7 @@ use minipod_proto::{
     },
 };
 use prost::Message;
+use serde_json::{Value as Json, json};
 use tonic::{Request, Response, Status};
 
 /// Validity of a join token if the request names none, seconds.
@@ -65,6 +71,7 @@ struct NodeClaim {
 
 /// The service Identities.
 pub struct IdentitiesApi {
+    chain: Arc<WriteChain>,
     registry: Arc<Registry>,
     access: Arc<Access>,
     pki: PkiSlot,
@@ -74,8 +81,15 @@ pub struct IdentitiesApi {
 
 impl IdentitiesApi {
     /// Makes the service. `own` is the identity of this API server.
-    pub fn new(registry: Arc<Registry>, access: Arc<Access>, pki: PkiSlot, own: Identity, members: Members) -> Self {
-        IdentitiesApi { registry, access, pki, own, members }
+    pub fn new(chain: Arc<WriteChain>, pki: PkiSlot, own: Identity, members: Members) -> Self {
+        IdentitiesApi {
+            registry: Arc::clone(&chain.registry),
+            access: Arc::clone(&chain.access),
+            chain,
+            pki,
+            own,
+            members,
+        }
     }
 
     fn pki(&self) -> Result<Arc<Pki>, Status> {
@@ -199,9 +213,37 @@ impl IdentitiesApi {
     async fn account_id(&self, namespace: &str, name: &str) -> Result<ObjectId, ApiError> {
         keys::object_key(Kind::ServiceAccount, namespace, name)?;
         if name == DEFAULT_ACCOUNT {
-            self.registry.ensure_default_account(namespace).await?;
+            self.chain.ensure_default_account(namespace).await?;
         }
         self.object_id(Kind::ServiceAccount, namespace, name, "").await
+    }
+
+    /// Makes a token of a service account for a user.
+    ///
+    /// # Errors
+    /// When the request is invalid, one of its objects does not exist, or a webhook or a policy refuses it.
+    pub async fn issue_token(&self, user: &User, request: CreateTokenRequest) -> Result<TokenResponse, ApiError> {
+        let account = self.account_id(&request.namespace, &request.name).await?;
+        let mut objects = Bound { namespace: request.namespace.clone(), serviceaccount: account, ..Bound::default() };
+        if !request.bound_kind.is_empty() {
+            let wrong =
+                || ApiError::Invalid(format!("boundKind: found {:?}: want Pod, Secret or Node", request.bound_kind));
+            let kind = Kind::from_name(&request.bound_kind).ok_or_else(wrong)?;
+            let bound_object = match kind {
+                Kind::Pod => &mut objects.pod,
+                Kind::Secret => &mut objects.secret,
+                Kind::Node => &mut objects.node,
+                _ => return Err(wrong()),
+            };
+            let namespace = if kind.namespaced() { request.namespace.as_str() } else { "" };
+            *bound_object = Some(self.object_id(kind, namespace, &request.bound_name, &request.bound_uid).await?);
+        }
+        let admission = WriteRequest::by_client(user, Operation::Create, Kind::ServiceAccount)
+            .with_subresource(Subresource::Action("token"));
+        let key = keys::object_key(Kind::ServiceAccount, &request.namespace, &request.name)?;
+        self.chain.admit_action(&admission, &key, &token_request(&request)).await?;
+        let wanted = WantedToken { objects, audiences: request.audiences, seconds: request.expiration_seconds };
+        self.access.make_token(wanted).map_err(|status| ApiError::Relayed(Box::new(status)))
     }
 
     /// Signs a machine's certificate request. The certificate gets `name` and `group` as its subject.
@@ -218,6 +260,17 @@ impl IdentitiesApi {
         let certificate = certificate.map_err(|error| Status::invalid_argument(format!("signingRequest: {error}")))?;
         Ok(JoinResponse { certificate, authority: pki.authority.certificate().to_owned(), ..JoinResponse::default() })
     }
+}
+
+/// Kubernetes' `TokenRequest`, for webhooks and policies.
+fn token_request(request: &CreateTokenRequest) -> Json {
+    let life_s = if request.expiration_seconds == 0 { DEFAULT_LIFE_S } else { request.expiration_seconds };
+    let mut spec = json!({"audiences": request.audiences, "expirationSeconds": life_s});
+    if !request.bound_kind.is_empty() {
+        spec["boundObjectRef"] = json!({"apiVersion": "v1", "kind": request.bound_kind, "name": request.bound_name, "uid": request.bound_uid});
+    }
+    let metadata = json!({"namespace": request.namespace, "name": request.name});
+    json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "metadata": metadata, "spec": spec})
 }
 
 fn refused(why: &dyn std::fmt::Display) -> Status {
@@ -260,25 +313,8 @@ impl identities_server::Identities for IdentitiesApi {
     }
 
     async fn create_token(&self, request: Request<CreateTokenRequest>) -> Result<Response<TokenResponse>, Status> {
-        let request = request.into_inner();
-        let account = self.account_id(&request.namespace, &request.name).await?;
-        let mut objects = Bound { namespace: request.namespace.clone(), serviceaccount: account, ..Bound::default() };
-        if !request.bound_kind.is_empty() {
-            let wrong = || {
-                Status::invalid_argument(format!("boundKind: found {:?}: want Pod, Secret or Node", request.bound_kind))
-            };
-            let kind = Kind::from_name(&request.bound_kind).ok_or_else(wrong)?;
-            let bound_object = match kind {
-                Kind::Pod => &mut objects.pod,
-                Kind::Secret => &mut objects.secret,
-                Kind::Node => &mut objects.node,
-                _ => return Err(wrong()),
-            };
-            let namespace = if kind.namespaced() { request.namespace.as_str() } else { "" };
-            *bound_object = Some(self.object_id(kind, namespace, &request.bound_name, &request.bound_uid).await?);
-        }
-        let (audiences, seconds) = (request.audiences, request.expiration_seconds);
-        Ok(Response::new(self.access.make_token(WantedToken { objects, audiences, seconds })?))
+        let user = Caller::of(&request).user;
+        Ok(Response::new(self.issue_token(&user, request.into_inner()).await?))
     }
 
     async fn pod_token(&self, request: Request<PodTokenRequest>) -> Result<Response<TokenResponse>, Status> {

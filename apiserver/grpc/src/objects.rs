@@ -9,11 +9,12 @@ use minipod_apiserver_cache::{
     entry::Entry,
     wire::{self, EncodedEvent, EncodedList, EncodedObject},
 };
+use minipod_apiserver_kinds::{Subresource, with_stored_metadata};
 use minipod_apiserver_storage::{self as storage, StoreError, error::ApiError, keys, planted::Bug};
-use minipod_apiserver_write::chain::{Creator, Writes};
 use minipod_apiserver_write::{
-    extensions::{Attempt, Operation},
-    registry::{self, Changed, Registry, Stored, delete::Deletion},
+    chain::WriteChain,
+    registry::{Registry, Stored, delete::DeleteOptions},
+    request::{Operation, WriteRequest},
 };
 use minipod_proto::{
     Kind, manifest, names,
@@ -26,6 +27,8 @@ use minipod_proto::{
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status};
+
+use crate::decode::{self, Creator};
 
 /// Maximum number of bytes of one page of a list. Clients accept messages of 4 MiB unless they set another limit.
 const LIST_LIMIT_BYTES: usize = 3 * 1024 * 1024;
@@ -45,39 +48,54 @@ const READY_EVENTS: usize = 32;
 /// Number of objects in one read of the store, for the later pages of a list.
 const READ_AT_ONCE: i64 = 500;
 
-/// The owner of the fields that a client changes through gRPC, in `managedFields`.
-const GRPC: &str = "minipod-grpc";
-
 /// The events of a watch.
 pub type EventStream = ReceiverStream<Result<EncodedEvent, Status>>;
 
 /// The service Objects.
 pub struct ObjectsApi {
     registry: Arc<Registry>,
-    writes: Arc<Writes>,
+    chain: Arc<WriteChain>,
 }
 
 impl ObjectsApi {
     /// Makes the service.
-    pub fn new(registry: Arc<Registry>, writes: Arc<Writes>) -> ObjectsApi {
-        ObjectsApi { registry, writes }
+    pub fn new(registry: Arc<Registry>, chain: Arc<WriteChain>) -> ObjectsApi {
+        ObjectsApi { registry, chain }
     }
 
     /// Updates one part of an object: its spec, its status or its ephemeral containers.
-    async fn update_part(&self, request: Request<UpdateRequest>, part: Changed) -> Result<Response<Object>, Status> {
-        let (user, UpdateRequest { object, dry_run }) = (Caller::of(&request).user, request.into_inner());
-        let (kind, key, given) = registry::target(object)?;
-        let attempt =
-            Attempt { subresource: part.subresource(), dry_run, ..Attempt::new(&user, Operation::Update, kind) };
-        Ok(Response::new(self.writes.update(&attempt, &key, Some(GRPC), |_| Ok(given.clone())).await?))
+    async fn update_part(
+        &self,
+        call: Request<UpdateRequest>,
+        subresource: Subresource,
+    ) -> Result<Response<Object>, Status> {
+        let user = Caller::of(&call).user;
+        let UpdateRequest { object, dry_run } = call.into_inner();
+        let mut sent = object.unwrap_or_default();
+        let kind = decode::built_in_kind(&sent)?;
+        let key = decode::complete_key(kind, &mut sent)?;
+        let request =
+            WriteRequest::by_client(&user, Operation::Update, kind).with_subresource(subresource).with_dry_run(dry_run);
+        let edit = |old: &Object| match subresource {
+            // The callers of UpdateStatus need not send the metadata.
+            Subresource::Status => Ok(with_stored_metadata(old, sent.clone())),
+            _ => Ok(sent.clone()),
+        };
+        Ok(Response::new(self.chain.update(&request, &key, &edit).await?))
+    }
+
+    async fn create_one(&self, object: Object, dry_run: bool, creator: &Creator) -> Result<Stored, ApiError> {
+        let request = WriteRequest::by_client(&creator.user, Operation::Create, decode::built_in_kind(&object)?);
+        self.chain.create(&WriteRequest { dry_run, traceparent: &creator.traceparent, ..request }, object).await
     }
 
     /// Creates an object.
-    ///
-    /// # Errors
-    /// As [`Registry::create`], and when the object would grant rights that the user lacks.
-    pub async fn create_encoded(&self, request: CreateRequest, creator: &Creator) -> Result<EncodedObject, ApiError> {
-        let stored = self.writes.create(request, creator).await?;
+    pub(crate) async fn create_encoded(
+        &self,
+        request: CreateRequest,
+        creator: &Creator,
+    ) -> Result<EncodedObject, ApiError> {
+        let stored = self.create_one(request.object.unwrap_or_default(), request.dry_run, creator).await?;
         Ok(EncodedObject { kind: stored.kind, inner: stored.inner() })
     }
 
@@ -85,11 +103,7 @@ impl ObjectsApi {
     ///
     /// # Errors
     /// When there are too many objects for one call. Then none is created.
-    pub async fn create_many(
-        &self,
-        request: CreateManyRequest,
-        creator: &Creator,
-    ) -> Result<CreateManyResponse, ApiError> {
+    async fn create_many(&self, request: CreateManyRequest, creator: &Creator) -> Result<CreateManyResponse, ApiError> {
         let CreateManyRequest { objects, dry_run } = request;
         if objects.len() > CREATE_LIMIT {
             return Err(ApiError::Invalid(format!(
@@ -97,9 +111,8 @@ impl ObjectsApi {
                 objects.len()
             )));
         }
-        let results = futures_util::stream::iter(objects).map(|object| async move {
-            created(self.writes.create(CreateRequest { object: Some(object), dry_run }, creator).await)
-        });
+        let results = futures_util::stream::iter(objects)
+            .map(|object| async move { created(self.create_one(object, dry_run, creator).await) });
         Ok(CreateManyResponse { results: results.buffered(CREATE_AT_ONCE).collect().await })
     }
 
@@ -369,42 +382,53 @@ impl objects_server::Objects for ObjectsApi {
     }
 
     async fn update(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        self.update_part(request, Changed::Spec).await
+        self.update_part(request, Subresource::None).await
     }
 
     async fn update_status(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        self.update_part(request, Changed::Status).await
+        self.update_part(request, Subresource::Status).await
     }
 
     async fn update_ephemeral_containers(&self, request: Request<UpdateRequest>) -> Result<Response<Object>, Status> {
-        self.update_part(request, Changed::DebugContainers).await
+        self.update_part(request, Subresource::EphemeralContainers).await
     }
 
-    async fn patch(&self, request: Request<PatchRequest>) -> Result<Response<Object>, Status> {
-        let (user, request) = (Caller::of(&request).user, request.into_inner());
-        let (kind, part) = (keys::kind(&request.kind)?, if request.status { Changed::Status } else { Changed::Spec });
-        let key = keys::object_key(kind, &request.namespace, &request.name)?;
-        let patch = |old: &Object| {
-            manifest::merge_patch(old, &request.merge_patch).map_err(|problems| ApiError::Invalid(problems.to_string()))
+    async fn patch(&self, call: Request<PatchRequest>) -> Result<Response<Object>, Status> {
+        let user = Caller::of(&call).user;
+        let patch = call.into_inner();
+        let kind = keys::kind(&patch.kind)?;
+        let key = keys::object_key(kind, &patch.namespace, &patch.name)?;
+        let subresource = if patch.status { Subresource::Status } else { Subresource::None };
+        let request = WriteRequest::by_client(&user, Operation::Update, kind).with_subresource(subresource);
+        let edit = |old: &Object| {
+            manifest::merge_patch(old, &patch.merge_patch).map_err(|problems| ApiError::Invalid(problems.to_string()))
         };
-        let attempt = Attempt { subresource: part.subresource(), ..Attempt::new(&user, Operation::Update, kind) };
-        Ok(Response::new(self.writes.update(&attempt, &key, Some(GRPC), patch).await?))
+        Ok(Response::new(self.chain.update(&request, &key, &edit).await?))
     }
 
-    async fn resize(&self, request: Request<ResizeRequest>) -> Result<Response<Object>, Status> {
-        let user = Caller::of(&request).user;
-        Ok(Response::new(self.writes.resize(&user, request.into_inner()).await?))
+    async fn resize(&self, call: Request<ResizeRequest>) -> Result<Response<Object>, Status> {
+        let user = Caller::of(&call).user;
+        let resize = call.into_inner();
+        let key = keys::object_key(Kind::Pod, &resize.namespace, &resize.name)?;
+        let request = WriteRequest::by_client(&user, Operation::Update, Kind::Pod)
+            .with_subresource(Subresource::Resize)
+            .with_dry_run(resize.dry_run);
+        Ok(Response::new(self.chain.update(&request, &key, &|old| decode::resized(old, &resize)).await?))
     }
 
-    async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
-        let user = Caller::of(&request).user;
-        let (kind, key, deletion) = Deletion::of(request.into_inner())?;
-        Ok(Response::new(self.writes.delete(&Attempt::new(&user, Operation::Delete, kind), &key, &deletion).await?))
+    async fn delete(&self, call: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
+        let user = Caller::of(&call).user;
+        let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = call.into_inner();
+        let kind = keys::kind(&kind)?;
+        let key = keys::object_key(kind, &namespace, &name)?;
+        let options = DeleteOptions { grace_period_seconds, uid, resource_version, ..DeleteOptions::default() };
+        let request = WriteRequest::by_client(&user, Operation::Delete, kind);
+        Ok(Response::new(self.chain.delete(&request, &key, &options).await?))
     }
 
     async fn evict(&self, request: Request<EvictRequest>) -> Result<Response<DeleteResponse>, Status> {
         let user = Caller::of(&request).user;
-        Ok(Response::new(self.writes.evict(&user, request.into_inner()).await?))
+        Ok(Response::new(self.chain.evict(&user, request.into_inner()).await?))
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {

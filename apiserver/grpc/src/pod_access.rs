@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minipod_apiserver_auth::Caller;
+use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::streams::{FIRST_MESSAGE, Input, Output, READY, connect, pump_data};
 use minipod_apiserver_tunnels::{Party, Tunnel, Tunnels};
-use minipod_apiserver_write::chain::Writes;
-use minipod_apiserver_write::extensions::{Attempt, Operation};
+use minipod_apiserver_write::chain::WriteChain;
+use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
@@ -26,14 +27,14 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// The service PodAccess.
 pub struct PodAccessApi {
-    writes: Arc<Writes>,
+    chain: Arc<WriteChain>,
     tunnels: Arc<Tunnels>,
 }
 
 impl PodAccessApi {
     /// Makes the service. Its requests reach the agents through `tunnels`.
-    pub fn new(writes: Arc<Writes>, tunnels: Arc<Tunnels>) -> PodAccessApi {
-        PodAccessApi { writes, tunnels }
+    pub fn new(chain: Arc<WriteChain>, tunnels: Arc<Tunnels>) -> PodAccessApi {
+        PodAccessApi { chain, tunnels }
     }
 
     /// Runs a program in a container.
@@ -86,8 +87,9 @@ impl PodAccessApi {
         }
         let (subresource, mut options) = for_webhooks(&request);
         options["apiVersion"] = "v1".into();
-        let attempt = Attempt { subresource, ..Attempt::new(user, Operation::Connect, Kind::Pod) };
-        self.writes.permit(&attempt, &pod.key(), || Some(options)).await?;
+        let connect = WriteRequest::by_client(user, Operation::Connect, Kind::Pod)
+            .with_subresource(Subresource::Action(subresource));
+        self.chain.admit_action(&connect, &pod.key(), &options).await?;
         self.tunnels.open_for(Party::user(user), node, request, pod.uid()).await
     }
 
@@ -102,7 +104,7 @@ impl PodAccessApi {
     /// Finds a pod and its node.
     async fn find_pod(&self, namespace: &str, name: &str) -> Result<(Pod, String), ApiError> {
         let key = keys::object_key(Kind::Pod, namespace, name)?;
-        let entry = self.writes.registry.read(Kind::Pod, &key).await?;
+        let entry = self.chain.registry.read(Kind::Pod, &key).await?;
         let pod = entry
             .and_then(|entry| Pod::try_from(entry.object.into_object()).ok())
             .ok_or(ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;

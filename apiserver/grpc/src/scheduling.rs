@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
+use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::{
-    binding::Binder,
-    events::Recorder,
-    registry::{Registry, Verdict},
+    chain::WriteChain,
+    registry::{Verdict, delete::DeleteOptions},
+    request::{Operation, WriteRequest},
 };
+use minipod_identity::User;
 use minipod_proto::{
     Kind,
     v1::{
@@ -32,15 +34,25 @@ const MESSAGE_LIMIT: usize = 1_024;
 
 /// The service Scheduling.
 pub struct SchedulingApi {
-    registry: Arc<Registry>,
-    binder: Arc<Binder>,
-    recorder: Recorder,
+    chain: Arc<WriteChain>,
 }
 
 impl SchedulingApi {
     /// Makes the service.
-    pub fn new(registry: Arc<Registry>, binder: Arc<Binder>, recorder: Recorder) -> SchedulingApi {
-        SchedulingApi { registry, binder, recorder }
+    pub fn new(chain: Arc<WriteChain>) -> SchedulingApi {
+        SchedulingApi { chain }
+    }
+
+    /// Deletes the victim of a preemption. Returns `false` if the pod is gone or is already being deleted.
+    async fn delete_victim(&self, user: &User, victim: &Victim, message: &str) -> Result<bool, ApiError> {
+        let key = keys::object_key(Kind::Pod, &victim.namespace, &victim.pod)?;
+        let request = WriteRequest::by_client(user, Operation::Delete, Kind::Pod);
+        let options = DeleteOptions { uid: victim.uid.clone(), ..DeleteOptions::default() };
+        match self.chain.admit_deletion(&request, &key, &options).await {
+            Ok(_) => self.chain.registry.preempt(&victim.namespace, &victim.pod, &victim.uid, message).await,
+            Err(ApiError::NotFound { .. } | ApiError::Precondition(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     async fn report(&self, item: &Item, scheduler: &str) -> Result<(), ApiError> {
@@ -48,7 +60,7 @@ impl SchedulingApi {
         let reason = if item.reason.is_empty() { "Unschedulable" } else { &item.reason };
         let message: String = item.message.chars().take(MESSAGE_LIMIT).collect();
         // Most reports repeat the pod's previous report and need no write. The cache is recent enough to detect this.
-        let cached = self.registry.cache.get(Kind::Pod, &key);
+        let cached = self.chain.registry.cache.get(Kind::Pod, &key);
         let known = cached.as_ref().and_then(|entry| entry.object.as_pod());
         let same = |pod: &Pod| {
             let scheduled = pod.condition("PodScheduled");
@@ -59,9 +71,9 @@ impl SchedulingApi {
         if known.is_some_and(same) {
             return Ok(());
         }
-        let now = self.registry.now();
+        let now = self.chain.registry.now();
         let mut has_changed = false;
-        let written = self.registry.modify(Kind::Pod, &key, |object| {
+        let written = self.chain.registry.modify(Kind::Pod, &key, |object| {
             has_changed = false;
             let Some(pod) = object.as_pod() else { return Ok(Verdict::Keep) };
             // The report is outdated if the pod has been bound, has ended, or has been replaced by another one of the
@@ -80,7 +92,7 @@ impl SchedulingApi {
         });
         match written.await {
             Ok(_) if has_changed => {
-                self.recorder.unschedulable(&item.namespace, &item.pod, &item.uid, scheduler, &message);
+                self.chain.recorder.unschedulable(&item.namespace, &item.pod, &item.uid, scheduler, &message);
                 Ok(())
             }
             Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
@@ -97,11 +109,12 @@ fn is_outdated(pod: &Pod, item: &Item) -> bool {
 #[tonic::async_trait]
 impl scheduling_server::Scheduling for SchedulingApi {
     async fn bind_batch(&self, request: Request<BindBatchRequest>) -> Result<Response<BindBatchResponse>, Status> {
-        let results = self.binder.bind(request.into_inner()).await?;
+        let results = self.chain.binder.bind(request.into_inner()).await?;
         Ok(Response::new(BindBatchResponse { results }))
     }
 
     async fn preempt(&self, request: Request<PreemptRequest>) -> Result<Response<PreemptResponse>, Status> {
+        let user = &Caller::of(&request).user;
         let PreemptRequest { victims, nominees, preemptor, scheduler } = request.into_inner();
         for (field, count) in [("victims", victims.len()), ("nominees", nominees.len())] {
             if count > ITEMS_LIMIT {
@@ -109,18 +122,19 @@ impl scheduling_server::Scheduling for SchedulingApi {
             }
         }
         for nominee in nominees {
-            if let Err(error) = self.registry.nominate(&nominee).await {
+            if let Err(error) = self.chain.registry.nominate(&nominee).await {
                 let failures = vec![Failure { uid: nominee.uid, message: error.to_string() }];
                 return Ok(Response::new(PreemptResponse { failures }));
             }
         }
         let message = format!("{scheduler}: ended to make room for {preemptor}, which is more important");
         let message: String = message.chars().take(MESSAGE_LIMIT).collect();
-        let (registry, recorder, scheduler, message) = (&self.registry, &self.recorder, &scheduler, &message);
+        let scheduler = &scheduler;
+        let message = &message;
         let end = |victim: Victim| async move {
             let (namespace, pod, uid) = (&victim.namespace, &victim.pod, &victim.uid);
-            match registry.preempt(namespace, pod, uid, message).await {
-                Ok(true) => recorder.preempted(namespace, pod, uid, scheduler, message),
+            match self.delete_victim(user, &victim, message).await {
+                Ok(true) => self.chain.recorder.preempted(namespace, pod, uid, scheduler, message),
                 Ok(false) => {}
                 Err(error) => return Some(Failure { uid: victim.uid, message: error.to_string() }),
             }

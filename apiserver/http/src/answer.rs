@@ -167,6 +167,13 @@ impl Failure {
         Failure { code: 409, reason: "Conflict", message, details: Some(Box::new(details)) }
     }
 
+    /// Kubernetes' controllers look for this cause, and then stop trying.
+    fn of_terminating_namespace(namespace: &str) -> Failure {
+        let message = format!("unable to create new content in namespace {namespace} because it is being terminated");
+        let cause = json!({"reason": "NamespaceTerminating", "message": message, "field": "metadata.namespace"});
+        Failure { code: 403, reason: "Forbidden", message, details: Some(Box::new(json!({"causes": [cause]}))) }
+    }
+
     /// The object of the kind `Status`.
     #[must_use]
     pub fn status(&self) -> Json {
@@ -211,6 +218,15 @@ impl From<ApiError> for Failure {
             ApiError::NotFound { kind, key } => return about(*kind, key, (404, "NotFound"), "not found"),
             ApiError::Exists { kind, key } => return about(*kind, key, (409, "AlreadyExists"), "already exists"),
             ApiError::Conflicts(conflicts) => return Failure::of_conflicts(conflicts),
+            ApiError::NamespaceTerminating { namespace } => return Failure::of_terminating_namespace(namespace),
+            ApiError::NamespaceProtected { namespace } => {
+                let words = "is forbidden: this namespace may not be deleted";
+                return about(Kind::Namespace, namespace, (403, "Forbidden"), words);
+            }
+            ApiError::Stale { kind, key, .. } => {
+                let message = format!("the object has been modified: {error}");
+                return Failure { message, ..about(*kind, key, (409, "Conflict"), "") };
+            }
             ApiError::Refused { code: 400, .. } => (400, "BadRequest"),
             ApiError::Refused { code: 403, .. } => (403, "Forbidden"),
             ApiError::Refused { code: 422, .. } => (422, "Invalid"),

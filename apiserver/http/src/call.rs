@@ -7,8 +7,7 @@ use tonic::codegen::http::{Method, Uri};
 use crate::Query;
 
 /// The parts of objects that have a URL of their own.
-const SUBRESOURCES: &str =
-    "approval attach binding ephemeralcontainers eviction exec log portforward proxy resize scale status token";
+const SUBRESOURCES: &str = "approval attach binding ephemeralcontainers eviction exec finalize log portforward proxy resize scale status token";
 
 /// A request about objects.
 #[derive(Debug, Clone)]
@@ -48,7 +47,7 @@ impl Call {
             _ => return None,
         };
         let (namespace, parts) = match parts {
-            ["namespaces", _] | ["namespaces", _, "status"] => ("", parts),
+            ["namespaces", _] | ["namespaces", _, "status" | "finalize"] => ("", parts),
             ["namespaces", namespace, more @ ..] => (*namespace, more),
             _ => ("", parts),
         };

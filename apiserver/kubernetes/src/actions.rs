@@ -5,16 +5,19 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
 use minipod_apiserver_http::{Answer, Call, Failure, answer, body};
+use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_storage::keys;
+use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_proto::{
     Kind,
     v1::{
         BindBatchRequest, CreateTokenRequest, GetRequest, LogsRequest, bind_batch_request::Item, bind_result::Code,
-        identities_server::Identities, pod_access_server::PodAccess,
+        pod_access_server::PodAccess,
     },
 };
 use serde_json::{Value as Json, json};
 
-use crate::{KubernetesApi, Request, until_refused};
+use crate::{KubernetesApi, Request, until_refused, user};
 
 /// How long the answer to a request for a log waits for the node's first message.
 const FIRST_CHUNK: Duration = Duration::from_millis(500);
@@ -51,7 +54,8 @@ impl KubernetesApi {
         if call.query.is_dry_run()? {
             return Err(Failure::bad_request("dryRun: a binding has none"));
         }
-        let binding = body::object(request, "Binding").await?;
+        let user = user(&request)?;
+        let mut binding = body::object(request, "Binding").await?;
         let Call { namespace, name, .. } = call;
         let name = if name.is_empty() { text(&binding["metadata"]["name"]) } else { name };
         let get = GetRequest { kind: Kind::Pod.name().into(), namespace: namespace.clone(), name: name.clone() };
@@ -59,9 +63,14 @@ impl KubernetesApi {
             uid if uid.is_empty() => self.registry.get(get).await?.meta().uid.clone(),
             uid => uid,
         };
+        binding["apiVersion"] = "v1".into();
+        binding["kind"] = "Binding".into();
+        let action = WriteRequest::by_client(&user, Operation::Create, Kind::Pod)
+            .with_subresource(Subresource::Action("binding"));
+        self.chain.admit_action(&action, &keys::object_key(Kind::Pod, &namespace, &name)?, &binding).await?;
         let item = Item { namespace, pod: name, uid, revision: 0, node: text(&binding["target"]["name"]) };
         let scheduler = "a client of Kubernetes' API".into();
-        let mut results = self.writes.binder.bind(BindBatchRequest { items: vec![item], scheduler, mode: 0 }).await?;
+        let mut results = self.chain.binder.bind(BindBatchRequest { items: vec![item], scheduler, mode: 0 }).await?;
         match results.pop().map(|result| (result.code(), result.message)) {
             Some((Code::Bound, _)) => Ok(answer::created()),
             Some((Code::PodGone, why)) => Err(Failure::new(404, "NotFound", why)),
@@ -71,6 +80,7 @@ impl KubernetesApi {
     }
 
     pub(super) async fn token(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+        let user = user(&request)?;
         let spec = body::object(request, "TokenRequest").await?["spec"].take();
         let wanted = serde_json::from_value::<Option<TokenSpec>>(spec.clone());
         let wanted = wanted.map_err(|error| Failure::bad_request(format!("spec: {error}")))?.unwrap_or_default();
@@ -85,7 +95,7 @@ impl KubernetesApi {
             bound_name: text(&bound["name"]),
             bound_uid: text(&bound["uid"]),
         };
-        let issued = self.identities.create_token(tonic::Request::new(request)).await?.into_inner();
+        let issued = self.identities.issue_token(&user, request).await?;
         let status = json!({"token": issued.token, "expirationTimestamp": issued.expires});
         let version = "authentication.k8s.io/v1";
         let token = json!({"kind": "TokenRequest", "apiVersion": version, "metadata": metadata, "spec": spec, "status": status});

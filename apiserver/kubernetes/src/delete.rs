@@ -2,10 +2,7 @@
 
 use minipod_apiserver_http::{Answer, Call, Failure, Query, answer, body, notes};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::{
-    extensions::{Attempt, Operation},
-    registry::delete::Deletion,
-};
+use minipod_apiserver_write::{registry::delete::DeleteOptions, request::Operation};
 use minipod_controllers::Propagation;
 use minipod_proto::{
     Kind,
@@ -14,7 +11,7 @@ use minipod_proto::{
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use crate::{KubernetesApi, Request, form::Form, target::Target, user};
+use crate::{KubernetesApi, Request, output::OutputFormat, scope::RequestScope, user, write::WriteParams};
 
 /// The kinds for which Kubernetes answers a deletion with the object. For the others it answers with a `Status`.
 const SHOWN_WHEN_GONE: [Kind; 12] = [
@@ -34,7 +31,7 @@ const SHOWN_WHEN_GONE: [Kind; 12] = [
 /// Maximum number of objects of a collection that are deleted at the same time.
 const DELETIONS_AT_ONCE: usize = 64;
 
-/// Kubernetes' `DeleteOptions`.
+/// The body of a deletion.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Options {
@@ -52,8 +49,9 @@ struct Preconditions {
     resource_version: Option<String>,
 }
 
-/// Parses the options of a deletion from the request's body (`options`) and its query.
-fn read(kind: Kind, options: &Json, query: &Query) -> Result<Deletion, Failure> {
+/// Parses the options of a deletion from the request's body (`options`) and its query. Also returns whether the
+/// deletion is a dry run.
+fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, bool), Failure> {
     let options = Option::<Options>::deserialize(options);
     let options = options.map_err(|error| Failure::bad_request(format!("body: {error}")))?.unwrap_or_default();
     let Preconditions { uid, resource_version } = options.preconditions.unwrap_or_default();
@@ -75,53 +73,55 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<Deletion, Failure> 
     };
     let dry_run = query.is_dry_run()? || !dry_run.is_empty();
     notes::audit(|facts| facts.is_dry_run = dry_run);
-    Ok(Deletion {
+    let deletion = DeleteOptions {
         grace_period_seconds: options.grace_period_seconds.or(query.number("gracePeriodSeconds")?),
         uid: uid.unwrap_or_default(),
         resource_version: resource_version.unwrap_or_default(),
-        dry_run,
         propagation,
         is_propagation_chosen: !policy.is_empty() || orphan_dependents.is_some(),
-    })
+    };
+    Ok((deletion, dry_run))
 }
 
 impl KubernetesApi {
     /// Deletes one object, or all objects that match the selectors.
-    pub(super) async fn delete(&self, target: Target, call: Call, request: Request) -> Result<Answer, Failure> {
-        let (user, form) = (user(&request)?, Form::wanted(request.headers(), &call.query));
-        let deletion = read(target.kind, &body::object(request, "DeleteOptions").await?, &call.query)?;
-        let attempt = Attempt { dry_run: deletion.dry_run, ..target.attempt(&user, Operation::Delete, &call)? };
+    pub(super) async fn delete(&self, scope: RequestScope, call: Call, request: Request) -> Result<Answer, Failure> {
+        let params = WriteParams::read(&call, &request)?;
+        let format = OutputFormat::wanted(request.headers(), &call.query);
+        let (deletion, dry_run) =
+            read(scope.resource.kind(), &body::object(request, "DeleteOptions").await?, &call.query)?;
+        let request = params.request(Operation::Delete, &scope).with_dry_run(dry_run);
         if !call.name.is_empty() {
-            let DeleteResponse { object, gone } = self.writes.delete(&attempt, &target.key(&call)?, &deletion).await?;
+            let DeleteResponse { object, gone } = self.chain.delete(&request, &scope.key(&call)?, &deletion).await?;
             let object = object.unwrap_or_default();
-            if gone && !SHOWN_WHEN_GONE.contains(&target.kind) {
+            if gone && !SHOWN_WHEN_GONE.contains(&scope.resource.kind()) {
                 let mut status = answer::success();
                 status["details"] = answer::details(call.group(), &call.resource, &call.name);
                 status["details"]["uid"] = object.meta().uid.as_str().into();
                 return Ok(answer::json(200, &status));
             }
-            let object = self.extensions.convert_one(target.served.as_ref(), object).await?;
-            return Ok(form.answer(200, &target, object, self.registry.now()));
+            let object = self.extensions.convert_one(scope.resource.custom(), object).await?;
+            return Ok(format.answer(200, &scope, object, self.registry.now()));
         }
-        let list = self.select(&target, &call).await?;
+        let list = self.select(&scope, &call).await?;
         let keys: Vec<String> = list.items.iter().map(|entry| entry.key.clone()).collect();
         for some in keys.chunks(DELETIONS_AT_ONCE) {
-            let deletions = some.iter().map(|key| self.writes.delete(&attempt, key, &deletion));
+            let deletions = some.iter().map(|key| self.chain.delete(&request, key, &deletion));
             let mut errors = futures_util::future::join_all(deletions).await.into_iter().filter_map(Result::err);
             if let Some(error) = errors.find(|error| !matches!(error, ApiError::NotFound { .. })) {
                 return Err(error.into());
             }
         }
-        self.list_answer(target, list, form, false).await
+        self.list_answer(scope, list, format, false).await
     }
 
     /// Deletes a pod if its disruption budgets allow that.
     pub(super) async fn evict(&self, call: Call, request: Request) -> Result<Answer, Failure> {
         let (user, eviction) = (user(&request)?, body::object(request, "Eviction").await?);
-        let Deletion { grace_period_seconds, uid, resource_version, dry_run, .. } =
+        let (DeleteOptions { grace_period_seconds, uid, resource_version, .. }, dry_run) =
             read(Kind::Pod, &eviction["deleteOptions"], &call.query)?;
         let Call { namespace, name: pod, .. } = call;
-        self.writes
+        self.chain
             .evict(&user, EvictRequest { namespace, pod, grace_period_seconds, uid, resource_version, dry_run })
             .await?;
         Ok(answer::created())

@@ -3,7 +3,10 @@
 use std::cmp::Reverse;
 
 use minipod_apiserver_http::{Answer, Failure, answer};
-use minipod_apiserver_write::extensions::{Served, aggregated::Offers};
+use minipod_apiserver_write::{
+    extensions::aggregated::Offers,
+    resource::{CustomVersion, NEW_EVENTS},
+};
 use minipod_kube_schema::{
     elements,
     openapi::{self, Described, old, prefix},
@@ -15,7 +18,6 @@ use tonic::codegen::http::{Method, header::ACCEPT};
 use crate::{
     KubernetesApi, Request,
     resources::{self, BUILT_IN, Resource},
-    target::NEW_EVENTS,
 };
 
 /// The media types of the answers that have all resources at once, each with its version.
@@ -29,7 +31,7 @@ impl KubernetesApi {
         let path = request.uri().path().trim_end_matches('/');
         let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let aggregated = AGGREGATED.into_iter().find(|(media_type, _)| accepted.contains(media_type));
-        let (mut served, offers) = (self.extensions.all_served(), self.extensions.offers());
+        let (mut served, offers) = (self.extensions.custom_versions(), self.extensions.offers());
         // An APIService hides the custom kinds of its group and version.
         served.retain(|one| !offers.contains_key(&one.version().api_version));
         let mut all: Vec<Resource> =
@@ -77,7 +79,7 @@ impl KubernetesApi {
     }
 
     /// The OpenAPI document for the kinds below a path.
-    fn schemas(&self, path: &str, served: &[Served]) -> Option<Json> {
+    fn schemas(&self, path: &str, served: &[CustomVersion]) -> Option<Json> {
         let custom = served.iter().filter(|served| prefix(&served.version().api_version) == path);
         let custom = custom.filter_map(|served| self.described(served));
         let kinds: Vec<Described> =
@@ -85,7 +87,7 @@ impl KubernetesApi {
         (!kinds.is_empty()).then(|| openapi::document(kinds))
     }
 
-    fn described<'a>(&self, served: &'a Served) -> Option<Described<'a>> {
+    fn described<'a>(&self, served: &'a CustomVersion) -> Option<Described<'a>> {
         // Only the stored definition has the descriptions.
         let stored = self.registry.cache.get(Kind::CustomResourceDefinition, &served.name())?.object.to_json();
         let (definition, api_version) = (&served.definition, &served.version().api_version);
@@ -99,7 +101,7 @@ fn built_in_kinds<'a>() -> impl Iterator<Item = Described<'a>> {
     Kind::ALL.into_iter().map(Described::from).chain([Described { api_version: NEW_EVENTS, ..Kind::Event.into() }])
 }
 
-fn schema_index(served: &[Served], offers: &Offers) -> Json {
+fn schema_index(served: &[CustomVersion], offers: &Offers) -> Json {
     let versions = built_in_kinds()
         .map(|kind| kind.api_version)
         .chain(served.iter().map(|one| one.version().api_version.as_str()))

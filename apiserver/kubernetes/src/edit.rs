@@ -7,8 +7,8 @@ use minipod_apiserver_http::{
     body::{self, APPLY},
     notes, operations,
 };
+use minipod_apiserver_kinds::{Subresource, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::registry::{Changed, owners};
 use minipod_kube_schema::{
     owners::{Owners, Refusal, Writer},
     strategic,
@@ -18,7 +18,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     Request,
-    target::{Target, Unknown},
+    scope::{FieldValidation, RequestScope},
 };
 
 const MERGE: &str = "application/merge-patch+json";
@@ -41,7 +41,7 @@ pub enum Edit {
 
 impl Edit {
     /// Reads the body of an update or a patch. If the body is a whole object, it must be of the kind `kind`.
-    pub async fn read(target: &Target, kind: &str, call: &Call, request: Request) -> Result<Edit, Failure> {
+    pub async fn read(scope: &RequestScope, kind: &str, call: &Call, request: Request) -> Result<Edit, Failure> {
         match (call.verb, body::media_type(request.headers())) {
             ("update", _) => return body::object(request, kind).await.map(Edit::Replace),
             (_, APPLY) => return body::object(request, kind).await.map(Edit::Apply),
@@ -52,7 +52,7 @@ impl Edit {
         let edit = match body::media_type(&head.headers) {
             MERGE => serde_json::from_slice(&body).map(Edit::Merge),
             OPERATIONS => serde_json::from_slice(&body).map(Edit::Operations),
-            STRATEGIC if target.served.is_none() => serde_json::from_slice(&body).map(Edit::Strategic),
+            STRATEGIC if scope.resource.custom().is_none() => serde_json::from_slice(&body).map(Edit::Strategic),
             STRATEGIC => return Err(Failure::media_type(STRATEGIC, &format!("{MERGE} for a custom resource"))),
             other => return Err(Failure::media_type(other, &format!("{MERGE}, {STRATEGIC}, {OPERATIONS} or {APPLY}"))),
         };
@@ -60,18 +60,19 @@ impl Edit {
         edit.map_err(|error| Failure::bad_request(format!("body: {error}: want a patch")))
     }
 
-    /// Applies the edit to the JSON that `old` returns. A server-side apply is treated as a merge patch here, which is
-    /// correct only for scalar fields.
-    pub fn change(&self, target: &Target, old: impl FnOnce() -> Json) -> Result<Json, ApiError> {
+    /// Applies the edit to the JSON that `old` returns. [`Apply`] carries out a server-side apply.
+    pub fn change(&self, scope: &RequestScope, old: impl FnOnce() -> Json) -> Result<Json, ApiError> {
         let new = match self {
             Edit::Replace(object) => Ok(object.clone()),
-            Edit::Merge(patch) | Edit::Apply(patch) => {
+            Edit::Apply(_) => Err("a server-side apply needs the owners of the fields".into()),
+            Edit::Merge(patch) => {
                 let mut object = old();
                 json_patch::merge(&mut object, patch);
                 Ok(object)
             }
-            Edit::Strategic(patch) => target
-                .message()
+            Edit::Strategic(patch) => scope
+                .resource
+                .built_in_schema()
                 .ok_or("this kind takes none".into())
                 .and_then(|message| strategic::apply(message, old(), patch.clone())),
             Edit::Operations(list) => operations::run(list, old()),
@@ -80,23 +81,22 @@ impl Edit {
     }
 
     /// The new state of an object after an update or a patch.
-    pub fn update(&self, target: &Target, call: &Call, unknown: Unknown, old: &Object) -> Result<Object, ApiError> {
-        let with_owners = || {
-            let mut json = target.json(old);
-            if let Ok(record) = serde_json::from_str(&old.meta().managed_fields_json) {
-                json["metadata"]["managedFields"] = record;
-            }
-            json
-        };
-        let mut new = self.change(target, with_owners)?;
-        target.remove_unknown(&mut new, unknown, call)?;
-        target.object(new, call)
+    pub fn update(
+        &self,
+        scope: &RequestScope,
+        call: &Call,
+        validation: FieldValidation,
+        old: &Object,
+    ) -> Result<Object, ApiError> {
+        let mut new = self.change(scope, || scope.resource.encode_with_managed_fields(old))?;
+        scope.remove_unknown(&mut new, validation, call)?;
+        scope.object(new, call)
     }
 }
 
 /// A server-side apply.
 pub struct Apply<'a> {
-    target: &'a Target,
+    scope: &'a RequestScope,
     call: &'a Call,
     fields: Json,
     writer: Writer,
@@ -104,32 +104,48 @@ pub struct Apply<'a> {
 
 impl<'a> Apply<'a> {
     /// Checks the body of the request, and keeps the part of it that the request can change.
-    pub fn new(target: &'a Target, call: &'a Call, body: &Json, writer: Writer) -> Result<Apply<'a>, ApiError> {
-        let mut fields = body.clone();
-        if fields["apiVersion"] != target.api_version() || fields["kind"] != target.name() {
-            let message = format!("body: want apiVersion {} and kind {}", target.api_version(), target.name());
+    pub fn new(
+        scope: &'a RequestScope,
+        call: &'a Call,
+        mut fields: Json,
+        writer: Writer,
+    ) -> Result<Apply<'a>, ApiError> {
+        if fields["apiVersion"] != scope.resource.api_version() || fields["kind"] != scope.resource.kind_name() {
+            let message = format!(
+                "body: want apiVersion {} and kind {}",
+                scope.resource.api_version(),
+                scope.resource.kind_name()
+            );
             return Err(ApiError::Refused { code: 400, message });
         }
-        target.remove_unknown(&mut fields, Unknown::Refuse, call)?;
+        scope.remove_unknown(&mut fields, FieldValidation::Strict, call)?;
         let mut meta = fields["metadata"].as_object().cloned().unwrap_or_default();
-        let part = Changed::by(call.subresource);
-        meta.retain(|name, _| {
-            name != "managedFields"
-                && (part != Changed::Status || matches!(name.as_str(), "name" | "uid" | "resourceVersion"))
-        });
+        meta.swap_remove("managedFields");
         meta.entry("name").or_insert_with(|| call.name.as_str().into());
-        owners::keep_part(&mut fields, part, target.custom());
         fields["metadata"] = meta.into();
-        Ok(Apply { target, call, fields, writer })
+        managed_fields::keep_writable(
+            &mut fields,
+            scope.resource.kind(),
+            Subresource::from_name(call.subresource),
+            scope.resource.custom_schema(),
+        );
+        Ok(Apply { scope, call, fields, writer })
     }
 
     /// The new state of an object, with the new owners of its fields. `old` is `None` if the object does not exist.
     pub fn onto(&self, old: Option<&Object>) -> Result<Object, ApiError> {
-        let Apply { target, call, fields, writer } = self;
-        let stored = old.map_or_else(|| json!({}), |old| target.json(old));
+        let Apply { scope, call, fields, writer } = self;
+        // Controllers state the uid, so that an apply does not bring back an object that somebody has deleted.
+        if let Some(uid) = fields["metadata"]["uid"].as_str().filter(|uid| old.is_none() && !uid.is_empty()) {
+            return Err(ApiError::Precondition(format!(
+                "uid mismatch: the provided object specified uid {uid:.64}, and no existing object was found; leave out \
+                 metadata.uid to create a new one"
+            )));
+        }
+        let stored = old.map_or_else(|| json!({}), |old| scope.resource.encode(old));
         let mut record = old.and_then(|old| Owners::parse(&old.meta().managed_fields_json)).unwrap_or_default();
         let merged = record.apply(
-            owners::schema(target.kind, target.custom()),
+            managed_fields::schema(scope.resource.kind(), scope.resource.custom_schema()),
             &stored,
             fields,
             writer,
@@ -141,8 +157,10 @@ impl<'a> Apply<'a> {
                 ApiError::Invalid(format!("{}: is in its list twice: want it once", path.trim_start_matches('.')))
             }
         })?;
-        let mut object = target.object(merged, call)?;
-        object.meta_mut().into_iter().for_each(|meta| meta.managed_fields_json = record.to_text());
+        let mut object = scope.object(merged, call)?;
+        if let Some(meta) = object.meta_mut() {
+            meta.managed_fields_json = record.to_text();
+        }
         Ok(object)
     }
 }

@@ -4,10 +4,10 @@
 //! | file | what it does |
 //! |---|---|
 //! | `resources.rs` | lists the resources and their verbs |
-//! | `target.rs` | turns stored objects into the JSON of the resource that a client uses, and back |
+//! | `scope.rs` | the resource of a call, and the checks of a body against the URL |
 //! | `discovery.rs` | tells clients about these resources, and about their fields |
 //! | `read.rs`, `watch.rs` | get, list and watch |
-//! | `form.rs` | shows objects whole, as a table, or by their metadata |
+//! | `output.rs` | shows objects whole, as a table, or by their metadata |
 //! | `write.rs`, `delete.rs` | create, update, patch and delete |
 //! | `edit.rs` | makes the new object from a body or a patch |
 //! | `scale.rs` | the number of replicas, for `kubectl scale` and autoscalers |
@@ -21,14 +21,14 @@ mod actions;
 mod delete;
 mod discovery;
 mod edit;
-mod form;
 mod metrics;
+mod output;
 mod proxy;
 mod read;
 mod resources;
 mod scale;
+mod scope;
 mod streams;
-mod target;
 mod watch;
 mod write;
 
@@ -45,14 +45,14 @@ use minipod_apiserver_grpc::{
 };
 use minipod_apiserver_http::{Answer, Call, Failure};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::{chain::Writes, extensions::Extensions, registry::Registry};
+use minipod_apiserver_write::{chain::WriteChain, extensions::Extensions, registry::Registry};
 use minipod_identity::User;
 use tonic::{Status, body::Body, codegen::http};
 use tower::{Layer, Service};
 
 pub use streams::MayUpgrade;
 
-use self::target::Target;
+use self::scope::RequestScope;
 
 type Request = http::Request<Body>;
 
@@ -62,7 +62,7 @@ pub struct KubernetesApi {
     pub registry: Arc<Registry>,
     pub extensions: Arc<Extensions>,
     pub objects: Arc<ObjectsApi>,
-    pub writes: Arc<Writes>,
+    pub chain: Arc<WriteChain>,
     pub metrics: Arc<minipod_component_base::metrics::Registry>,
     pub identities: Arc<IdentitiesApi>,
     pub pods: PodAccessApi,
@@ -81,14 +81,14 @@ impl KubernetesApi {
         let Some(call) = request.extensions_mut().remove::<Call>() else {
             return Box::pin(self.discover(request)).await;
         };
-        let served = self.extensions.served(&call.api_version, &call.resource).await?;
+        let served = self.extensions.custom_version(&call.api_version, &call.resource).await?;
         resources::check(&call, served.as_ref(), request.uri().path())?;
         // The rarer futures are boxed, so that they do not enlarge every request.
-        let Some(mut target) = Target::of(&call, served) else {
+        let Some(mut scope) = RequestScope::of(&call, served) else {
             return Box::pin(self.without_objects(call, request)).await;
         };
-        if target.kind == minipod_proto::Kind::Node {
-            target.api_servers = self.identities.servers().unwrap_or_default();
+        if scope.resource.kind() == minipod_proto::Kind::Node {
+            scope.api_servers = self.identities.servers().unwrap_or_default();
         }
         match (call.verb, call.subresource) {
             (_, "log") => Box::pin(self.logs(call, request)).await,
@@ -98,13 +98,13 @@ impl KubernetesApi {
             (_, "eviction") => Box::pin(self.evict(call, request)).await,
             (_, "binding") => Box::pin(self.bind(call, request)).await,
             (_, "token") => Box::pin(self.token(call, request)).await,
-            (_, "scale") => Box::pin(self.scale(&target, &call, request)).await,
-            ("get", _) => Box::pin(self.get(&target, &call, request)).await,
-            ("list", _) => Box::pin(self.list(target, call, request)).await,
-            ("watch", _) => Box::pin(self.watch(target, call, request)).await,
-            ("create", _) => self.create(&target, &call, request).await,
-            ("update" | "patch", _) => Box::pin(self.change(&target, &call, request)).await,
-            _ => Box::pin(self.delete(target, call, request)).await,
+            (_, "scale") => Box::pin(self.scale(&scope, &call, request)).await,
+            ("get", _) => Box::pin(self.get(&scope, &call, request)).await,
+            ("list", _) => Box::pin(self.list(scope, call, request)).await,
+            ("watch", _) => Box::pin(self.watch(scope, call, request)).await,
+            ("create", _) => self.create(&scope, &call, request).await,
+            ("update" | "patch", _) => Box::pin(self.change(&scope, &call, request)).await,
+            _ => Box::pin(self.delete(scope, call, request)).await,
         }
     }
 
@@ -115,7 +115,7 @@ impl KubernetesApi {
             "pods" | "nodes" => self.metrics(&call).await,
             _ => {
                 Review::LocalSubjectAccess
-                    .answer(&self.writes.access, (&*user(&request)?, &call.namespace), request)
+                    .answer(&self.chain.access, (&*user(&request)?, &call.namespace), request)
                     .await
             }
         }

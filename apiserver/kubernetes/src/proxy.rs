@@ -5,9 +5,13 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use minipod_apiserver_auth::Recheck;
 use minipod_apiserver_http::{Answer, Call, Failure};
+use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_tunnels::Party;
-use minipod_apiserver_write::extensions::{Attempt, Operation, aggregated::Backend, dial};
+use minipod_apiserver_write::{
+    extensions::{aggregated::Backend, dial},
+    request::{Operation, WriteRequest},
+};
 use minipod_proto::{Kind, v1::Pod};
 use tonic::{
     body::Body,
@@ -25,11 +29,10 @@ impl KubernetesApi {
         };
         let (kind, user) = (call.kind().unwrap_or(Kind::Pod), user(&request)?);
         let key = keys::object_key(kind, &call.namespace, name)?;
-        let options =
-            || Some(serde_json::json!({"apiVersion": "v1", "kind": format!("{kind}ProxyOptions"), "path": call.rest}));
-        self.writes
-            .permit(&Attempt { subresource: "proxy", ..Attempt::new(&user, Operation::Connect, kind) }, &key, options)
-            .await?;
+        let options = serde_json::json!({"apiVersion": "v1", "kind": format!("{kind}ProxyOptions"), "path": call.rest});
+        let connect =
+            WriteRequest::by_client(&user, Operation::Connect, kind).with_subresource(Subresource::Action("proxy"));
+        self.chain.admit_action(&connect, &key, &options).await?;
         let connection = match Pod::try_from(self.registry.get_by_key(kind, &key).await?) {
             Ok(pod) => self.extensions.to_pod(Party::user(&user), &pod, port).await?,
             Err(_) => self.extensions.to_service(Party::user(&user), &call.namespace, name, port).await?,

@@ -17,8 +17,8 @@ use tonic::{
 
 use crate::{
     KubernetesApi, Request,
-    form::{END_OF_LIST, Form},
-    target::Target,
+    output::{END_OF_LIST, OutputFormat},
+    scope::RequestScope,
 };
 
 /// A list or a watch is sent in pieces, so that the JSON of a list is never in memory as a whole. The objects of one
@@ -29,30 +29,30 @@ const COMPRESSED_BYTES: usize = 128 << 10;
 
 impl KubernetesApi {
     /// The object that a call names, in the client's version.
-    pub(super) async fn read(&self, target: &Target, call: &Call) -> Result<Object, ApiError> {
-        let stored = self.registry.get_by_key(target.kind, &target.key(call)?).await?;
-        self.extensions.convert_one(target.served.as_ref(), stored).await
+    pub(super) async fn read(&self, scope: &RequestScope, call: &Call) -> Result<Object, ApiError> {
+        let stored = self.registry.get_by_key(scope.resource.kind(), &scope.key(call)?).await?;
+        self.extensions.convert_one(scope.resource.custom(), stored).await
     }
 
-    pub(super) async fn get(&self, target: &Target, call: &Call, request: Request) -> Result<Answer, Failure> {
-        let (form, object) = (Form::wanted(request.headers(), &call.query), self.read(target, call).await?);
-        target.warn_reader();
-        Ok(form.answer(200, target, object, self.registry.now()))
+    pub(super) async fn get(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
+        let (format, object) = (OutputFormat::wanted(request.headers(), &call.query), self.read(scope, call).await?);
+        scope.warn_reader();
+        Ok(format.answer(200, scope, object, self.registry.now()))
     }
 
-    pub(super) async fn list(&self, target: Target, call: Call, request: Request) -> Result<Answer, Failure> {
-        let form = Form::wanted(request.headers(), &call.query);
+    pub(super) async fn list(&self, scope: RequestScope, call: Call, request: Request) -> Result<Answer, Failure> {
+        let format = OutputFormat::wanted(request.headers(), &call.query);
         let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
         let accepts_gzip = accepted.is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
-        let list = self.select(&target, &call).await?;
+        let list = self.select(&scope, &call).await?;
         if !list.items.is_empty() {
-            target.warn_reader();
+            scope.warn_reader();
         }
-        self.list_answer(target, list, form, accepts_gzip).await
+        self.list_answer(scope, list, format, accepts_gzip).await
     }
 
     /// The objects that match the selectors of a call, up to the call's limit.
-    pub(super) async fn select(&self, target: &Target, call: &Call) -> Result<EncodedList, Failure> {
+    pub(super) async fn select(&self, scope: &RequestScope, call: &Call) -> Result<EncodedList, Failure> {
         let (query, revision) = (&call.query, call.query.number("resourceVersion")?);
         let r#continue = match (query.text("resourceVersionMatch"), revision) {
             ("" | "NotOlderThan", _) => query.text("continue").into(),
@@ -77,15 +77,15 @@ impl KubernetesApi {
         // The revision 0 means that any state will do.
         let (limit, allow_stale) = (query.number("limit")?.unwrap_or(0), revision == Some(0));
         let request = ListRequest { limit, r#continue, allow_stale, ..ListRequest::default() };
-        Ok(self.objects.page_of(target.kind, &target.filter(call)?, &request, usize::MAX).await?)
+        Ok(self.objects.page_of(scope.resource.kind(), &scope.filter(call)?, &request, usize::MAX).await?)
     }
 
     /// The answer with a page of a list.
     pub(super) async fn list_answer(
         &self,
-        target: Target,
+        scope: RequestScope,
         list: EncodedList,
-        form: Form,
+        format: OutputFormat,
         accepts_gzip: bool,
     ) -> Result<Answer, Failure> {
         let EncodedList { items, revision, next, .. } = list;
@@ -97,12 +97,12 @@ impl KubernetesApi {
             accepts_gzip && items.iter().map(|entry| entry.inner.len()).sum::<usize>() >= COMPRESSED_BYTES;
         let mut gzip = is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast()));
         let mut beginning = Vec::new();
-        form.begin_list(&mut beginning, &target, &metadata);
+        format.begin_list(&mut beginning, &scope, &metadata);
         let mut pages = Pages {
             extensions: Arc::clone(&self.extensions),
             now: self.registry.now(),
-            target,
-            form,
+            scope,
+            format,
             items,
             written: 0,
         };
@@ -133,8 +133,8 @@ impl KubernetesApi {
 /// The items of a list while they are written.
 struct Pages {
     extensions: Arc<Extensions>,
-    target: Target,
-    form: Form,
+    scope: RequestScope,
+    format: OutputFormat,
     now: minipod_proto::v1::Time,
     items: Vec<Arc<Entry>>,
     written: usize,
@@ -149,9 +149,9 @@ impl Pages {
     async fn next_piece(&mut self, mut out: Vec<u8>) -> Result<Vec<u8>, ApiError> {
         let rest = &self.items[self.written..];
         let piece = &rest[..piece_length(rest.iter().map(Some))];
-        for object in objects(&self.extensions, &self.target, piece).await? {
+        for object in objects(&self.extensions, &self.scope, piece).await? {
             out.extend((self.written > 0).then_some(b','));
-            self.form.write_item(&mut out, &self.target, object, self.now);
+            self.format.write_item(&mut out, &self.scope, object, self.now);
             self.written += 1;
         }
         out.extend(if self.is_done() { END_OF_LIST } else { b"" });
@@ -173,14 +173,15 @@ pub fn piece_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<Entry>>>) -
 /// Decodes entries of the cache into objects with all their fields, and converts them to the client's version.
 pub async fn objects(
     extensions: &Extensions,
-    target: &Target,
+    scope: &RequestScope,
     entries: &[Arc<Entry>],
 ) -> Result<Vec<Object>, ApiError> {
     // The fallback is never used, because the cache has decoded the same bytes.
-    let whole =
-        |entry: &Arc<Entry>| Object::decode_inner(target.kind, &entry.inner).unwrap_or_else(|_| entry.object.clone());
+    let whole = |entry: &Arc<Entry>| {
+        Object::decode_inner(scope.resource.kind(), &entry.inner).unwrap_or_else(|_| entry.object.clone())
+    };
     let mut objects: Vec<Object> = entries.iter().map(whole).collect();
-    if let Some(served) = &target.served {
+    if let Some(served) = scope.resource.custom() {
         Box::pin(extensions.convert(served, &mut objects)).await?;
     }
     Ok(objects)

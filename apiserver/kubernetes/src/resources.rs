@@ -5,12 +5,10 @@ use std::sync::LazyLock;
 
 use minipod_apiserver_auth::{reviews::Review, table::METRICS};
 use minipod_apiserver_http::{Call, Failure};
-use minipod_apiserver_write::extensions::Served;
+use minipod_apiserver_write::resource::{CustomVersion, NEW_EVENTS};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
 use serde_json::Value as Json;
-
-use crate::target::NEW_EVENTS;
 
 const ALL_VERBS: &str = "create delete deletecollection get list patch update watch";
 const EDIT: &str = "get patch update";
@@ -19,7 +17,7 @@ const SCALE: &str = "autoscaling/Scale";
 
 /// The subresources that do not follow from `Kind::has_status` and `Kind::has_scale`. Each row has the parent's kind,
 /// the subresource's name, its verbs, and the kind of its body (empty if that is the parent's kind).
-const SUBRESOURCES: [(Kind, &str, &str, &str); 17] = [
+const SUBRESOURCES: [(Kind, &str, &str, &str); 18] = [
     (Kind::Pod, "attach", "create get", "PodAttachOptions"),
     (Kind::Pod, "binding", "create", "Binding"),
     (Kind::Pod, "ephemeralcontainers", EDIT, ""),
@@ -31,6 +29,7 @@ const SUBRESOURCES: [(Kind, &str, &str, &str); 17] = [
     (Kind::Pod, "resize", EDIT, ""),
     (Kind::Pod, "status", EDIT, ""),
     (Kind::Node, "status", EDIT, ""),
+    (Kind::Namespace, "finalize", "update", ""),
     (Kind::Namespace, "status", "get", ""),
     (Kind::PersistentVolumeClaim, "status", "get", ""),
     (Kind::PodDisruptionBudget, "status", "get", ""),
@@ -119,7 +118,7 @@ fn built_in() -> Vec<Resource> {
 }
 
 /// The resource of one version of a custom kind, and its subresources.
-pub fn custom(served: &Served) -> Vec<Resource> {
+pub fn custom(served: &CustomVersion) -> Vec<Resource> {
     let (definition, version) = (&served.definition, served.version());
     let list = |name: &str| texts(&definition.names[name]);
     let resource = Resource {
@@ -152,7 +151,7 @@ fn texts(list: &Json) -> Vec<String> {
 
 /// Checks that the resource of a call exists, has the call's scope, and supports the call's verb. `served` is set for a
 /// custom resource.
-pub fn check(call: &Call, served: Option<&Served>, path: &str) -> Result<(), Failure> {
+pub fn check(call: &Call, served: Option<&CustomVersion>, path: &str) -> Result<(), Failure> {
     let is_meant = |one: &&Resource| {
         one.plural == call.resource && one.subresource == call.subresource && one.api_version == call.api_version
     };

@@ -2,34 +2,59 @@
 
 use minipod_apiserver_http::{Answer, Call, Failure, answer};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::extensions::{Operation, scale};
+use minipod_apiserver_write::{extensions::scale, request::Operation};
+use minipod_kube_schema::text;
 use minipod_proto::v1::Object;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
-use crate::{KubernetesApi, Request, edit::Edit, target::Target, user, write::manager};
+use crate::{KubernetesApi, Request, edit::Edit, scope::RequestScope, write::WriteParams};
 
 impl KubernetesApi {
-    pub(super) async fn scale(&self, target: &Target, call: &Call, request: Request) -> Result<Answer, Failure> {
-        let paths = scale::paths(target.served.as_ref());
-        if call.verb == "get" {
-            return Ok(answer::json(200, &scale::of(&self.read(target, call).await?, &paths)));
-        }
-        let (user, manager) = (user(&request)?, manager(call, &request));
-        let (attempt, edit) =
-            (target.attempt(&user, Operation::Update, call)?, Edit::read(target, "Scale", call, request).await?);
-        let rescale = |old: &Object| {
-            let (scale, mut json) = (edit.change(target, || scale::of(old, &paths))?, target.json(old));
-            let wanted = &scale["spec"]["replicas"];
-            let replicas =
-                if wanted.is_null() { Some(0) } else { wanted.as_u64().and_then(|count| i32::try_from(count).ok()) };
-            let replicas =
-                replicas.ok_or_else(|| ApiError::Invalid(format!("spec.replicas: found {wanted}: want 0 or more")))?;
-            let change = paths.wanted.rsplit('.').fold(json!(replicas), |inner, name| json!({name: inner}));
-            json_patch::merge(&mut json, &change);
-            json["metadata"]["resourceVersion"] = scale["metadata"]["resourceVersion"].clone();
-            target.object(json, call)
+    pub(super) async fn scale(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
+        let object = if call.verb == "get" {
+            self.read(scope, call).await?
+        } else {
+            let params = WriteParams::read(call, &request)?;
+            let edit = Edit::read(scope, "Scale", call, request).await?;
+            self.set_replicas(scope, call, &params, &edit).await.map_err(|error| scope.failure(error, &call.name))?
         };
-        let object = self.writes.update(&attempt, &target.key(call)?, Some(&manager), rescale).await;
-        Ok(answer::json(200, &scale::of(&object.map_err(|error| target.failure(error, &call.name))?, &paths)))
+        Ok(answer::json(200, &scale::of(&object, &scope.resource)))
     }
+
+    async fn set_replicas(
+        &self,
+        scope: &RequestScope,
+        call: &Call,
+        params: &WriteParams,
+        edit: &Edit,
+    ) -> Result<Object, ApiError> {
+        if let Edit::Apply(applied) = edit {
+            let (_, object) = self.apply(scope, call, params, as_fields_of_object(scope, applied)?).await?;
+            return Ok(object);
+        }
+        let scaled = |old: &Object| {
+            let wanted = edit.change(scope, || scale::of(old, &scope.resource))?;
+            let mut new = scale::with_replicas(old, &scope.resource, scale::replicas(&wanted)?);
+            if let Some(meta) = new.meta_mut() {
+                text(&wanted["metadata"]["uid"]).clone_into(&mut meta.uid);
+                text(&wanted["metadata"]["resourceVersion"]).clone_into(&mut meta.resource_version);
+            }
+            Ok(new)
+        };
+        self.chain.update(&params.request(Operation::Update, scope), &scope.key(call)?, &scaled).await
+    }
+}
+
+/// Turns the apply of a `Scale` into an apply of the object's own field, whose owners it must respect.
+fn as_fields_of_object(scope: &RequestScope, applied: &Json) -> Result<Json, ApiError> {
+    let mut fields = match applied["spec"]["replicas"] {
+        Json::Null => json!({}),
+        _ => scale::patch(&scope.resource, scale::replicas(applied)?),
+    };
+    fields["apiVersion"] = scope.resource.api_version().into();
+    fields["kind"] = scope.resource.kind_name().into();
+    let mut metadata = applied["metadata"].as_object().cloned().unwrap_or_default();
+    metadata.retain(|name, _| name == "uid" || name == "resourceVersion");
+    fields["metadata"] = metadata.into();
+    Ok(fields)
 }

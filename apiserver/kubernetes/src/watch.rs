@@ -12,14 +12,15 @@ use futures_util::{FutureExt, future::BoxFuture};
 use minipod_apiserver_cache::{Cut, Delivery, Subscription};
 use minipod_apiserver_http::{Answer, Call, Failure, answer};
 use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::resource::ApiResource;
 use minipod_proto::v1::watch_event::Type;
 use serde_json::json;
 
 use crate::{
     KubernetesApi, Request,
-    form::{Form, write},
+    output::{OutputFormat, write},
     read::{objects, piece_length},
-    target::Target,
+    scope::RequestScope,
     until_refused,
 };
 
@@ -31,7 +32,7 @@ const LONGEST: Duration = Duration::from_secs(24 * 3_600);
 impl KubernetesApi {
     pub(super) async fn watch(
         self: Arc<Self>,
-        target: Target,
+        scope: RequestScope,
         call: Call,
         request: Request,
     ) -> Result<Answer, Failure> {
@@ -43,11 +44,11 @@ impl KubernetesApi {
         } else {
             resumed - i64::from(resumed > 1)
         };
-        let filter = target.filter(&call)?;
-        let mut subscription = self.objects.subscribe(target.kind, filter.clone(), from).await;
+        let filter = scope.filter(&call)?;
+        let mut subscription = self.objects.subscribe(scope.resource.kind(), filter.clone(), from).await;
         if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
             // The history may begin exactly at the client's revision, so that only the revision before it has expired.
-            subscription = self.objects.subscribe(target.kind, filter, resumed).await;
+            subscription = self.objects.subscribe(scope.resource.kind(), filter, resumed).await;
         }
         let subscription = match subscription {
             // Clients expect this error as a watch event, not as an HTTP status.
@@ -66,15 +67,15 @@ impl KubernetesApi {
                 refusal = refused => Some(refusal.into()),
             }
         };
-        let form = Form::wanted(request.headers(), query);
+        let format = OutputFormat::wanted(request.headers(), query);
         let watch = Watch {
             api: Arc::clone(&self),
-            target,
-            form,
+            scope,
+            format,
             subscription,
             waiting: VecDeque::new(),
             known_revision: (resumed > 0).then_some(resumed),
-            has_bookmarks: query.is_on("allowWatchBookmarks") && !matches!(form, Form::Table { .. }),
+            has_bookmarks: query.is_on("allowWatchBookmarks") && !matches!(format, OutputFormat::Table { .. }),
             marks_initial_events,
             end: end.boxed(),
         };
@@ -92,8 +93,8 @@ impl KubernetesApi {
 /// An open watch.
 struct Watch {
     api: Arc<KubernetesApi>,
-    target: Target,
-    form: Form,
+    scope: RequestScope,
+    format: OutputFormat,
     subscription: Subscription,
     /// Events that have not been written yet.
     waiting: VecDeque<Delivery>,
@@ -131,22 +132,23 @@ impl Watch {
 
     /// Writes as many of the waiting events as fit into one piece.
     async fn write_events(&mut self, out: &mut Vec<u8>) -> Result<(), ApiError> {
-        if let Some(served) = &mut self.target.served {
+        if let ApiResource::Custom(served) = &mut self.scope.resource {
             // With an outdated definition, the client would not get new fields.
-            let newest = self.api.extensions.served(&served.version().api_version, served.definition.plural()).await?;
+            let newest =
+                self.api.extensions.custom_version(&served.version().api_version, served.definition.plural()).await?;
             newest.into_iter().for_each(|newest| *served = newest);
         }
         let count = piece_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()));
         let deliveries: Vec<Delivery> = self.waiting.drain(..count).collect();
         let entries: Vec<_> = deliveries.iter().filter_map(|delivery| delivery.entry.clone()).collect();
-        let mut objects = objects(&self.api.extensions, &self.target, &entries).await?.into_iter();
+        let mut objects = objects(&self.api.extensions, &self.scope, &entries).await?.into_iter();
         for delivery in deliveries {
             match delivery.entry.and_then(|entry| Some((entry.revision, objects.next()?))) {
                 None => self.write_bookmark(out, delivery.revision),
                 Some((revision, _)) if self.known_revision.take() == Some(revision) => {}
                 Some((_, object)) => {
                     out.extend(format!(r#"{{"type":"{}","object":"#, delivery.kind.as_str_name()).as_bytes());
-                    self.form.write_one(out, &self.target, object, self.api.registry.now());
+                    self.format.write_one(out, &self.scope, object, self.api.registry.now());
                     out.extend(b"}\n");
                 }
             }
@@ -159,10 +161,10 @@ impl Watch {
         if std::mem::take(&mut self.marks_initial_events) {
             metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
         }
-        let (kind, version) = match self.form {
+        let (kind, version) = match self.format {
             _ if !self.has_bookmarks => return,
-            Form::Metadata => ("PartialObjectMetadata", "meta.k8s.io/v1"),
-            _ => (self.target.name(), self.target.api_version()),
+            OutputFormat::Metadata => ("PartialObjectMetadata", "meta.k8s.io/v1"),
+            _ => (self.scope.resource.kind_name(), self.scope.resource.api_version()),
         };
         let object = json!({"kind": kind, "apiVersion": version, "metadata": metadata});
         write(out, &json!({"type": Type::Bookmark.as_str_name(), "object": object}));

@@ -5,9 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use minipod_apiserver_kinds::{self as kinds, Subresource};
 use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_apiserver_write::{
+    chain::WriteChain,
     events::Recorder,
     registry::{Registry, Verdict},
     settings::ClusterCidr,
@@ -15,7 +17,7 @@ use minipod_apiserver_write::{
 use minipod_proto::{
     Kind, Resource,
     conditions::{OTHER_CLUSTER, OUTSIDE_OF_RANGE, of_other_cluster},
-    v1::{CreateRequest, Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
+    v1::{Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
 };
 
 use crate::{
@@ -33,6 +35,7 @@ const ATTEMPTS: u32 = 64;
 
 /// Registers nodes.
 pub struct Registrar {
+    chain: Arc<WriteChain>,
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
     recorder: Recorder,
@@ -44,15 +47,12 @@ pub struct Registrar {
 
 impl Registrar {
     /// A registrar that gives nodes parts of the cluster's pod addresses.
-    pub fn new(
-        registry: Arc<Registry>,
-        (sessions, recorder): (Arc<Sessions>, Recorder),
-        heartbeat_interval_ms: i64,
-    ) -> Registrar {
+    pub fn new(chain: Arc<WriteChain>, sessions: Arc<Sessions>, heartbeat_interval_ms: i64) -> Registrar {
         Registrar {
-            registry,
+            registry: Arc::clone(&chain.registry),
+            recorder: chain.recorder.clone(),
+            chain,
             sessions,
-            recorder,
             heartbeat_interval_ms,
             ranges: Ranges::default(),
             reading_ranges: tokio::sync::Mutex::default(),
@@ -143,8 +143,7 @@ impl Registrar {
         node.spec_mut().pod_cidr = range.to_owned();
         node.spec_mut().pod_cidrs = vec![range.to_owned()];
         node.status = Some(connected_status(node.status.take().unwrap_or_default(), None, self.registry.now()));
-        let request = CreateRequest { object: Some(node.into()), dry_run: false };
-        self.registry.create_while(request, Some(claim)).await
+        self.chain.create_node(node, claim).await
     }
 
     async fn refresh(&self, name: &str, given: &Node, range: &str) -> Result<Object, ApiError> {
@@ -169,7 +168,7 @@ impl Registrar {
             minipod_proto::node_loss::clear_unreachable(&mut node);
             follow_pressure(&mut node, now);
             let object = Object::from(node);
-            minipod_apiserver_write::registry::admission::validate_update(old, &object)?;
+            kinds::validate(Some(old), &object, Subresource::None)?;
             Ok(Verdict::put(object))
         });
         let object = written.await?.object;

@@ -24,11 +24,12 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use minipod_apiserver_cache::{Cut, Delivery, Filter, Subscription, wire::EncodedMessage};
+use minipod_apiserver_kinds::pod::merge_report;
 use minipod_apiserver_storage::{Guard, Outcome, Part, StoreError, Write, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{Ending, SessionSlot, Sessions};
 use minipod_apiserver_write::{
     events::Recorder,
-    registry::{Registry, UsualReport, Verdict, delete, merge_report},
+    registry::{Registry, UsualReport, Verdict, delete},
 };
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{

@@ -23,10 +23,9 @@ use leader::Leader;
 use minipod_apiserver_cache::{Cache, States, entry::Entry};
 use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_tunnels::sessions::Identity;
-use minipod_apiserver_write::chain::Writes;
+use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::shutdown::Shutdown;
 use minipod_controllers::{Context, Plan, Task, Triggers, View, autoscaler, brake::Brake};
-use minipod_identity::{User, user::MASTERS};
 use minipod_proto::{
     Kind,
     v1::{Time, UsageRequest, usage_server::Usage},
@@ -34,9 +33,6 @@ use minipod_proto::{
 use queue::{Outcome, Queue};
 use tokio::task::JoinSet;
 
-/// The user that webhooks see in the controllers' writes. It has the same name as in Kubernetes, because some webhooks
-/// check for that name.
-const USER: &str = "system:kube-controller-manager";
 /// Maximum number of tasks that run at the same time: about as many writes fit into one transaction of the store.
 const TASKS_AT_ONCE: usize = 128;
 /// Pause between two checks whether this server may take over.
@@ -44,9 +40,8 @@ const STANDBY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The parts that all tasks use.
 pub struct Controllers {
-    writes: Arc<Writes>,
+    chain: Arc<WriteChain>,
     usage: UsageApi,
-    user: Arc<User>,
     leader: Leader,
     started: Time,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
@@ -57,14 +52,12 @@ pub struct Controllers {
 
 impl Controllers {
     /// Creates the controllers. Another server takes over within `node_grace` after this server has stopped.
-    pub fn new(writes: Arc<Writes>, usage: UsageApi, server: &Identity, node_grace: Duration) -> Arc<Controllers> {
-        let leader = Leader::new(Arc::clone(&writes.registry), server, node_grace);
-        let user = Arc::new(User::new(USER, [MASTERS.to_owned()]));
+    pub fn new(chain: Arc<WriteChain>, usage: UsageApi, server: &Identity, node_grace: Duration) -> Arc<Controllers> {
+        let leader = Leader::new(Arc::clone(&chain.registry), server, node_grace);
         Arc::new(Controllers {
-            started: writes.registry.now(),
-            writes,
+            started: chain.registry.now(),
+            chain,
             usage,
-            user,
             leader,
             histories: Mutex::default(),
             brakes: Mutex::default(),
@@ -72,14 +65,14 @@ impl Controllers {
     }
 
     fn cache(&self) -> &Cache {
-        &self.writes.registry.cache
+        &self.chain.registry.cache
     }
 
     /// Writes the objects that every cluster needs, see [`setup`]. If `is_on` is true, it then runs the controllers
     /// until the shutdown.
     pub async fn run(self: Arc<Self>, is_on: bool, shutdown: Shutdown) {
         let work = async {
-            setup::run(&self.writes.registry, self.started).await;
+            setup::run(&self.chain, self.started).await;
             if is_on {
                 self.work().await;
             }
@@ -175,13 +168,13 @@ impl Controllers {
     }
 
     async fn step_with(&self, task: &Task, refusal: Option<&str>, brake: &mut Brake) -> Outcome {
-        let registry = &self.writes.registry;
+        let registry = &self.chain.registry;
         let context = || Context { view: self.cache(), now: registry.now(), refusal };
         let mut plan = match task {
             Task::Control(Kind::HorizontalPodAutoscaler, key) => self.plan_autoscaler(key).await,
             _ => minipod_controllers::plan(task, &context()),
         };
-        // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
+        // The garbage collector needs no brake: it only removes things. If a webhook undoes that, nothing is written.
         if let Task::Control(kind, key) = task
             && let Some(subject) = View::get(self.cache(), *kind, key)
         {
@@ -213,7 +206,7 @@ impl Controllers {
         }
         let mut histories = self.histories.lock().unwrap_or_else(PoisonError::into_inner);
         let mut history = histories.remove(key).unwrap_or_default();
-        let context = Context { view: self.cache(), now: self.writes.registry.now(), refusal: None };
+        let context = Context { view: self.cache(), now: self.chain.registry.now(), refusal: None };
         let plan = autoscaler::plan(key, (&usage, &mut history), &context);
         histories.extend(plan.again_at.map(|_| (key.to_owned(), history)));
         plan

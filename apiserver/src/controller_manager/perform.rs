@@ -1,30 +1,25 @@
-//! Performs the writes of a plan. They pass webhooks, quotas and Pod Security like those of any client.
+//! Performs the writes of a plan. They pass the write chain like those of any client.
 
 use std::sync::{Mutex, PoisonError};
 
 use futures_util::{StreamExt, stream};
+use minipod_apiserver_kinds::{Subresource, kind_of, with_stored_metadata};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
-    chain::Creator,
-    extensions::{Attempt, Operation},
-    registry::{ANY_WRITE, Changed, delete::Deletion},
+    extensions::scale,
+    registry::delete::DeleteOptions,
+    request::{Operation, WriteRequest},
 };
 use minipod_controllers::{
     ObjectRef, Plan, Task, Write,
     brake::{Brake, Counting, Effect},
 };
-use minipod_proto::{
-    Kind,
-    v1::{CreateRequest, Object},
-};
+use minipod_proto::v1::Object;
 
 use super::{Controllers, queue::Outcome};
 
 /// Maximum number of concurrent writes for one plan.
 const WRITES_AT_ONCE: usize = 128;
-
-/// The name under which the autoscaler owns fields, as in Kubernetes.
-const FIELD_MANAGER: &str = "kube-controller-manager";
 
 /// Collects the effects of one plan's writes for its brake.
 struct Observer {
@@ -48,7 +43,7 @@ impl Controllers {
             subject
                 .iter()
                 .zip(Some(what))
-                .for_each(|(it, what)| self.writes.recorder.of_controlled(*kind, it.object.meta(), what))
+                .for_each(|(it, what)| self.chain.recorder.of_controlled(*kind, it.object.meta(), what))
         };
         plan.warning.into_iter().for_each(|(reason, message)| tell(("Warning", reason, message)));
 
@@ -73,7 +68,7 @@ impl Controllers {
         if failed.iter().all(|(is_creation, error)| *is_creation && !is_outdated(error)) {
             failed.extend(self.write_all(deletions, &observer).await);
         }
-        brake.learn(observer.effects.into_inner().unwrap_or_else(PoisonError::into_inner), self.writes.registry.now());
+        brake.learn(observer.effects.into_inner().unwrap_or_else(PoisonError::into_inner), self.chain.registry.now());
         match failed.iter().find(|(is_creation, error)| !is_outdated(error) || *is_creation) {
             Some((is_creation, error)) => {
                 tracing::debug!(?task, %error, "a controller's write has failed");
@@ -104,94 +99,88 @@ impl Controllers {
     }
 
     async fn write(&self, write: Write, observer: &Observer) -> Result<(), ApiError> {
-        let registry = &self.writes.registry;
         match write {
             Write::Create(object) => self.create(object, observer).await,
-            Write::Update(object) => self.replace(object, "", observer).await,
-            Write::Status(object) => self.replace(object, "status", observer).await,
-            Write::Scale(workload, replicas) => self.scale(workload, replicas, observer).await,
-            Write::Change(ObjectRef { kind, key, uid, resource_version }, change) => {
+            Write::Update(object) => self.replace(object, Subresource::None, observer).await,
+            Write::Status(object) => self.replace(object, Subresource::Status, observer).await,
+            Write::Scale(workload, replicas) => {
+                let request = self.request(Operation::Update, &workload).with_subresource(Subresource::Scale);
                 let edit = |old: &Object| {
-                    let mut new = old.clone();
+                    Ok(with_preconditions(scale::with_replicas(old, &request.resource, replicas), &workload))
+                };
+                let stored = self.chain.update(&request, &workload.key, &edit).await?;
+                observer.note(Effect::of_scale(replicas, &stored));
+                Ok(())
+            }
+            Write::Change(target, change) => {
+                let edit = |old: &Object| {
+                    let mut new = with_preconditions(old.clone(), &target);
                     if let Some(meta) = new.meta_mut() {
                         change.apply(meta);
-                        (meta.uid, meta.resource_version) = (uid.clone(), resource_version.clone());
                     }
                     Ok(new)
                 };
-                registry.rewrite((kind, &key, Changed::Spec), (false, ANY_WRITE), edit).await.map(drop)
+                self.chain.update(&self.request(Operation::Update, &target), &target.key, &edit).await.map(drop)
             }
-            Write::Delete(ObjectRef { kind, key, uid, resource_version }, propagation) => {
-                let how = Deletion { uid, resource_version, propagation, ..Deletion::default() };
-                match kind {
-                    Kind::Custom => registry.delete_by_key(kind, &key, &how).await.map(drop),
-                    _ => self
-                        .writes
-                        .delete(&Attempt::new(&self.user, Operation::Delete, kind), &key, &how)
-                        .await
-                        .map(drop),
-                }
+            Write::Delete(target, propagation) => {
+                let request = self.request(Operation::Delete, &target);
+                let ObjectRef { key, uid, resource_version, .. } = target;
+                let options = DeleteOptions { uid, resource_version, propagation, ..DeleteOptions::default() };
+                self.chain.delete(&request, &key, &options).await.map(drop)
             }
         }
+    }
+
+    fn request(&self, operation: Operation, target: &ObjectRef) -> WriteRequest<'static> {
+        WriteRequest::by_controller(operation, self.chain.extensions.resource_of(target.kind, &target.key))
     }
 
     /// Creates an object. It counts as refused if its controller would not count it.
     async fn create(&self, wanted: Object, observer: &Observer) -> Result<(), ApiError> {
-        let creator = Creator::new(self.user.clone(), &Default::default());
-        let send = |object: Object, dry_run: bool| {
-            self.writes.create(CreateRequest { object: Some(object), dry_run }, &creator)
-        };
         let check = |stored: &Object| observer.counting.check(&wanted, stored).map_err(ApiError::Forbidden);
         check(&wanted)?;
-        let attempt = Attempt::new(&self.user, Operation::Create, wanted.kind_of().unwrap_or(Kind::Custom));
+        let request = WriteRequest::by_controller(Operation::Create, kind_of(&wanted)?);
         // Only a webhook can alter the object. Without one, the copy and the decoding of each pod are saved.
-        if !self.writes.extensions.concern(&attempt) {
-            send(wanted, false).await?;
+        if !self.chain.extensions.has_rules_for(&request) {
+            self.chain.create(&request, wanted).await?;
             observer.note(Effect::Created { is_altered: false, is_counted: true });
             return Ok(());
         }
         if observer.needs_dry_run {
-            check(&Box::pin(send(wanted.clone(), true)).await?.object()?)?;
+            let dry_run = request.clone().with_dry_run(true);
+            check(&Box::pin(self.chain.create(&dry_run, wanted.clone())).await?.object()?)?;
         }
-        let stored = Box::pin(send(wanted.clone(), false)).await?.object()?;
+        let stored = Box::pin(self.chain.create(&request, wanted.clone())).await?.object()?;
         observer.note(Effect::of_creation(&wanted, &stored, &observer.counting));
         check(&stored)
     }
 
-    /// Sets the replicas of a workload. The controllers take the field from its former owner, so that an apply without
-    /// `replicas` keeps the number.
-    async fn scale(&self, workload: ObjectRef, replicas: i32, observer: &Observer) -> Result<(), ApiError> {
-        let ObjectRef { kind, key, uid, resource_version } = workload;
-        let attempt = Attempt { subresource: "scale", ..Attempt::new(&self.user, Operation::Update, kind) };
-        let edit = |old: &Object| {
-            let mut new = old.clone();
-            if let Some(document) = new.as_document_mut() {
-                let mut json = document.to_json();
-                json["spec"]["replicas"] = replicas.into();
-                document.set_content(json);
-                document.meta_mut().uid.clone_from(&uid);
-                document.meta_mut().resource_version.clone_from(&resource_version);
-            }
-            Ok(new)
-        };
-        let stored = self.writes.update(&attempt, &key, Some(FIELD_MANAGER), edit).await?;
-        observer.note(Effect::of_scale(replicas, &stored));
-        Ok(())
-    }
-
-    async fn replace(&self, wanted: Object, subresource: &'static str, observer: &Observer) -> Result<(), ApiError> {
-        let kind = wanted.kind_of().unwrap_or(Kind::Custom);
+    async fn replace(&self, wanted: Object, subresource: Subresource, observer: &Observer) -> Result<(), ApiError> {
+        let kind = kind_of(&wanted)?;
         let key = wanted.key();
-        let attempt = Attempt { subresource, ..Attempt::new(&self.user, Operation::Update, kind) };
+        let request = WriteRequest::by_controller(Operation::Update, kind).with_subresource(subresource);
         // Only a webhook can undo the change.
-        let old = self.cache().get(kind, &key).filter(|_| self.writes.extensions.concern(&attempt));
-        let stored = self.writes.update(&attempt, &key, None, |_| Ok(wanted.clone())).await?;
+        let old = self.cache().get(kind, &key).filter(|_| self.chain.extensions.has_rules_for(&request));
+        let edit = |old: &Object| match subresource {
+            Subresource::Status => Ok(with_stored_metadata(old, wanted.clone())),
+            _ => Ok(wanted.clone()),
+        };
+        let stored = self.chain.update(&request, &key, &edit).await?;
         observer.note(match old {
             Some(old) => Effect::of_update(&old.object, &wanted, &stored),
             None => Effect::Updated { target: (kind, key), undone: None },
         });
         Ok(())
     }
+}
+
+/// Makes an update fail unless the stored object is the one that the plan has seen.
+fn with_preconditions(mut object: Object, seen: &ObjectRef) -> Object {
+    if let Some(meta) = object.meta_mut() {
+        meta.uid.clone_from(&seen.uid);
+        meta.resource_version.clone_from(&seen.resource_version);
+    }
+    object
 }
 
 /// Whether the error means that the object was changed or created after the plan was made.

@@ -4,30 +4,35 @@ use std::{net::Ipv4Addr, time::Duration};
 
 use minipod_apiserver_cache::uid_digest;
 use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
-use minipod_apiserver_write::registry::{Registry, addresses::API_SERVICE};
+use minipod_apiserver_write::{
+    chain::WriteChain,
+    registry::{Registry, addresses::API_SERVICE},
+    request::{Operation, WriteRequest},
+};
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
     Kind, claims,
-    v1::{DeleteRequest, Document, Object, ObjectMeta, Time},
+    v1::{Document, Object, ObjectMeta, Time},
 };
 use serde_json::json;
 
 /// Records the objects whose owners the garbage collector must ignore, and creates the built-in objects. Retries while
 /// the store is unavailable. `started` is a time before this server took its first request.
-pub(super) async fn run(registry: &Registry, started: Time) {
+pub(super) async fn run(chain: &WriteChain, started: Time) {
+    let registry = &chain.registry;
     let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
     while let Err(error) = note_old_dependents(registry, started).await {
         tracing::debug!(%error, "the controllers wait for the store");
         tokio::time::sleep(pauses.next_wait()).await;
     }
-    while let Err(error) = delete_outdated_api_service(registry).await {
+    while let Err(error) = delete_outdated_api_service(chain).await {
         tracing::debug!(%error, "the address of the Service kubernetes is not checked yet");
         tokio::time::sleep(pauses.next_wait()).await;
     }
     for object in built_in() {
         let is_missing = || object.kind_of().is_some_and(|kind| registry.cache.get(kind, &object.key()).is_none());
         while is_missing()
-            && let Err(error) = registry.create_if_missing(object.clone()).await
+            && let Err(error) = chain.create_if_missing(object.clone()).await
         {
             tracing::debug!(%error, object = object.key(), "a built-in object is not there yet");
             // The controllers must not wait for space in the store, because it may be their deletions that free it.
@@ -61,16 +66,15 @@ async fn note_old_dependents(registry: &Registry, started: Time) -> Result<(), A
 
 /// Deletes the Service `kubernetes` if it has its address from a former range, so that it is created again. Its name
 /// leads to that address, but nodes and certificates know only the first address of the present range.
-async fn delete_outdated_api_service(registry: &Registry) -> Result<(), ApiError> {
+async fn delete_outdated_api_service(chain: &WriteChain) -> Result<(), ApiError> {
+    let registry = &chain.registry;
     let wanted = registry.settings.known().await?.services.api_address();
     let Some(stored) = registry.read(Kind::Service, API_SERVICE).await? else { return registry.catch_up().await };
     let address = stored.object.to_json()["spec"]["clusterIP"].as_str().and_then(|text| text.parse::<Ipv4Addr>().ok());
     if address.is_none_or(|address| address == wanted) {
         return Ok(());
     }
-    let ObjectMeta { namespace, name, uid, .. } = stored.object.meta().clone();
-    let kind = Kind::Service.name().to_owned();
-    registry.delete(DeleteRequest { kind, namespace, name, uid, ..DeleteRequest::default() }).await?;
+    chain.delete_entry(WriteRequest::by_server(Operation::Delete, Kind::Service), stored.into()).await?;
     registry.catch_up().await
 }
 

@@ -23,7 +23,6 @@ use minipod_apiserver_grpc::{
 use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer};
 use minipod_apiserver_nodes::{register::Registrar, session};
 use minipod_apiserver_tunnels::relay::RelayApi;
-use minipod_apiserver_write::chain::Writes;
 use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
 use minipod_proto::{
     FILE_DESCRIPTOR_SET,
@@ -95,16 +94,16 @@ pub async fn serve(
 pub fn services(
     parts: &Parts,
     config: &Config,
-    (tables, writes): (NodeTables, Arc<Writes>),
+    tables: NodeTables,
     health: HealthReporter,
 ) -> Result<Services, StartError> {
     let registry = || Arc::clone(&parts.registry);
     let tunnels = || Arc::clone(&parts.tunnels);
-    let recorder = || parts.recorder.clone();
-    let objects = Arc::new(ObjectsApi::new(registry(), Arc::clone(&writes)));
-    let scheduling = SchedulingApi::new(registry(), Arc::clone(&writes.binder), recorder());
-    let explaining = ExplainingApi::new(registry());
-    let pod_access = PodAccessApi::new(Arc::clone(&writes), tunnels());
+    let chain = || Arc::clone(&parts.chain);
+    let objects = Arc::new(ObjectsApi::new(registry(), chain()));
+    let scheduling = SchedulingApi::new(chain());
+    let explaining = ExplainingApi::new(chain());
+    let pod_access = PodAccessApi::new(chain(), tunnels());
     let images = ImagesApi::new(registry(), tunnels());
     let stores = StoresApi::new(registry(), parts.members.clone());
     let reflection = tonic_reflection::server::Builder::configure()
@@ -127,8 +126,8 @@ pub fn services(
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
     services.add_service(InspectionsServer::new(InspectionsApi::new(registry(), parts.members.clone(), tunnels())));
     services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&parts.keeper))));
-    let (access, pki, own) = (Arc::clone(&parts.access), parts.pki.clone(), parts.sessions.identity().clone());
-    let identities = Arc::new(IdentitiesApi::new(registry(), access, pki, own, parts.members.clone()));
+    let own = parts.sessions.identity().clone();
+    let identities = Arc::new(IdentitiesApi::new(chain(), parts.pki.clone(), own, parts.members.clone()));
     services.add_service(IdentitiesServer::from_arc(Arc::clone(&identities)));
     // A server with a replicated embedded store receives relayed requests at the store's peer address instead.
     if !matches!(config.store, StoreAt::Replica(_)) {
@@ -137,13 +136,13 @@ pub fn services(
     }
     let kubernetes = KubernetesApi {
         registry: registry(),
-        extensions: Arc::clone(&writes.extensions),
+        extensions: Arc::clone(&parts.chain.extensions),
         objects,
         identities,
-        pods: PodAccessApi::new(Arc::clone(&writes), tunnels()),
+        pods: PodAccessApi::new(chain(), tunnels()),
         usage: UsageApi::new(registry(), tunnels()),
         metrics: Arc::clone(&parts.metrics),
-        writes,
+        chain: chain(),
     };
     Ok(Services(services.routes(), KubernetesLayer(Arc::new(kubernetes))))
 }
@@ -153,7 +152,7 @@ fn nodes(parts: &Parts, config: &Config, (routes, rules, policies): NodeTables) 
     let heartbeat = (config.node_grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
     let (registry, sessions, recorder) = (&parts.registry, &parts.sessions, &parts.recorder);
-    let registrar = Registrar::new(Arc::clone(registry), (Arc::clone(sessions), recorder.clone()), heartbeat_ms);
+    let registrar = Registrar::new(Arc::clone(&parts.chain), Arc::clone(sessions), heartbeat_ms);
     let shared = session::Shared {
         registry: Arc::clone(registry),
         sessions: Arc::clone(sessions),

@@ -46,7 +46,7 @@ use minipod_apiserver_tunnels::{
 };
 use minipod_apiserver_write::{
     binding::Binder,
-    chain::Writes,
+    chain::WriteChain,
     events::{Queue, Recorder},
     extensions::Extensions,
     registry::Registry,
@@ -96,6 +96,7 @@ type NodeTables = (watch::Receiver<Arc<RouteTable>>, RuleTables, PolicyTables);
 
 /// The parts that the loops and the services share.
 struct Parts {
+    chain: Arc<WriteChain>,
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
     tunnels: Arc<Tunnels>,
@@ -150,7 +151,19 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let registry = Arc::new(registry);
     let (recorder, queue) = Recorder::new(&metrics);
     let members = store.members;
-    let parts = Parts { registry, sessions, tunnels, recorder, members, metrics, access, pki: slot, keeper };
+    let chain = Arc::new(WriteChain {
+        registry: Arc::clone(&registry),
+        binder: Arc::new(Binder::new(Arc::clone(&registry), recorder.clone(), Arc::clone(&metrics))),
+        recorder: recorder.clone(),
+        access: Arc::clone(&access),
+        extensions: Arc::new(Extensions::new(
+            Arc::clone(&registry),
+            Arc::clone(&tunnels),
+            slot.clone(),
+            Arc::clone(&access),
+        )),
+    });
+    let parts = Parts { chain, registry, sessions, tunnels, recorder, members, metrics, access, pki: slot, keeper };
 
     let metrics_address = match config.metrics_listen {
         Some(wanted) => {
@@ -160,11 +173,10 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
         None => None,
     };
     let reporter = HealthReporter::new();
-    let (tables, writes) = (parts.start_loops(&config, queue, reporter.clone(), &shutdown), parts.writes());
-    parts.start_controllers(&config, &writes, &shutdown);
-    let extensions = Arc::clone(&writes.extensions);
-    tasks::spawn(tasks::api_services::run(Arc::clone(&parts.registry), extensions, parts.pki.clone()), &shutdown);
-    let services = grpc::services(&parts, &config, (tables, writes), reporter)?;
+    let tables = parts.start_loops(&config, queue, reporter.clone(), &shutdown);
+    parts.start_controllers(&config, &shutdown);
+    tasks::spawn(tasks::api_services::run(Arc::clone(&parts.chain), parts.pki.clone()), &shutdown);
+    let services = grpc::services(&parts, &config, tables, reporter)?;
     let (plain, secure) = (ports.plain_address, ports.secure_address);
     parts.start_pki(&config, &shutdown);
     let connections = ports.open(parts.pki.clone(), &shutdown);
@@ -219,26 +231,9 @@ async fn run_controllers(controllers: Arc<Controllers>, settings: SettingsSlot, 
 }
 
 impl Parts {
-    /// Creates `Writes`, which handles all writes except those of nodes and schedulers.
-    fn writes(&self) -> Arc<Writes> {
-        let registry = || Arc::clone(&self.registry);
-        Arc::new(Writes {
-            registry: registry(),
-            binder: Arc::new(Binder::new(registry(), self.recorder.clone(), Arc::clone(&self.metrics))),
-            recorder: self.recorder.clone(),
-            access: Arc::clone(&self.access),
-            extensions: Arc::new(Extensions::new(
-                registry(),
-                Arc::clone(&self.tunnels),
-                self.pki.clone(),
-                Arc::clone(&self.access),
-            )),
-        })
-    }
-
-    fn start_controllers(&self, config: &Config, writes: &Arc<Writes>, shutdown: &Shutdown) {
+    fn start_controllers(&self, config: &Config, shutdown: &Shutdown) {
         let usage = UsageApi::new(Arc::clone(&self.registry), Arc::clone(&self.tunnels));
-        let controllers = Controllers::new(Arc::clone(writes), usage, self.sessions.identity(), config.node_grace);
+        let controllers = Controllers::new(Arc::clone(&self.chain), usage, self.sessions.identity(), config.node_grace);
         tokio::spawn(run_controllers(controllers, self.registry.settings.clone(), shutdown.clone()));
     }
 
@@ -251,7 +246,7 @@ impl Parts {
             tasks::spawn(tasks::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
         }
         tasks::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
-        tasks::spawn(accounts::run(Arc::clone(&self.registry), self.pki.clone()), shutdown);
+        tasks::spawn(accounts::run(Arc::clone(&self.chain), self.pki.clone()), shutdown);
     }
 
     /// The server is healthy while the cache follows the store. It is ready if the store also has space for new
@@ -268,6 +263,7 @@ impl Parts {
     /// up to date.
     fn start_loops(&self, config: &Config, queue: Queue, reporter: HealthReporter, shutdown: &Shutdown) -> NodeTables {
         let registry = || Arc::clone(&self.registry);
+        let chain = || Arc::clone(&self.chain);
         let cache = || Arc::clone(&self.registry.cache);
         let storage = || self.registry.storage.clone();
         let (table, routes) = watch::channel(Arc::new(RouteTable::new(Vec::new())));
@@ -279,8 +275,9 @@ impl Parts {
         let (sessions, recorder) = (Arc::clone(&self.sessions), self.recorder.clone());
         tokio::spawn(contact::run(registry(), sessions, recorder, config.node_grace, shutdown.clone()));
         tasks::spawn(space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
-        tasks::spawn(namespaces::run(registry()), shutdown);
-        tasks::spawn(roles::run(registry(), Arc::clone(&self.access)), shutdown);
+        tasks::spawn(namespaces::run(chain()), shutdown);
+        tasks::spawn(tasks::taints::run(chain(), config.node_grace), shutdown);
+        tasks::spawn(roles::run(chain()), shutdown);
         tasks::spawn(budgets::run(registry()), shutdown);
         tasks::spawn(claims::run(registry(), Arc::clone(&self.tunnels)), shutdown);
         let tunnels = Arc::clone(&self.tunnels);
@@ -291,7 +288,7 @@ impl Parts {
         let (tables, rules) = watch::channel(None);
         tasks::spawn(network::run(registry(), self.members.clone(), tables), shutdown);
         let policies = tasks::policies::start(registry(), shutdown);
-        tasks::spawn(events::run(registry(), queue), shutdown);
+        tasks::spawn(events::run(chain(), queue), shutdown);
         tasks::spawn(health::run(reporter, cache()), shutdown);
         tasks::spawn(memory::run(cache()), shutdown);
         if let Some(schedule) = config.snapshots.clone() {

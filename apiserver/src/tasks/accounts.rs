@@ -7,7 +7,7 @@ use futures_util::future::select_all;
 use minipod_apiserver_cache::{Filter, Subscription};
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::registry::Registry;
+use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
     Kind,
@@ -23,20 +23,20 @@ const AUTHORITY_KEY: &str = "ca.crt";
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Watches the namespaces, and creates the objects that a namespace lacks.
-pub async fn run(registry: Arc<Registry>, pki: PkiSlot) {
+pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot) {
     let authority = pki.wait().await.authority.certificate().to_owned();
     // The first pauses are short, because a starting server's cache is soon ready.
     let mut pauses = Backoff::new(Duration::from_millis(10), RETRY_PAUSE);
     loop {
         // The cache ends a watch that falls behind. The next call of `follow` opens new watches.
-        if let Err(error) = follow(&registry, &authority).await {
+        if let Err(error) = follow(&chain, &authority).await {
             tracing::debug!(%error, "the namespaces are read again");
             tokio::time::sleep(pauses.next_wait()).await;
         }
     }
 }
 
-async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
+async fn follow(chain: &WriteChain, authority: &str) -> Result<(), ApiError> {
     let name = |name: &str| format!("metadata.name={name}");
     let watched = [
         (Kind::Namespace, String::new()),
@@ -47,8 +47,8 @@ async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
     for (kind, fields) in watched {
         // A watch from revision 0 first delivers all existing objects. Only the namespaces need that, because the check
         // of a namespace covers the other two kinds.
-        let from = if kind == Kind::Namespace { 0 } else { registry.cache.revision() };
-        watches.push(registry.cache.subscribe(kind, Filter::parse(kind, "", "", &fields)?, from)?);
+        let from = if kind == Kind::Namespace { 0 } else { chain.registry.cache.revision() };
+        watches.push(chain.registry.cache.subscribe(kind, Filter::parse(kind, "", "", &fields)?, from)?);
     }
     let mut incomplete = BTreeSet::new();
     loop {
@@ -63,7 +63,7 @@ async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
             incomplete.insert(namespace.clone());
         }
         for namespace in std::mem::take(&mut incomplete) {
-            if let Err(error) = create_missing_objects(registry, &namespace, authority).await {
+            if let Err(error) = create_missing_objects(chain, &namespace, authority).await {
                 tracing::warn!(namespace, %error, "pods of this namespace may not be able to call the API");
                 incomplete.insert(namespace);
             }
@@ -73,13 +73,13 @@ async fn follow(registry: &Registry, authority: &str) -> Result<(), ApiError> {
 
 /// Creates the objects that a namespace lacks, and corrects a ConfigMap with other data. Does nothing if the namespace
 /// is gone or being deleted.
-async fn create_missing_objects(registry: &Registry, namespace: &str, authority: &str) -> Result<(), ApiError> {
-    let known = registry.cache.get(Kind::Namespace, namespace);
+async fn create_missing_objects(chain: &WriteChain, namespace: &str, authority: &str) -> Result<(), ApiError> {
+    let known = chain.registry.cache.get(Kind::Namespace, namespace);
     if known.is_none_or(|known| known.object.meta().deletion_timestamp.is_some()) {
         return Ok(());
     }
-    registry.ensure_default_account(namespace).await?;
+    chain.ensure_default_account(namespace).await?;
     let meta = ObjectMeta { namespace: namespace.to_owned(), name: AUTHORITY.to_owned(), ..ObjectMeta::default() };
     let data = [(AUTHORITY_KEY.to_owned(), authority.to_owned())].into();
-    registry.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await
+    chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await
 }

@@ -5,13 +5,15 @@ use std::{error::Error, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use minipod_apiserver_cache::{Follower, States, entry::Entry};
+use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_write::{
+    chain::WriteChain,
     extensions::{
         Extensions,
         aggregated::{Backend, EXTRA_HEADERS, GROUP_HEADER, Offer, USER_HEADER},
     },
-    registry::{ANY_WRITE, Changed, Registry},
+    request::{Operation, WriteRequest},
 };
 use minipod_controllers::Conditions;
 use minipod_identity::{authority::Authority, front_proxy};
@@ -32,26 +34,26 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const SETTINGS: (&str, &str) = ("kube-system", "extension-apiserver-authentication");
 
 /// Checks all APIServices again and again. A cluster without any costs nothing.
-pub async fn run(registry: Arc<Registry>, extensions: Arc<Extensions>, pki: PkiSlot) {
-    let (pki, follower) = (pki.wait().await, registry.cache.follow(|kind, _| kind == Kind::APIService));
+pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot) {
+    let (pki, follower) = (pki.wait().await, chain.registry.cache.follow(|kind, _| kind == Kind::APIService));
     loop {
-        let entries = registry.cache.all(Kind::APIService);
+        let entries = chain.registry.cache.all(Kind::APIService);
         let services: Vec<Json> = entries.iter().map(|entry| entry.object.to_json()).collect();
         let backends: Vec<_> = services.iter().map(Backend::read).collect();
-        let mut writes = Vec::new();
+        let mut results = Vec::new();
         if services.iter().any(|json| json["spec"]["service"].is_object()) {
-            writes.push(publish_authorities(&registry, &pki.authority).await);
+            results.push(publish_authorities(&chain, &pki.authority).await);
         }
-        let checks = join_all(backends.iter().map(|backend| check(&extensions, backend.as_ref()))).await;
+        let checks = join_all(backends.iter().map(|backend| check(&chain.extensions, backend.as_ref()))).await;
         let conditions: Vec<_> = checks.iter().map(condition).collect();
         let mut is_well = checks.iter().flatten().all(Result::is_ok);
         let offers = backends.into_iter().zip(checks).filter_map(|(it, check)| Some((it?.api_version, check?.ok()?)));
         // A client that has waited for the condition must find the resources, so the offers come first.
-        extensions.set_offers(offers.collect());
+        chain.extensions.set_offers(offers.collect());
         for (service, condition) in entries.iter().zip(services).zip(conditions) {
-            writes.push(write_condition(&registry, service, condition).await);
+            results.push(write_condition(&chain, service, condition).await);
         }
-        for error in writes.into_iter().filter_map(Result::err) {
+        for error in results.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, "a write for APIServices has failed");
             is_well = false;
         }
@@ -90,26 +92,26 @@ fn condition(check: &Check) -> (&'static str, &'static str, String) {
 type Written = Result<(), Box<dyn Error + Send + Sync>>;
 
 async fn write_condition(
-    registry: &Registry,
+    chain: &WriteChain,
     (entry, mut json): (&Arc<Entry>, Json),
     (status, reason, message): (&str, &str, String),
 ) -> Written {
-    let mut conditions = Conditions::of(&json["status"], registry.now(), None);
+    let mut conditions = Conditions::of(&json["status"], chain.registry.now(), None);
     conditions.set("Available", status, reason, &message);
     let status = json!({"conditions": conditions.into_json()});
     if json["status"] != status {
         json["status"] = status;
         let mut new = entry.object.clone();
         new.as_document_mut().into_iter().zip([json]).for_each(|(document, json)| document.set_content(json));
-        registry
-            .rewrite((Kind::APIService, &entry.key, Changed::Status), (false, ANY_WRITE), |_| Ok(new.clone()))
-            .await?;
+        let request =
+            WriteRequest::by_server(Operation::Update, Kind::APIService).with_subresource(Subresource::Status);
+        chain.update(&request, &entry.key, &|_| Ok(new.clone())).await?;
     }
     Ok(())
 }
 
 /// Writes the ConfigMap [`SETTINGS`], and the Role for reading it, which charts bind to their service accounts.
-async fn publish_authorities(registry: &Registry, cluster: &Authority) -> Written {
+async fn publish_authorities(chain: &WriteChain, cluster: &Authority) -> Written {
     let (namespace, name) = SETTINGS;
     let list = |text: &str| json!([text]).to_string();
     let data = [
@@ -122,12 +124,12 @@ async fn publish_authorities(registry: &Registry, cluster: &Authority) -> Writte
     ];
     let meta = ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
     let data = data.map(|(key, value)| (key.to_owned(), value)).into();
-    registry.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await?;
+    chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await?;
     let rule = json!({"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": ["get", "list", "watch"]});
     let metadata = json!({"namespace": namespace, "name": format!("{name}-reader")});
     let role = Object::from(Document::from_json(json!({"kind": "Role", "metadata": metadata, "rules": [rule]}))?);
-    if registry.cache.get(Kind::Role, &role.key()).is_none() {
-        registry.create_if_missing(role).await?;
+    if chain.registry.cache.get(Kind::Role, &role.key()).is_none() {
+        chain.create_if_missing(role).await?;
     }
     Ok(())
 }

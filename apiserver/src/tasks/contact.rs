@@ -79,6 +79,11 @@ async fn publish_summaries(registry: &Registry, sessions: &Sessions, grace: Dura
     }
 }
 
+/// The time between two checks of all nodes. `grace` is how long a node may be silent.
+pub(super) fn check_interval(grace: Duration) -> Duration {
+    (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1))
+}
+
 /// Checks the nodes for silence.
 struct Watcher<'a> {
     registry: &'a Registry,
@@ -89,10 +94,10 @@ struct Watcher<'a> {
 }
 
 impl Watcher<'_> {
-    /// Marks silent nodes, and removes pods from lost, tainted and deleted nodes, until the shutdown.
+    /// Marks silent nodes, and removes pods from lost and deleted nodes, until the shutdown.
     async fn watch_nodes(&self, shutdown: &Shutdown) {
         let Watcher { registry, sessions, grace, .. } = *self;
-        let every = (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1));
+        let every = check_interval(grace);
         let mut tick = tokio::time::interval(every);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut remover = Remover::new(registry, sessions, self.recorder, grace);

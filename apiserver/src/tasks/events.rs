@@ -10,12 +10,14 @@ use futures_util::{StreamExt, stream};
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
+    chain::WriteChain,
     events::{PendingEvent, Queue},
-    registry::{Registry, Verdict},
+    registry::Verdict,
+    request::{Operation, WriteRequest},
 };
 use minipod_proto::{
     Kind,
-    v1::{CreateRequest, Event, EventSource, Object, ObjectReference, object},
+    v1::{Event, EventSource, Object, ObjectReference, object},
 };
 
 /// Maximum number of events that are written in a burst. After a burst, at most [`PER_SECOND`] events are written each
@@ -37,7 +39,7 @@ const SWEPT_AT_ONCE: usize = 128;
 const MESSAGE_LIMIT: usize = 1_024;
 
 /// Writes the events of a queue.
-pub async fn run(registry: Arc<Registry>, mut queue: Queue) {
+pub async fn run(chain: Arc<WriteChain>, mut queue: Queue) {
     let mut last_event = Instant::now();
     let mut tokens = TokenBucket { level: BURST, at: last_event };
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
@@ -52,12 +54,12 @@ pub async fn run(registry: Arc<Registry>, mut queue: Queue) {
                 last_event = Instant::now();
                 if !tokens.take(last_event) {
                     queue.dropped.increment();
-                } else if let Err(error) = store(&registry, &pending).await {
+                } else if let Err(error) = store(&chain, &pending).await {
                     tracing::debug!(%error, "an event is lost");
                 }
             }
             _ = sweep.tick() => {
-                if let Err(error) = sweep_old(&registry).await {
+                if let Err(error) = sweep_old(&chain).await {
                     tracing::debug!(%error, "old events stay for now");
                 }
             }
@@ -83,11 +85,12 @@ impl TokenBucket {
     }
 }
 
-async fn store(registry: &Registry, pending: &PendingEvent) -> Result<(), ApiError> {
+async fn store(chain: &WriteChain, pending: &PendingEvent) -> Result<(), ApiError> {
     let report = &pending.report;
-    let now = registry.now();
+    let now = chain.registry.now();
     let name = name_of(pending);
-    let counted = registry
+    let counted = chain
+        .registry
         .modify(Kind::Event, &format!("{}/{name}", report.namespace), |old| {
             let mut object = old.clone();
             if let Some(object::Kind::Event(event)) = &mut object.kind {
@@ -125,7 +128,7 @@ async fn store(registry: &Registry, pending: &PendingEvent) -> Result<(), ApiErr
     let meta = event.metadata.get_or_insert_default();
     meta.namespace.clone_from(&report.namespace);
     meta.name = name;
-    registry.create(CreateRequest { object: Some(Object::from(event)), dry_run: false }).await.map(drop)
+    chain.create_if_missing(event.into()).await
 }
 
 /// The name of the Event object. Equal events get the same name, so that they are counted in one object.
@@ -143,14 +146,14 @@ fn name_of(pending: &PendingEvent) -> String {
 }
 
 /// Deletes old events. No new events are written meanwhile, so the deletions run concurrently to finish quickly.
-async fn sweep_old(registry: &Registry) -> Result<(), ApiError> {
+async fn sweep_old(chain: &WriteChain) -> Result<(), ApiError> {
     let limit = i64::try_from(EVENT_TTL.as_millis()).unwrap_or(i64::MAX);
-    let oldest = registry.now().unix_ms().saturating_sub(limit);
-    let (mut old, _) = registry.cache.list(Kind::Event, &Filter::everything(Kind::Event)?);
+    let oldest = chain.registry.now().unix_ms().saturating_sub(limit);
+    let (mut old, _) = chain.registry.cache.list(Kind::Event, &Filter::everything(Kind::Event)?);
     old.retain(|entry| seen_at(&entry.object.peek()) < oldest);
-    let gone = stream::iter(old).map(|entry| registry.delete_seen(Kind::Event, entry)).buffer_unordered(SWEPT_AT_ONCE);
-    let errors: Vec<ApiError> = gone.filter_map(std::future::ready).collect().await;
-    errors.into_iter().next().map_or(Ok(()), Err)
+    let delete = |entry| chain.delete_entry(WriteRequest::by_server(Operation::Delete, Kind::Event), entry);
+    let results: Vec<_> = stream::iter(old).map(delete).buffer_unordered(SWEPT_AT_ONCE).collect().await;
+    results.into_iter().collect()
 }
 
 /// When the event last happened, in milliseconds since the epoch.

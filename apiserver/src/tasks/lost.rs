@@ -1,4 +1,4 @@
-//! Removes pods from nodes that are lost, tainted or deleted. [`minipod_proto::node_loss`] decides about each pod.
+//! Removes pods from nodes that are lost or deleted. [`minipod_proto::node_loss`] decides about each pod.
 //!
 //! To *move* a pod is to replace it with a new one that has no node yet. A node runs movable pods only while it has a
 //! *lease*, which `minipod_apiserver_nodes` renews. A node is *lost* when its agent is silent and its lease has expired. A pod
@@ -22,7 +22,7 @@ use minipod_controllers::View as _;
 use minipod_proto::{
     Kind, Resource,
     node_loss::{self, MOVE_AFTER_GRACE},
-    v1::{Node, Pod},
+    v1::Pod,
 };
 
 /// Moves or deletes the pods that must leave their nodes.
@@ -46,8 +46,7 @@ impl<'a> Remover<'a> {
     /// Moves or deletes all pods that must leave existing nodes now. The next call retries after a failure.
     pub(super) async fn check(&mut self) {
         let nodes = self.registry.cache.troubled_nodes();
-        let outcomes = [self.empty_lost(&nodes).await, self.empty_tainted(&nodes).await];
-        for error in outcomes.into_iter().filter_map(Result::err) {
+        if let Err(error) = self.empty_lost(&nodes).await {
             tracing::warn!(%error, "a pod cannot be taken from its node yet");
         }
     }
@@ -144,24 +143,6 @@ impl<'a> Remover<'a> {
                 self.recorder.of_pod(old, ("Normal", "Removed", message));
             }
             Verdict::Put(_) | Verdict::Keep => {}
-        }
-        Ok(())
-    }
-
-    /// Deletes the pods that do not tolerate a `NoExecute` taint that an operator has put on their node.
-    async fn empty_tainted(&self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
-        let evicts = |node: &&Node| node_loss::evicting_taints(node).next().is_some();
-        for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node().filter(evicts)?))) {
-            let now_ms = self.registry.now().unix_ms();
-            for pod in self.registry.cache.pods_of(&entry.key) {
-                let eviction = pod.object.as_pod().and_then(|pod| node_loss::eviction(pod, node));
-                let Some((taint, _)) = eviction.filter(|(_, at)| at.unix_ms() <= now_ms) else { continue };
-                let message = format!("the taint {}:NoExecute of node {} ends the pod", taint.key, node.name());
-                let same_taints = Guard::new(keys::object(Kind::Node, &entry.key), entry.revision);
-                if !matches!(self.registry.end_tainted(&pod, &message, same_taints).await?, Verdict::Keep) {
-                    self.recorder.of_pod(pod.object.meta(), ("Normal", "TaintManagerEviction", message));
-                }
-            }
         }
         Ok(())
     }

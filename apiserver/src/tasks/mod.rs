@@ -7,7 +7,8 @@
 //! | [`claims`] | removes deleted volume claims and their data |
 //! | [`claim_directories`] | marks volume claims as `Lost` while their node is gone or lacks their directory |
 //! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |
-//! | [`lost`] | moves or ends the pods of lost, tainted and deleted nodes |
+//! | [`lost`] | moves or ends the pods of lost and deleted nodes |
+//! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
 //! | [`routes`] | keeps the table of routes between the nodes |
 //! | [`network`] | keeps the table of Services for the nodes |
 //! | [`policies`] | keeps the table of NetworkPolicies for the nodes |
@@ -49,6 +50,7 @@ pub mod routes;
 pub mod settings;
 pub mod snapshots;
 pub mod space;
+pub mod taints;
 
 use minipod_component_base::shutdown::Shutdown;
 

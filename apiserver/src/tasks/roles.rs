@@ -1,20 +1,17 @@
-//! Tells [`Access`], which authorizes requests, of each change of the RBAC roles. Writes the default roles, and the
+//! Tells `Access`, which authorizes requests, of each change of the RBAC roles. Writes the default roles, and the
 //! rules of aggregated roles (ClusterRoles that collect the rules of other roles).
 
 use std::sync::Arc;
 
 use futures_util::future::{join_all, select_all};
-use minipod_apiserver_auth::{
-    Access,
-    roles::{KINDS, Roles, cluster_objects},
-};
+use minipod_apiserver_auth::roles::{KINDS, Roles, cluster_objects};
 use minipod_apiserver_cache::{Cache, Filter};
 use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
-use minipod_apiserver_write::registry::{ANY_WRITE, Registry};
+use minipod_apiserver_write::chain::WriteChain;
 use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, defaults, external_ips_for_all, reconcile};
 use minipod_proto::{
     Kind,
-    v1::{CreateRequest, Document, Object, UpdateRequest},
+    v1::{Document, Object},
 };
 use serde::Serialize;
 
@@ -22,21 +19,22 @@ use super::retry::retry;
 
 /// Watches the roles in one loop, and writes roles in a concurrent one. So authorization works even while the store
 /// refuses writes.
-pub async fn run(registry: Arc<Registry>, access: Arc<Access>) {
-    registry.cache.passed(0).await;
+pub async fn run(chain: Arc<WriteChain>) {
+    let access = &chain.access;
+    chain.registry.cache.passed(0).await;
     let following = async {
         // The cache ends a watch that falls behind. The next call of `follow` opens new watches.
-        while let Err(error) = follow(&registry.cache, &access.roles).await {
+        while let Err(error) = follow(&chain.registry.cache, &access.roles).await {
             tracing::debug!(%error, "the roles are read again");
         }
     };
     let writing = async {
         let mut changes = access.roles.changes();
-        retry("the default roles wait for the store", || keep_external_ips(&registry)).await;
-        retry("the default roles are not written yet", || write_defaults(&registry)).await;
+        retry("the default roles wait for the store", || keep_external_ips(&chain)).await;
+        retry("the default roles are not written yet", || write_defaults(&chain)).await;
         access.roles.defaults_are_stored();
         while changes.changed().await.is_ok() {
-            retry("the aggregated roles are not written yet", || write_aggregated(&registry)).await;
+            retry("the aggregated roles are not written yet", || write_aggregated(&chain)).await;
         }
     };
     tokio::join!(following, writing);
@@ -55,58 +53,52 @@ async fn follow(cache: &Arc<Cache>, roles: &Roles) -> Result<(), ApiError> {
 
 /// Version 0.1.1 needed no right for `externalIPs`, so the users of an upgraded cluster get that right, once. A server
 /// writes the key before the default roles. So a cluster that has roles without the key is an upgraded one.
-async fn keep_external_ips(registry: &Registry) -> Result<(), ApiError> {
+async fn keep_external_ips(chain: &WriteChain) -> Result<(), ApiError> {
     // The cache's first list may be of an old revision.
-    registry.catch_up().await?;
-    let has_roles = registry.cache.get(Kind::ClusterRole, "system:aggregate-to-edit").is_some();
+    chain.registry.catch_up().await?;
+    let has_roles = chain.registry.cache.get(Kind::ClusterRole, "system:aggregate-to-edit").is_some();
     let key = keys::external_ips_decided();
-    if registry.storage.get(key.clone()).await?.0.is_some() {
+    if chain.registry.storage.get(key.clone()).await?.0.is_some() {
         return Ok(());
     }
     if has_roles {
         for binding in to_objects(&ClusterObjects { roles: Vec::new(), bindings: vec![external_ips_for_all()] }) {
-            registry.create_if_missing(binding).await?;
+            chain.create_if_missing(binding).await?;
         }
     }
-    registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![Write::Put(key, b"decided".to_vec())]).await?;
+    chain.registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![Write::Put(key, b"decided".to_vec())]).await?;
     Ok(())
 }
 
 /// Creates the missing default roles and bindings, extends the existing ones, and waits until the cache has them.
-async fn write_defaults(registry: &Registry) -> Result<(), ApiError> {
-    let changes = reconcile(&cluster_objects(&registry.cache), &defaults());
+async fn write_defaults(chain: &WriteChain) -> Result<(), ApiError> {
+    let changes = reconcile(&cluster_objects(&chain.registry.cache), &defaults());
     // The registry joins writes of the same moment into one transaction.
-    let create = |object| registry.create_stored(CreateRequest { object: Some(object), dry_run: false });
-    for created in join_all(to_objects(&changes.create).into_iter().map(create)).await {
-        match created {
-            // Another API server may have started at the same time.
-            Ok(_) | Err(ApiError::Exists { .. }) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    update(registry, &changes.update).await?;
+    let create = |object| chain.create_if_missing(object);
+    join_all(to_objects(&changes.create).into_iter().map(create)).await.into_iter().collect::<Result<(), _>>()?;
+    update(chain, &changes.update).await?;
     for notice in changes.notices {
         tracing::warn!("{notice}");
     }
-    registry.cache.reach(registry.storage.revision().await?).await
+    chain.registry.cache.reach(chain.registry.storage.revision().await?).await
 }
 
 /// Writes the collected rules into each aggregated role, so that users can read them. Authorization does not depend on
 /// this write.
-async fn write_aggregated(registry: &Registry) -> Result<(), ApiError> {
-    let roles = cluster_objects(&registry.cache).roles;
+async fn write_aggregated(chain: &WriteChain) -> Result<(), ApiError> {
+    let roles = cluster_objects(&chain.registry.cache).roles;
     let mut collected = aggregate(&roles);
     let outdated = roles.into_iter().filter_map(|role| {
         let rules = collected.remove(&role.metadata.name).filter(|rules| *rules != role.rules)?;
         Some(ClusterRole { rules, ..role })
     });
     let outdated = ClusterObjects { roles: outdated.collect(), bindings: Vec::new() };
-    update(registry, &outdated).await
+    update(chain, &outdated).await
 }
 
-async fn update(registry: &Registry, objects: &ClusterObjects) -> Result<(), ApiError> {
-    let update = |object| registry.update(UpdateRequest { object: Some(object), dry_run: false }, ANY_WRITE);
-    join_all(to_objects(objects).into_iter().map(update)).await.into_iter().try_for_each(|updated| updated.map(drop))
+async fn update(chain: &WriteChain, objects: &ClusterObjects) -> Result<(), ApiError> {
+    let update = |object| chain.replace_own(object);
+    join_all(to_objects(objects).into_iter().map(update)).await.into_iter().collect()
 }
 
 fn to_objects(objects: &ClusterObjects) -> Vec<Object> {

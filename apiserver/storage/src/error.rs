@@ -37,6 +37,12 @@ pub enum ApiError {
         /// The name of the namespace.
         namespace: String,
     },
+    /// The cluster needs this namespace, so nobody can delete it.
+    #[error("namespace {namespace} cannot be deleted")]
+    NamespaceProtected {
+        /// The name of the namespace.
+        namespace: String,
+    },
     /// The caller may not do this. For example, the pod violates the policy of its namespace, or a role would grant
     /// rights that the caller lacks.
     #[error("{0}")]
@@ -73,7 +79,7 @@ pub enum ApiError {
     /// Something newer has replaced the writer, such as a later session of the same node.
     #[error("{0}")]
     Overtaken(String),
-    /// The error of another API server, to which the request was relayed.
+    /// An error that has its gRPC status already, such as that of another API server.
     #[error("{}", .0.message())]
     Relayed(Box<Status>),
     /// The revision is too old to be watched or read.
@@ -138,9 +144,10 @@ impl ApiError {
             ApiError::Forbidden(_) | ApiError::Refused { code: 401 | 403, .. } => Code::PermissionDenied,
             // Not UNAVAILABLE, because a client would then retry the request at other servers.
             ApiError::Refused { .. } | ApiError::Conflicts(_) => Code::FailedPrecondition,
-            ApiError::Precondition(_) | ApiError::NamespaceTerminating { .. } | ApiError::NoRoom { .. } => {
-                Code::FailedPrecondition
-            }
+            ApiError::Precondition(_)
+            | ApiError::NamespaceTerminating { .. }
+            | ApiError::NamespaceProtected { .. }
+            | ApiError::NoRoom { .. } => Code::FailedPrecondition,
             ApiError::Stale { .. } | ApiError::Stalled(_) | ApiError::Overtaken(_) => Code::Aborted,
             ApiError::Relayed(status) => status.code(),
             ApiError::Expired(_) | ApiError::Store(StoreError::Compacted { .. }) => Code::OutOfRange,

@@ -8,8 +8,8 @@ use serde_json::{Value as Json, json};
 use tonic::{body::Body, codegen::http};
 use tower::ServiceExt;
 
-use super::{binding, object};
-use crate::identity::Secure;
+use super::{binding, object, yaml};
+use crate::{identity::Secure, support::eventually};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const JSON: &str = "application/json";
@@ -47,6 +47,27 @@ impl User<'_> {
         let answer = self.send(request, media_type, body).await;
         let (code, body) = (answer.status().as_u16(), answer.into_body().collect().await.expect("a body").to_bytes());
         (code, serde_json::Deserializer::from_slice(&body).into_iter().map(|line| line.expect("JSON")).collect())
+    }
+
+    /// Sends a body of YAML, checks the code of the answer, and returns the answer. The method `APPLY` is a server-side
+    /// apply.
+    pub async fn expect(&self, request: &str, body: &str, code: u16) -> Json {
+        let body = yaml(body).to_string();
+        let (found, mut lines) = match request.strip_prefix("APPLY") {
+            Some(path) => self.lines(&format!("PATCH{path}"), "application/apply-patch+yaml", body).await,
+            None => self.lines(request, JSON, body).await,
+        };
+        assert_eq!(found, code, "{request}: {lines:?}");
+        lines.pop().unwrap_or_default()
+    }
+
+    /// Waits until the answer to a GET contains a text.
+    pub async fn until_shown(&self, path: &str, text: &str) {
+        eventually(&format!("{path} shows {text}"), || async {
+            let answer = self.ask(&format!("GET {path}"), json!({})).await.1.to_string();
+            if answer.contains(text) { Ok(()) } else { Err(answer) }
+        })
+        .await;
     }
 
     pub async fn ask(&self, request: &str, body: Json) -> (u16, Json) {

@@ -1,5 +1,6 @@
 //! Tests of rights, of the audit log and of tokens. They use [`Secure`] from `identity.rs`, an API server with TLS.
 
+mod admission;
 mod audit;
 mod daemons;
 mod deletions;
@@ -10,7 +11,9 @@ mod reviews;
 mod roles;
 mod services;
 mod table;
+mod transports;
 mod updates;
+mod webhooks;
 
 use minipod_client::{Client, ClientError, Options};
 use minipod_identity::{
@@ -67,6 +70,10 @@ fn object(kind: &str, metadata: &str, fields: &str) -> Object {
     let version = minipod_proto::Kind::from_name(kind).expect("a kind").api_version();
     let text = format!("{{apiVersion: {version}, kind: {kind}, metadata: {{{metadata}}}, {fields}}}");
     manifest::parse(&text).unwrap_or_else(|problems| panic!("{text}: {problems}")).remove(0)
+}
+
+fn yaml(text: &str) -> serde_json::Value {
+    manifest::parse_value(text).unwrap_or_else(|problems| panic!("{text}: {problems}"))
 }
 
 /// A RoleBinding that gives `user` the ClusterRole `role`, or a ClusterRoleBinding if `namespace` is empty. The binding

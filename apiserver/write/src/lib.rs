@@ -2,8 +2,10 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`chain`] | leads the writes of clients and controllers past webhooks, policies and quotas |
-//! | [`registry`] | sets defaults, validates, and writes an object if it has not changed meanwhile |
+//! | [`request`], [`resource`] | describe a write |
+//! | [`chain`] | leads every write through the same steps |
+//! | [`admission`] | the built-in steps that look at other objects, such as quotas |
+//! | [`registry`] | stores an object if it has not changed meanwhile |
 //! | [`binding`] | gives pods their nodes, in one transaction with the nodes' ledgers |
 //! | [`extensions`] | custom kinds, APIServices, webhooks and admission policies |
 //! | [`pod_security`] | the rules of the Pod Security Standards |
@@ -11,12 +13,15 @@
 //! | [`events`] | queues the events that the server records |
 #![forbid(unsafe_code)]
 
+mod admission;
 pub mod binding;
 pub mod chain;
 pub mod events;
 pub mod extensions;
 pub mod pod_security;
 pub mod registry;
+pub mod request;
+pub mod resource;
 pub mod settings;
 #[cfg(test)]
 #[path = "../../tests/support/test_rng.rs"]

@@ -1,5 +1,7 @@
 //! The caller of a request. Names and groups are those of Kubernetes.
 
+use std::collections::BTreeMap;
+
 /// A caller.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct User {
@@ -7,6 +9,10 @@ pub struct User {
     pub name: String,
     /// The groups of the user, for example [`MASTERS`].
     pub groups: Vec<String>,
+    /// The uid of a service account; empty for other users.
+    pub uid: String,
+    /// More facts for webhooks and policies, such as the pod of a token. Roles do not look at them.
+    pub extra: BTreeMap<String, Vec<String>>,
 }
 
 /// This group may do everything.
@@ -38,13 +44,13 @@ impl User {
         if !groups.iter().any(|group| group == AUTHENTICATED) {
             groups.push(AUTHENTICATED.to_owned());
         }
-        User { name: name.into(), groups }
+        User { name: name.into(), groups, ..User::default() }
     }
 
     /// A caller without a login.
     #[must_use]
     pub fn anonymous() -> User {
-        User { name: ANONYMOUS.to_owned(), groups: vec![UNAUTHENTICATED.to_owned()] }
+        User { name: ANONYMOUS.to_owned(), groups: vec![UNAUTHENTICATED.to_owned()], ..User::default() }
     }
 
     /// The agent of a node.

@@ -12,6 +12,7 @@
 //! - [`review`] chooses the version in which a webhook is asked.
 //! - [`quota`] says which scopes of a ResourceQuota have an effect.
 //! - [`admission_policy`] says whether a stored ValidatingAdmissionPolicy has an effect.
+//! - [`namespace`] says whether a stored namespace's finalizers have an effect.
 //! - [`strategic`] applies strategic merge patches. [`three_way`] makes the patch of `kubectl apply`.
 //! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
 //! - [`openapi`] describes objects for `kubectl explain`.
@@ -22,6 +23,7 @@ pub mod check;
 pub mod defaults;
 mod immutable;
 pub mod meaning;
+pub mod namespace;
 mod network;
 pub mod openapi;
 pub mod owners;

@@ -5,6 +5,7 @@ use minipod_proto::Kind;
 /// The kinds that the rules read beside pods and nodes, each with the invariants that need it.
 pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::Service, &[Invariant::Network]),
+    (Kind::Namespace, &[]),
     (Kind::ResourceQuota, &[]),
     (Kind::ValidatingAdmissionPolicy, &[]),
     (Kind::ValidatingAdmissionPolicyBinding, &[]),

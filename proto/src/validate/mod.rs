@@ -22,7 +22,7 @@ use self::walk::Walk;
 pub use self::{
     meta::MAX_ANNOTATION_BYTES,
     ratchet::ratchet,
-    resize::resize,
+    resize::{resize, resize_request, update_resize},
     update::{carry_over, update, update_ephemeral},
     warnings::warnings,
 };

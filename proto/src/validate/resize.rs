@@ -13,10 +13,37 @@ use crate::{
 
 /// The problems of a resize. `new` is the pod `old` after the changes in `request` were applied.
 pub fn resize(old: &Pod, new: &Pod, request: &ResizeRequest) -> Vec<Problem> {
-    let mut request_walk = Walk::default();
-    check_request(&mut request_walk, old, request);
-    let mut problems = request_walk.problems;
-    problems.extend(checked_update(&Object::from(old.clone()), &Object::from(new.clone())).problems);
+    let mut problems = resize_request(old, request);
+    problems.extend(changed_resources(old, new));
+    problems
+}
+
+/// The problems of a request for a resize, before its changes are applied to `pod`.
+pub fn resize_request(pod: &Pod, request: &ResizeRequest) -> Vec<Problem> {
+    let mut walk = Walk::default();
+    check_request(&mut walk, pod, request);
+    walk.problems
+}
+
+/// The problems of a write to the subresource `resize`. Only the CPU and memory of containers can change.
+pub fn update_resize(old: &Pod, new: &Pod) -> Vec<Problem> {
+    let fixed_part = |pod: &Pod| {
+        let mut spec = pod.spec().clone();
+        for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
+            let resources = container.resources.get_or_insert_default();
+            resources.limits.retain(|name, _| !is_resizable(name));
+            resources.requests.retain(|name, _| !is_resizable(name));
+        }
+        spec
+    };
+    if fixed_part(old) != fixed_part(new) {
+        return vec![Problem::new("spec", "a resize changes only the resources of containers: cpu and memory")];
+    }
+    changed_resources(old, new)
+}
+
+fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
+    let mut problems = checked_update(&Object::from(old.clone()), &Object::from(new.clone())).problems;
     let mut walk = Walk::default();
     check_pod_state(&mut walk, old);
     let (old_spec, new_spec) = (old.spec(), new.spec());

@@ -186,6 +186,7 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
         user.run(&["get", "clusterrolebinding", "minipod:external-ips"]);
         planted::apply(POD_WITH_AFFINITY, |apply| user.try_once(apply))
             .expect("the stored quota and policy have no effect");
+        user.run(&["delete", "namespace", "finalized"]);
 
         // A pod that the new programs create finds the data of the old one.
         for pod in PODS_WITH_DATA {

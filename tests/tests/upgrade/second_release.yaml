@@ -110,3 +110,9 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata: {name: no-pods}
 spec: {policyName: no-pods, validationActions: [Deny]}
+---
+# Version 0.1.1 deletes a namespace without regard to these finalizers.
+apiVersion: v1
+kind: Namespace
+metadata: {name: finalized}
+spec: {finalizers: [example.com/gone]}

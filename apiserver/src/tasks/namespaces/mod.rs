@@ -6,56 +6,81 @@
 
 mod remains;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use minipod_apiserver_cache::{Cache, Filter, entry::Entry};
+use minipod_apiserver_kinds::needs_cleanup;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::registry::{Registry, Verdict, delete::waits_for_node, namespace::ensure_default};
+use minipod_apiserver_write::{
+    chain::WriteChain,
+    registry::Verdict,
+    request::{Operation, WriteRequest},
+};
 use minipod_component_base::backoff::Backoff;
 use minipod_controllers::JOB_TRACKING;
-use minipod_proto::{Kind, v1::Object};
+use minipod_kube_schema::namespace::waits_for_finalizers;
+use minipod_proto::{Kind, defaults, v1::Object};
 use remains::Remains;
+use tokio::task::JoinSet;
 
 /// Pause between two checks of a deleted namespace. Its pods disappear when their nodes have ended them.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// Longest pause after a failure, such as a webhook that refuses a deletion.
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum number of objects that are deleted at the same time: about as many as fit into one transaction of the store.
 const CONCURRENT_DELETIONS: usize = 128;
 
 /// Creates `default` if it does not exist, and then empties deleted namespaces and CustomResourceDefinitions.
-pub async fn run(registry: Arc<Registry>) {
+pub async fn run(chain: Arc<WriteChain>) {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-    while let Err(error) = ensure_default(&registry).await {
+    while let Err(error) = chain.ensure_well_known_namespace(defaults::NAMESPACE).await {
         tracing::debug!(%error, "namespace default is not there yet");
         tokio::time::sleep(backoff.next_wait()).await;
     }
-    tokio::join!(follow(&registry, Kind::Namespace), follow(&registry, Kind::CustomResourceDefinition));
+    tokio::join!(follow(&chain, Kind::Namespace), follow(&chain, Kind::CustomResourceDefinition));
 }
 
-/// Empties and removes the objects of `kind` (namespaces or definitions) that are marked for deletion.
-async fn follow(registry: &Registry, kind: Kind) {
+/// Empties and removes the objects of `kind` (namespaces or definitions) that are marked for deletion. Each has a task
+/// of its own, so that a slow webhook for one of them does not delay the others.
+async fn follow(chain: &Arc<WriteChain>, kind: Kind) {
     let Ok(filter) = Filter::everything(kind) else { return };
+    let mut tasks = JoinSet::new();
+    let mut busy_names = HashSet::new();
     loop {
         // With a watch, this task does not poll while nothing is being deleted.
-        let Ok(mut changes) = registry.cache.subscribe(kind, filter.clone(), 0) else { continue };
+        let Ok(mut changes) = chain.registry.cache.subscribe(kind, filter.clone(), 0) else { continue };
         loop {
-            let mut terminating = registry.cache.all(kind);
-            terminating.retain(|entry| entry.object.meta().deletion_timestamp.is_some());
-            for entry in &terminating {
-                if let Err(error) = empty(registry, kind, entry).await {
-                    tracing::warn!(%kind, name = entry.key, %error, "an object that is deleted cannot be emptied yet");
+            for entry in chain.registry.cache.all(kind) {
+                if entry.outline.is_terminating && busy_names.insert(entry.key.clone()) {
+                    tasks.spawn(empty_until_gone(Arc::clone(chain), kind, entry.key.clone()));
                 }
             }
-            if terminating.is_empty() {
-                // If the watch is cut, the outer loop opens a new one.
-                if changes.next().await.is_err() {
-                    break;
+            // Both arms are cancel safe. If the watch is cut, the outer loop opens a new one.
+            tokio::select! {
+                change = changes.next() => if change.is_err() { break },
+                Some(Ok(name)) = tasks.join_next() => {
+                    busy_names.remove(&name);
                 }
-            } else {
-                tokio::time::sleep(CHECK_PAUSE).await;
             }
         }
     }
+}
+
+/// Returns the name when no marked object has it any more.
+async fn empty_until_gone(chain: Arc<WriteChain>, kind: Kind, name: String) -> String {
+    let mut backoff = Backoff::new(CHECK_PAUSE, MAX_RETRY_PAUSE);
+    while let Some(marked) = chain.registry.cache.get(kind, &name).filter(|entry| entry.outline.is_terminating) {
+        let pause = match empty(&chain, kind, &marked).await {
+            Ok(()) => CHECK_PAUSE,
+            Err(error) => {
+                tracing::warn!(%kind, name, %error, "an object that is deleted cannot be emptied yet");
+                backoff.next_wait()
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+    name
 }
 
 /// The objects in the namespace `name`, or the custom resources of the definition `name`.
@@ -72,7 +97,7 @@ fn contents(cache: &Cache, kind: Kind, name: &str) -> Result<Vec<Arc<Entry>>, Ap
 /// kept only for its Job, because the Job may keep the pod until its own deletion.
 fn goes_first(pod: &Object) -> bool {
     let meta = pod.meta();
-    meta.deletion_timestamp.is_none() || waits_for_node(pod) || meta.finalizers != [JOB_TRACKING]
+    meta.deletion_timestamp.is_none() || needs_cleanup(pod) || meta.finalizers != [JOB_TRACKING]
 }
 
 /// The objects that are deleted now: the pods, or all objects when no pod has to go first.
@@ -87,44 +112,49 @@ fn next_to_go(mut left: Vec<Arc<Entry>>) -> Vec<Arc<Entry>> {
 
 /// Deletes the objects whose turn has come, and returns an error if there is one. If one object cannot be deleted, the
 /// deletion of the others continues.
-async fn delete_contents(registry: &Registry, kind: Kind, name: &str) -> Result<(), ApiError> {
+async fn delete_contents(chain: &WriteChain, kind: Kind, name: &str) -> Result<(), ApiError> {
     loop {
-        let next = next_to_go(contents(&registry.cache, kind, name)?);
+        let next = next_to_go(contents(&chain.registry.cache, kind, name)?);
         if next.is_empty() {
             return Ok(());
         }
-        let deletions = stream::iter(next).map(|entry| registry.delete_seen(entry.object.stored_kind(), entry));
-        let errors: Vec<ApiError> =
-            deletions.buffer_unordered(CONCURRENT_DELETIONS).filter_map(std::future::ready).collect().await;
+        let delete = |entry: Arc<Entry>| {
+            let resource = chain.extensions.resource_of(entry.object.stored_kind(), &entry.key);
+            chain.delete_entry(WriteRequest::by_controller(Operation::Delete, resource), entry)
+        };
+        let results: Vec<_> = stream::iter(next).map(delete).buffer_unordered(CONCURRENT_DELETIONS).collect().await;
         // The same errors must give the same status, in whichever order they come.
-        if let Some(error) = errors.into_iter().min_by_key(ToString::to_string) {
+        if let Some(error) = results.into_iter().filter_map(Result::err).min_by_key(ToString::to_string) {
             return Err(error);
         }
-        registry.catch_up().await?;
+        chain.registry.catch_up().await?;
     }
 }
 
-async fn empty(registry: &Registry, kind: Kind, marked: &Entry) -> Result<(), ApiError> {
+async fn empty(chain: &WriteChain, kind: Kind, marked: &Entry) -> Result<(), ApiError> {
     // The creation of an object fails if its namespace has changed meanwhile, so no object appears after the namespace
     // is marked for deletion. A cache that shows the mark therefore shows all objects of the namespace.
-    registry.cache.reach(marked.revision).await?;
-    let deleted = delete_contents(registry, kind, &marked.key).await;
-    registry.catch_up().await?;
-    let mut left = contents(&registry.cache, kind, &marked.key)?;
+    chain.registry.cache.reach(marked.revision).await?;
+    let deleted = delete_contents(chain, kind, &marked.key).await;
+    chain.registry.catch_up().await?;
+    let mut left = contents(&chain.registry.cache, kind, &marked.key)?;
     // Without the controllers, no garbage collector of minipod would remove the dependents.
-    if left.is_empty() && kind == Kind::CustomResourceDefinition && registry.settings.known().await?.has_controllers {
-        let Some(dependents) = registry.cache.dependents_of_definition(&marked.key) else { return Ok(()) };
+    if left.is_empty()
+        && kind == Kind::CustomResourceDefinition
+        && chain.registry.settings.known().await?.has_controllers
+    {
+        let Some(dependents) = chain.registry.cache.dependents_of_definition(&marked.key) else { return Ok(()) };
         left = dependents;
     }
-    let is_in_use = !left.is_empty() || (kind == Kind::Namespace && registry.cache.namespace_in_use(&marked.key));
+    let is_in_use = !left.is_empty() || (kind == Kind::Namespace && chain.registry.cache.namespace_in_use(&marked.key));
     let mut remains = Remains::default();
     left.iter().for_each(|entry| remains.add(entry.object.stored_kind(), &entry.key, entry.object.peek_head().meta()));
     remains.failure = deleted.as_ref().err().map(ToString::to_string);
-    let now = registry.now();
-    let written = registry.modify(kind, &marked.key, |object| {
+    let now = chain.registry.now();
+    let written = chain.registry.modify(kind, &marked.key, |object| {
         Ok(if object.meta().uid != marked.object.meta().uid {
             Verdict::Keep
-        } else if !is_in_use && object.meta().finalizers.is_empty() {
+        } else if !is_in_use && object.meta().finalizers.is_empty() && !waits_for_finalizers(object) {
             Verdict::Remove
         } else {
             remains.written_into(object, now).map_or(Verdict::Keep, Verdict::put)

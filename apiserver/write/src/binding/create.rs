@@ -9,35 +9,22 @@ use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
 use minipod_proto::{
     Kind, Resource, scheduling,
-    v1::{BindResult, CreateRequest, Node, Object, Pod, bind_result::Code},
+    v1::{BindResult, Node, Object, Pod, bind_result::Code},
 };
 
 use super::{
     Binder, decide,
     execute::{Candidate, Lane},
 };
-use crate::registry::{NAME_ATTEMPTS, Stored, encode};
+use crate::registry::{Stored, encode};
 
 impl Binder {
-    /// Creates a pod on the node that its spec names.
+    /// Writes a new pod, which the chain has admitted, and binds it to the node that its spec names.
     ///
     /// # Errors
-    /// When the pod is invalid, its name is taken, or the node cannot take it.
-    pub async fn create(&self, request: CreateRequest) -> Result<Stored, ApiError> {
-        self.registry.space.admit()?;
-        let given = request.object.unwrap_or_default();
-        let is_generated = given.meta().name.is_empty();
-        for _ in 1..NAME_ATTEMPTS {
-            match self.create_once(given.clone(), request.dry_run).await {
-                Err(ApiError::Exists { .. }) if is_generated => {}
-                done => return done,
-            }
-        }
-        self.create_once(given, request.dry_run).await
-    }
-
-    async fn create_once(&self, given: Object, dry_run: bool) -> Result<Stored, ApiError> {
-        let (kind, key, object) = self.registry.admitted(given).await?;
+    /// When the pod's name is taken, or the node cannot take it.
+    pub(crate) async fn insert(&self, key: String, object: &Object, dry_run: bool) -> Result<Stored, ApiError> {
+        let kind = Kind::Pod;
         let Some((pod, node)) = object.as_pod().and_then(|pod| Some((pod, pod.node_name()?))) else {
             return Err(ApiError::Invalid("spec.nodeName: missing".into()));
         };
@@ -49,23 +36,23 @@ impl Binder {
         // caught up with the store.
         self.reach(self.registry.storage.revision().await?).await?;
         let namespace = self.registry.namespace_guard(kind, &key).await?;
-        let (uid, value) = (pod.uid().to_owned(), encode(kind, &key, &object)?);
         if dry_run {
-            return Ok(Stored::pod(key, uid, value, 0));
+            return Stored::new(kind, key, object, 0);
         }
         let needs = decide::needs_of(pod, &key).map_err(|result| ApiError::Invalid(result.message))?;
         let needs = decide::PodNeeds {
             charge: minipod_apiserver_storage::ledger::Charge { names_node: true, ..needs.charge },
             ..needs
         };
-        let candidate = Candidate::new(Entry::decode(kind, &key, &value, 0)?, node, needs, namespace);
+        let candidate =
+            Candidate::new(Entry::decode(kind, &key, &encode(kind, &key, object)?, 0)?, node, needs, namespace);
         let conflict_keys = self.conflict_keys_for(&self.registry.cache.rule_keys(), &candidate);
         let results = self.bind_lane(Lane { batches: vec![vec![candidate]], conflict_keys }, false).await;
         let Some((_, result)) = results.into_iter().next() else {
             return Err(ApiError::Unavailable("the binding has no result".into()));
         };
         outcome(&result, &key, node)?;
-        Ok(Stored::pod(key, uid, value, result.revision))
+        Stored::new(kind, key, object, result.revision)
     }
 }
 

@@ -122,14 +122,14 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use minipod_apiserver_cache::{Held, rules::registered_rules::CONFLICT_KEYS};
+    use minipod_apiserver_cache::{Reservation, rules::registered_rules::CONFLICT_KEYS};
 
     #[test]
     fn others_are_waited_for_and_no_longer_than_a_hold() {
         let start = Instant::now();
-        let mut held: [Option<Held>; CONFLICT_KEYS] = Default::default();
-        held[3] = Some(Held { by: (*b"other").into(), seen: start });
-        held[5] = Some(Held { by: (*b"own").into(), seen: start });
+        let mut held: [Option<Reservation>; CONFLICT_KEYS] = Default::default();
+        held[3] = Some(Reservation { by: (*b"other").into(), seen: start });
+        held[5] = Some(Reservation { by: (*b"own").into(), seen: start });
         let rule_keys = RuleKeys {
             revision: 9,
             registered_rules: Arc::default(),

@@ -1,8 +1,9 @@
 //! Finds the definitions of custom kinds, checks their objects, and converts objects between versions.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use minipod_apiserver_custom::{Converter, Definition, Version};
+use minipod_apiserver_custom::{Converter, Definition};
+use minipod_apiserver_kinds::has_same_content;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
@@ -11,99 +12,51 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use super::{Extensions, aside};
-use crate::registry::{Changed, admission};
+use super::{Extensions, run_blocking};
+use crate::resource::{ApiResource, CustomVersion};
 
 /// Time limit for a webhook that converts objects.
 const CONVERSION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One version of a custom kind.
-#[derive(Debug, Clone)]
-pub struct Served {
-    /// The definition of the kind.
-    pub definition: Arc<Definition>,
-    position: usize,
-}
-
-impl Served {
-    /// The versions of a kind that clients can use.
-    pub fn all(definition: &Arc<Definition>) -> impl Iterator<Item = Served> {
-        let all =
-            (0..definition.versions.len()).map(|position| Served { definition: Arc::clone(definition), position });
-        all.filter(|served| served.version().is_served)
+/// Checks a custom resource against the schema and the rules of its version. `old` is its stored state in that version.
+///
+/// # Errors
+/// [`ApiError::Invalid`] with the problems.
+pub(crate) async fn validate_custom(
+    custom: &CustomVersion,
+    old: Option<&Object>,
+    new: &Object,
+) -> Result<(), ApiError> {
+    // A stored object stays valid, so that a client can always change its metadata.
+    if old.is_some_and(|old| has_same_content(old, new)) {
+        return Ok(());
     }
-
-    /// The version.
-    pub fn version(&self) -> &Version {
-        &self.definition.versions[self.position]
-    }
-
-    /// The version of the same kind in which objects are stored.
-    #[must_use]
-    pub fn stored(&self) -> Served {
-        Served { definition: Arc::clone(&self.definition), position: self.definition.stored }
-    }
-
-    /// The prefix of the keys of this kind's objects: `GROUP/PLURAL/`.
-    pub fn collection(&self) -> String {
-        format!("{}/{}/", self.definition.group, self.definition.plural())
-    }
-
-    /// The name of the CustomResourceDefinition.
-    pub fn name(&self) -> String {
-        format!("{}.{}", self.definition.plural(), self.definition.group)
-    }
-
-    /// Applies the schema's defaults to the new state of an object in this version, and validates the result. `old` is
-    /// the object's stored state, converted to this version. The parts that the write must not change are taken from
-    /// `old`.
-    ///
-    /// # Errors
-    /// When the object does not fit its schema.
-    pub async fn settle(&self, old: Option<&Object>, mut new: Object, part: Changed) -> Result<Object, ApiError> {
-        let (old, mut json) = (old.map(Object::to_json), new.to_json());
-        if let (Changed::Status, Some(old)) = (part, &old) {
-            json = with_status(old.clone(), json.get("status"));
-        } else if self.version().has_status {
-            json = with_status(json, old.as_ref().and_then(|old| old.get("status")));
-        }
-        self.version().complete(&mut json);
-        let served = self.clone();
-        let (problems, json) = aside(move || (served.version().problems(old.as_ref(), &json), json)).await?;
-        admission::problems(&problems)?;
-        new.as_document_mut().into_iter().zip([json]).for_each(|(document, json)| document.set_content(json));
-        Ok(new)
-    }
-}
-
-fn with_status(mut object: Json, status: Option<&Json>) -> Json {
-    if let Json::Object(fields) = &mut object {
-        fields.swap_remove("status");
-        fields.extend(status.map(|status| ("status".to_owned(), status.clone())));
-    }
-    object
+    let old = old.map(Object::to_json);
+    let new = new.to_json();
+    let custom = custom.clone();
+    ApiError::unless_valid(run_blocking(move || custom.version().problems(old.as_ref(), &new)).await?)
 }
 
 impl Extensions {
     /// All versions of custom kinds that clients can use.
-    pub fn all_served(&self) -> Vec<Served> {
+    pub fn custom_versions(&self) -> Vec<CustomVersion> {
         let definitions =
             self.definitions.of_all(&self.registry.cache.all(Kind::CustomResourceDefinition), Definition::read);
-        definitions.iter().flat_map(Served::all).collect()
+        definitions.iter().flat_map(CustomVersion::all).collect()
     }
 
     /// The custom kind with this plural name in this group and version, if there is one.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn served(&self, api_version: &str, plural: &str) -> Result<Option<Served>, ApiError> {
+    pub async fn custom_version(&self, api_version: &str, plural: &str) -> Result<Option<CustomVersion>, ApiError> {
         let Some((group, _)) = api_version.split_once('/').filter(|(group, _)| Kind::is_custom_group(group)) else {
             return Ok(None);
         };
         let find = || {
             let entry = self.registry.cache.get(Kind::CustomResourceDefinition, &format!("{plural}.{group}"))?;
             let definition = self.definitions.of(&entry, Definition::read).filter(|found| found.group == group)?;
-            Served::all(&definition).find(|served| served.version().api_version == api_version)
+            CustomVersion::all(&definition).find(|served| served.version().api_version == api_version)
         };
         if let Some(served) = find() {
             return Ok(Some(served));
@@ -113,11 +66,23 @@ impl Extensions {
         Ok(find())
     }
 
+    /// The resource through which the cluster itself writes a stored object. For a custom resource that is the version
+    /// in which objects are stored, so that the write usually needs no conversion webhook.
+    pub fn resource_of(&self, kind: Kind, key: &str) -> ApiResource {
+        let storage_version = || {
+            let (group, rest) = key.split_once('/').filter(|_| kind == Kind::Custom)?;
+            let (plural, _) = rest.split_once('/')?;
+            let entry = self.registry.cache.get(Kind::CustomResourceDefinition, &format!("{plural}.{group}"))?;
+            self.definitions.of(&entry, Definition::read).map(CustomVersion::storage_version_of)
+        };
+        storage_version().map_or(ApiResource::BuiltIn(kind), ApiResource::Custom)
+    }
+
     /// Checks that objects of a custom kind may still be created.
     ///
     /// # Errors
     /// When the kind's definition is being deleted, or is gone.
-    pub fn check_open(&self, served: &Served) -> Result<(), ApiError> {
+    pub fn check_open(&self, served: &CustomVersion) -> Result<(), ApiError> {
         match self.registry.cache.get(Kind::CustomResourceDefinition, &served.name()) {
             Some(entry) if entry.object.meta().deletion_timestamp.is_none() => Ok(()),
             _ => Err(ApiError::Forbidden(format!("the definition {} is being deleted", served.name()))),
@@ -128,7 +93,7 @@ impl Extensions {
     ///
     /// # Errors
     /// As [`Extensions::convert`].
-    pub async fn convert_one(&self, to: Option<&Served>, mut object: Object) -> Result<Object, ApiError> {
+    pub async fn convert_one(&self, to: Option<&CustomVersion>, mut object: Object) -> Result<Object, ApiError> {
         if let Some(to) = to {
             Box::pin(self.convert(to, std::slice::from_mut(&mut object))).await?;
         }
@@ -140,7 +105,7 @@ impl Extensions {
     ///
     /// # Errors
     /// When the kind's conversion webhook fails.
-    pub async fn convert(&self, to: &Served, objects: &mut [Object]) -> Result<(), ApiError> {
+    pub async fn convert(&self, to: &CustomVersion, objects: &mut [Object]) -> Result<(), ApiError> {
         let (definition, wanted) = (&to.definition, &to.version().api_version);
         let mut others: Vec<(&mut Document, Json)> = Vec::new();
         for document in objects.iter_mut().filter_map(Object::as_document_mut) {

@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `custom.rs` | finds the definitions of custom kinds, and converts objects between their versions |
 //! | `aggregated.rs` | passes requests on to the servers of APIServices |
-//! | `hooks.rs` | decides which webhooks get a request |
-//! | `review.rs` | asks these webhooks |
+//! | `webhook_rules.rs` | decides which webhooks get a request |
+//! | `webhooks.rs` | calls these webhooks |
+//! | `review.rs` | describes a write for webhooks and policies |
 //! | `policies.rs` | runs the ValidatingAdmissionPolicies |
 //! | `scale.rs` | shows an object as a `Scale` |
 //! | `dial.rs` | sends HTTP requests to a URL, or to a pod through the tunnel of its node |
@@ -13,10 +14,11 @@
 pub mod aggregated;
 mod custom;
 pub mod dial;
-mod hooks;
 mod policies;
 mod review;
 pub mod scale;
+mod webhook_rules;
+mod webhooks;
 
 use std::{
     collections::HashMap,
@@ -26,8 +28,6 @@ use std::{
     },
 };
 
-pub use custom::Served;
-pub use hooks::{Attempt, Operation};
 use minipod_apiserver_auth::Access;
 use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_custom::Definition;
@@ -37,6 +37,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_proto::Kind;
 
+pub(crate) use self::{custom::validate_custom, review::Payload};
 use crate::registry::Registry;
 
 /// The kinds whose objects extend the API.
@@ -59,8 +60,8 @@ pub struct Extensions {
     definitions: Parsed<Definition>,
     backends: Parsed<aggregated::Backend>,
     offers: Mutex<Arc<aggregated::Offers>>,
-    mutating: Parsed<Vec<hooks::Hook>>,
-    validating: Parsed<Vec<hooks::Hook>>,
+    mutating: Parsed<Vec<Arc<webhook_rules::Webhook>>>,
+    validating: Parsed<Vec<Arc<webhook_rules::Webhook>>>,
     /// Whether the cache has caught up with the store since this server started.
     are_loaded: AtomicBool,
 }
@@ -100,10 +101,10 @@ impl Extensions {
 }
 
 /// The parsed forms of the objects of one kind, by key.
-struct Parsed<T>(Mutex<HashMap<String, Form<T>>>);
+struct Parsed<T>(Mutex<HashMap<String, ParsedAt<T>>>);
 
 /// The revision of an object, and its parsed form; `None` if it cannot be parsed.
-type Form<T> = (i64, Option<Arc<T>>);
+type ParsedAt<T> = (i64, Option<Arc<T>>);
 
 impl<T> Default for Parsed<T> {
     fn default() -> Self {
@@ -129,6 +130,6 @@ impl<T> Parsed<T> {
 }
 
 /// Runs work that can take a second, so that it does not stop other requests.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
     tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::Unavailable("the server is stopping".into()))
 }

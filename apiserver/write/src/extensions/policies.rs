@@ -15,7 +15,11 @@ use minipod_kube_schema::admission_policy::is_dormant;
 use minipod_proto::{Kind, v1::Object};
 use serde_json::Value as Json;
 
-use super::{Attempt, Extensions, Served, aside, review::Subject};
+use super::{Extensions, Payload, run_blocking};
+use crate::{
+    request::WriteRequest,
+    resource::{ApiResource, CustomVersion},
+};
 
 /// No policy sees a write of these kinds, so that an operator can always remove a policy or a webhook.
 const EXEMPT: [Kind; 4] = [
@@ -26,16 +30,16 @@ const EXEMPT: [Kind; 4] = [
 ];
 
 /// A policy and one of its bindings, whose rules both match a request.
-struct Bound {
+struct BoundPolicy {
     policy: Arc<Policy>,
     binding: Arc<Binding>,
-    /// The version in which the policy wants a custom resource.
-    served: Option<Served>,
+    /// The version in which the policy wants the object.
+    resource: ApiResource,
 }
 
 /// Everything that the expressions of one binding read, but for the namespace.
 struct Evaluation {
-    bound: Bound,
+    bound: BoundPolicy,
     request: Arc<Json>,
     /// The policy runs once for each element.
     params: Result<Vec<Json>, String>,
@@ -43,21 +47,32 @@ struct Evaluation {
 
 impl Extensions {
     /// Whether the rules of any bound policy may match a request.
-    pub(super) fn has_policies(&self, attempt: &Attempt) -> bool {
-        !self.bound(attempt, None).is_empty()
+    pub(super) fn has_policies(&self, request: &WriteRequest) -> bool {
+        !self.bound_policies(request, None).is_empty()
     }
 
     /// Runs the policies that match a request.
-    pub(super) async fn check_policies(&self, attempt: &Attempt<'_>, subject: Subject<'_>) -> Result<(), ApiError> {
-        let Some(object) = subject.new.or(subject.old) else { return Ok(()) };
+    pub(crate) async fn check_policies(
+        &self,
+        request: &WriteRequest<'_>,
+        payload: Payload<'_>,
+    ) -> Result<(), ApiError> {
+        for request in request.as_reviewed() {
+            self.run_policies(&request, payload).await?;
+        }
+        Ok(())
+    }
+
+    async fn run_policies(&self, request: &WriteRequest<'_>, payload: Payload<'_>) -> Result<(), ApiError> {
+        let object = payload.object();
         let meta = object.meta();
-        let mut all = self.bound(attempt, Some(&meta.name));
+        let mut all = self.bound_policies(request, Some(&meta.name));
         if all.is_empty() {
             return Ok(());
         }
-        let labels = self.namespace_labels(attempt.kind, object).await?;
-        let states: Vec<_> = [subject.old, subject.new].into_iter().flatten().map(|it| &it.meta().labels).collect();
-        all.retain(|Bound { policy, binding, .. }| {
+        let labels = self.namespace_labels(object).await?;
+        let states: Vec<_> = payload.states().into_iter().flatten().map(|it| &it.meta().labels).collect();
+        all.retain(|BoundPolicy { policy, binding, .. }| {
             [&policy.match_constraints, &binding.match_resources].iter().all(|it| it.selects(labels.as_ref(), &states))
         });
         if all.is_empty() {
@@ -65,10 +80,11 @@ impl Extensions {
         }
         let mut evaluations: Vec<Evaluation> = Vec::new();
         for bound in all {
-            let version = |bound: &Bound| bound.served.as_ref().map(|served| served.version().api_version.clone());
-            let request = match evaluations.iter().find(|earlier| version(&earlier.bound) == version(&bound)) {
+            let is_same_version =
+                |earlier: &&Evaluation| earlier.bound.resource.api_version() == bound.resource.api_version();
+            let request = match evaluations.iter().find(is_same_version) {
                 Some(earlier) => Arc::clone(&earlier.request),
-                None => Arc::new(self.request(attempt, bound.served.as_ref(), subject).await?),
+                None => Arc::new(self.admission_request(request, &bound.resource, payload).await?),
             };
             let params = self.params(&bound, &meta.namespace).await;
             evaluations.push(Evaluation { bound, request, params });
@@ -77,37 +93,39 @@ impl Extensions {
             "" => Json::Null,
             name => self.registry.get_by_key(Kind::Namespace, name).await?.to_json(),
         };
-        let authorize = self.authorizer(attempt.user);
-        let verdict = aside(move || on_large_stack(|| evaluate(&evaluations, &namespace, &authorize))).await?;
+        let authorize = self.authorizer(request.user);
+        let verdict = run_blocking(move || on_large_stack(|| evaluate(&evaluations, &namespace, &authorize))).await?;
         let verdict = verdict.map_err(|message| ApiError::Refused { code: 500, message })?;
-        carry_out(verdict, attempt, &meta.name)
+        carry_out(verdict, request, &meta.name)
     }
 
     /// The bindings whose rules match a request, with their policies. `name` is the name of the object, if it is known.
-    fn bound(&self, attempt: &Attempt, name: Option<&str>) -> Vec<Bound> {
+    fn bound_policies(&self, request: &WriteRequest, name: Option<&str>) -> Vec<BoundPolicy> {
         let cache = &self.registry.cache;
         let mut bindings = cache.all(Kind::ValidatingAdmissionPolicyBinding);
-        if bindings.is_empty() || EXEMPT.contains(&attempt.kind) {
+        if bindings.is_empty() || EXEMPT.contains(&request.resource.kind()) {
             return Vec::new();
         }
         let mut policies = cache.all(Kind::ValidatingAdmissionPolicy);
         for entries in [&mut bindings, &mut policies] {
             entries.retain(|entry| !entry.object.as_document().is_some_and(is_dormant));
         }
-        let others: Vec<Served> = attempt.served.iter().flat_map(|served| Served::all(&served.definition)).collect();
-        let versions = std::iter::once(attempt.served).chain(others.iter().map(Some));
+        let versions = request.resource.with_equivalents();
         let matching = |rules: &MatchResources| {
-            rules.matching_version(versions.clone().map(|served| Attempt { served, ..*attempt }.attributes(name)))
+            rules.matching_version(versions.iter().map(|resource| request.attributes(resource, name)))
         };
         let bindings = self.bindings.of_all(&bindings, |json| Binding::read(json).ok());
         let mut all = Vec::new();
         for policy in self.policies.of_all(&policies, |json| Policy::read(json).ok()) {
             let Some(position) = matching(&policy.match_constraints) else { continue };
-            let served = versions.clone().nth(position).flatten();
             for binding in &bindings {
                 if binding.policy_name == policy.name && matching(&binding.match_resources).is_some() {
                     let binding = Arc::clone(binding);
-                    all.push(Bound { policy: Arc::clone(&policy), binding, served: served.cloned() });
+                    all.push(BoundPolicy {
+                        policy: Arc::clone(&policy),
+                        binding,
+                        resource: versions[position].clone(),
+                    });
                 }
             }
         }
@@ -115,14 +133,14 @@ impl Extensions {
     }
 
     /// The values of `params`. `namespace` is that of the request.
-    async fn params(&self, bound: &Bound, namespace: &str) -> Result<Vec<Json>, String> {
+    async fn params(&self, bound: &BoundPolicy, namespace: &str) -> Result<Vec<Json>, String> {
         let (Some(wanted), Some(reference)) = (&bound.policy.param_kind, &bound.binding.param_ref) else {
             return Ok(vec![Json::Null]);
         };
         let built_in = Kind::from_name(&wanted.kind).filter(|kind| kind.api_version() == wanted.api_version);
         let is_wanted =
-            |it: &Served| it.definition.kind() == wanted.kind && it.version().api_version == wanted.api_version;
-        let served = if built_in.is_some() { None } else { self.all_served().into_iter().find(is_wanted) };
+            |it: &CustomVersion| it.definition.kind() == wanted.kind && it.version().api_version == wanted.api_version;
+        let served = if built_in.is_some() { None } else { self.custom_versions().into_iter().find(is_wanted) };
         let Some(kind) = built_in.or(served.as_ref().map(|_| Kind::Custom)) else {
             let name = format!("{}, Kind={}", wanted.api_version, wanted.kind);
             return Err(format!(
@@ -154,12 +172,12 @@ impl Extensions {
     async fn find_params(
         &self,
         kind: Kind,
-        served: Option<&Served>,
+        served: Option<&CustomVersion>,
         namespace: &str,
         reference: &ParamRef,
     ) -> Result<Vec<Object>, ApiError> {
         let cache = &self.registry.cache;
-        let collection = served.map(Served::collection).unwrap_or_default();
+        let collection = served.map(CustomVersion::collection).unwrap_or_default();
         let entries = match (&reference.selector, served) {
             (Some(selector), _) => {
                 let labels = selector.0.clone();
@@ -201,12 +219,12 @@ impl Extensions {
 fn service_account(name: &str) -> User {
     let namespace = name.split(':').nth(2).unwrap_or_default();
     let groups = vec![user::SERVICE_ACCOUNTS.to_owned(), format!("{}:{namespace}", user::SERVICE_ACCOUNTS)];
-    User { name: name.to_owned(), groups }
+    User { name: name.to_owned(), groups, ..User::default() }
 }
 
 fn evaluate(evaluations: &[Evaluation], namespace: &Json, authorize: &dyn Fn(&AccessRequest) -> Decision) -> Verdict {
     let mut verdict = Verdict::default();
-    for Evaluation { bound: Bound { policy, binding, .. }, request, params } in evaluations {
+    for Evaluation { bound: BoundPolicy { policy, binding, .. }, request, params } in evaluations {
         let input = Input { request, namespace, authorize };
         match params {
             Ok(all) => all.iter().for_each(|params| verdict.evaluate(policy, binding, params, &input)),
@@ -217,7 +235,7 @@ fn evaluate(evaluations: &[Evaluation], namespace: &Json, authorize: &dyn Fn(&Ac
 }
 
 /// Passes the warnings to the client and the annotations to the audit log, and turns a denial into the error.
-fn carry_out(verdict: Verdict, attempt: &Attempt, name: &str) -> Result<(), ApiError> {
+fn carry_out(verdict: Verdict, request: &WriteRequest, name: &str) -> Result<(), ApiError> {
     let Verdict { denial, warnings, audited, mut annotations } = verdict;
     if !audited.is_empty() {
         annotations.push((AUDIT_KEY.to_owned(), Json::Array(audited).to_string()));
@@ -225,7 +243,8 @@ fn carry_out(verdict: Verdict, attempt: &Attempt, name: &str) -> Result<(), ApiE
     notes::add(|notes| notes.warnings.extend(warnings));
     notes::audit(|facts| facts.annotations.extend(annotations));
     let Some(Denial { code, message }) = denial else { return Ok(()) };
-    let [group, _, plural, _] = attempt.names();
+    let group = request.resource.group();
+    let plural = request.resource.plural();
     let dot = if group.is_empty() { "" } else { "." };
     Err(ApiError::Refused { code, message: format!("{plural}{dot}{group} {name:?} is forbidden: {message}") })
 }

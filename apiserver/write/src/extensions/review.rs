@@ -1,244 +1,160 @@
-//! Sends Kubernetes' `AdmissionReview` to webhooks, and carries out their answers.
+//! Builds Kubernetes' `AdmissionRequest`, the description of a write that webhooks and policies get.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-
-use minipod_apiserver_cel::on_large_stack;
-use minipod_apiserver_http::{notes, operations};
-use minipod_apiserver_policies::{Input, conditions_hold};
+use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_policies::Labels;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_identity::User;
-use minipod_kube_schema::{elements, text};
-use minipod_proto::{Kind, base64, manifest, v1::Object};
+use minipod_controllers::Propagation;
+use minipod_kube_schema::text;
+use minipod_proto::{Kind, v1::Object};
 use serde_json::{Value as Json, json};
 
-use super::{Attempt, Extensions, Operation, Served, aside, hooks::Hook, scale};
-use crate::registry::admission;
+use super::{Extensions, scale};
+use crate::{
+    registry::delete::DeleteOptions,
+    request::{Operation, WriteRequest},
+    resource::ApiResource,
+};
 
-/// The states of the object that a request is about.
+/// The objects of a write.
 #[derive(Clone, Copy)]
-pub(super) struct Subject<'a> {
-    pub old: Option<&'a Object>,
-    pub new: Option<&'a Object>,
-    /// The options of a request such as exec. A webhook gets them in place of the object.
-    options: Option<&'a Json>,
+pub(crate) enum Payload<'a> {
+    /// A creation or an update.
+    Object {
+        old: Option<&'a Object>,
+        new: &'a Object,
+    },
+    Deletion {
+        old: &'a Object,
+        options: &'a DeleteOptions,
+    },
+    /// A request such as exec. Webhooks get its `body`, and their selectors look at its `target`.
+    Action {
+        target: &'a Object,
+        body: &'a Json,
+    },
+}
+
+impl<'a> Payload<'a> {
+    /// The newest state of the object.
+    pub(super) fn object(self) -> &'a Object {
+        match self {
+            Payload::Object { new: object, .. }
+            | Payload::Deletion { old: object, .. }
+            | Payload::Action { target: object, .. } => object,
+        }
+    }
+
+    /// The states of the object that selectors look at.
+    pub(super) fn states(self) -> [Option<&'a Object>; 2] {
+        [Some(self.object()), if let Payload::Object { old, .. } = self { old } else { None }]
+    }
 }
 
 impl Extensions {
-    /// Lets the mutating webhooks change a new object, or the new state of an object, one after the other.
-    ///
-    /// # Errors
-    /// When a webhook refuses the object, or fails and must not be ignored.
-    pub async fn mutate(
-        &self,
-        attempt: &Attempt<'_>,
-        old: Option<&Object>,
-        mut new: Object,
-    ) -> Result<Object, ApiError> {
-        admission::set_defaults(&mut new);
-        let attempt = &attempt.whole();
-        let configurations = self.configurations(Kind::MutatingWebhookConfiguration, attempt);
-        let hooks: Vec<&Hook> = configurations.iter().flat_map(|hooks| hooks.iter()).collect();
-        let mut last_change = 0;
-        for (position, hook) in hooks.iter().enumerate() {
-            if let Some(changed) = self.call(hook, attempt, Subject { old, new: Some(&new), options: None }).await? {
-                (new, last_change) = (changed, position);
-            }
-        }
-        // A webhook may ask to be called again if a later webhook has changed the object.
-        for hook in hooks[..last_change].iter().filter(|hook| hook.json["reinvocationPolicy"] == "IfNeeded") {
-            new = self.call(hook, attempt, Subject { old, new: Some(&new), options: None }).await?.unwrap_or(new);
-        }
-        Ok(new)
-    }
-
-    /// Asks the policies, and then all validating webhooks at the same time, whether an object may get its new state.
-    ///
-    /// # Errors
-    /// As [`Extensions::mutate`].
-    pub async fn validate(&self, attempt: &Attempt<'_>, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
-        let subject = Subject { old, new: Some(new), options: None };
-        for form in attempt.forms() {
-            self.check_policies(&form, subject).await?;
-            self.call_all(Kind::ValidatingWebhookConfiguration, &form, subject).await?;
-        }
-        Ok(())
-    }
-
-    /// Asks all webhooks and policies about a request that they can only allow or refuse: a deletion, or one with
-    /// `options` such as exec.
-    ///
-    /// # Errors
-    /// As [`Extensions::mutate`].
-    pub async fn permit(&self, attempt: &Attempt<'_>, object: &Object, options: Option<&Json>) -> Result<(), ApiError> {
-        let subject = Subject { old: Some(object), new: None, options };
-        self.call_all(Kind::MutatingWebhookConfiguration, attempt, subject).await?;
-        self.check_policies(attempt, subject).await?;
-        self.call_all(Kind::ValidatingWebhookConfiguration, attempt, subject).await
-    }
-
-    async fn call_all(&self, of: Kind, attempt: &Attempt<'_>, subject: Subject<'_>) -> Result<(), ApiError> {
-        let configurations = self.configurations(of, attempt);
-        let calls: Vec<_> = configurations
-            .iter()
-            .flat_map(|hooks| hooks.iter())
-            .map(|hook| self.call(hook, attempt, subject))
-            .collect();
-        futures_util::future::join_all(calls).await.into_iter().try_for_each(|answer| answer.map(drop))
-    }
-
-    /// Calls one webhook, if it wants the request. Returns the object, if the webhook has changed it.
-    async fn call(&self, hook: &Hook, attempt: &Attempt<'_>, subject: Subject<'_>) -> Result<Option<Object>, ApiError> {
-        let (Some(served), Some(object)) = (hook.wants(attempt), subject.new.or(subject.old)) else { return Ok(None) };
-        let namespace = self.namespace_labels(attempt.kind, object).await?;
-        if !hook.selects(namespace.as_ref(), [subject.old, subject.new]) {
-            return Ok(None);
-        }
-        let name = text(&hook.json["name"]);
-        let request = self.request(attempt, served.as_ref(), subject).await?;
-        let response = match self.send(hook, attempt.user, request.clone()).await {
-            Ok(Some(response)) => response,
-            Ok(None) => return Ok(None),
-            Err(why) if hook.json["failurePolicy"] == "Ignore" => {
-                tracing::warn!(webhook = name, why, "a webhook has failed, and is ignored");
-                return Ok(None);
-            }
-            Err(why) => return Err(failed(name, &why)),
-        };
-        notes::add(|notes| {
-            notes.warnings.extend(elements(&response["warnings"]).iter().map(|one| text(one).to_owned()))
-        });
-        if response["allowed"] != true {
-            let status = &response["status"];
-            let code = status["code"]
-                .as_u64()
-                .and_then(|code| u16::try_from(code).ok())
-                .filter(|code| (400..600).contains(code));
-            let why = status["message"].as_str().or(status["reason"].as_str()).unwrap_or("no reason given");
-            let message = format!("admission webhook {name:?} denied the request: {why:.2000}");
-            return Err(ApiError::Refused { code: code.unwrap_or(400), message });
-        }
-        let (Some(patch), Some(new)) = (response["patch"].as_str().filter(|patch| !patch.is_empty()), subject.new)
-        else {
-            return Ok(None);
-        };
-        match patched(new, &request["object"], patch).map_err(|why| failed(name, &format!("its patch: {why}")))? {
-            Some(changed) => self.convert_one(attempt.served, changed).await.map(Some),
-            None => Ok(None),
-        }
-    }
-
     /// The labels that a `namespaceSelector` is matched against: those of the object's namespace, or of the object
     /// itself if it is a Namespace. `None` for other cluster-scoped objects.
-    pub(super) async fn namespace_labels(
-        &self,
-        kind: Kind,
-        object: &Object,
-    ) -> Result<Option<BTreeMap<String, String>>, ApiError> {
-        let name = &object.meta().namespace;
-        if name.is_empty() {
-            return Ok((kind == Kind::Namespace).then(|| object.meta().labels.clone()));
+    pub(super) async fn namespace_labels(&self, object: &Object) -> Result<Option<Labels>, ApiError> {
+        match object.meta().namespace.as_str() {
+            "" => Ok((object.kind_of() == Some(Kind::Namespace)).then(|| object.meta().labels.clone())),
+            name => Ok(Some(self.registry.get_by_key(Kind::Namespace, name).await?.meta().labels.clone())),
         }
-        // A namespace such as `kube-system` is created on demand, with its first object. `namespace_guard` does that.
-        if self.registry.cache.get(Kind::Namespace, name).is_none() {
-            self.registry.namespace_guard(kind, &object.key()).await?;
-        }
-        Ok(Some(self.registry.get_by_key(Kind::Namespace, name).await?.meta().labels.clone()))
     }
 
-    /// The field `request` of the review. `served` is the version in which the webhook wants a custom resource.
-    pub(super) async fn request(
+    /// The `AdmissionRequest` for a webhook or policy that wants the objects in the version `resource`.
+    pub(super) async fn admission_request(
         &self,
-        attempt: &Attempt<'_>,
-        served: Option<&Served>,
-        subject: Subject<'_>,
+        request: &WriteRequest<'_>,
+        resource: &ApiResource,
+        payload: Payload<'_>,
     ) -> Result<Json, ApiError> {
-        let mut states = [Json::Null, subject.options.cloned().unwrap_or_default()];
-        for (json, object) in states.iter_mut().zip([subject.old.filter(|_| subject.options.is_none()), subject.new]) {
-            if let Some(object) = object {
-                let object = self.convert_one(served, object.clone()).await?;
-                *json = if attempt.is_scale() { scale::of(&object, &scale::paths(served)) } else { object.to_json() };
-            }
-        }
-        let describe = |[group, version, plural, kind]: [&str; 4]| {
-            let kind = subject.options.map_or(kind, |options| text(&options["kind"]));
-            let kind = match attempt.is_scale() {
-                true => json!({"group": "autoscaling", "version": "v1", "kind": "Scale"}),
-                false => json!({"group": group, "version": version, "kind": kind}),
-            };
-            (kind, json!({"group": group, "version": version, "resource": plural}))
+        let show = |object| self.show(resource, request.subresource, object);
+        let old_object = match payload {
+            Payload::Object { old: Some(old), .. } | Payload::Deletion { old, .. } => show(old).await?,
+            _ => Json::Null,
         };
-        let ((kind, resource), asked) = (describe(Attempt { served, ..*attempt }.names()), describe(attempt.names()));
-        let ([old, new], meta) = (states, subject.new.or(subject.old).map(Object::meta).cloned().unwrap_or_default());
-        let options = match attempt.operation {
-            Operation::Create => Some("CreateOptions"),
-            Operation::Update => Some("UpdateOptions"),
-            Operation::Delete => Some("DeleteOptions"),
-            Operation::Connect => None,
+        let object = match payload {
+            Payload::Object { new, .. } => show(new).await?,
+            Payload::Action { body, .. } => body.clone(),
+            Payload::Deletion { .. } => Json::Null,
         };
-        let mut request = json!({
-            "kind": kind, "resource": resource, "subResource": attempt.subresource,
-            "requestKind": asked.0, "requestResource": asked.1, "requestSubResource": attempt.subresource,
-            "name": meta.name, "namespace": meta.namespace, "operation": attempt.operation.name(),
-            "userInfo": {"username": attempt.user.name, "groups": attempt.user.groups},
-            "object": new, "oldObject": old, "dryRun": attempt.dry_run,
-            "options": options.map(|kind| json!({"apiVersion": "meta.k8s.io/v1", "kind": kind})),
-        });
-        request
-            .as_object_mut()
-            .into_iter()
-            .for_each(|fields| fields.retain(|name, value| value != "" || name == "name"));
-        Ok(request)
+        let has_own_kind = matches!(request.subresource, Subresource::Scale | Subresource::Action(_));
+        let kind_in = |resource: &ApiResource| match has_own_kind {
+            true => group_version_kind(text(&object["apiVersion"]), text(&object["kind"])),
+            false => group_version_kind(resource.api_version(), resource.kind_name()),
+        };
+        let meta = payload.object().meta();
+        let namespace = if resource.kind() == Kind::Namespace { &meta.name } else { &meta.namespace };
+        let user = request.user;
+        let user_info = json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
+        let mut review = without_unset(json!({
+            "kind": kind_in(resource),
+            "resource": group_version_resource(resource),
+            "subResource": request.subresource.name(),
+            "requestKind": kind_in(&request.resource),
+            "requestResource": group_version_resource(&request.resource),
+            "requestSubResource": request.subresource.name(),
+            "namespace": namespace,
+            "operation": request.operation.name(),
+            "userInfo": without_unset(user_info),
+            "dryRun": request.dry_run,
+        }));
+        review["name"] = meta.name.as_str().into();
+        review["options"] = options(request, payload);
+        review["object"] = object;
+        review["oldObject"] = old_object;
+        Ok(review)
     }
 
-    /// Sends a request to a webhook and returns the response; `None` if one of the webhook's `matchConditions` is
-    /// false.
-    async fn send(&self, hook: &Hook, user: &User, mut request: Json) -> Result<Option<Json>, String> {
-        if !hook.conditions.is_empty() {
-            let conditions = Arc::clone(&hook.conditions);
-            let authorize = self.authorizer(user);
-            let check = move || {
-                let input = || Input { request: &request, namespace: &Json::Null, authorize: &authorize };
-                (on_large_stack(|| conditions_hold(&conditions, &input())), request)
-            };
-            let is_met;
-            (is_met, request) = aside(check).await.map_err(|error| error.to_string())?;
-            if !is_met?? {
-                return Ok(None);
-            }
-        }
-        let timeout = Duration::from_secs(hook.json["timeoutSeconds"].as_u64().unwrap_or(10));
-        let api_version = format!("admission.k8s.io/{}", hook.review_version);
-        self.ask(&hook.json["clientConfig"], (&api_version, "AdmissionReview"), request, timeout).await.map(Some)
+    async fn show(&self, resource: &ApiResource, subresource: Subresource, object: &Object) -> Result<Json, ApiError> {
+        let object = self.convert_one(resource.custom(), object.clone()).await?;
+        Ok(match subresource {
+            Subresource::Scale => scale::of(&object, resource),
+            _ => resource.encode_with_managed_fields(&object),
+        })
     }
 }
 
-fn failed(webhook: &str, why: &str) -> ApiError {
-    ApiError::Refused { code: 500, message: format!("failed calling webhook {webhook:?}: {why}") }
+/// The `CreateOptions`, `UpdateOptions` or `DeleteOptions` of a request.
+fn options(request: &WriteRequest, payload: Payload) -> Json {
+    let mut options = match (payload, request.operation) {
+        (Payload::Deletion { options, .. }, _) => {
+            let policy = match options.propagation {
+                Propagation::Background => "Background",
+                Propagation::Foreground => "Foreground",
+                Propagation::Orphan => "Orphan",
+            };
+            let preconditions = json!({"uid": options.uid, "resourceVersion": options.resource_version});
+            json!({
+                "kind": "DeleteOptions",
+                "gracePeriodSeconds": options.grace_period_seconds,
+                "propagationPolicy": policy,
+                "preconditions": without_unset(preconditions),
+            })
+        }
+        (_, Operation::Create) => json!({"kind": "CreateOptions", "fieldManager": request.field_manager}),
+        (_, Operation::Update) => json!({"kind": "UpdateOptions", "fieldManager": request.field_manager}),
+        _ => return Json::Null,
+    };
+    options["apiVersion"] = "meta.k8s.io/v1".into();
+    if request.dry_run {
+        options["dryRun"] = json!(["All"]);
+    }
+    without_unset(options)
 }
 
-/// The object after a webhook's patch; `None` if nothing changes. `sent` is the JSON that was sent to the webhook.
-fn patched(object: &Object, sent: &Json, patch: &str) -> Result<Option<Object>, String> {
-    let patch = base64::decode(patch).ok_or("it is no base64")?;
-    let patch: Option<Vec<_>> = serde_json::from_slice(&patch).map_err(|error| error.to_string())?;
-    let json = operations::run(&patch.unwrap_or_default(), sent.clone())?;
-    if json == *sent {
-        return Ok(None);
+fn group_version_kind(api_version: &str, kind: &str) -> Json {
+    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    json!({"group": group, "version": version, "kind": kind})
+}
+
+fn group_version_resource(resource: &ApiResource) -> Json {
+    json!({"group": resource.group(), "version": resource.version(), "resource": resource.plural()})
+}
+
+/// Removes the members that Go leaves out: null, the empty text and the empty map.
+fn without_unset(mut json: Json) -> Json {
+    if let Some(fields) = json.as_object_mut() {
+        fields.retain(|_, value| !value.is_null() && value != "" && *value != json!({}));
     }
-    let (old, kind) = (object.meta(), object.kind_of().unwrap_or(Kind::Custom));
-    let is_same = |name: &str| json[name] == sent[name];
-    let renames = json["metadata"]["name"] != sent["metadata"]["name"] && !old.uid.is_empty();
-    if !is_same("apiVersion")
-        || !is_same("kind")
-        || renames
-        || json["metadata"]["namespace"] != sent["metadata"]["namespace"]
-    {
-        return Err("it makes another object: want the same kind, namespace and name".into());
-    }
-    let mut new = manifest::from_value(kind, json).map_err(|problems| problems.to_string())?;
-    if let (Some(new), Some(old)) = (new.as_document_mut(), object.as_document()) {
-        new.collection.clone_from(&old.collection);
-    }
-    new.meta_mut().into_iter().for_each(|meta| meta.managed_fields_json.clone_from(&old.managed_fields_json));
-    admission::set_defaults(&mut new);
-    Ok(Some(new))
+    json
 }

@@ -1,20 +1,22 @@
 //! Shows an object as a `Scale`, which clients, webhooks and policies get for the subresource `scale`.
 
 use minipod_apiserver_custom::Scale;
+use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::rules::{at, pod_selector};
 use minipod_proto::{Kind, v1::Object};
 use serde_json::{Value as Json, json};
 
-use super::Served;
+use crate::resource::ApiResource;
 
-/// The fields of a kind that its `Scale` shows. `served` is the version of a custom kind.
-pub fn paths(served: Option<&Served>) -> Scale {
+/// The fields of a kind that its `Scale` shows.
+fn paths(resource: &ApiResource) -> Scale {
     let usual = || Scale { wanted: "spec.replicas".into(), present: "status.replicas".into(), selector: String::new() };
-    served.and_then(|served| served.version().scale.clone()).unwrap_or_else(usual)
+    resource.custom_schema().and_then(|schema| schema.scale.clone()).unwrap_or_else(usual)
 }
 
 /// The `Scale` of an object.
-pub fn of(object: &Object, paths: &Scale) -> Json {
+pub fn of(object: &Object, resource: &ApiResource) -> Json {
+    let paths = paths(resource);
     let mut json = object.to_json();
     let count = |path: &str| at(&json, path).as_i64().unwrap_or(0);
     let mut status = json!({"replicas": count(&paths.present)});
@@ -33,4 +35,30 @@ pub fn of(object: &Object, paths: &Scale) -> Json {
         });
     }
     json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata, "spec": spec, "status": status})
+}
+
+/// The number of replicas that a `Scale` asks for. Go leaves out a 0.
+///
+/// # Errors
+/// When the value is no such number.
+pub fn replicas(scale: &Json) -> Result<i32, ApiError> {
+    let wanted = &scale["spec"]["replicas"];
+    let count = if wanted.is_null() { Some(0) } else { wanted.as_u64().and_then(|count| count.try_into().ok()) };
+    count.ok_or_else(|| ApiError::Invalid(format!("spec.replicas: found {wanted}: want 0 or more")))
+}
+
+/// The merge patch that gives an object of this resource a number of replicas.
+pub fn patch(resource: &ApiResource, replicas: i32) -> Json {
+    paths(resource).wanted.rsplit('.').fold(json!(replicas), |inner, name| json!({name: inner}))
+}
+
+/// A copy of an object with another number of replicas.
+pub fn with_replicas(object: &Object, resource: &ApiResource, replicas: i32) -> Object {
+    let mut scaled = object.clone();
+    if let Some(document) = scaled.as_document_mut() {
+        let mut json = document.to_json();
+        json_patch::merge(&mut json, &patch(resource, replicas));
+        document.set_content(json);
+    }
+    scaled
 }

@@ -20,7 +20,7 @@ use prost::Message;
 use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses};
 
 /// Largest encoded object, in bytes. Together with a ledger it stays below etcd's default limit for a request, 1.5 MiB.
-pub(super) const OBJECT_LIMIT_BYTES: usize = 1_400_000;
+pub(crate) const OBJECT_LIMIT_BYTES: usize = 1_400_000;
 
 /// A change of a node's ledger.
 #[derive(Debug)]
@@ -133,9 +133,6 @@ impl Registry {
                 Verdict::Put(object) => Some(object),
                 Verdict::Remove => None,
             };
-            if let Some(service) = new.as_deref_mut().filter(|_| kind == Kind::Service) {
-                Box::pin(self.assign_addresses(Some(&entry.object), service)).await?;
-            }
             // Without this, `encode` would copy the object.
             new.iter_mut().filter_map(|new| new.meta_mut()).for_each(|meta| meta.resource_version.clear());
             match self.write(kind, key, Some(entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await? {
@@ -171,8 +168,29 @@ impl Registry {
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
-    /// Writes a new object.
-    pub(super) async fn insert(
+    /// Replaces `old` with `new`, or removes it if `new` is `None`. Returns the revision of the write, or `None` if the
+    /// object has changed meanwhile, or an address of a Service was taken.
+    pub(crate) async fn replace(&self, old: &Entry, new: Option<&Object>) -> Result<Option<i64>, ApiError> {
+        let kind = old.object.stored_kind();
+        let mut ledger_hint = None;
+        for _ in 0..ATTEMPTS {
+            let mut present = match self.write(kind, &old.key, Some(old), new, None, ledger_hint.take()).await? {
+                Outcome::Done { revision } => return Ok(Some(revision)),
+                Outcome::Lost { present } => present.into_iter(),
+            };
+            self.conflicts.increment();
+            let is_unchanged = present.next().flatten().is_some_and(|item| item.revision == old.revision);
+            if !is_unchanged || kind == Kind::Service {
+                break;
+            }
+            // Only the ledger has changed, so the decision on the object still holds.
+            ledger_hint = present.next();
+        }
+        Ok(None)
+    }
+
+    /// Writes a new object. `guard` replaces the check of the namespace; if it fails, the error is [`ApiError::Stale`].
+    pub(crate) async fn insert(
         &self,
         kind: Kind,
         key: &str,
@@ -282,7 +300,7 @@ impl Registry {
             writes.push(Write::Put(keys::node_identity(key), identity.encode_to_vec()));
         }
         if kind == Kind::Service {
-            addresses::reserve(key, old.map(|old| &*old.object), new, (&mut guards, &mut writes));
+            addresses::reserve(key, old.map(|old| &*old.object), new, &mut guards, &mut writes);
         }
         let mut ledger_write = None;
         if let Some((node, change)) = ledger_change(old.map(|old| &*old.object), new)? {
@@ -335,7 +353,7 @@ pub fn decode_ledger(node: &str, item: &Item) -> Result<Ledger, ApiError> {
 }
 
 /// Sets the resourceVersion of an object that was written at this revision.
-pub(super) fn stamp(object: &mut Object, revision: i64) {
+pub(crate) fn stamp(object: &mut Object, revision: i64) {
     if let Some(meta) = object.meta_mut() {
         meta.resource_version = revision.to_string();
     }

@@ -1,9 +1,10 @@
 //! Deletes objects. An object that cannot be removed at once is only *marked*: it gets a `metadata.deletionTimestamp`.
 //! For example, a running pod is marked with the end of its grace period, and removed when its node has stopped it.
 
-use std::{borrow::Cow, sync::Arc};
+use std::borrow::Cow;
 
 use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_kinds as kinds;
 use minipod_apiserver_storage::{Guard, error::ApiError, keys};
 use minipod_controllers::{
     Propagation,
@@ -12,39 +13,27 @@ use minipod_controllers::{
 use minipod_proto::{
     Kind, Phase, Resource,
     disruption::DISRUPTION_TARGET,
-    v1::{DeleteRequest, DeleteResponse, Object, Time, object},
+    v1::{DeleteResponse, Object, Time},
 };
 
-use super::{ATTEMPTS, Registry, Verdict, Written, namespace::DEFAULT_NAMESPACE, update::check_preconditions};
+use super::{ATTEMPTS, Registry, Verdict, Written, check_preconditions};
 
 /// A pod is removed this long after its Node object was deleted. Kubernetes' pod garbage collector waits as long.
 pub const ORPHAN_GRACE: std::time::Duration = std::time::Duration::from_secs(40);
 
 /// The options of a deletion.
-#[derive(Debug, Default)]
-pub struct Deletion {
+#[derive(Debug, Clone, Default)]
+pub struct DeleteOptions {
     /// The time between SIGTERM and SIGKILL; `None`: the pod's own grace period.
     pub grace_period_seconds: Option<i64>,
     /// The uid that the object must have; empty: any.
     pub uid: String,
     /// The resourceVersion that the object must have; empty: any.
     pub resource_version: String,
-    /// Whether the deletion is a dry run, which stores nothing.
-    pub dry_run: bool,
     /// Tells the garbage collector how to treat the object's dependents.
     pub propagation: Propagation,
     /// Whether the client has chosen `propagation`. Then it replaces the policy that the object's finalizers have.
     pub is_propagation_chosen: bool,
-}
-
-impl Deletion {
-    /// The kind, the key and the options of a request.
-    pub fn of(request: DeleteRequest) -> Result<(Kind, String, Deletion), ApiError> {
-        let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = request;
-        let (kind, deletion) =
-            (keys::kind(&kind)?, Deletion { grace_period_seconds, uid, resource_version, ..Deletion::default() });
-        Ok((kind, keys::object_key(kind, &namespace, &name)?, deletion))
-    }
 }
 
 impl Registry {
@@ -52,25 +41,25 @@ impl Registry {
     ///
     /// # Errors
     /// When the object does not exist, or does not have the uid and resourceVersion of the request.
-    pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteResponse, ApiError> {
-        let (kind, key, deletion) = Deletion::of(request)?;
-        self.delete_by_key(kind, &key, &deletion).await
-    }
-
-    /// As [`Registry::delete`], with the key and the options already parsed.
-    pub async fn delete_by_key(&self, kind: Kind, key: &str, how: &Deletion) -> Result<DeleteResponse, ApiError> {
+    pub(crate) async fn delete(
+        &self,
+        kind: Kind,
+        key: &str,
+        options: &DeleteOptions,
+        dry_run: bool,
+    ) -> Result<DeleteResponse, ApiError> {
         let now = self.now();
         let decide_deletion = |object: &Object, lacks_node: bool| {
-            check_preconditions(object, &how.uid, &how.resource_version)?;
-            let with_policy = with_propagation(object, how);
-            let grace = if lacks_node { Some(0) } else { how.grace_period_seconds };
+            check_preconditions(object, &options.uid, &options.resource_version)?;
+            let with_policy = with_propagation(object, options);
+            let grace = if lacks_node { Some(0) } else { options.grace_period_seconds };
             Ok(match (decide(&with_policy, grace, now)?, with_policy) {
                 // The object is marked already, and only its policy changes.
                 (Verdict::Keep, Cow::Owned(changed)) => Verdict::put(changed),
                 (verdict, _) => verdict,
             })
         };
-        let (object, gone) = if how.dry_run {
+        let (object, gone) = if dry_run {
             let object = self.get_by_key(kind, key).await?;
             match decide_deletion(&object, false)? {
                 Verdict::Put(marked) => (*marked, false),
@@ -81,13 +70,6 @@ impl Registry {
             (object, gone)
         };
         Ok(DeleteResponse { object: Some(object), gone })
-    }
-
-    /// Deletes the object of a cache entry by its key, as a client's request would. Returns the error, if there is one.
-    /// An object that is already gone is not an error.
-    pub async fn delete_seen(&self, kind: Kind, entry: Arc<Entry>) -> Option<ApiError> {
-        let deleted = self.delete_by_key(kind, &entry.key, &Deletion::default()).await;
-        deleted.err().filter(|error| !matches!(error, ApiError::NotFound { .. }))
     }
 
     /// Removes a pod whose node was deleted. If the node exists again, the pod stays.
@@ -155,16 +137,16 @@ impl Registry {
 
 /// The object with the finalizer that stands for the deletion's policy. As in Kubernetes, the latest policy that a
 /// client has chosen wins. A default policy leaves such a finalizer alone.
-fn with_propagation<'a>(object: &'a Object, how: &Deletion) -> Cow<'a, Object> {
+fn with_propagation<'a>(object: &'a Object, options: &DeleteOptions) -> Cow<'a, Object> {
     let is_policy = |name: &String| name == FOREGROUND || name == ORPHAN;
-    let wanted = match how.propagation {
+    let wanted = match options.propagation {
         Propagation::Background => None,
         Propagation::Foreground => Some(FOREGROUND),
         Propagation::Orphan => Some(ORPHAN),
     };
     let present = || object.meta().finalizers.iter().filter(|name| is_policy(name)).map(String::as_str);
     let has_policy = present().next().is_some() || object.meta().deletion_timestamp.is_some();
-    if present().eq(wanted) || (has_policy && !how.is_propagation_chosen) {
+    if present().eq(wanted) || (has_policy && !options.is_propagation_chosen) {
         return Cow::Borrowed(object);
     }
     let mut object = object.clone();
@@ -175,56 +157,23 @@ fn with_propagation<'a>(object: &'a Object, how: &Deletion) -> Cow<'a, Object> {
     Cow::Owned(object)
 }
 
-/// Whether containers of the pod may be running on a node, and the deletion is not forced. Then the pod stays until the
-/// node's agent reports that the containers have ended.
-pub fn waits_for_node(object: &Object) -> bool {
-    let is_forced = object.meta().deletion_grace_period_seconds == Some(0);
-    object.as_pod().is_some_and(|pod| pod.node_name().is_some() && !pod.is_terminal() && !is_forced)
-}
-
-/// Whether something else must be removed before this object can be: the containers of a pod, the objects in a
-/// namespace or of a custom kind, or the data of a claim. The component that removes these things then also removes the
-/// object.
-pub(super) fn goes_last(object: &Object) -> bool {
-    match &object.kind {
-        Some(object::Kind::Namespace(_)) => true,
-        Some(object::Kind::PersistentVolumeClaim(claim)) => claim.node().is_some(),
-        _ => waits_for_node(object) || object.kind_of() == Some(Kind::CustomResourceDefinition),
-    }
-}
-
-/// Decides what a deletion does. `grace` is the requested grace period in seconds.
+/// Decides what a deletion does. `grace` is the requested grace period in seconds, which only a pod can have.
 pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<Verdict, ApiError> {
-    match &object.kind {
-        Some(object::Kind::Pod(pod)) => {
-            let requested = grace.unwrap_or_else(|| pod.spec().grace_seconds());
-            let requested = if requested < 0 { 1 } else { requested };
-            let grace = if waits_for_node(object) { requested } else { 0 };
-            if grace == 0 && object.meta().finalizers.is_empty() {
-                return Ok(Verdict::Remove);
-            }
-            Ok(mark(object, grace, now))
-        }
-        Some(object::Kind::Namespace(namespace)) => {
-            if object.meta().name == DEFAULT_NAMESPACE {
-                return Err(ApiError::Precondition("namespace default cannot be deleted".into()));
-            }
-            if matches!(object.meta().name.as_str(), "kube-system" | "kube-public") {
-                let name = &object.meta().name;
-                return Err(ApiError::Forbidden(format!(
-                    "namespaces {name:?} is forbidden: this namespace may not be deleted"
-                )));
-            }
-            if object.meta().deletion_timestamp.is_some() {
-                return Ok(Verdict::Keep);
-            }
-            let mut namespace = namespace.clone();
-            namespace.status.get_or_insert_default().phase = "Terminating".into();
-            Ok(mark(&namespace.into(), 0, now))
-        }
-        _ if object.meta().finalizers.is_empty() && !goes_last(object) => Ok(Verdict::Remove),
-        _ => Ok(mark(object, 0, now)),
+    let mut must_wait = kinds::needs_cleanup(object);
+    let mut grace_seconds = 0;
+    if let Some(pod) = object.as_pod().filter(|_| must_wait) {
+        let requested = grace.unwrap_or_else(|| pod.spec().grace_seconds());
+        grace_seconds = if requested < 0 { 1 } else { requested };
+        must_wait = grace_seconds > 0;
     }
+    if !must_wait && object.meta().finalizers.is_empty() {
+        return Ok(Verdict::Remove);
+    }
+    let mut verdict = mark(object, grace_seconds, now);
+    if let Verdict::Put(marked) = &mut verdict {
+        kinds::prepare_delete(marked)?;
+    }
+    Ok(verdict)
 }
 
 /// Decides to remove a pod without waiting for its node. If a finalizer keeps the pod, a pod that has not ended gets
@@ -295,8 +244,12 @@ mod tests {
             };
             let mut object = pod("n", "Running", marked_s);
             object.meta_mut().expect("a pod").finalizers = finalizers(before);
-            let how = Deletion { propagation, is_propagation_chosen, ..Deletion::default() };
-            assert_eq!(with_propagation(&object, &how).meta().finalizers, finalizers(want), "{before:?} {how:?}");
+            let options = DeleteOptions { propagation, is_propagation_chosen, ..DeleteOptions::default() };
+            assert_eq!(
+                with_propagation(&object, &options).meta().finalizers,
+                finalizers(want),
+                "{before:?} {options:?}"
+            );
         }
     }
 

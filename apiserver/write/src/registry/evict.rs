@@ -17,7 +17,7 @@ use minipod_proto::{
     v1::{DeleteResponse, EvictRequest, Object, Time, preempt_request::Nominee},
 };
 
-use super::{ATTEMPTS, Registry, Verdict, commit::stamp, delete, update::check_preconditions};
+use super::{ATTEMPTS, Registry, Verdict, check_preconditions, commit::stamp, delete};
 
 /// Reason and message of the condition of an evicted pod.
 const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through the API");
@@ -38,7 +38,7 @@ impl Registry {
     ///
     /// # Errors
     /// [`ApiError::Budget`] if a budget does not allow it, and the errors of a deletion.
-    pub async fn evict(&self, request: EvictRequest) -> Result<DeleteResponse, ApiError> {
+    pub(crate) async fn evict(&self, request: EvictRequest) -> Result<DeleteResponse, ApiError> {
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         for attempt in 0..ATTEMPTS {

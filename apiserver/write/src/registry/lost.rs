@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_kinds::{self as kinds, WriteContext};
 use minipod_apiserver_storage::{Guard, Outcome, error::ApiError};
 use minipod_component_base::trace::{PodName, Span};
 use minipod_proto::{
@@ -11,7 +12,7 @@ use minipod_proto::{
     v1::{Object, Pod, Time},
 };
 
-use super::{Registry, Verdict, admission, delete, evict};
+use super::{Registry, Verdict, delete, evict};
 
 impl Registry {
     /// Replaces a pod with a new one that has no node, and frees its resources on the old node. A pod that is being
@@ -66,7 +67,9 @@ pub fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
     pod.spec_mut().node_name.clear();
     pod.spec_mut().ephemeral_containers.clear();
     let mut object = Object::from(pod);
-    admission::prepare(&mut object, now)?;
+    let context = WriteContext { now, ..WriteContext::default() };
+    kinds::set_defaults(&mut object, &context);
+    kinds::prepare_create(&mut object, &context)?;
     span.set_pod(PodName { namespace: old.namespace(), name: old.name(), uid: &object.meta().uid });
     Ok((object, span))
 }

@@ -7,13 +7,14 @@ use minipod_apiserver_cache::{
     DecodedValue,
     entry::{Entry, Outline, Standing, pod_bytes},
 };
+use minipod_apiserver_kinds::pod::merge_report;
 use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
 use minipod_proto::{
     Kind,
     v1::{Object, PodStatus},
 };
 
-use super::{Registry, commit::OBJECT_LIMIT_BYTES, merge_report};
+use super::{Registry, commit::OBJECT_LIMIT_BYTES};
 
 /// The write of a usual report.
 pub struct UsualReport {

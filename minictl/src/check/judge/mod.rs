@@ -5,6 +5,7 @@ mod copies;
 mod init_order;
 mod kernel;
 mod ledgers;
+mod namespaces;
 mod placement;
 mod policies;
 mod quotas;
@@ -46,6 +47,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     services::judge(facts, &mut out);
     convergence::judge(&facts.store, &mut out.findings);
     init_order::judge(facts, &pods, &mut out.findings);
+    namespaces::judge(facts, &mut out);
     quotas::judge(facts, &mut out);
     policies::judge(facts, &mut out);
     kernel::judge(facts, &pods, &mut out.findings);

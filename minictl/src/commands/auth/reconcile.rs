@@ -90,7 +90,11 @@ async fn reconcile(
         Step::Replace => {
             // Tries the creation as a dry run first, because the old binding must stay if the server refuses the new
             // one.
-            client.create_object(desired.clone(), true).await?;
+            if let Err(error) = client.create_object(desired.clone(), true).await
+                && !error.is_already_exists()
+            {
+                return Err(error.into());
+            }
             if !options.dry_run {
                 client
                     .delete_object(kind, &live.meta().namespace, &live.meta().name, &DeleteOptions::default())

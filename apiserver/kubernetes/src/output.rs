@@ -2,6 +2,7 @@
 //! The encoding is always JSON, which all clients of Kubernetes read.
 
 use minipod_apiserver_http::{Answer, Query, answer};
+use minipod_apiserver_write::resource::ApiResource;
 use minipod_columns::Columns;
 use minipod_proto::{
     Kind,
@@ -10,13 +11,13 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 use tonic::codegen::http::{HeaderMap, header::ACCEPT};
 
-use crate::target::Target;
+use crate::scope::RequestScope;
 
 const META: &str = "meta.k8s.io/v1";
 
 /// The form of objects in an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum OutputFormat {
     Whole,
     Metadata,
     /// A row of cells for each object. Each row also contains the whole object if `has_whole_objects`, or else its
@@ -26,57 +27,59 @@ pub enum Form {
     },
 }
 
-impl Form {
+impl OutputFormat {
     /// The first supported JSON form in the `Accept` header; `Whole` if there is none.
-    pub fn wanted(headers: &HeaderMap, query: &Query) -> Form {
+    pub fn wanted(headers: &HeaderMap, query: &Query) -> OutputFormat {
         let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default().split(',');
         let forms = accepted.filter_map(|one| {
             let parts: Vec<&str> = one.split(';').map(str::trim).collect();
             match parts.iter().find_map(|part| part.strip_prefix("as=")) {
                 _ if parts.first() != Some(&answer::JSON) => None,
-                None => Some(Form::Whole),
+                None => Some(OutputFormat::Whole),
                 Some(_) if !parts.contains(&"v=v1") => None,
-                Some("Table") => Some(Form::Table { has_whole_objects: query.text("includeObject") == "Object" }),
-                Some("PartialObjectMetadata" | "PartialObjectMetadataList") => Some(Form::Metadata),
+                Some("Table") => {
+                    Some(OutputFormat::Table { has_whole_objects: query.text("includeObject") == "Object" })
+                }
+                Some("PartialObjectMetadata" | "PartialObjectMetadataList") => Some(OutputFormat::Metadata),
                 Some(_) => None,
             }
         });
-        forms.into_iter().next().unwrap_or(Form::Whole)
+        forms.into_iter().next().unwrap_or(OutputFormat::Whole)
     }
 
     /// The answer with one object.
-    pub fn answer(self, code: u16, target: &Target, object: Object, now: Time) -> Answer {
+    pub fn answer(self, code: u16, scope: &RequestScope, object: Object, now: Time) -> Answer {
         minipod_apiserver_http::notes::audit(|facts| {
-            facts.answered = facts.wants_answered.then(|| target.json(&object))
+            facts.answered = facts.wants_answered.then(|| scope.resource.encode(&object))
         });
         let mut out = Vec::new();
-        self.write_one(&mut out, target, object, now);
+        self.write_one(&mut out, scope, object, now);
         answer::whole(code, answer::JSON, out)
     }
 
     /// Writes one object. In a table it is the only row.
-    pub fn write_one(self, out: &mut Vec<u8>, target: &Target, object: Object, now: Time) {
-        if !matches!(self, Form::Table { .. }) {
-            return self.write_item(out, target, object, now);
+    pub fn write_one(self, out: &mut Vec<u8>, scope: &RequestScope, object: Object, now: Time) {
+        if !matches!(self, OutputFormat::Table { .. }) {
+            return self.write_item(out, scope, object, now);
         }
-        self.begin_list(out, target, &json!({"resourceVersion": object.meta().resource_version}));
-        self.write_item(out, target, object, now);
+        self.begin_list(out, scope, &json!({"resourceVersion": object.meta().resource_version}));
+        self.write_item(out, scope, object, now);
         out.extend(END_OF_LIST);
     }
 
     /// Writes what comes before the items of a list. Commas separate the items, and [`END_OF_LIST`] follows them.
-    pub fn begin_list(self, out: &mut Vec<u8>, target: &Target, metadata: &Json) {
+    pub fn begin_list(self, out: &mut Vec<u8>, scope: &RequestScope, metadata: &Json) {
         let list = match self {
-            Form::Whole => {
-                let own = target.served.as_ref().map(|served| served.definition.names["listKind"].clone());
-                let kind = own.unwrap_or_else(|| format!("{}List", target.name()).into());
-                json!({"kind": kind, "apiVersion": target.api_version(), "metadata": metadata, "items": []})
+            OutputFormat::Whole => {
+                let own = scope.resource.custom().map(|served| served.definition.names["listKind"].clone());
+                let kind = own.unwrap_or_else(|| format!("{}List", scope.resource.kind_name()).into());
+                json!({"kind": kind, "apiVersion": scope.resource.api_version(), "metadata": metadata, "items": []})
             }
-            Form::Metadata => {
+            OutputFormat::Metadata => {
                 json!({"kind": "PartialObjectMetadataList", "apiVersion": META, "metadata": metadata, "items": []})
             }
-            Form::Table { .. } => {
-                json!({"kind": "Table", "apiVersion": META, "metadata": metadata, "columnDefinitions": columns(target), "rows": []})
+            OutputFormat::Table { .. } => {
+                json!({"kind": "Table", "apiVersion": META, "metadata": metadata, "columnDefinitions": columns(scope), "rows": []})
             }
         };
         write(out, &list);
@@ -84,26 +87,29 @@ impl Form {
     }
 
     /// Writes an item of a list.
-    pub fn write_item(self, out: &mut Vec<u8>, target: &Target, mut object: Object, now: Time) {
+    pub fn write_item(self, out: &mut Vec<u8>, scope: &RequestScope, mut object: Object, now: Time) {
         object.set_type();
         minipod_kube_schema::readable::mend(&mut object);
         let start = out.len();
         match self {
-            Form::Whole if !target.is_as_stored() => write(out, &target.json(&object)),
-            Form::Whole if target.kind == Kind::ControllerRevision => {
+            OutputFormat::Whole if matches!(scope.resource, ApiResource::NewEvents) => {
+                write(out, &scope.resource.encode(&object))
+            }
+            OutputFormat::Whole if scope.resource.kind() == Kind::ControllerRevision => {
                 out.extend(as_go_writes(&object.to_json()).as_bytes())
             }
-            Form::Whole => write(out, &object),
-            Form::Metadata => {
+            OutputFormat::Whole => write(out, &object),
+            OutputFormat::Metadata => {
                 out.extend(br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":"#);
                 write(out, object.meta());
                 out.push(b'}');
             }
-            Form::Table { has_whole_objects } => {
+            OutputFormat::Table { has_whole_objects } => {
                 out.extend(br#"{"cells":"#);
-                write(out, &cells(target, &object, now));
+                write(out, &cells(scope, &object, now));
                 out.extend(br#","object":"#);
-                if has_whole_objects { Form::Whole } else { Form::Metadata }.write_item(out, target, object, now);
+                if has_whole_objects { OutputFormat::Whole } else { OutputFormat::Metadata }
+                    .write_item(out, scope, object, now);
                 return out.push(b'}');
             }
         }
@@ -139,13 +145,13 @@ pub fn write(out: &mut Vec<u8>, value: &impl serde::Serialize) {
     let _ = serde_json::to_writer(out, value);
 }
 
-fn shown(target: &Target, wide: bool) -> Columns<'_> {
-    Columns { wide, api_servers: Some(&target.api_servers), ..Columns::default() }
+fn shown(scope: &RequestScope, wide: bool) -> Columns<'_> {
+    Columns { wide, api_servers: Some(&scope.api_servers), ..Columns::default() }
 }
 
-fn cells(target: &Target, object: &Object, now: Time) -> Json {
-    let Some(version) = target.custom() else {
-        return minipod_columns::row(object, shown(target, true), now).into();
+fn cells(scope: &RequestScope, object: &Object, now: Time) -> Json {
+    let Some(version) = scope.resource.custom_schema() else {
+        return minipod_columns::row(object, shown(scope, true), now).into();
     };
     let json = object.to_json();
     [json["metadata"]["name"].clone()]
@@ -154,14 +160,14 @@ fn cells(target: &Target, object: &Object, now: Time) -> Json {
         .collect()
 }
 
-fn columns(target: &Target) -> Json {
-    if let Some(version) = target.custom() {
+fn columns(scope: &RequestScope) -> Json {
+    if let Some(version) = scope.resource.custom_schema() {
         let name = json!({"name": "Name", "type": "string", "format": "name", "description": "", "priority": 0});
         return [name].into_iter().chain(version.columns.iter().map(|column| column.description.clone())).collect();
     }
-    let kind = target.kind;
-    let narrow = minipod_columns::titles(kind, shown(target, false)).len();
-    let titles = minipod_columns::titles(kind, shown(target, true)).into_iter().enumerate();
+    let kind = scope.resource.kind();
+    let narrow = minipod_columns::titles(kind, shown(scope, false)).len();
+    let titles = minipod_columns::titles(kind, shown(scope, true)).into_iter().enumerate();
     let column = |(position, title): (usize, String)| {
         // kubectl prints the kind before the cells of a column with the format `name`. It shows columns of priority 1
         // only with `-o wide`.

@@ -1,0 +1,58 @@
+//! Turns the messages of the service Objects into the input of the write chain.
+
+use std::sync::Arc;
+
+use minipod_apiserver_auth::Caller;
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_component_base::trace;
+use minipod_identity::User;
+use minipod_proto::{
+    Kind, Resource, defaults, resize,
+    v1::{Object, ResizeRequest},
+    validate,
+};
+use tonic::Request;
+
+/// The sender of a request to create objects.
+pub struct Creator {
+    pub user: Arc<User>,
+    /// The trace that the request belongs to; empty if the request names none.
+    pub traceparent: String,
+}
+
+impl Creator {
+    pub fn of<T>(request: &Request<T>) -> Creator {
+        let header = request.metadata().get(trace::HEADER).and_then(|value| value.to_str().ok());
+        Creator { user: Caller::of(request).user, traceparent: header.unwrap_or_default().to_owned() }
+    }
+}
+
+/// The kind of an object. Only Kubernetes' HTTP API serves custom kinds.
+pub fn built_in_kind(object: &Object) -> Result<Kind, ApiError> {
+    let kind = object.kind_of().filter(|kind| *kind != Kind::Custom);
+    kind.ok_or_else(|| ApiError::Invalid("object: missing, or of a kind that is not known here".into()))
+}
+
+/// Gives an object the default namespace if it needs one, and returns its key.
+pub fn complete_key(kind: Kind, object: &mut Object) -> Result<String, ApiError> {
+    if let Some(meta) = object.meta_mut().filter(|meta| kind.namespaced() && meta.namespace.is_empty()) {
+        meta.namespace = defaults::NAMESPACE.into();
+    }
+    keys::object_key(kind, &object.meta().namespace, &object.meta().name)
+}
+
+/// The pod with the resources and the preconditions of a request.
+pub fn resized(old: &Object, request: &ResizeRequest) -> Result<Object, ApiError> {
+    let mut pod = old.as_pod().cloned().unwrap_or_default();
+    ApiError::unless_valid(validate::resize_request(&pod, request))?;
+    pod.meta_mut().uid.clone_from(&request.uid);
+    pod.meta_mut().resource_version.clone_from(&request.resource_version);
+    let spec = pod.spec_mut();
+    for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
+        let change = request.containers.iter().find(|change| change.name == container.name);
+        if let Some(resources) = change.and_then(|change| change.resources.as_ref()) {
+            resize::merge(container, resources);
+        }
+    }
+    Ok(pod.into())
+}

@@ -1,0 +1,44 @@
+//! The strategy of all custom kinds. Their definitions have the defaults, and say whether the status is a subresource.
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::v1::Document;
+use serde_json::Value as Json;
+
+use crate::{Subresource, WriteContext, document, strategy::Strategy};
+
+pub struct CustomResourceStrategy;
+
+impl Strategy for CustomResourceStrategy {
+    type Resource = Document;
+
+    fn set_defaults(&self, new: &mut Document, context: &WriteContext) {
+        if let Some(version) = context.custom_version {
+            let mut json = new.to_json();
+            version.complete(&mut json);
+            new.set_content(json);
+        }
+    }
+
+    fn prepare_create(&self, new: &mut Document, context: &WriteContext) {
+        if has_status_subresource(context) {
+            document::set_status(new, Json::Null);
+            // The schema may have a default for the status.
+            self.set_defaults(new, context);
+        }
+    }
+
+    fn prepare_update(&self, old: &Document, new: &mut Document, context: &WriteContext) {
+        if has_status_subresource(context) {
+            document::set_status(new, document::field(old, "status"));
+        }
+    }
+
+    fn prepare_subresource(&self, _: Subresource, stored: &mut Document, sent: &Document) -> Result<(), ApiError> {
+        document::set_status(stored, document::field(sent, "status"));
+        Ok(())
+    }
+}
+
+fn has_status_subresource(context: &WriteContext) -> bool {
+    context.custom_version.is_some_and(|version| version.has_status)
+}

@@ -1,0 +1,50 @@
+//! The strategy of CustomResourceDefinitions.
+
+use minipod_apiserver_custom::definition;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_kube_schema::defaults;
+use minipod_proto::{problem::Problem, v1::Document, validate};
+
+use crate::{Subresource, WriteContext, strategy::Strategy};
+
+pub struct DefinitionStrategy;
+
+impl Strategy for DefinitionStrategy {
+    type Resource = Document;
+
+    fn prepare_create(&self, new: &mut Document, _: &WriteContext) {
+        derive_status(new);
+    }
+
+    fn prepare_update(&self, _: &Document, new: &mut Document, _: &WriteContext) {
+        derive_status(new);
+    }
+
+    fn prepare_subresource(&self, _: Subresource, stored: &mut Document, _: &Document) -> Result<(), ApiError> {
+        derive_status(stored);
+        Ok(())
+    }
+
+    fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
+        let new = new.to_json();
+        let mut problems = definition::problems(&new);
+        if let Some(old) = old.filter(|_| !problems.is_empty()).map(Document::to_json) {
+            validate::ratchet(&mut problems, &definition::problems(&old), &old, &new);
+        }
+        problems
+    }
+
+    /// The objects of the custom kind go first.
+    fn needs_cleanup(&self, _: &Document) -> bool {
+        true
+    }
+}
+
+/// Sets the parts of the status that follow from the spec. A definition is served as soon as it is stored, so no
+/// controller has to do this later.
+fn derive_status(document: &mut Document) {
+    let Ok(mut json) = document.read() else { return };
+    definition::set_status(&mut json);
+    document.set_content(json);
+    defaults::apply(document);
+}

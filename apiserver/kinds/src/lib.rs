@@ -1,0 +1,124 @@
+//! The rules by which objects are written: defaults, the fields that belong to the server, and validation. The rules
+//! look at no other object and do no I/O. The write chain in minipod-apiserver-write calls them.
+//!
+//! [`create`] and [`update`] have the rules that all kinds share. The rest is in one [`strategy::Strategy`] for each
+//! kind, and [`strategy_of`] lists them.
+#![forbid(unsafe_code)]
+
+mod certificate_request;
+mod claim;
+mod create;
+mod custom_resource;
+mod definition;
+mod disruption_budget;
+mod document;
+mod job;
+pub mod managed_fields;
+mod namespace;
+mod node;
+pub mod pod;
+mod policy;
+mod rbac;
+mod service;
+mod strategy;
+mod subresource;
+#[cfg(test)]
+mod tests;
+mod update;
+
+use std::marker::PhantomData;
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
+use minipod_proto::{Kind, claim_class, defaults, v1::Object, validate};
+
+use self::strategy::AnyStrategy;
+pub use self::{
+    create::prepare_create,
+    document::{check_content, set_status},
+    strategy::WriteContext,
+    subresource::Subresource,
+    update::{has_same_content, prepare_update, with_stored_metadata},
+};
+
+/// The strategy of a kind.
+fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
+    match kind {
+        Kind::Pod => &pod::PodStrategy,
+        Kind::Node => &node::NodeStrategy,
+        Kind::Namespace => &namespace::NamespaceStrategy,
+        Kind::PersistentVolumeClaim => &claim::ClaimStrategy,
+        Kind::PodDisruptionBudget => &disruption_budget::BudgetStrategy,
+        Kind::Service => &service::ServiceStrategy,
+        Kind::Job => &job::JobStrategy,
+        Kind::CronJob => &job::CronJobStrategy,
+        Kind::Role => &rbac::RbacStrategy::<Role>(PhantomData),
+        Kind::ClusterRole => &rbac::RbacStrategy::<ClusterRole>(PhantomData),
+        Kind::RoleBinding => &rbac::RbacStrategy::<RoleBinding>(PhantomData),
+        Kind::ClusterRoleBinding => &rbac::RbacStrategy::<ClusterRoleBinding>(PhantomData),
+        Kind::ResourceQuota => &policy::QuotaStrategy,
+        Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding => &policy::AdmissionPolicyStrategy,
+        Kind::CertificateSigningRequest => &certificate_request::CertificateRequestStrategy,
+        Kind::CustomResourceDefinition => &definition::DefinitionStrategy,
+        Kind::Custom => &custom_resource::CustomResourceStrategy,
+        _ => &strategy::SharedRulesOnly,
+    }
+}
+
+/// The kind of an object.
+///
+/// # Errors
+/// When the object is empty, or this build does not know its kind.
+pub fn kind_of(object: &Object) -> Result<Kind, ApiError> {
+    object.kind_of().ok_or_else(|| ApiError::Invalid("object: missing, or of a kind that is not known here".into()))
+}
+
+/// Sets the defaults of an object, and gives its values their normal form. A second call changes nothing. Values of a
+/// wrong type stay as they are, and [`validate()`] refuses them.
+pub fn set_defaults(object: &mut Object, context: &WriteContext) {
+    let Some(kind) = object.kind_of() else { return };
+    defaults::apply(object);
+    if let Some(document) = object.as_document_mut() {
+        document::set_defaults(kind, document);
+    }
+    strategy_of(kind).set_defaults(object, context);
+}
+
+/// Validates a prepared object. `old` is the stored object, if the write is an update. The caller checks a custom
+/// resource against its definition too, on a thread that may block.
+///
+/// # Errors
+/// [`ApiError::Invalid`] with all problems of the first stage that finds any: the rules of minipod-proto, Kubernetes'
+/// schema, and the kind's strategy. Each stage relies on those before it.
+pub fn validate(old: Option<&Object>, new: &Object, subresource: Subresource) -> Result<(), ApiError> {
+    let kind = kind_of(new)?;
+    ApiError::unless_valid(match old {
+        Some(old) => update::problems(old, new, subresource),
+        None => validate::create(new).into_iter().chain(claim_class::problems(new)).collect(),
+    })?;
+    if let Some(document) = new.as_document() {
+        let stored = old.and_then(Object::as_document);
+        // A stored document stays valid, so that a client can always change its metadata.
+        if stored.is_some_and(|stored| stored.content == document.content) {
+            return Ok(());
+        }
+        if kind.is_open() {
+            ApiError::unless_valid(minipod_kube_schema::rules::problems(stored, document))?;
+        }
+    }
+    ApiError::unless_valid(strategy_of(kind).validate(old, new))
+}
+
+/// Whether something else must be removed before a deleted object can be, such as the containers of a pod. The
+/// component that removes these things then also removes the object.
+pub fn needs_cleanup(object: &Object) -> bool {
+    object.kind_of().is_some_and(|kind| strategy_of(kind).needs_cleanup(object))
+}
+
+/// Prepares an object that is about to be marked for deletion.
+///
+/// # Errors
+/// When the object must not be deleted.
+pub fn prepare_delete(object: &mut Object) -> Result<(), ApiError> {
+    strategy_of(kind_of(object)?).prepare_delete(object)
+}

@@ -1,0 +1,108 @@
+//! The strategy of pods, and the merge of their status.
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{
+    Resource, node_loss, resources,
+    v1::{Pod, PodStatus},
+};
+
+use crate::{Subresource, WriteContext, strategy::Strategy};
+
+/// The reason of the condition PodScheduled while a pod has scheduling gates, as in Kubernetes.
+const GATED_REASON: &str = "SchedulingGated";
+const GATED_MESSAGE: &str = "Scheduling is blocked due to non-empty scheduling gates";
+
+pub(crate) struct PodStrategy;
+
+impl Strategy for PodStrategy {
+    type Resource = Pod;
+
+    fn prepare_create(&self, pod: &mut Pod, context: &WriteContext) {
+        let qos_class = resources::qos_class(pod.spec()).map(|class| class.as_str().to_owned()).unwrap_or_default();
+        let mut status = PodStatus { phase: "Pending".into(), qos_class, ..PodStatus::default() };
+        if pod.node_name().is_some() {
+            status.set_condition("PodScheduled", "True", "", "", context.now);
+        } else if !pod.spec().scheduling_gates.is_empty() {
+            status.set_condition("PodScheduled", "False", GATED_REASON, GATED_MESSAGE, context.now);
+        }
+        pod.status = Some(status);
+        node_loss::admit(pod, context.now);
+    }
+
+    fn prepare_update(&self, old: &Pod, new: &mut Pod, _: &WriteContext) {
+        new.status.clone_from(&old.status);
+        if new.spec().scheduling_gates.is_empty()
+            && let Some(status) = &mut new.status
+        {
+            status
+                .conditions
+                .retain(|condition| condition.r#type != "PodScheduled" || condition.reason != GATED_REASON);
+        }
+    }
+
+    fn prepare_subresource(&self, subresource: Subresource, stored: &mut Pod, sent: &Pod) -> Result<(), ApiError> {
+        match subresource {
+            Subresource::EphemeralContainers if stored.is_terminating() || stored.is_terminal() => {
+                let key = stored.key();
+                return Err(ApiError::Precondition(format!(
+                    "pod {key} has ended or is ending: nothing is added to it"
+                )));
+            }
+            Subresource::EphemeralContainers => {
+                stored.spec_mut().ephemeral_containers.clone_from(&sent.spec().ephemeral_containers);
+            }
+            // Validation refuses every change but that of the resources.
+            Subresource::Resize => stored.spec.clone_from(&sent.spec),
+            _ => stored.status = Some(merge_status(stored, sent.status().clone())),
+        }
+        Ok(())
+    }
+
+    /// Containers may be running on a node. Unless the deletion is forced, the pod stays until the node's agent reports
+    /// their end.
+    fn needs_cleanup(&self, pod: &Pod) -> bool {
+        let is_forced = pod.meta().deletion_grace_period_seconds == Some(0);
+        pod.node_name().is_some() && !pod.is_terminal() && !is_forced
+    }
+}
+
+/// Merges a node's report into the status of a pod. It works like [`merge_status`], but takes only those conditions
+/// that the node owns. The node's copies of the other conditions, such as readiness gates, may be outdated.
+pub fn merge_report(pod: &Pod, mut reported: PodStatus) -> PodStatus {
+    reported.conditions = minipod_proto::conditions::after_report(&pod.status().conditions, reported.conditions);
+    merge_status(pod, reported)
+}
+
+/// Merges a new status into the status of a pod. A terminal phase never changes, and values that only the API server
+/// knows are kept.
+fn merge_status(pod: &Pod, mut reported: PodStatus) -> PodStatus {
+    let old = pod.status();
+    let phase = minipod_proto::Phase::from(reported.phase.as_str());
+    if pod.is_terminal() && phase != pod.phase() {
+        reported.phase.clone_from(&old.phase);
+        reported.reason.clone_from(&old.reason);
+        reported.message.clone_from(&old.message);
+    }
+    if reported.phase.is_empty() {
+        reported.phase.clone_from(&old.phase);
+    }
+    if reported.qos_class.is_empty() {
+        reported.qos_class.clone_from(&old.qos_class);
+    }
+    // Only the API server knows that a pod is bound, and that somebody has chosen to end it. A status without these
+    // conditions does not remove them.
+    for kind in [minipod_proto::disruption::DISRUPTION_TARGET, "PodScheduled"] {
+        if let Some(ours) = pod.condition(kind)
+            && !reported.conditions.iter().any(|condition| condition.r#type == kind)
+        {
+            reported.conditions.insert(0, ours.clone());
+        }
+    }
+    // No status update may change the condition that says whether the pod can move to another node. It is set when the
+    // pod is created, and the node's agent relies on it.
+    let movable = minipod_proto::node_loss::MOVABLE;
+    reported.conditions.retain(|condition| condition.r#type != movable);
+    reported.conditions.extend(pod.condition(movable).cloned());
+    minipod_proto::resize::keep_decision(pod, &mut reported);
+    reported
+}

@@ -1,0 +1,54 @@
+//! The strategy of Services. The write chain chooses their addresses afterwards, because that needs the store.
+
+use minipod_controllers::exposure::ADDED_AT;
+use minipod_kube_schema::{elements, text};
+use minipod_proto::v1::Document;
+use serde_json::{Map, Value as Json};
+
+use crate::{WriteContext, document, strategy::Strategy};
+
+pub struct ServiceStrategy;
+
+impl Strategy for ServiceStrategy {
+    type Resource = Document;
+
+    /// Keeps the addresses that the new manifest leaves out, and drops those that the Service's new type cannot have.
+    fn prepare_update(&self, old: &Document, new: &mut Document, _: &WriteContext) {
+        if let Some(record) = old.meta().annotations.get(ADDED_AT) {
+            new.meta_mut().annotations.insert(ADDED_AT.to_owned(), record.clone());
+        }
+        let old_spec = document::field(old, "spec");
+        document::edit_content(new, |content| {
+            if let Some(spec) = content["spec"].as_object_mut() {
+                keep_cluster_ip(&old_spec, spec);
+                keep_node_ports(&old_spec, spec);
+            }
+        });
+    }
+}
+
+fn keep_cluster_ip(old_spec: &Json, spec: &mut Map<String, Json>) {
+    let has_cluster_ip = spec.get("type").map(text) != Some("ExternalName");
+    for field in ["clusterIP", "clusterIPs"].into_iter().filter(|field| !old_spec[field].is_null()) {
+        if has_cluster_ip {
+            spec.entry(field).or_insert_with(|| old_spec[field].clone());
+        } else {
+            spec.swap_remove(field);
+        }
+    }
+}
+
+fn keep_node_ports(old_spec: &Json, spec: &mut Map<String, Json>) {
+    let has_node_ports = matches!(spec.get("type").map(text), Some("NodePort" | "LoadBalancer"));
+    let Some(Json::Array(ports)) = spec.get_mut("ports") else { return };
+    let requested: Vec<u64> = ports.iter().filter_map(|port| port["nodePort"].as_u64()).collect();
+    for port in ports.iter_mut().filter(|port| port.is_object()) {
+        if !has_node_ports {
+            port["nodePort"] = Json::Null;
+        } else if port["nodePort"].is_null() {
+            let old_port = elements(&old_spec["ports"]).iter().find(|old_port| old_port["name"] == port["name"]);
+            let old_number = old_port.and_then(|old_port| old_port["nodePort"].as_u64());
+            port["nodePort"] = old_number.filter(|number| !requested.contains(number)).into();
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The interface between the rules that all kinds share, and those of one kind.
+
+use minipod_apiserver_custom::Version;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_identity::User;
+use minipod_proto::{
+    problem::Problem,
+    v1::{Document, Namespace, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, Time, object},
+};
+
+use crate::Subresource;
+
+/// The facts of a write that a strategy needs besides the object.
+#[derive(Clone, Copy, Default)]
+pub struct WriteContext<'a> {
+    /// The time of the write.
+    pub now: Time,
+    /// The user, if a client has sent the write. `None` for the cluster's own writes.
+    pub client: Option<&'a User>,
+    /// For a custom resource: the version that the object has.
+    pub custom_version: Option<&'a Version>,
+}
+
+/// The rules of one kind. Each method runs after the shared rules of its stage, and does nothing by default.
+pub trait Strategy: Sync {
+    /// The Rust type of the kind's objects.
+    type Resource: ObjectVariant;
+
+    /// Sets the defaults that the schema lacks.
+    fn set_defaults(&self, _new: &mut Self::Resource, _context: &WriteContext) {}
+
+    /// Sets the fields that the server gives to a new object. The object has its name and its uid.
+    fn prepare_create(&self, _new: &mut Self::Resource, _context: &WriteContext) {}
+
+    /// Keeps the fields that an update of the whole object cannot change, or need not repeat.
+    fn prepare_update(&self, _old: &Self::Resource, _new: &mut Self::Resource, _context: &WriteContext) {}
+
+    /// Copies the fields of a subresource, such as the status, from `sent` into a copy of the stored object.
+    fn prepare_subresource(
+        &self,
+        _subresource: Subresource,
+        _stored: &mut Self::Resource,
+        _sent: &Self::Resource,
+    ) -> Result<(), ApiError> {
+        Ok(())
+    }
+
+    /// The problems that the schema does not find. `old` is `None` for a new object.
+    fn validate(&self, _old: Option<&Self::Resource>, _new: &Self::Resource) -> Vec<Problem> {
+        Vec::new()
+    }
+
+    /// See [`crate::needs_cleanup`].
+    fn needs_cleanup(&self, _stored: &Self::Resource) -> bool {
+        false
+    }
+
+    /// See [`crate::prepare_delete`].
+    fn prepare_delete(&self, _stored: &mut Self::Resource) -> Result<(), ApiError> {
+        Ok(())
+    }
+}
+
+/// The strategy of the kinds that need no rules of their own.
+pub struct SharedRulesOnly;
+
+impl Strategy for SharedRulesOnly {
+    type Resource = Document;
+}
+
+/// One of the types that an [`Object`] can hold.
+pub trait ObjectVariant {
+    fn of(object: &Object) -> Option<&Self>;
+    fn of_mut(object: &mut Object) -> Option<&mut Self>;
+}
+
+macro_rules! object_variants {
+    ($($variant:ident),*) => {$(
+        impl ObjectVariant for $variant {
+            fn of(object: &Object) -> Option<&Self> {
+                if let Some(object::Kind::$variant(inner)) = &object.kind { Some(inner) } else { None }
+            }
+
+            fn of_mut(object: &mut Object) -> Option<&mut Self> {
+                if let Some(object::Kind::$variant(inner)) = &mut object.kind { Some(inner) } else { None }
+            }
+        }
+    )*};
+}
+
+object_variants!(Document, Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget);
+
+/// A [`Strategy`] that takes an [`Object`], so that one table can hold the strategies of all kinds.
+pub trait AnyStrategy: Sync {
+    fn set_defaults(&self, new: &mut Object, context: &WriteContext);
+    fn prepare_create(&self, new: &mut Object, context: &WriteContext);
+    fn prepare_update(&self, old: &Object, new: &mut Object, context: &WriteContext);
+    fn prepare_subresource(&self, subresource: Subresource, stored: &mut Object, sent: &Object)
+    -> Result<(), ApiError>;
+    fn validate(&self, old: Option<&Object>, new: &Object) -> Vec<Problem>;
+    fn needs_cleanup(&self, stored: &Object) -> bool;
+    fn prepare_delete(&self, stored: &mut Object) -> Result<(), ApiError>;
+}
+
+impl<S: Strategy> AnyStrategy for S {
+    fn set_defaults(&self, new: &mut Object, context: &WriteContext) {
+        if let Some(new) = S::Resource::of_mut(new) {
+            Strategy::set_defaults(self, new, context);
+        }
+    }
+
+    fn prepare_create(&self, new: &mut Object, context: &WriteContext) {
+        if let Some(new) = S::Resource::of_mut(new) {
+            Strategy::prepare_create(self, new, context);
+        }
+    }
+
+    fn prepare_update(&self, old: &Object, new: &mut Object, context: &WriteContext) {
+        if let (Some(old), Some(new)) = (S::Resource::of(old), S::Resource::of_mut(new)) {
+            Strategy::prepare_update(self, old, new, context);
+        }
+    }
+
+    fn prepare_subresource(
+        &self,
+        subresource: Subresource,
+        stored: &mut Object,
+        sent: &Object,
+    ) -> Result<(), ApiError> {
+        match (S::Resource::of_mut(stored), S::Resource::of(sent)) {
+            (Some(stored), Some(sent)) => Strategy::prepare_subresource(self, subresource, stored, sent),
+            _ => Ok(()),
+        }
+    }
+
+    fn validate(&self, old: Option<&Object>, new: &Object) -> Vec<Problem> {
+        let old = old.and_then(S::Resource::of);
+        S::Resource::of(new).map(|new| Strategy::validate(self, old, new)).unwrap_or_default()
+    }
+
+    fn needs_cleanup(&self, stored: &Object) -> bool {
+        S::Resource::of(stored).is_some_and(|stored| Strategy::needs_cleanup(self, stored))
+    }
+
+    fn prepare_delete(&self, stored: &mut Object) -> Result<(), ApiError> {
+        S::Resource::of_mut(stored).map_or(Ok(()), |stored| Strategy::prepare_delete(self, stored))
+    }
+}

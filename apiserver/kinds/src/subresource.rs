@@ -1,0 +1,131 @@
+//! The parts of an object that have a request of their own, and the fields that such a request can change.
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{Kind, v1::ObjectMeta};
+
+/// The part of an object that a request is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subresource {
+    /// The object itself. A write changes everything but the status.
+    None,
+    /// The number of replicas. The write has the whole object, with the new number.
+    Scale,
+    /// The status.
+    Status,
+    /// The status of a CertificateSigningRequest, for those who may approve it.
+    Approval,
+    /// The debug containers of a pod.
+    EphemeralContainers,
+    /// The CPU and memory of a pod's containers.
+    Resize,
+    /// The `spec.finalizers` of a namespace.
+    Finalize,
+    /// A request whose body is not stored, such as `exec`, `eviction` or `token`.
+    Action(&'static str),
+}
+
+impl Subresource {
+    /// The subresource with this name in a URL.
+    #[must_use]
+    pub fn from_name(name: &'static str) -> Subresource {
+        let parts = [
+            Self::None,
+            Self::Scale,
+            Self::Status,
+            Self::Approval,
+            Self::EphemeralContainers,
+            Self::Resize,
+            Self::Finalize,
+        ];
+        parts.into_iter().find(|part| part.name() == name).unwrap_or(Self::Action(name))
+    }
+
+    /// The name in URLs, roles and rules.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::None => "",
+            Self::Scale => "scale",
+            Self::Status => "status",
+            Self::Approval => "approval",
+            Self::EphemeralContainers => "ephemeralcontainers",
+            Self::Resize => "resize",
+            Self::Finalize => "finalize",
+            Self::Action(name) => name,
+        }
+    }
+
+    /// Whether a write replaces the whole object but for its status.
+    #[must_use]
+    pub fn writes_whole_object(self) -> bool {
+        matches!(self, Self::None | Self::Scale)
+    }
+
+    /// Whether a write replaces the status.
+    #[must_use]
+    pub fn writes_status(self) -> bool {
+        matches!(self, Self::Status | Self::Approval)
+    }
+
+    /// Checks that objects of a kind have this subresource, and that clients can write it.
+    pub(crate) fn check_writable(self, kind: Kind) -> Result<(), ApiError> {
+        let is_writable = match self {
+            Self::None => true,
+            Self::Scale => kind.has_scale() || kind == Kind::Custom,
+            Self::Status => kind.has_status() || matches!(kind, Kind::Pod | Kind::Node | Kind::Custom),
+            Self::Approval => kind == Kind::CertificateSigningRequest,
+            Self::EphemeralContainers | Self::Resize => kind == Kind::Pod,
+            Self::Finalize => kind == Kind::Namespace,
+            Self::Action(_) => false,
+        };
+        if is_writable {
+            return Ok(());
+        }
+        let name = if self == Self::EphemeralContainers { "ephemeral containers" } else { self.name() };
+        Err(ApiError::Invalid(format!("a {kind} has no {name} that could be written")))
+    }
+
+    /// The metadata that a write of a part changes too. The kinds differ as they do in Kubernetes.
+    pub(crate) fn writable_metadata(self, kind: Kind) -> &'static [MetadataField] {
+        use MetadataField::{Annotations, Finalizers, Labels};
+        match kind {
+            _ if !self.writes_status() => &[],
+            Kind::Custom => &[],
+            Kind::Deployment => &[Annotations, Finalizers],
+            Kind::CustomResourceDefinition
+            | Kind::APIService
+            | Kind::FlowSchema
+            | Kind::PriorityLevelConfiguration
+            | Kind::ServiceCIDR
+            | Kind::VolumeAttachment
+            | Kind::ValidatingAdmissionPolicy => &[],
+            _ => &[Labels, Annotations, Finalizers],
+        }
+    }
+}
+
+/// A field of the metadata that a write of the status may change.
+#[derive(Clone, Copy)]
+pub(crate) enum MetadataField {
+    Labels,
+    Annotations,
+    Finalizers,
+}
+
+impl MetadataField {
+    pub(crate) fn json_name(self) -> &'static str {
+        match self {
+            MetadataField::Labels => "labels",
+            MetadataField::Annotations => "annotations",
+            MetadataField::Finalizers => "finalizers",
+        }
+    }
+
+    pub(crate) fn copy(self, from: &ObjectMeta, to: &mut ObjectMeta) {
+        match self {
+            MetadataField::Labels => to.labels.clone_from(&from.labels),
+            MetadataField::Annotations => to.annotations.clone_from(&from.annotations),
+            MetadataField::Finalizers => to.finalizers.clone_from(&from.finalizers),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+use minipod_identity::User;
+use minipod_kube_schema::{admission_policy, namespace};
+use minipod_proto::manifest;
+
+use super::*;
+
+/// An object with its defaults. `fields` is YAML in flow style, without braces.
+fn object(kind: Kind, fields: &str) -> Object {
+    let text = format!("{{apiVersion: {}, kind: {kind}, metadata: {{name: a}}, {fields}}}", kind.api_version());
+    let mut object = manifest::parse(&text).unwrap_or_else(|problems| panic!("{problems}")).remove(0);
+    set_defaults(&mut object, &WriteContext::default());
+    object
+}
+
+fn updated(old: &Object, mut new: Object, client: Option<&User>) -> Result<Object, ApiError> {
+    prepare_update(old, &mut new, Subresource::None, &WriteContext { client, ..WriteContext::default() })?;
+    validate(Some(old), &new, Subresource::None)?;
+    Ok(new)
+}
+
+#[test]
+fn bindings_get_defaults_and_keep_their_role() {
+    let binding = |role: &str| {
+        object(
+            Kind::RoleBinding,
+            &format!("subjects: [{{kind: User, name: eve}}], roleRef: {{kind: Role, name: {role}}}"),
+        )
+    };
+    let old = binding("r");
+    let shown = manifest::to_yaml(&old);
+    assert_eq!(shown.matches("apiGroup: rbac.authorization.k8s.io").count(), 2, "{shown}");
+    validate(None, &binding("s"), Subresource::None).expect("valid");
+    assert_eq!(updated(&old, binding("r"), None).expect("unchanged"), old);
+    assert!(updated(&old, binding("s"), None).expect_err("another role").to_string().starts_with("roleRef"));
+}
+
+#[test]
+fn invalid_content_is_a_problem() {
+    for (kind, content, field) in [(Kind::Role, r#"{"rules": 7}"#, "rules"), (Kind::Service, "[", "content")] {
+        let mut new = object(kind, "");
+        new.as_document_mut().expect("a document").content = content.into();
+        set_defaults(&mut new, &WriteContext::default());
+        prepare_create(&mut new, &WriteContext::default()).expect("prepared");
+        let error = validate(None, &new, Subresource::None).expect_err(content).to_string();
+        assert!(error.starts_with(field), "{error}");
+    }
+}
+
+#[test]
+fn only_a_client_gives_a_dormant_object_its_effect() {
+    let is_dormant = |it: &Object| it.as_document().map_or(namespace::is_dormant(it), admission_policy::is_dormant);
+    for stored in [
+        object(Kind::ValidatingAdmissionPolicyBinding, "spec: {policyName: a, validationActions: [Deny]}"),
+        object(Kind::Namespace, "spec: {finalizers: [example.com/a]}"),
+    ] {
+        assert!(is_dormant(&updated(&stored, stored.clone(), None).expect("valid")));
+        assert!(!is_dormant(&updated(&stored, stored.clone(), Some(&User::default())).expect("valid")));
+    }
+}
+
+#[test]
+fn a_stored_cron_job_with_a_wrong_schedule_can_be_suspended() {
+    let cron_job = |more: &str| {
+        let pod = "{spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}";
+        object(Kind::CronJob, &format!("spec: {{{more}, jobTemplate: {{spec: {{template: {pod}}}}}}}"))
+    };
+    let stored = cron_job("schedule: never");
+    validate(None, &stored, Subresource::None).expect_err("no schedule");
+    updated(&stored, cron_job("schedule: never, suspend: true"), None).expect("the schedule stays");
+    updated(&stored, cron_job("schedule: sometimes"), None).expect_err("another wrong schedule");
+}

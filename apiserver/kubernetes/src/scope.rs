@@ -1,0 +1,156 @@
+//! The resource that a call is about, and the checks of a body against the call's URL.
+
+use minipod_apiserver_cache::Filter;
+use minipod_apiserver_http::{Call, Failure, Query, notes};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_write::resource::{ApiResource, CustomVersion, NEW_EVENTS};
+use minipod_proto::{
+    selector::FieldSelector,
+    v1::{Object, ObjectMeta},
+};
+use serde_json::Value as Json;
+
+/// The resource of a call, with the facts that its answer needs.
+#[derive(Clone)]
+pub struct RequestScope {
+    pub resource: ApiResource,
+    /// For the table of nodes: the addresses of the API servers.
+    pub api_servers: Vec<String>,
+}
+
+/// The way in which the server treats a field that the schema lacks. The query parameter `fieldValidation` selects it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FieldValidation {
+    /// The request is refused.
+    Strict,
+    /// The field is left out, and the answer has a warning.
+    Warn,
+    /// The field is left out.
+    Ignore,
+}
+
+impl FieldValidation {
+    pub fn wanted(query: &Query) -> Result<FieldValidation, Failure> {
+        match query.text("fieldValidation") {
+            "Strict" => Ok(FieldValidation::Strict),
+            "" | "Warn" => Ok(FieldValidation::Warn),
+            "Ignore" => Ok(FieldValidation::Ignore),
+            other => Err(Failure::found("fieldValidation", other, "Strict, Warn or Ignore")),
+        }
+    }
+}
+
+impl RequestScope {
+    /// The scope of a call; `None` if the resource has no stored objects. If the call uses a deprecated version, this
+    /// adds a warning to the answer.
+    pub fn of(call: &Call, served: Option<CustomVersion>) -> Option<RequestScope> {
+        let resource = match served {
+            Some(custom) => {
+                notes::add(|notes| notes.warnings.extend(custom.version().warning.clone()));
+                ApiResource::Custom(custom)
+            }
+            None if call.api_version == NEW_EVENTS => ApiResource::NewEvents,
+            None => call.kind()?.into(),
+        };
+        Some(RequestScope { resource, api_servers: Vec::new() })
+    }
+
+    /// The key of the object that a call names.
+    pub fn key(&self, call: &Call) -> Result<String, ApiError> {
+        let key = match self.resource.custom() {
+            Some(served) => keys::custom_key(&served.collection(), &call.namespace, &call.name),
+            None => keys::object_key(self.resource.kind(), &call.namespace, &call.name),
+        };
+        // A `get` with an invalid name is answered with `NotFound`: no such object can exist, and clients check for an
+        // object before they create it.
+        let collection = self.resource.custom().map(CustomVersion::collection).unwrap_or_default();
+        key.map_err(|error| {
+            if call.verb == "get" {
+                ApiError::NotFound { kind: self.resource.kind(), key: collection + &call.name }
+            } else {
+                error
+            }
+        })
+    }
+
+    /// The filter for the namespace and the selectors of a call.
+    pub fn filter(&self, call: &Call) -> Result<Filter, ApiError> {
+        let mut fields = call.field_selector();
+        if let ApiResource::NewEvents = self.resource {
+            fields =
+                fields.replace("regarding.", "involvedObject.").replace("reportingController", "reportingComponent");
+        }
+        let fields = match self.resource.custom_schema() {
+            Some(version) => {
+                let paths: Vec<&str> = version.selectable.iter().map(String::as_str).collect();
+                FieldSelector::parse_for_documents(self.resource.kind(), &fields, &paths)
+            }
+            None => FieldSelector::parse(self.resource.kind(), &fields),
+        };
+        let filter =
+            Filter::with_fields(self.resource.kind(), &call.namespace, call.query.text("labelSelector"), fields)?;
+        Ok(Filter { collection: self.resource.custom().map(CustomVersion::collection).unwrap_or_default(), ..filter })
+    }
+
+    /// Converts the error of a write into the failure for the client. `name` is the object's name.
+    pub fn failure(&self, error: ApiError, name: &str) -> Failure {
+        Failure::of_write(error, (self.resource.group(), self.resource.kind_name()), name)
+    }
+
+    /// As [`RequestScope::warn_if_idle`], for a read.
+    pub fn warn_reader(&self) {
+        notes::add(|notes| notes.warnings.extend(minipod_columns::warning(self.resource.kind())));
+    }
+
+    /// Adds a warning to the answer if minipod stores objects of this kind but does not act on them.
+    pub fn warn_if_idle(&self) {
+        notes::add(|notes| notes.warnings.extend(self.resource.kind().idle_warning()));
+    }
+
+    /// Removes the fields that the schema lacks from a client's JSON.
+    pub fn remove_unknown(&self, json: &mut Json, validation: FieldValidation, call: &Call) -> Result<(), ApiError> {
+        let problems = self.resource.remove_unknown_fields(json);
+        // An object from a newer cluster may have unknown fields in its status. They are not reported if the write
+        // ignores the status anyway.
+        let takes_status = call.subresource == "status" || self.resource.custom().is_some();
+        let problems = problems.iter().filter(|problem| takes_status || !problem.path.starts_with("status."));
+        let texts: Vec<String> = problems.map(ToString::to_string).collect();
+        match validation {
+            FieldValidation::Strict if !texts.is_empty() => {
+                return Err(ApiError::Refused { code: 400, message: texts.join("; ") });
+            }
+            FieldValidation::Warn => {
+                notes::add(|notes| notes.warnings.extend(texts.iter().map(|text| format!("{text} (left out)"))))
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Parses a client's JSON into an object. Unknown fields must already be removed. The object gets the namespace of
+    /// the URL. Its `apiVersion`, kind, namespace and name must not differ from those in the URL.
+    pub fn object(&self, mut json: Json, call: &Call) -> Result<Object, ApiError> {
+        let differs = |field: &str, wanted: &str| ApiError::Refused {
+            code: 400,
+            message: format!("{field}: want {wanted:?}, as in the URL"),
+        };
+        let fields = json.as_object_mut().ok_or_else(|| ApiError::Invalid("patch: its result is no object".into()))?;
+        for (name, wanted) in [("apiVersion", self.resource.api_version()), ("kind", self.resource.kind_name())] {
+            if fields.insert(name.into(), wanted.into()).is_some_and(|found| !found.is_null() && found != wanted) {
+                return Err(differs(name, wanted));
+            }
+        }
+        let mut object = self.resource.decode(json).map_err(|problems| ApiError::Invalid(problems.to_string()))?;
+        let ObjectMeta { namespace, name, .. } = object.meta();
+        if !call.namespace.is_empty() && !namespace.is_empty() && *namespace != call.namespace {
+            return Err(differs("metadata.namespace", &call.namespace));
+        }
+        if !call.name.is_empty() && *name != call.name {
+            return Err(differs("metadata.name", &call.name));
+        }
+        if let Some(meta) = object.meta_mut() {
+            meta.namespace.clone_from(&call.namespace);
+        }
+        Ok(object)
+    }
+}

@@ -1,0 +1,240 @@
+//! Tests of the write chain's built-in steps, and of the writes that the cluster itself makes.
+
+use futures_util::future::join_all;
+use minipod_proto::v1::{Pod, PreemptRequest, preempt_request::Victim};
+use serde_json::json;
+
+use super::{kubernetes::User, object};
+use crate::{identity::Secure, support};
+
+pub const CORE: &str = "/api/v1/namespaces/default";
+pub const WEB: &str = "/apis/apps/v1/namespaces/default/deployments/web";
+const GONE: &str = r#""code":404"#;
+
+/// The Deployment [`WEB`]. `more` has fields of its spec, each with a comma.
+pub fn web(more: &str) -> String {
+    let template = "{metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: a}]}}";
+    format!(
+        "{{apiVersion: apps/v1, kind: Deployment, spec: {{{more} selector: {{matchLabels: {{a: b}}}}, template: {template}}}}}"
+    )
+}
+
+/// Adds a policy that denies the requests for which `expression` is false.
+async fn add_policy(secure: &Secure, operation: &str, resource: &str, expression: &str) {
+    let rule =
+        format!("{{operations: [{operation}], apiGroups: ['*'], apiVersions: ['*'], resources: ['{resource}']}}");
+    let spec = format!(
+        "spec: {{matchConstraints: {{resourceRules: [{rule}]}}, validations: [{{expression: {expression:?}}}]}}"
+    );
+    secure.add(object("ValidatingAdmissionPolicy", "name: guard", &spec)).await;
+    let binding = "spec: {policyName: guard, validationActions: [Deny]}";
+    secure.add(object("ValidatingAdmissionPolicyBinding", "name: guard", binding)).await;
+}
+
+#[tokio::test]
+async fn an_apply_leaves_the_replicas_to_the_autoscaler() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let apply = format!("APPLY {WEB}?fieldManager=helm");
+    admin.expect(&apply, &web("replicas: 1,"), 201).await;
+    admin.expect(&format!("APPLY {WEB}/scale?fieldManager=other"), "{spec: {replicas: 2}}", 409).await;
+    let spec =
+        "spec: {minReplicas: 3, maxReplicas: 5, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}";
+    secure.add(object("HorizontalPodAutoscaler", "name: web", spec)).await;
+    admin.until_shown(WEB, r#""updatedReplicas":3"#).await;
+    admin.expect(&apply, &web("replicas: 1,"), 409).await;
+    assert_eq!(admin.expect(&apply, &web(""), 200).await["spec"]["replicas"], 3);
+
+    let status = "{apiVersion: apps/v1, kind: Deployment, status: {observedGeneration: 77}}";
+    let conflict = admin.expect(&format!("APPLY {WEB}/status?fieldManager=other"), status, 409).await;
+    assert!(conflict.to_string().contains("kube-controller-manager"), "{conflict}");
+}
+
+#[tokio::test]
+async fn an_apply_with_a_uid_creates_nothing() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    admin
+        .expect(
+            &format!("APPLY {CORE}/configmaps/a?fieldManager=a"),
+            "{apiVersion: v1, kind: ConfigMap, metadata: {uid: a}}",
+            409,
+        )
+        .await;
+    admin.expect(&format!("GET {CORE}/configmaps/a"), "{}", 404).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_patches_of_one_object_succeed() {
+    let secure = Secure::start().await;
+    secure.add(support::pod("a", "1m", "1Mi").into()).await;
+    let client = secure.admin();
+    let patch = async |number: u32| {
+        let label = json!({"metadata": {"labels": {format!("n{number}"): ""}}}).to_string();
+        client.patch::<Pod>("default", "a", &label).await.expect("no conflict").metadata.expect("metadata").labels.len()
+    };
+    assert_eq!(join_all((0..100).map(patch)).await.into_iter().max(), Some(100));
+}
+
+#[tokio::test]
+async fn a_status_carries_metadata_unless_it_comes_from_update_status() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    secure.add(support::pod("a", "1m", "1Mi").into()).await;
+    let patch = "{metadata: {labels: {a: b}, annotations: {c: d}, finalizers: [example.com/e]}, spec: {hostname: f}}";
+    admin.expect(&format!("PATCH {CORE}/pods/a/status"), patch, 200).await;
+    admin.expect(&format!("PATCH {CORE}/pods/a/status"), "{metadata: {labels: {a: no value}}}", 422).await;
+    let bare = Pod::try_from(object("Pod", "name: a", "status: {message: g}")).expect("a pod");
+    let pod = secure.admin().update_status(bare).await.expect("written");
+    assert_eq!((pod.status().message.as_str(), pod.spec().hostname.as_str()), ("g", ""));
+    let meta = pod.metadata.expect("metadata");
+    assert_eq!([&meta.labels["a"], &meta.annotations["c"], &meta.finalizers[0]], ["b", "d", "example.com/e"]);
+}
+
+#[tokio::test]
+async fn a_dry_run_checks_and_chooses_addresses_but_takes_none() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let service = |name: &str, ip: &str| {
+        format!("{{metadata: {{name: {name}}}, spec: {{clusterIP: '{ip}', ports: [{{port: 80}}]}}}}")
+    };
+    let dry_run = format!("POST {CORE}/services?dryRun=All");
+    admin.expect(&dry_run, &service("a", "192.0.2.1"), 422).await;
+    let chosen = admin.expect(&dry_run, &service("a", ""), 201).await;
+    let ip = chosen["spec"]["clusterIP"].as_str().expect("an address");
+    admin.expect(&format!("POST {CORE}/services"), &service("b", ip), 201).await;
+    admin.expect(&dry_run, &service("a", ip), 422).await;
+}
+
+#[tokio::test]
+async fn a_namespace_waits_for_policies_and_for_its_finalizers() {
+    const TEAM: &str = "/api/v1/namespaces/team";
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    secure.add(object("Namespace", "name: team", "spec: {finalizers: [kubernetes, example.com/a]}")).await;
+    secure.add(object("Secret", "name: a, namespace: team, labels: {keep: me}", "")).await;
+    add_policy(&secure, "DELETE", "secrets", "!has(oldObject.metadata.labels)").await;
+    admin.expect(&format!("DELETE {TEAM}"), "{}", 200).await;
+    admin.until_shown(TEAM, "ValidatingAdmissionPolicy 'guard'").await;
+    let refusal = admin.expect(&format!("POST {TEAM}/secrets"), "{metadata: {name: b}}", 403).await;
+    assert_eq!(refusal["details"]["causes"][0]["reason"], "NamespaceTerminating");
+
+    admin.expect(&format!("PATCH {TEAM}/secrets/a"), "{metadata: {labels: null}}", 200).await;
+    admin.until_shown(TEAM, "ContentRemoved").await;
+    admin
+        .expect(&format!("PUT {TEAM}/finalize"), "{metadata: {name: team}, spec: {finalizers: [kubernetes]}}", 200)
+        .await;
+    admin.until_shown(TEAM, GONE).await;
+}
+
+#[tokio::test]
+async fn a_preemption_and_a_taint_ask_before_they_delete() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    support::register(&secure.cluster.server, support::node("n1", "1", "1Gi", "9")).await;
+    let pod = secure
+        .add(object("Pod", "name: a, labels: {keep: me}", "spec: {nodeName: n1, containers: [{name: a, image: a}]}"))
+        .await;
+    add_policy(&secure, "DELETE", "pods", "!has(oldObject.metadata.labels)").await;
+
+    let victims = vec![Victim { namespace: "default".into(), pod: "a".into(), uid: pod.meta().uid.clone() }];
+    let answer =
+        secure.cluster.server.scheduling().await.preempt(PreemptRequest { victims, ..Default::default() }).await;
+    assert!(answer.expect("an answer").into_inner().failures[0].message.contains("'guard'"));
+
+    admin.expect("PATCH /api/v1/nodes/n1", "{spec: {taints: [{key: a, effect: NoExecute}]}}", 200).await;
+    admin.until_shown(&format!("{CORE}/events"), "FailedEviction").await;
+    let pod = admin.expect(&format!("PATCH {CORE}/pods/a"), "{metadata: {labels: null}}", 200).await;
+    assert!(pod["metadata"]["deletionTimestamp"].is_null(), "{pod}");
+    admin.until_shown(&format!("{CORE}/pods/a"), "DeletionByTaintManager").await;
+}
+
+#[tokio::test]
+async fn a_policy_that_denies_everything_stops_no_node_and_no_default_account() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    add_policy(&secure, "CREATE", "*", "object.kind == 'Namespace'").await;
+    admin.expect("POST /api/v1/nodes", "{metadata: {name: n1}}", 422).await;
+    support::register(&secure.cluster.server, support::node("n1", "1", "1Gi", "9")).await;
+    secure.add(object("Namespace", "name: team", "")).await;
+    admin.until_shown("/api/v1/namespaces/team/serviceaccounts/default", "creationTimestamp").await;
+}
+
+#[tokio::test]
+async fn a_policy_sees_the_removal_of_the_last_finalizer() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    secure.add(object("Secret", "name: a, finalizers: [example.com/a]", "")).await;
+    admin.expect(&format!("DELETE {CORE}/secrets/a"), "{}", 200).await;
+    admin.expect(&format!("PATCH {CORE}/secrets/a?dryRun=All"), "{metadata: {finalizers: null}}", 200).await;
+    add_policy(&secure, "UPDATE", "secrets", "has(object.metadata.finalizers)").await;
+    admin.expect(&format!("PATCH {CORE}/secrets/a"), "{metadata: {finalizers: null}}", 422).await;
+}
+
+#[tokio::test]
+async fn the_example_limits_the_life_of_tokens() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    for object in
+        minipod_proto::manifest::parse(include_str!("../../../deploy/extensions/token-life.yaml")).expect("the example")
+    {
+        secure.add(object).await;
+    }
+    let request = format!("POST {CORE}/serviceaccounts/default/token");
+    admin.expect(&request, "{}", 201).await;
+    admin.expect(&request, "{spec: {expirationSeconds: 86401}}", 403).await;
+    let request = minipod_proto::v1::CreateTokenRequest {
+        namespace: "default".into(),
+        name: "default".into(),
+        expiration_seconds: 86_401,
+        ..Default::default()
+    };
+    super::refused(secure.admin().create_token(&request).await, "at most 24 hours");
+}
+
+#[tokio::test]
+async fn a_certificate_request_names_its_sender() {
+    const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let forged =
+        "{metadata: {name: a}, spec: {request: YQ==, signerName: example.com/a, username: forged, groups: [forged]}}";
+    let created = admin.expect(&format!("POST {REQUESTS}"), forged, 201).await;
+    assert_eq!(created["spec"]["username"], "system:serviceaccount:default:cluster-admin");
+    assert!(!created["spec"].to_string().contains("forged"), "{created}");
+    assert_eq!(admin.expect(&format!("PUT {REQUESTS}/a"), forged, 200).await["spec"], created["spec"]);
+}
+
+#[tokio::test]
+async fn quotas_and_limit_ranges_bound_updates() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    secure.add(support::pod("a", "1", "1Mi").into()).await;
+    let claim = "spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}";
+    secure.add(object("PersistentVolumeClaim", "name: a", claim)).await;
+    let limits = "spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 2Gi}}]}";
+    secure.add(object("LimitRange", "name: a", limits)).await;
+    secure.add(object("ResourceQuota", "name: a", "spec: {hard: {pods: 0}, scopes: [Terminating]}")).await;
+
+    admin.expect(&format!("PATCH {CORE}/pods/a"), "{spec: {activeDeadlineSeconds: 9}}", 403).await;
+    let grow = format!("PATCH {CORE}/persistentvolumeclaims/a");
+    admin.expect(&grow, "{spec: {resources: {requests: {storage: 3Gi}}}}", 403).await;
+    admin.expect(&grow, "{spec: {resources: {requests: {storage: 2Gi}}}}", 200).await;
+}
+
+#[tokio::test]
+async fn a_refused_write_costs_no_quota() {
+    // No controller corrects the count.
+    let secure = Secure::with_config(|config| config.has_controllers = false).await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    secure.add(object("ResourceQuota", "name: a", "spec: {hard: {secrets: 2}}")).await;
+    for (metadata, code) in [
+        ("name: a", 201),
+        ("name: a", 409),
+        ("name: b, labels: {a: no value}", 422),
+        ("name: b", 201),
+        ("name: c", 403),
+    ] {
+        admin.expect(&format!("POST {CORE}/secrets"), &format!("{{metadata: {{{metadata}}}}}"), code).await;
+    }
+}

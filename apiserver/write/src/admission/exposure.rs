@@ -1,0 +1,129 @@
+//! Refuses the addresses and ports that no Service may take, as far as the API server knows them. The nodes know more,
+//! and they also refuse them to stored Services. So only what a write adds is checked here.
+
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+};
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_controllers::exposure::{self, ADDED_AT, BALANCER_SWITCH, Exposure, Place, SWITCH_NAMESPACE};
+use minipod_proto::{Kind, v1::Object};
+
+use crate::registry::{Registry, addresses::NODE_PORTS};
+
+/// Checks a Service, or the namespace with the switch of the built-in LoadBalancer. `old` is the stored state.
+pub fn check(registry: &Registry, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
+    match new.kind_of() {
+        Some(Kind::Service) => {
+            let old = old.map(Exposure::of).unwrap_or_default();
+            let new = Exposure::of(new);
+            let mut problems = address_problems(registry, &old, &new);
+            problems.extend(node_port_problems(registry, &old, &new));
+            ApiError::unless_valid(problems)
+        }
+        Some(Kind::Namespace) if new.meta().name == SWITCH_NAMESPACE => check_switch(old, new),
+        _ => Ok(()),
+    }
+}
+
+fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<String> {
+    let mut problems = Vec::new();
+    if new.external_ips().next().is_none() {
+        return problems;
+    }
+    let settings = registry.settings.get();
+    let servers = server_ports(registry);
+    for ip in new.external_ips() {
+        let place = Place::Address(ip);
+        let range = match ip {
+            _ if old.places.contains(&place) => None,
+            IpAddr::V4(ip) if settings.pods.contains(ip) => Some(format!("{}, the range of pods", settings.pods)),
+            IpAddr::V4(ip) if settings.services.contains(ip) => {
+                Some(format!("{}, the range of Services", settings.services))
+            }
+            _ => None,
+        };
+        problems.extend(range.map(|range| format!("spec.externalIPs: found {ip}: want an address outside of {range}")));
+        for port in new.ports.iter().filter(|port| port.protocol == "TCP") {
+            let is_of_server = |server: &SocketAddr| server.ip() == ip && u64::from(server.port()) == port.number;
+            if servers.iter().any(is_of_server) && !old.wants(place, port) {
+                problems.push(format!(
+                    "spec.externalIPs: found {ip} with the port {port}: an API server has it: want another address \
+                         or port"
+                ));
+            }
+        }
+    }
+    problems
+}
+
+/// The ports of the API servers that advertise an address, and not a name.
+fn server_ports(registry: &Registry) -> BTreeSet<SocketAddr> {
+    let servers = registry.cache.replicas().into_values().flat_map(|seen| [seen.address, seen.secure, seen.relay]);
+    servers.filter_map(|server| server.rsplit("://").next()?.parse().ok()).collect()
+}
+
+/// A node port is at all addresses of the nodes. So it excludes the same port of another LoadBalancer, and the same
+/// port at an external IP that is a node's address.
+fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<String> {
+    let mut problems = Vec::new();
+    let is_high = |number: u64| u32::try_from(number).is_ok_and(|number| NODE_PORTS.contains(&number));
+    for (index, port) in new.ports.iter().enumerate().filter(|(_, port)| is_high(port.number)) {
+        if new.places.iter().any(|&place| !old.wants(place, port) && is_on_nodes(registry, place))
+            && let Some(owner) = exposure::node_port_owner(&*registry.cache, &new.key, port)
+        {
+            problems.push(format!(
+                "spec.ports[{index}].port: found {}: service {owner} has it as its node port: want another port",
+                port.number
+            ));
+        }
+    }
+    let added: Vec<_> = new.node_ports.iter().filter(|port| !old.node_ports.contains(port)).collect();
+    let others = if added.is_empty() { Vec::new() } else { exposure::with_high_ports(&*registry.cache, &new.key) };
+    for port in added {
+        let has_it = |it: &&Exposure| it.ports.contains(port) && it.places.iter().any(|at| is_on_nodes(registry, *at));
+        if let Some(owner) = others.iter().find(has_it) {
+            problems.push(format!(
+                "spec.ports: found the nodePort {}: service {} has this port of the nodes: want another one, or \
+                     none",
+                port.number, owner.key
+            ));
+        }
+    }
+    problems
+}
+
+fn is_on_nodes(registry: &Registry, place: Place) -> bool {
+    let Place::Address(ip) = place else { return exposure::is_balancer_on(&*registry.cache) };
+    let ip = ip.to_string();
+    let nodes = registry.cache.all(Kind::Node);
+    nodes.iter().filter_map(|node| node.object.as_node()).any(|node| node.address("InternalIP") == Some(ip.as_str()))
+}
+
+/// The numbers that a Service must not get as a node port by chance, because Services have them as their own ports.
+pub fn exposed_numbers(registry: &Registry, service: &Object) -> impl Iterator<Item = String> + use<> {
+    let mut all = exposure::with_high_ports(&*registry.cache, &service.key());
+    all.push(Exposure::of(service));
+    all.into_iter().filter(|it| !it.places.is_empty()).flat_map(|it| it.ports).map(|port| port.number.to_string())
+}
+
+/// Records the ports and places that this write adds to a Service. Only the API server writes this record.
+pub fn note_additions(registry: &Registry, old: Option<&Object>, service: &mut Object) {
+    let record = old.and_then(|old| Exposure::of(service).added_at(&Exposure::of(old), registry.now().unix_ms()));
+    if let Some(meta) = service.meta_mut() {
+        meta.annotations.remove(ADDED_AT);
+        meta.annotations.extend(record.map(|record| (ADDED_AT.to_owned(), record)));
+    }
+}
+
+fn check_switch(old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
+    let stored = old.and_then(|old| old.meta().annotations.get(BALANCER_SWITCH));
+    match new.meta().annotations.get(BALANCER_SWITCH) {
+        Some(value) if value != "on" && value != "off" && Some(value) != stored => {
+            let value: String = value.chars().take(64).collect();
+            Err(ApiError::Invalid(format!("metadata.annotations[{BALANCER_SWITCH}]: found {value:?}: want on or off")))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,32 @@
+//! Applies the LimitRanges of a namespace to pods and claims. The crate minipod-controllers has their rules.
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_controllers::{SharedObject, View, limits};
+use minipod_proto::{Kind, defaults, v1::Object};
+
+/// Gives a new object the default requests and limits, and checks the bounds.
+pub fn apply_to_new(cache: &Cache, new: &mut Object) -> Result<(), ApiError> {
+    let ranges = ranges_for(cache, new);
+    if !ranges.is_empty() {
+        limits::apply(new, &ranges).map_err(ApiError::Forbidden)?;
+        // The requests of the whole pod may follow from those that its containers have got now.
+        defaults::apply(new);
+    }
+    Ok(())
+}
+
+/// Checks the bounds of the amounts that an update changes.
+pub fn check_update(cache: &Cache, old: &Object, new: &Object) -> Result<(), ApiError> {
+    if old.meta().generation == new.meta().generation {
+        return Ok(());
+    }
+    limits::check_update(old, new, &ranges_for(cache, new)).map_err(ApiError::Forbidden)
+}
+
+fn ranges_for(cache: &Cache, object: &Object) -> Vec<SharedObject> {
+    match object.kind_of() {
+        Some(Kind::Pod | Kind::PersistentVolumeClaim) => View::list(cache, Kind::LimitRange, &object.meta().namespace),
+        _ => Vec::new(),
+    }
+}

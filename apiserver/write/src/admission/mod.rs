@@ -1,0 +1,10 @@
+//! The built-in steps of the write chain that look at other objects. Kubernetes calls them admission plugins.
+//! [`crate::chain`] has their order. The webhooks and policies of users are in [`crate::extensions`].
+
+pub mod addresses;
+pub mod exposure;
+pub mod limit_range;
+pub mod pod_security;
+pub mod priority;
+pub mod quota;
+pub mod service_account;

@@ -1,0 +1,169 @@
+//! Checks new and changed pods against the Pod Security Standard of their namespace. Also reports the pod templates
+//! of workloads, and validates the Pod Security labels of namespaces.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use minipod_apiserver_cache::Filter;
+use minipod_apiserver_http::notes::{self, Violation};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Object, ObjectMeta, Pod},
+};
+
+use crate::pod_security::{
+    HostCall, Level, Outcome, Policy, decide_with_stored, host_calls, is_significant, refuse_host_calls,
+    warn_of_existing,
+};
+use crate::registry::Registry;
+
+/// The most pods that are compared with the new standard of their namespace. The request waits while they are decoded.
+const CHECKED_PODS: usize = 3_000;
+
+/// The level of namespaces without the label `pod-security.kubernetes.io/enforce`.
+fn default_level(registry: &Registry) -> Level {
+    registry.settings.get().pod_security
+}
+
+/// Checks a new object: a pod against the standard of its namespace, and a namespace for wrong labels.
+///
+/// # Errors
+/// [`ApiError::Forbidden`] for a pod that its namespace does not allow, [`ApiError::Invalid`] for wrong labels.
+pub async fn check_create(registry: &Registry, object: &Object) -> Result<(), ApiError> {
+    if object.kind_of() == Some(Kind::Namespace) {
+        return ApiError::unless_valid(Policy::of(&object.meta().labels, default_level(registry)).1);
+    }
+    let example = template_of(object);
+    if object.as_pod().is_none() && example.is_none() {
+        return Ok(());
+    }
+    // A server that has just started must not judge by its own flags.
+    registry.settings.known().await?;
+    let name = &object.meta().namespace;
+    let namespace = match registry.cache.get(Kind::Namespace, name) {
+        Some(known) => Some(known),
+        // Another API server may have created the namespace a moment ago.
+        None => registry.read(Kind::Namespace, name).await?.map(Arc::new),
+    };
+    // A missing namespace is no error here, because the creation of the object will report it.
+    let Some(namespace) = namespace else { return Ok(()) };
+    if let Some(example) = &example {
+        check_template(registry, &namespace.object, object, example, None)?;
+    }
+    object
+        .as_pod()
+        .map_or(Ok(()), |pod| check_in(registry, &namespace.object, pod, &calls_of_owner(registry, object, pod)))
+}
+
+/// Checks a change of an object: a pod with a new image or a new debug container, and a namespace with new labels.
+///
+/// # Errors
+/// As [`check_create`]. Wrong labels that the namespace had before are no error.
+pub fn check_update(registry: &Registry, old: &Object, new: &Object) -> Result<(), ApiError> {
+    if new.kind_of() == Some(Kind::Namespace) {
+        let wrong = |object: &Object| Policy::of(&object.meta().labels, default_level(registry)).1;
+        let known: Vec<String> = wrong(old).iter().map(ToString::to_string).collect();
+        let added: Vec<String> = wrong(new).iter().map(ToString::to_string).collect();
+        ApiError::unless_valid(added.into_iter().filter(|wrong| !known.contains(wrong)).collect::<Vec<_>>())?;
+        return check_existing_pods(registry, old, new);
+    }
+    if old.meta().generation != new.meta().generation
+        && let Some(example) = template_of(new)
+        && let Some(namespace) = registry.cache.get(Kind::Namespace, &new.meta().namespace)
+    {
+        check_template(registry, &namespace.object, new, &example, Some(old))?;
+    }
+    let (Some(old), Some(new)) = (old.as_pod(), new.as_pod()) else { return Ok(()) };
+    if !is_significant(old.spec(), new.spec()) {
+        return Ok(());
+    }
+    let namespace = registry.cache.get(Kind::Namespace, new.namespace());
+    namespace.map_or(Ok(()), |namespace| check_in(registry, &namespace.object, new, &host_calls(old.spec())))
+}
+
+/// Warns of the pods that violate the standard which a namespace begins to enforce. These pods run on, so their
+/// users would otherwise learn of it only when a controller cannot replace one.
+fn check_existing_pods(registry: &Registry, old: &Object, new: &Object) -> Result<(), ApiError> {
+    let enforced_by = |namespace: &Object| Policy::of(&namespace.meta().labels, default_level(registry)).0.enforce;
+    let enforced = enforced_by(new);
+    if enforced.level == Level::Privileged || enforced == enforced_by(old) {
+        return Ok(());
+    }
+    let (entries, _) = registry.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, &new.meta().name, "", "")?);
+    let pods = entries.iter().take(CHECKED_PODS).filter_map(|entry| entry.object.as_pod());
+    let warning = warn_of_existing(enforced, pods);
+    notes::add(|notes| notes.warnings.extend(warning));
+    if entries.len() > CHECKED_PODS {
+        let warning = format!("only {CHECKED_PODS} of {} pods were compared with the new standard", entries.len());
+        notes::add(|notes| notes.warnings.push(warning));
+    }
+    Ok(())
+}
+
+/// Tells the author and the audit log if the pods of a workload would violate a standard. A controller creates
+/// these pods, so neither would learn of it otherwise.
+///
+/// It refuses new calls to other hosts, because the pods of a stored workload may make those of their template.
+fn check_template(
+    registry: &Registry,
+    namespace: &Object,
+    workload: &Object,
+    example: &Pod,
+    old: Option<&Object>,
+) -> Result<(), ApiError> {
+    let (policy, _) = Policy::of(&namespace.meta().labels, default_level(registry));
+    let mut stored = calls_of_owner(registry, workload, example);
+    if !host_calls(example.spec()).is_empty() {
+        stored.extend(old.into_iter().flat_map(calls_of_template));
+    }
+    if let Some(why) = refuse_host_calls(policy.enforce, example.spec(), &stored) {
+        return Err(ApiError::Forbidden(format!("the pod template of {:?} {why}", workload.meta().name)));
+    }
+    let Outcome { refuse, warnings, audit } = decide_with_stored(&policy, example, &stored);
+    if let Some(kind) = workload.kind_of() {
+        note_violations(kind, workload.meta(), audit);
+    }
+    let refusal = refuse.map(|why| format!("its pods are refused: {why}"));
+    notes::add(|notes| notes.warnings.extend(warnings.into_iter().chain(refusal)));
+    Ok(())
+}
+
+/// The calls to other hosts in the template of an object's controller. `pod` is the object or its template. If that
+/// makes no such call, the controller is not read.
+fn calls_of_owner(registry: &Registry, object: &Object, pod: &Pod) -> BTreeSet<HostCall> {
+    if host_calls(pod.spec()).is_empty() {
+        return BTreeSet::new();
+    }
+    let meta = object.meta();
+    let owner = meta.owner_references.iter().find(|owner| owner.controller == Some(true)).and_then(|owner| {
+        let key = format!("{}/{}", meta.namespace, owner.name);
+        registry.cache.get(Kind::from_name(&owner.kind)?, &key).filter(|stored| stored.object.meta().uid == owner.uid)
+    });
+    owner.map(|owner| calls_of_template(&owner.object)).unwrap_or_default()
+}
+
+fn check_in(registry: &Registry, namespace: &Object, pod: &Pod, stored: &BTreeSet<HostCall>) -> Result<(), ApiError> {
+    let (policy, _) = Policy::of(&namespace.meta().labels, default_level(registry));
+    let outcome = decide_with_stored(&policy, pod, stored);
+    note_violations(Kind::Pod, pod.meta(), outcome.audit);
+    notes::add(|notes| notes.warnings.extend(outcome.warnings));
+    match outcome.refuse {
+        Some(why) => Err(ApiError::Forbidden(format!("pods {:?} is forbidden: {why}", pod.name()))),
+        None => Ok(()),
+    }
+}
+
+/// A pod as a workload would make it; `None` for other objects.
+fn template_of(object: &Object) -> Option<Box<Pod>> {
+    let example = minipod_kube_schema::rules::example_pod(object.as_document()?)?;
+    Pod::try_from(example).ok().map(Box::new)
+}
+
+fn calls_of_template(workload: &Object) -> BTreeSet<HostCall> {
+    template_of(workload).map(|example| host_calls(example.spec())).unwrap_or_default()
+}
+
+fn note_violations(kind: Kind, meta: &ObjectMeta, texts: Vec<String>) {
+    let violation = |text| Violation { kind, namespace: meta.namespace.clone(), name: meta.name.clone(), text };
+    notes::audit(|facts| facts.violations.extend(texts.into_iter().map(violation)));
+}

@@ -1,0 +1,55 @@
+//! Charges writes to the ResourceQuotas of their namespace. The crate minipod-controllers has the rules.
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_controllers::{SharedObject, View, quota};
+use minipod_proto::{Kind, v1::Object};
+
+use crate::registry::{Registry, Verdict};
+
+/// The quotas that may limit the objects of a kind in a namespace.
+pub fn quotas_for(cache: &Cache, kind: Kind, namespace: &str) -> Vec<SharedObject> {
+    if kind.namespaced() && kind != Kind::Custom {
+        View::list(cache, Kind::ResourceQuota, namespace)
+    } else {
+        Vec::new()
+    }
+}
+
+/// Adds what `new` needs beyond `counted` to the quotas. `counted` is the state of the object that they include already.
+///
+/// # Errors
+/// When the object does not fit one of them.
+pub async fn charge(
+    registry: &Registry,
+    quotas: Vec<SharedObject>,
+    counted: Option<&Object>,
+    new: &Object,
+    dry_run: bool,
+) -> Result<(), ApiError> {
+    let with_charge = |quota: &Object| {
+        let status = quota::charge(quota, (counted, new), &*registry.cache).map_err(ApiError::Forbidden)?;
+        let (Some(status), Some(quota)) = (status, quota.as_document()) else { return Ok(Verdict::Keep) };
+        let mut quota = quota.clone();
+        minipod_apiserver_kinds::set_status(&mut quota, status);
+        Ok(Verdict::put(quota))
+    };
+    // All quotas are asked first, so that none is charged for an object that another one refuses.
+    let mut affected_keys = Vec::new();
+    for quota in quotas {
+        if let Verdict::Put(_) = with_charge(&quota)? {
+            affected_keys.push(quota.key());
+        }
+    }
+    if dry_run {
+        return Ok(());
+    }
+    for key in &affected_keys {
+        let _one_at_a_time = registry.writers.take(key).await;
+        match registry.modify(Kind::ResourceQuota, key, with_charge).await {
+            Ok(_) | Err(ApiError::NotFound { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

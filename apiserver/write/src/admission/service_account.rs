@@ -1,0 +1,67 @@
+//! Gives a new pod its service account and its settings. The volume with the token is not stored: the agent adds it.
+
+use std::sync::Arc;
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{
+    Kind, Resource as _,
+    accounts::DEFAULT_ACCOUNT,
+    names,
+    v1::{LocalObjectReference, Pod, PodSpec},
+};
+use serde::Deserialize;
+
+use crate::registry::Registry;
+
+/// The fields of a ServiceAccount that its pods inherit.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct InheritedSettings {
+    automount_service_account_token: Option<bool>,
+    image_pull_secrets: Option<Vec<LocalObjectReference>>,
+}
+
+/// Sets the pod's account, and the settings that the pod inherits from it.
+///
+/// # Errors
+/// When the account does not exist. The account `default` may be missing, because a new namespace gets it a moment
+/// later.
+pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError> {
+    let spec = pod.spec_mut();
+    if spec.service_account_name.is_empty() {
+        DEFAULT_ACCOUNT.clone_into(&mut spec.service_account_name);
+        DEFAULT_ACCOUNT.clone_into(&mut spec.service_account);
+    }
+    let namespace = pod.namespace();
+    let name = &pod.spec().service_account_name;
+    let key = format!("{namespace}/{name}");
+    let account = match registry.cache.get(Kind::ServiceAccount, &key) {
+        Some(cached) => cached,
+        // Validation reports a malformed name.
+        None if name == DEFAULT_ACCOUNT || names::dns_subdomain(name).and(names::dns_label(namespace)).is_err() => return Ok(()),
+        // Another API server may have created the account a moment ago.
+        None => Box::pin(registry.read(Kind::ServiceAccount, &key)).await?.map(Arc::new).ok_or_else(|| {
+            ApiError::Invalid(format!(
+                "spec.serviceAccountName: {name:?}: namespace {namespace} has no ServiceAccount of that name; create it \
+                 first: minictl create serviceaccount {name} -n {namespace}"
+            ))
+        })?,
+    };
+    if let Some(account) = account.object.as_document().filter(|account| !account.content.is_empty()) {
+        let unreadable =
+            |error| ApiError::Invalid(format!("spec.serviceAccountName: account {key} cannot be read: {error}"));
+        inherit(pod.spec_mut(), serde_json::from_str(&account.content).map_err(unreadable)?);
+    }
+    Ok(())
+}
+
+/// Copies the account's settings into the fields that the pod has left empty.
+fn inherit(spec: &mut PodSpec, account: InheritedSettings) {
+    if account.automount_service_account_token == Some(false) {
+        spec.automount_service_account_token.get_or_insert(false);
+    }
+    if spec.image_pull_secrets.is_empty() {
+        spec.image_pull_secrets = account.image_pull_secrets.unwrap_or_default();
+        spec.image_pull_secrets.retain(|secret| !secret.name.is_empty());
+    }
+}

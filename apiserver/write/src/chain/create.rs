@@ -1,0 +1,121 @@
+//! Creates objects.
+
+use minipod_apiserver_kinds::kind_of;
+use minipod_apiserver_storage::{Guard, error::ApiError};
+use minipod_component_base::trace::{self, PodName, Span};
+use minipod_proto::{
+    Kind,
+    v1::{Node, Object},
+};
+
+use super::{WriteChain, perform::Admission};
+use crate::{
+    registry::{ATTEMPTS, Stored},
+    request::{Operation, Origin, WriteRequest},
+};
+
+impl WriteChain {
+    /// Creates an object, which must be of the request's resource.
+    ///
+    /// # Errors
+    /// When a step refuses the object, its namespace does not exist, or its name is taken. The name is checked last,
+    /// so a dry run can tell whether an object could replace the existing one.
+    pub async fn create(&self, request: &WriteRequest<'_>, object: Object) -> Result<Stored, ApiError> {
+        let is_traced = !request.dry_run && request.resource.kind() == Kind::Pod;
+        let span = if is_traced { Span::first("create pod", request.traceparent) } else { Span::default() };
+        let traceparent = match (is_traced, span.is_on()) {
+            (false, _) => String::new(),
+            (true, false) => trace::passed_on(request.traceparent),
+            (true, true) => span.traceparent(),
+        };
+        let stored =
+            self.create_with_retries(request, object, &traceparent).await.inspect_err(|error| span.fail(error))?;
+        if span.is_on() {
+            let (namespace, name) = stored.key.split_once('/').unwrap_or_default();
+            span.set_pod(PodName { namespace, name, uid: &stored.uid });
+        }
+        self.until_in_effect(request).await;
+        Ok(stored)
+    }
+
+    /// Creates the Node object for an agent.
+    ///
+    /// # Errors
+    /// As [`WriteChain::create`], and [`ApiError::Stale`] if the key of `guard` has changed.
+    pub async fn create_node(&self, node: Node, guard: Guard) -> Result<Object, ApiError> {
+        let request = WriteRequest { origin: Origin::Node, ..WriteRequest::by_server(Operation::Create, Kind::Node) };
+        let mut node = Object::from(node);
+        Admission::begin(self, &request).await?.run_steps(None, &mut node).await?;
+        self.registry.insert(Kind::Node, &node.key(), node, Some(guard)).await?.object()
+    }
+
+    /// A new object as the built-in steps would leave it. Unlike a dry run, this asks no webhook and no quota, and the
+    /// name may be taken.
+    ///
+    /// # Errors
+    /// When a step refuses the object, or its namespace does not exist.
+    pub async fn preview(&self, mut object: Object) -> Result<Object, ApiError> {
+        let kind = kind_of(&object)?;
+        let request = WriteRequest::by_server(Operation::Create, kind).with_dry_run(true);
+        Admission::begin(self, &request).await?.run_steps(None, &mut object).await?;
+        self.registry.namespace_guard(kind, &object.key()).await?;
+        Ok(object)
+    }
+
+    /// Begins again if the server's own choice of a name or an address turns out to be taken.
+    async fn create_with_retries(
+        &self,
+        request: &WriteRequest<'_>,
+        mut sent: Object,
+        traceparent: &str,
+    ) -> Result<Stored, ApiError> {
+        let kind = request.resource.kind();
+        let is_name_generated = sent.meta().name.is_empty();
+        let may_retry = is_name_generated || kind == Kind::Service;
+        let mut admission = Admission::begin(self, request).await?;
+        let mut taken_key = None;
+        for _ in 0..ATTEMPTS {
+            let mut new = if may_retry { sent.clone() } else { std::mem::take(&mut sent) };
+            let committed = async {
+                admission.run_steps(None, &mut new).await?;
+                // The field is always overwritten, because a client may send a copy of another pod.
+                if let Some(meta) = new.meta_mut() {
+                    traceparent.clone_into(&mut meta.traceparent);
+                }
+                self.commit_new(kind, new, request.dry_run).await
+            };
+            match committed.await {
+                Ok(Some(stored)) => return Ok(stored),
+                Ok(None) => {}
+                // A name that comes twice is not random: a webhook has chosen it.
+                Err(ApiError::Exists { key, .. }) if is_name_generated && taken_key.as_ref() != Some(&key) => {
+                    taken_key = Some(key)
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(ApiError::Unavailable(format!(
+            "{ATTEMPTS} generated names or addresses for the {kind} were taken; try again"
+        )))
+    }
+
+    /// Returns `None` if an address of a Service was taken meanwhile.
+    async fn commit_new(&self, kind: Kind, new: Object, dry_run: bool) -> Result<Option<Stored>, ApiError> {
+        let key = new.key();
+        let stored = if new.as_pod().is_some_and(|pod| pod.node_name().is_some()) {
+            Box::pin(self.binder.insert(key, &new, dry_run)).await?
+        } else if dry_run {
+            self.registry.namespace_guard(kind, &key).await?;
+            Stored::new(kind, key, &new, 0)?
+        } else if kind == Kind::Service {
+            return Box::pin(self.registry.insert_service(key, &new)).await;
+        } else {
+            let span = Span::child("commit", &new.meta().traceparent);
+            self.registry.insert(kind, &key, new, None).await.inspect_err(|error| span.fail(error))?
+        };
+        if dry_run && self.registry.read(kind, &stored.key).await?.is_some() {
+            return Err(ApiError::Exists { kind, key: stored.key });
+        }
+        Ok(Some(stored))
+    }
+}

@@ -1,0 +1,133 @@
+//! Deletes and evicts objects, and admits the other requests that have no object to store.
+
+use std::{sync::Arc, time::Instant};
+
+use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_identity::User;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{DeleteResponse, EvictRequest, Object},
+};
+use serde_json::{Value as Json, json};
+
+use super::{CONFLICT_TIMEOUT, WriteChain, conflict_timeout};
+use crate::{
+    extensions::Payload,
+    registry::{
+        check_preconditions,
+        delete::{DeleteOptions, ORPHAN_GRACE},
+    },
+    request::{Operation, WriteRequest},
+};
+
+impl WriteChain {
+    /// Removes an object, or marks it for deletion if something else must end first.
+    ///
+    /// # Errors
+    /// When the object does not exist or does not meet the preconditions, or a step refuses the deletion.
+    pub async fn delete(
+        &self,
+        request: &WriteRequest<'_>,
+        key: &str,
+        options: &DeleteOptions,
+    ) -> Result<DeleteResponse, ApiError> {
+        let deleted = self.delete_with_retries(request, key, options).await?;
+        minipod_apiserver_auth::lingering::warn(&deleted);
+        self.until_in_effect(request).await;
+        if let Some(node) =
+            deleted.object.as_ref().and_then(Object::as_node).filter(|_| deleted.gone && !request.dry_run)
+        {
+            let seconds = ORPHAN_GRACE.as_secs();
+            let message = format!("the Node object was deleted; its pods are removed after {seconds} s");
+            self.recorder.of_node(node.meta(), ("Warning", "NodeDeleted", message));
+        }
+        Ok(deleted)
+    }
+
+    /// Deletes the object of a cache entry, and no later one of its name. It is no error if the object is gone.
+    ///
+    /// # Errors
+    /// When a step refuses the deletion, or the store cannot be written.
+    pub async fn delete_entry(&self, request: WriteRequest<'_>, entry: Arc<Entry>) -> Result<(), ApiError> {
+        let options = DeleteOptions { uid: entry.object.peek_head().meta().uid.clone(), ..DeleteOptions::default() };
+        match self.delete(&request, &entry.key, &options).await {
+            Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Precondition(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Deletes only the state that the webhooks and policies have seen, and asks them again about a newer one.
+    async fn delete_with_retries(
+        &self,
+        request: &WriteRequest<'_>,
+        key: &str,
+        options: &DeleteOptions,
+    ) -> Result<DeleteResponse, ApiError> {
+        let kind = request.resource.kind();
+        let deadline = Instant::now() + CONFLICT_TIMEOUT;
+        while Instant::now() < deadline {
+            let Some(resource_version) = self.admit_deletion(request, key, options).await? else {
+                return self.registry.delete(kind, key, options, request.dry_run).await;
+            };
+            let of_reviewed_state = DeleteOptions { resource_version, ..options.clone() };
+            match self.registry.delete(kind, key, &of_reviewed_state, request.dry_run).await {
+                Err(ApiError::Stale { .. }) => {}
+                result => return result,
+            }
+        }
+        Err(conflict_timeout(kind, key))
+    }
+
+    /// Performs the steps of a deletion without its commit, which a preemption and a taint make in their own way.
+    /// Returns the resourceVersion that webhooks or policies have seen; `None` if none has a rule for the request.
+    ///
+    /// # Errors
+    /// As [`WriteChain::delete`].
+    pub async fn admit_deletion(
+        &self,
+        request: &WriteRequest<'_>,
+        key: &str,
+        options: &DeleteOptions,
+    ) -> Result<Option<String>, ApiError> {
+        if !self.is_reviewed(request).await? {
+            return Ok(None);
+        }
+        let old = self.registry.get_by_key(request.resource.kind(), key).await?;
+        check_preconditions(&old, &options.uid, &options.resource_version)?;
+        self.run_steps_without_object(request, Payload::Deletion { old: &old, options }).await?;
+        Ok(Some(old.meta().resource_version.clone()))
+    }
+
+    /// Deletes a pod if its disruption budgets allow that.
+    ///
+    /// # Errors
+    /// As [`WriteChain::delete`], and [`ApiError::Budget`].
+    pub async fn evict(&self, user: &User, eviction: EvictRequest) -> Result<DeleteResponse, ApiError> {
+        let request = WriteRequest::by_client(user, Operation::Create, Kind::Pod)
+            .with_subresource(Subresource::Action("eviction"))
+            .with_dry_run(eviction.dry_run);
+        let key = keys::object_key(Kind::Pod, &eviction.namespace, &eviction.pod)?;
+        let metadata = json!({"namespace": eviction.namespace, "name": eviction.pod});
+        self.admit_action(
+            &request,
+            &key,
+            &json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata}),
+        )
+        .await?;
+        self.registry.evict(eviction).await
+    }
+
+    /// Performs the steps of a request such as exec on the object `key`. Webhooks and policies get `body`.
+    ///
+    /// # Errors
+    /// When a step refuses the request.
+    pub async fn admit_action(&self, request: &WriteRequest<'_>, key: &str, body: &Json) -> Result<(), ApiError> {
+        if !self.is_reviewed(request).await? {
+            return Ok(());
+        }
+        let target = self.registry.get_by_key(request.resource.kind(), key).await?;
+        self.run_steps_without_object(request, Payload::Action { target: &target, body }).await
+    }
+}

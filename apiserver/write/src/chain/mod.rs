@@ -1,0 +1,81 @@
+//! The write chain. Every write takes the same way, whether it comes through gRPC, through Kubernetes' HTTP API or from
+//! a controller: it passes the [`steps`], and then the [`Registry`] commits it.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `steps.rs` | the table of the steps: their order, and who skips which |
+//! | `perform.rs` | performs the steps |
+//! | `create.rs`, `update.rs`, `delete.rs` | run the steps, commit, and begin again after a conflict |
+//! | `own_objects.rs` | writes the objects that the server itself provides |
+
+mod create;
+mod delete;
+mod own_objects;
+mod perform;
+mod steps;
+mod update;
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_apiserver_auth::{Access, roles};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::Kind;
+
+use self::steps::Step;
+use crate::{
+    binding::Binder,
+    events::Recorder,
+    extensions::{self, Extensions},
+    registry::Registry,
+    request::{Origin, WriteRequest},
+};
+
+/// A write begins again for this long while other writers change its object. Clients do not retry a conflict if they
+/// have named no resourceVersion.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The parts of the server that carry out writes.
+#[expect(missing_docs, reason = "the types say what the fields are")]
+pub struct WriteChain {
+    pub registry: Arc<Registry>,
+    pub binder: Arc<Binder>,
+    pub recorder: Recorder,
+    pub access: Arc<Access>,
+    pub extensions: Arc<Extensions>,
+}
+
+impl WriteChain {
+    /// Whether any webhook or policy may get this request. A server that has just started first waits until it knows
+    /// them all.
+    async fn is_reviewed(&self, request: &WriteRequest<'_>) -> Result<bool, ApiError> {
+        if !steps::of(request)
+            .any(|step| matches!(step, Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks))
+        {
+            return Ok(false);
+        }
+        self.extensions.until_loaded().await?;
+        Ok(self.extensions.has_rules_for(request))
+    }
+
+    /// After a client has written a rule for other writes, such as a role, a policy or a quota, waits until this server
+    /// uses the change. So the change applies to the client's next request.
+    async fn until_in_effect(&self, request: &WriteRequest<'_>) {
+        let kind = request.resource.kind();
+        let is_role = roles::KINDS.contains(&kind);
+        let is_read_by_steps =
+            extensions::KINDS.contains(&kind) || matches!(kind, Kind::ResourceQuota | Kind::LimitRange);
+        if request.origin != Origin::Client || !(is_role || is_read_by_steps) {
+            return;
+        }
+        match Box::pin(self.registry.catch_up()).await {
+            Ok(()) if is_role => self.access.roles.refresh(),
+            Ok(()) => {}
+            Err(error) => tracing::warn!(%error, %kind, "a change is stored, and counts only later"),
+        }
+    }
+}
+
+fn conflict_timeout(kind: Kind, key: &str) -> ApiError {
+    let detail = format!("others kept changing it for {} s", CONFLICT_TIMEOUT.as_secs());
+    ApiError::Stale { kind, key: key.to_owned(), detail }
+}

@@ -1,0 +1,82 @@
+//! Writes the objects that the API server provides, such as the account `default` of each namespace.
+
+use futures_util::future::BoxFuture;
+use minipod_apiserver_kinds::kind_of;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{
+    Kind, Resource,
+    accounts::DEFAULT_ACCOUNT,
+    v1::{ConfigMap, Document, Namespace, Object, ObjectMeta, object},
+};
+
+use super::WriteChain;
+use crate::request::{Operation, WriteRequest};
+
+/// The namespaces that every cluster of Kubernetes has. Charts and controllers rely on them, so each is created when
+/// the first object is put into it.
+const WELL_KNOWN_NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
+
+impl WriteChain {
+    /// Creates an object, unless it exists or its namespace is being deleted.
+    ///
+    /// # Errors
+    /// The other errors of [`WriteChain::create`].
+    pub async fn create_if_missing(&self, object: Object) -> Result<(), ApiError> {
+        let request = WriteRequest::by_server(Operation::Create, kind_of(&object)?);
+        match self.create(&request, object).await {
+            Ok(_) | Err(ApiError::Exists { .. } | ApiError::NamespaceTerminating { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replaces an object but for its status.
+    ///
+    /// # Errors
+    /// As [`WriteChain::update`].
+    pub async fn replace_own(&self, object: Object) -> Result<(), ApiError> {
+        let request = WriteRequest::by_server(Operation::Update, kind_of(&object)?);
+        self.update(&request, &object.key(), &|_| Ok(object.clone())).await.map(drop)
+    }
+
+    /// Creates a namespace if it is a well-known one and does not exist. The future is boxed, because a creation calls
+    /// this function.
+    pub fn ensure_well_known_namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            if !WELL_KNOWN_NAMESPACES.contains(&name) {
+                return Ok(());
+            }
+            // `encryption` turns on the encryption of Secrets in a new cluster, and it considers a cluster new only while
+            // `default` is missing.
+            self.registry.storage.encryption().await?;
+            let mut namespace = Namespace::default();
+            namespace.meta_mut().name = name.into();
+            Box::pin(self.create_if_missing(namespace.into())).await
+        })
+    }
+
+    /// Creates the account `default` of a namespace, unless it exists or the namespace is being deleted.
+    ///
+    /// # Errors
+    /// When the namespace does not exist, or the store cannot be written.
+    pub async fn ensure_default_account(&self, namespace: &str) -> Result<(), ApiError> {
+        if self.registry.cache.has(Kind::ServiceAccount, &format!("{namespace}/{DEFAULT_ACCOUNT}")) {
+            return Ok(());
+        }
+        let meta = ObjectMeta { namespace: namespace.into(), name: DEFAULT_ACCOUNT.into(), ..ObjectMeta::default() };
+        self.create_if_missing(Document { metadata: Some(meta), ..Document::empty(Kind::ServiceAccount) }.into()).await
+    }
+
+    /// Creates a ConfigMap, or corrects it if it has other data.
+    ///
+    /// # Errors
+    /// When the write fails.
+    pub async fn ensure_config_map(&self, wanted: ConfigMap) -> Result<(), ApiError> {
+        let Some(entry) = self.registry.cache.get(Kind::ConfigMap, &wanted.key()) else {
+            return self.create_if_missing(wanted.into()).await;
+        };
+        if matches!(&entry.object.kind, Some(object::Kind::ConfigMap(stored)) if stored.data != wanted.data) {
+            self.replace_own(wanted.into()).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,180 @@
+//! Performs the [`steps`] of a write.
+//!
+//! A pod without a webhook, a policy or a quota waits for nothing here. The futures of the other steps are boxed, so
+//! that they do not enlarge the future of every write.
+
+use minipod_apiserver_kinds::{self as kinds, WriteContext, managed_fields};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{Kind, v1::Object};
+use prost::Message;
+
+use super::{
+    WriteChain,
+    steps::{self, Step},
+};
+use crate::{
+    admission::{addresses, exposure, limit_range, pod_security, priority, quota, service_account},
+    extensions::{Payload, validate_custom},
+    registry::OBJECT_LIMIT_BYTES,
+    request::{Origin, WriteRequest},
+};
+
+/// A creation or an update on its way through the steps. After a conflict it takes that way again.
+pub(super) struct Admission<'a> {
+    chain: &'a WriteChain,
+    request: &'a WriteRequest<'a>,
+    /// Whether a webhook or a policy has a rule for the request.
+    pub is_reviewed: bool,
+    /// The object for which the quotas were charged, so that the next attempt is not charged again.
+    charged: Option<Box<Object>>,
+}
+
+impl<'a> Admission<'a> {
+    pub async fn begin(chain: &'a WriteChain, request: &'a WriteRequest<'a>) -> Result<Admission<'a>, ApiError> {
+        Ok(Admission { chain, request, is_reviewed: chain.is_reviewed(request).await?, charged: None })
+    }
+
+    /// Turns `new`, the object as it was sent, into the object to store. `old` is the stored object of an update. Both
+    /// have the request's version at first.
+    pub async fn run_steps(&mut self, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
+        let Admission { chain, request, .. } = *self;
+        let registry = &*chain.registry;
+        let context = WriteContext {
+            now: registry.now(),
+            client: (request.origin == Origin::Client).then_some(request.user),
+            custom_version: request.resource.custom_schema(),
+        };
+        for step in steps::of(request) {
+            match (step, old) {
+                (Step::StoreSpace, _) => registry.space.admit()?,
+                (Step::Defaults, _) => {
+                    kinds::check_content(new)?;
+                    kinds::set_defaults(new, &context);
+                }
+                (Step::Lifecycle, _) => self.check_lifecycle(new).await?,
+                (Step::FieldOwners, _) if request.is_apply => {}
+                (Step::FieldOwners, _) => {
+                    let owner = || request.field_owner(context.now);
+                    managed_fields::record_update(old, new, request.subresource, context.custom_version, owner);
+                }
+                (Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks, _) if !self.is_reviewed => {}
+                (Step::MutatingWebhooks, _) => Box::pin(chain.extensions.mutate(request, old, new)).await?,
+                (Step::LimitDefaults, _) => limit_range::apply_to_new(&registry.cache, new)?,
+                (Step::Priority, _) => {
+                    if let Some(pod) = new.as_pod_mut() {
+                        priority::resolve(registry, pod).await?;
+                    }
+                }
+                (Step::ServiceAccount, _) => {
+                    if let Some(pod) = new.as_pod_mut() {
+                        service_account::resolve(registry, pod).await?;
+                    }
+                }
+                (Step::Prepare, None) => kinds::prepare_create(new, &context)?,
+                (Step::Prepare, Some(old)) => kinds::prepare_update(old, new, request.subresource, &context)?,
+                (Step::Validate, _) => {
+                    kinds::validate(old, new, request.subresource)?;
+                    if let Some(custom) = request.resource.custom() {
+                        Box::pin(validate_custom(custom, old, new)).await?;
+                    }
+                }
+                // An update that changes nothing grants nothing, and takes no address.
+                (Step::Escalation | Step::Addresses, Some(old)) if old == new => {}
+                (Step::Escalation, _) => chain.access.may_write(request.user, old, new)?,
+                (Step::Addresses, _) => {
+                    exposure::check(registry, old, new)?;
+                    if request.resource.kind() == Kind::Service {
+                        Box::pin(addresses::assign(registry, old, new)).await?;
+                    }
+                }
+                (Step::LimitBounds, None) => {}
+                (Step::LimitBounds, Some(old)) => limit_range::check_update(&registry.cache, old, new)?,
+                (Step::PodSecurity, None) => pod_security::check_create(registry, new).await?,
+                (Step::PodSecurity, Some(old)) => pod_security::check_update(registry, old, new)?,
+                (Step::Policies, _) => {
+                    Box::pin(chain.extensions.check_policies(request, Payload::Object { old, new })).await?
+                }
+                (Step::ValidatingWebhooks, _) => {
+                    Box::pin(chain.extensions.ask_validating_webhooks(request, Payload::Object { old, new })).await?;
+                }
+                (Step::StorageVersion, _) => {
+                    if let Some(custom) = request.resource.custom() {
+                        Box::pin(chain.extensions.convert(&custom.storage_version(), std::slice::from_mut(new)))
+                            .await?;
+                    }
+                }
+                (Step::Quota, _) => self.charge_quotas(old, new).await?,
+            }
+        }
+        if !request.is_apply {
+            drop_owners_if_too_large(new);
+        }
+        Ok(())
+    }
+
+    /// The commit checks the namespace again, within its transaction, and reports a missing one.
+    async fn check_lifecycle(&self, new: &Object) -> Result<(), ApiError> {
+        if let Some(custom) = self.request.resource.custom() {
+            self.chain.extensions.check_open(custom)?;
+        }
+        let namespace = &new.meta().namespace;
+        match self.chain.registry.cache.get(Kind::Namespace, namespace) {
+            Some(entry) if entry.outline.is_terminating => {
+                Err(ApiError::NamespaceTerminating { namespace: namespace.clone() })
+            }
+            Some(_) => Ok(()),
+            None => self.chain.ensure_well_known_namespace(namespace).await,
+        }
+    }
+
+    async fn charge_quotas(&mut self, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
+        // Quotas count only what is in a spec.
+        if old.is_some_and(|old| old.meta().generation == new.meta().generation) {
+            return Ok(());
+        }
+        let registry = &*self.chain.registry;
+        let kind = self.request.resource.kind();
+        let quotas = quota::quotas_for(&registry.cache, kind, &new.meta().namespace);
+        if quotas.is_empty() {
+            return Ok(());
+        }
+        // A name that is taken must cost nothing. The commit of a dry run reports it, after its other checks.
+        let key = new.key();
+        if old.is_none() && Box::pin(registry.read(kind, &key)).await?.is_some() {
+            return if self.request.dry_run { Ok(()) } else { Err(ApiError::Exists { kind, key }) };
+        }
+        Box::pin(quota::charge(registry, quotas, self.charged.as_deref().or(old), new, self.request.dry_run)).await?;
+        self.charged = Some(Box::new(new.clone()));
+        Ok(())
+    }
+}
+
+/// As in Kubernetes, `managedFields` alone never make an object too large for the store.
+fn drop_owners_if_too_large(object: &mut Object) {
+    if !object.meta().managed_fields_json.is_empty()
+        && object.encoded_len() > OBJECT_LIMIT_BYTES
+        && let Some(meta) = object.meta_mut()
+    {
+        meta.managed_fields_json.clear();
+    }
+}
+
+impl WriteChain {
+    /// Performs the steps of a deletion or an action. These have no object to store, so only webhooks and policies have
+    /// work to do.
+    pub(super) async fn run_steps_without_object(
+        &self,
+        request: &WriteRequest<'_>,
+        payload: Payload<'_>,
+    ) -> Result<(), ApiError> {
+        for step in steps::of(request) {
+            match step {
+                Step::MutatingWebhooks => Box::pin(self.extensions.ask_mutating_webhooks(request, payload)).await?,
+                Step::Policies => Box::pin(self.extensions.check_policies(request, payload)).await?,
+                Step::ValidatingWebhooks => Box::pin(self.extensions.ask_validating_webhooks(request, payload)).await?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

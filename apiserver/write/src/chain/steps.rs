@@ -1,0 +1,93 @@
+//! The steps of a write: their order, the operations that have them, and the origins that skip them.
+
+use crate::request::{
+    Operation::{self, Connect, Create, Delete, Update},
+    Origin::{self, Controller, Node, Server},
+    WriteRequest,
+};
+
+/// A step of the chain. `perform.rs` has its code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Refuses a new object while the store is nearly full.
+    StoreSpace,
+    /// Sets the defaults of the kind.
+    Defaults,
+    /// Refuses a new object whose namespace or definition is being deleted. Creates a well-known namespace.
+    Lifecycle,
+    /// Records the sender as the owner of the fields that it changes.
+    FieldOwners,
+    /// Lets the users' webhooks change the object.
+    MutatingWebhooks,
+    /// Gives a new pod or claim the defaults of the LimitRanges, and checks their bounds.
+    LimitDefaults,
+    /// Gives a new pod the priority of its class.
+    Priority,
+    /// Gives a new pod its service account.
+    ServiceAccount,
+    /// Sets the fields that belong to the server, and keeps those that the write cannot change.
+    Prepare,
+    /// Checks the object by the rules of its kind.
+    Validate,
+    /// Refuses a role or a binding that grants rights which the sender lacks, and external IPs without the right.
+    Escalation,
+    /// Checks the addresses and ports of a Service, and chooses the missing ones.
+    Addresses,
+    /// Checks changed amounts against the LimitRanges.
+    LimitBounds,
+    /// Checks a pod or a template against the Pod Security Standard of its namespace.
+    PodSecurity,
+    /// Runs the ValidatingAdmissionPolicies.
+    Policies,
+    /// Lets the users' webhooks refuse the write.
+    ValidatingWebhooks,
+    /// Converts a custom resource to the version in which it is stored.
+    StorageVersion,
+    /// Charges the ResourceQuotas.
+    Quota,
+}
+
+struct Row {
+    step: Step,
+    operations: &'static [Operation],
+    skipped_by: &'static [Origin],
+}
+
+const ALL: &[Operation] = &[Create, Update, Delete, Connect];
+const NOBODY: &[Origin] = &[];
+/// The pod of a webhook needs a node, a service account and roles. A broken webhook, policy or quota must not keep the
+/// cluster from providing these.
+const BOOTSTRAP: &[Origin] = &[Node, Server];
+
+const STEPS: &[Row] = &[
+    // A node must be able to join a full cluster.
+    Row { step: Step::StoreSpace, operations: &[Create], skipped_by: &[Node] },
+    Row { step: Step::Defaults, operations: &[Create, Update], skipped_by: NOBODY },
+    Row { step: Step::Lifecycle, operations: &[Create], skipped_by: NOBODY },
+    // Before the webhooks, as in Kubernetes: the sender does not own the fields that they add.
+    Row { step: Step::FieldOwners, operations: &[Create, Update], skipped_by: NOBODY },
+    Row { step: Step::MutatingWebhooks, operations: ALL, skipped_by: BOOTSTRAP },
+    // After the webhooks, which may add containers, or choose the class and the account.
+    Row { step: Step::LimitDefaults, operations: &[Create], skipped_by: NOBODY },
+    Row { step: Step::Priority, operations: &[Create], skipped_by: NOBODY },
+    Row { step: Step::ServiceAccount, operations: &[Create], skipped_by: NOBODY },
+    Row { step: Step::Prepare, operations: &[Create, Update], skipped_by: NOBODY },
+    Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
+    // Only clients have roles that they could exceed.
+    Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: &[Controller, Node, Server] },
+    Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },
+    Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
+    Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
+    Row { step: Step::Policies, operations: ALL, skipped_by: BOOTSTRAP },
+    Row { step: Step::ValidatingWebhooks, operations: ALL, skipped_by: BOOTSTRAP },
+    Row { step: Step::StorageVersion, operations: &[Create, Update], skipped_by: NOBODY },
+    // Last, so that a refused write is not charged.
+    Row { step: Step::Quota, operations: &[Create, Update], skipped_by: BOOTSTRAP },
+];
+
+/// The steps of a request, in their order.
+pub fn of(request: &WriteRequest) -> impl Iterator<Item = Step> + Send + use<> {
+    let WriteRequest { operation, origin, .. } = *request;
+    let rows = STEPS.iter().filter(move |row| row.operations.contains(&operation) && !row.skipped_by.contains(&origin));
+    rows.map(|row| row.step)
+}

@@ -1,0 +1,217 @@
+//! The *resources* of the API: the names and versions under which clients, webhooks and policies see stored objects.
+
+use std::sync::Arc;
+
+use minipod_apiserver_custom::{Definition, Version};
+use minipod_kube_schema::{Message, Trail, check};
+use minipod_proto::{
+    Kind,
+    manifest::{self, Problem, Problems},
+    v1::Object,
+};
+use serde_json::Value as Json;
+
+/// The group and version of the newer resource for Events.
+pub const NEW_EVENTS: &str = "events.k8s.io/v1";
+/// The fields that have two names, as (name in `events.k8s.io`, name in the core group).
+const EVENT_FIELDS: [(&str, &str); 7] = [
+    ("regarding", "involvedObject"),
+    ("note", "message"),
+    ("reportingController", "reportingComponent"),
+    ("deprecatedSource", "source"),
+    ("deprecatedFirstTimestamp", "firstTimestamp"),
+    ("deprecatedLastTimestamp", "lastTimestamp"),
+    ("deprecatedCount", "count"),
+];
+
+/// One version of a kind.
+#[derive(Debug, Clone)]
+pub enum ApiResource {
+    /// A kind in the version in which it is stored.
+    BuiltIn(Kind),
+    /// The Events of the core group as `events.k8s.io` shows them, with other names for some fields.
+    NewEvents,
+    /// A version of a custom kind. The methods below expect objects that are converted to it.
+    Custom(CustomVersion),
+}
+
+impl From<Kind> for ApiResource {
+    fn from(kind: Kind) -> ApiResource {
+        ApiResource::BuiltIn(kind)
+    }
+}
+
+impl ApiResource {
+    /// The kind under which the objects are stored.
+    pub fn kind(&self) -> Kind {
+        match self {
+            ApiResource::BuiltIn(kind) => *kind,
+            ApiResource::NewEvents => Kind::Event,
+            ApiResource::Custom(_) => Kind::Custom,
+        }
+    }
+
+    /// The version of a custom kind; `None` for a built-in kind.
+    pub fn custom(&self) -> Option<&CustomVersion> {
+        if let ApiResource::Custom(custom) = self { Some(custom) } else { None }
+    }
+
+    /// The schema and the subresources of a custom kind; `None` for a built-in kind.
+    pub fn custom_schema(&self) -> Option<&Version> {
+        self.custom().map(CustomVersion::version)
+    }
+
+    /// The schema of a built-in kind; `None` for a custom kind.
+    pub fn built_in_schema(&self) -> Option<&'static Message> {
+        Message::of_kind(self.api_version(), self.kind_name()).filter(|_| self.custom().is_none())
+    }
+
+    /// The field `apiVersion` of the objects.
+    pub fn api_version(&self) -> &str {
+        match self {
+            ApiResource::BuiltIn(kind) => kind.api_version(),
+            ApiResource::NewEvents => NEW_EVENTS,
+            ApiResource::Custom(custom) => &custom.version().api_version,
+        }
+    }
+
+    /// The API group; empty for the core group.
+    pub fn group(&self) -> &str {
+        self.api_version().split_once('/').map_or("", |(group, _)| group)
+    }
+
+    /// The version without its group, such as `v1`.
+    pub fn version(&self) -> &str {
+        self.api_version().rsplit('/').next().unwrap_or_default()
+    }
+
+    /// The field `kind` of the objects.
+    pub fn kind_name(&self) -> &str {
+        self.custom().map_or(self.kind().name(), |custom| custom.definition.kind())
+    }
+
+    /// The name in URLs, roles and rules.
+    pub fn plural(&self) -> &str {
+        self.custom().map_or(self.kind().plural(), |custom| custom.definition.plural())
+    }
+
+    /// Whether the objects belong to a namespace.
+    pub fn is_namespaced(&self) -> bool {
+        self.custom().map_or(self.kind().namespaced(), |custom| custom.definition.is_namespaced)
+    }
+
+    /// This resource first, and then the resources that show the same objects.
+    pub fn with_equivalents(&self) -> Vec<ApiResource> {
+        let mut all = vec![self.clone()];
+        match self {
+            ApiResource::BuiltIn(Kind::Event) => all.push(ApiResource::NewEvents),
+            ApiResource::BuiltIn(_) => {}
+            ApiResource::NewEvents => all.push(Kind::Event.into()),
+            ApiResource::Custom(custom) => all.extend(CustomVersion::all(&custom.definition).map(ApiResource::Custom)),
+        }
+        all
+    }
+
+    /// The JSON of an object, without `managedFields`.
+    pub fn encode(&self, object: &Object) -> Json {
+        let mut json = object.to_json();
+        if let ApiResource::NewEvents = self {
+            rename_fields(&mut json, EVENT_FIELDS.map(|(new, core)| (core, new)));
+        }
+        json["apiVersion"] = self.api_version().into();
+        json["kind"] = self.kind_name().into();
+        json
+    }
+
+    /// The JSON of an object, with `managedFields`.
+    pub fn encode_with_managed_fields(&self, object: &Object) -> Json {
+        let mut json = self.encode(object);
+        if let Ok(record) = serde_json::from_str(&object.meta().managed_fields_json) {
+            json["metadata"]["managedFields"] = record;
+        }
+        json
+    }
+
+    /// Removes the fields that the schema lacks, and returns a problem for each.
+    pub fn remove_unknown_fields(&self, json: &mut Json) -> Vec<Problem> {
+        let mut trail = Trail::default();
+        if let Some(schema) = self.custom_schema() {
+            schema.remove_unknown(&mut trail, json);
+        } else if let Some(schema) = self.built_in_schema() {
+            check::remove_unknown(&mut trail, schema, json);
+        }
+        trail.problems
+    }
+
+    /// Makes an object from its JSON, whose unknown fields must already be removed.
+    ///
+    /// # Errors
+    /// The values of a wrong type, and the fields that minipod does not support.
+    pub fn decode(&self, mut json: Json) -> Result<Object, Problems> {
+        if let ApiResource::NewEvents = self {
+            rename_fields(&mut json, EVENT_FIELDS);
+        }
+        let metadata = json.get_mut("metadata").and_then(Json::as_object_mut);
+        // An empty list counts as none, and so keeps the stored list, as in Kubernetes.
+        let record = metadata.and_then(|fields| fields.swap_remove("managedFields")).filter(|list| !list[0].is_null());
+        let mut object = manifest::from_request(self.kind(), json)?;
+        if let (Some(document), Some(custom)) = (object.as_document_mut(), self.custom()) {
+            document.collection = custom.collection();
+        }
+        if let (Some(meta), Some(record)) = (object.meta_mut(), record) {
+            meta.managed_fields_json = record.to_string();
+        }
+        Ok(object)
+    }
+}
+
+fn rename_fields(json: &mut Json, names: [(&str, &str); 7]) {
+    let Some(fields) = json.as_object_mut() else { return };
+    for (from, to) in names {
+        if let Some(value) = fields.swap_remove(from) {
+            fields.insert(to.to_owned(), value);
+        }
+    }
+}
+
+/// One version of a custom kind.
+#[derive(Debug, Clone)]
+pub struct CustomVersion {
+    /// The definition of the kind.
+    pub definition: Arc<Definition>,
+    position: usize,
+}
+
+impl CustomVersion {
+    /// The versions of a kind that clients can use.
+    pub fn all(definition: &Arc<Definition>) -> impl Iterator<Item = CustomVersion> {
+        let all = (0..definition.versions.len())
+            .map(|position| CustomVersion { definition: Arc::clone(definition), position });
+        all.filter(|served| served.version().is_served)
+    }
+
+    /// The version.
+    pub fn version(&self) -> &Version {
+        &self.definition.versions[self.position]
+    }
+
+    /// The version of the same kind in which objects are stored.
+    #[must_use]
+    pub fn storage_version(&self) -> CustomVersion {
+        CustomVersion::storage_version_of(Arc::clone(&self.definition))
+    }
+
+    pub(crate) fn storage_version_of(definition: Arc<Definition>) -> CustomVersion {
+        CustomVersion { position: definition.stored, definition }
+    }
+
+    /// The prefix of the keys of this kind's objects: `GROUP/PLURAL/`.
+    pub fn collection(&self) -> String {
+        format!("{}/{}/", self.definition.group, self.definition.plural())
+    }
+
+    /// The name of the CustomResourceDefinition.
+    pub fn name(&self) -> String {
+        format!("{}.{}", self.definition.plural(), self.definition.group)
+    }
+}

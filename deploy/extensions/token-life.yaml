@@ -1,0 +1,21 @@
+# No user gets a service account's token for more than 24 hours. The tokens that pods mount are not affected.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: token-life
+spec:
+  matchConstraints:
+    resourceRules:
+    - {operations: [CREATE], apiGroups: [""], apiVersions: [v1], resources: [serviceaccounts/token]}
+  validations:
+  - expression: object.spec.expirationSeconds <= 24 * 3600
+    reason: Forbidden
+    message: want a token for at most 24 hours
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: token-life
+spec:
+  policyName: token-life
+  validationActions: [Deny]
