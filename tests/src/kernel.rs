@@ -97,6 +97,11 @@ pub fn pss_kb(pid: u32) -> Option<u64> {
     number(&format!("/proc/{pid}/smaps_rollup"), "Pss:")
 }
 
+/// The resident anonymous memory of a process in kB: heap and stacks, without the pages of files.
+pub fn anonymous_kb(pid: u32) -> Option<u64> {
+    number(&format!("/proc/{pid}/smaps_rollup"), "Anonymous:")
+}
+
 /// The resident set size (RSS) of a process in kB.
 pub fn rss_kb(pid: u32) -> Option<u64> {
     number(&format!("/proc/{pid}/status"), "VmRSS:")

@@ -177,7 +177,21 @@ impl Plane {
 
     /// The resident memory of all processes, in MB.
     pub fn resident_mb(&self) -> f64 {
-        self.processes.iter().filter_map(|(_, child)| kernel::rss_kb(child.id())).sum::<u64>() as f64 / 1024.0
+        self.total_mb(kernel::rss_kb)
+    }
+
+    /// The proportional set size (PSS) of all processes, in MB. A page that they share counts once.
+    pub fn pss_mb(&self) -> f64 {
+        self.total_mb(kernel::pss_kb)
+    }
+
+    /// The anonymous memory of all processes, in MB.
+    pub fn anonymous_mb(&self) -> f64 {
+        self.total_mb(kernel::anonymous_kb)
+    }
+
+    fn total_mb(&self, process_kb: fn(u32) -> Option<u64>) -> f64 {
+        self.processes.iter().filter_map(|(_, child)| process_kb(child.id())).sum::<u64>() as f64 / 1024.0
     }
 
     /// The CPU time of every process until now, in seconds. The last entry, `load`, is this process.

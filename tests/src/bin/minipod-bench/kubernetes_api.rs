@@ -37,7 +37,8 @@ async fn measure(prefix: &str, mut plane: Plane) -> Result<(), String> {
     let (rest, report) = (Rest::to(plane.admin())?, |key: &str, value| figure(&format!("{prefix}{key}"), value));
     rest.until_ready().await;
     tokio::time::sleep(SETTLE).await;
-    report("idle_mb", plane.resident_mb());
+    report("idle_mb", plane.pss_mb());
+    report("idle_anonymous_mb", plane.anonymous_mb());
     // The controllers would take nodes without agents for lost.
     plane.end("kube-controller-manager");
     create_all(&rest, "/api/v1/nodes", NODES, node).await?;
