@@ -57,9 +57,13 @@ fn main() -> std::process::ExitCode {
         eprintln!("minipod-scheduler-bench: no such workload: {name}; there are {}", WORKLOADS.join(", "));
         return std::process::ExitCode::FAILURE;
     }
+    // `memory` needs a fresh process: it would reuse the pages that an earlier measurement has freed, and print 0.
+    if flags.workloads.iter().any(|name| name == "memory") && (flags.workloads.len() > 1 || flags.nodes.len() > 1) {
+        eprintln!("minipod-scheduler-bench: run `memory` alone, at one size: --workloads memory --nodes 5000");
+        return std::process::ExitCode::FAILURE;
+    }
     for nodes in &flags.nodes {
         for name in WORKLOADS {
-            // `memory` needs a fresh process: it would reuse the pages that other workloads have freed, and print 0.
             let is_default = flags.workloads.is_empty() && name != "memory";
             if is_default || flags.workloads.iter().any(|wanted| wanted == name) {
                 let bench = Bench { nodes: *nodes, profile: flags.profile, limit: flags.seconds };
