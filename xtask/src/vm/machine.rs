@@ -1,9 +1,9 @@
 //! Boots the virtual machine, shows its console and reads the tests' result from it.
 
 use crate::run;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -11,13 +11,22 @@ use std::time::{Duration, Instant};
 pub const VERDICT: &str = "minipod-vm: exit ";
 /// A test prints this when it wants the machine killed (`nodeagent/tests/power_cut.rs`).
 const CUT: &str = "minipod-vm: cut the power";
+/// The init script prints this every 10 s, so that a frozen machine differs from a slow test.
+const HEARTBEAT: &str = "minipod-vm: alive";
+/// A machine that prints nothing for this long is frozen. The time also covers the boot on a busy host.
+const SILENCE_LIMIT: Duration = Duration::from_secs(120);
+/// Console input that shows the state of a stuck machine. Ctrl-A b sends a break, after which Linux takes a SysRq key:
+/// `8` turns on all messages, `l` prints the processors' stacks, and `w` those of blocked tasks. Ctrl-A c opens qemu's
+/// monitor, which answers even if the kernel does not.
+const STATE_REQUESTS: [&str; 4] = ["\x01b8", "\x01bl", "\x01bw", "\x01cinfo registers -a\n"];
+/// The time for the answer to each of [`STATE_REQUESTS`].
+const ANSWER_TIME: Duration = Duration::from_secs(3);
 /// Time between the line [`CUT`] and the kill, for the first, second and third cut. The times are chosen to hit the
 /// tested node agent while it downloads, unpacks or flushes a container image.
 const CUT_AFTER_MS: [u64; 3] = [400, 1_500, 4_000];
 /// The machine's memory. It can be small: tests fill only 64 MB at a time, and the test programs are on the disk.
 const MEMORY_MB: u32 = 2048;
-/// The machine's processors, one for each of the two test threads. An emulated machine is no faster with more
-/// processors than the host has.
+/// The machine's processors, one for each of the two test threads.
 const PROCESSORS: u32 = 2;
 /// Maximum number of console lines that wait to be printed.
 const LINES: usize = 1024;
@@ -63,7 +72,7 @@ impl Drop for Running {
 /// machine again from the same disk.
 ///
 /// # Errors
-/// When tests fail, or the machine ends without a result or exceeds its time limit.
+/// When tests fail, or the machine ends without a result, freezes or exceeds its time limit.
 pub fn run(machine: &Machine) -> Result<(), String> {
     for after_ms in CUT_AFTER_MS.into_iter().chain([0]) {
         match boot(machine, Duration::from_millis(after_ms))? {
@@ -79,9 +88,10 @@ pub fn run(machine: &Machine) -> Result<(), String> {
 fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
     run::step(&format!("boot a machine (at most {} s, {MEMORY_MB} MB)", machine.time_limit.as_secs()));
     let mut qemu = command(machine);
-    let child = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let child = qemu.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut running = Running(child.map_err(|e| format!("start qemu-system-x86_64: {e}"))?);
     let console = running.0.stdout.take().ok_or("qemu has no console")?;
+    let mut input = running.0.stdin.take().ok_or("qemu has no input")?;
     let (sender, lines) = mpsc::sync_channel(LINES);
     let reader = std::thread::spawn(move || {
         let mut console = BufReader::new(console);
@@ -94,7 +104,10 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
             }
         }
     });
-    let end = follow(&lines, machine.time_limit);
+    let end = follow(&lines, machine.time_limit, SILENCE_LIMIT);
+    if end.is_err() {
+        print_state(&mut input, &lines);
+    }
     if matches!(end, Ok(End::Cut)) {
         // Nobody reads the channel during this sleep. Its capacity is enough for the few lines that the machine prints.
         std::thread::sleep(cut_after);
@@ -104,12 +117,14 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
     end
 }
 
-/// Prints the console's lines until the tests report their result, ask for a power cut, or exceed the time limit.
-fn follow(lines: &mpsc::Receiver<String>, time_limit: Duration) -> Result<End, String> {
+/// Prints the console's lines until the tests report their result, ask for a power cut, or exceed a limit.
+fn follow(lines: &mpsc::Receiver<String>, time_limit: Duration, silence_limit: Duration) -> Result<End, String> {
     let end = Instant::now() + time_limit;
     let mut last = String::new();
     loop {
-        match lines.recv_timeout(end.saturating_duration_since(Instant::now())) {
+        let time_left = end.saturating_duration_since(Instant::now());
+        match lines.recv_timeout(time_left.min(silence_limit)) {
+            Ok(line) if line == HEARTBEAT => {}
             Ok(line) => {
                 if let Some((_, code)) = line.split_once(VERDICT) {
                     return Ok(End::Verdict(code.trim().to_owned()));
@@ -119,6 +134,10 @@ fn follow(lines: &mpsc::Receiver<String>, time_limit: Duration) -> Result<End, S
                     return Ok(End::Cut);
                 }
                 last = line;
+            }
+            Err(RecvTimeoutError::Timeout) if silence_limit < time_left => {
+                let seconds = silence_limit.as_secs();
+                return Err(format!("the machine is frozen: no heartbeat for {seconds} s; its last line: {last}"));
             }
             Err(RecvTimeoutError::Timeout) => {
                 return Err(format!(
@@ -133,12 +152,34 @@ fn follow(lines: &mpsc::Receiver<String>, time_limit: Duration) -> Result<End, S
     }
 }
 
+/// Prints the kernel's stacks and the processors' registers, unless qemu has ended.
+fn print_state(input: &mut ChildStdin, lines: &mpsc::Receiver<String>) {
+    for request in STATE_REQUESTS {
+        if input.write_all(request.as_bytes()).is_err() {
+            return;
+        }
+        let end = Instant::now() + ANSWER_TIME;
+        while let Some(time_left) = end.checked_duration_since(Instant::now())
+            && let Ok(line) = lines.recv_timeout(time_left)
+        {
+            // The monitor's echo is full of escape sequences, and the floating-point registers explain no hang.
+            if !["(qemu)", "FPR", "XMM", "YMM"].iter().any(|prefix| line.starts_with(prefix)) {
+                println!("{line}");
+            }
+        }
+    }
+}
+
 fn command(machine: &Machine) -> Command {
     let mut qemu = Command::new("qemu-system-x86_64");
+    qemu.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-nic", "none"]);
+    qemu.args(["-serial", "mon:stdio"]);
     // Always emulate: nested KVM fails in ways that have nothing to do with our tests.
-    let (accelerator, processor) = ("tcg,thread=multi", "max");
-    qemu.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "stdio", "-nic", "none"]);
-    qemu.args(["-accel", accelerator, "-cpu", processor]);
+    //
+    // One thread must emulate all processors. Linux patches its own code when a static key changes, as with the first
+    // CPU limit of a cgroup, and puts a breakpoint there meanwhile. With `thread=multi`, qemu 7.2 can keep its
+    // translation of that breakpoint after Linux has removed it. The processors then trap there for ever, in silence.
+    qemu.args(["-accel", "tcg,thread=single", "-cpu", "max"]);
     qemu.args(["-smp", &PROCESSORS.to_string(), "-m", &MEMORY_MB.to_string()]);
     qemu.arg("-kernel").arg(machine.kernel).arg("-initrd").arg(machine.initramfs);
     // When qemu is killed, a qcow2 image loses data that the machine has written but not flushed, because the tables
@@ -150,6 +191,28 @@ fn command(machine: &Machine) -> Command {
     };
     qemu.arg("-drive").arg(drive);
     // `nokaslr` and `mitigations=off` save time. A machine that only runs our tests needs no such protection.
-    qemu.args(["-append", "console=ttyS0 quiet loglevel=4 panic=-1 nokaslr mitigations=off cgroup_no_v1=all"]);
+    qemu.arg("-append");
+    qemu.arg("console=ttyS0 quiet loglevel=4 panic=-1 nokaslr mitigations=off cgroup_no_v1=all sysrq_always_enabled");
     qemu
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frozen_machine_differs_from_a_slow_one() {
+        let error = |time_limit, silence_limit| {
+            let (console, lines) = mpsc::channel();
+            for line in ["running 5 tests", HEARTBEAT] {
+                console.send(line.to_owned()).expect("sent");
+            }
+            follow(&lines, time_limit, silence_limit).err().expect("no verdict")
+        };
+        let frozen = error(SILENCE_LIMIT, Duration::from_millis(10));
+        assert!(frozen.contains("is frozen") && frozen.ends_with("running 5 tests"), "{frozen}");
+        let slow = error(Duration::from_millis(10), SILENCE_LIMIT);
+        assert!(slow.contains("did not end"), "{slow}");
+        assert!(include_str!("vm-init.sh").contains(HEARTBEAT));
+    }
 }

@@ -9,6 +9,8 @@ end() {
     sleep 60
 }
 mount -t proc none /proc
+# xtask takes a machine without this heartbeat for frozen.
+while echo "minipod-vm: alive"; do sleep 10; done &
 mount -t sysfs none /sys
 mkdir -p /dev/pts /dev/shm /dev/mqueue
 mount -t devpts none /dev/pts
