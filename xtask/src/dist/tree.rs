@@ -39,10 +39,11 @@ pub fn programs(built: &Path, prefix: &Path, symbols: Option<&Path>) -> Result<(
     LINKS.iter().try_for_each(|name| images::link("minipod", &bin.join(name)))
 }
 
-/// Copies the images and manifests of `minictl up` and `minictl demo`.
+/// Copies the images and manifests of `minictl up` and `minictl demo`, and the manifests that the docs use.
 pub fn examples(prefix: &Path) -> Result<(), String> {
     let archives = ["busybox.oci.tar", "toolbox.oci.tar"].map(|name| images::dir().join(name));
     copy_into(archives, &prefix.join("share/minipod/images"))?;
+    copy_into(run::entries(&run::root().join("deploy/extensions"))?, &prefix.join("share/minipod/extensions"))?;
     let manifests = run::entries(&run::root().join("deploy/examples"))?;
     copy_into(manifests.into_iter().filter(|file| !file.ends_with(LEFT_OUT)), &prefix.join("share/minipod/examples"))
 }
