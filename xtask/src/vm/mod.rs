@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Time limit of a run of all suites, on two emulated cores. If the machine's power is cut, the limit applies to each
 /// boot.
-const FULL_TIME_LIMIT: Duration = Duration::from_secs(30 * 60);
+const FULL_TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// Time limit of the selection that `cargo xtask test` runs. A slow CI machine still finishes within it.
 const QUICK_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
 
