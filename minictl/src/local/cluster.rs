@@ -22,8 +22,8 @@ use super::servers::{self, ServerAddresses};
 use super::slot::Slot;
 use super::uplink::{self, Nameservers};
 
-/// How long the nodes may take to become ready.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the nodes may take to become ready. An emulated machine can need most of a minute.
+const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The pause between two checks of the nodes' readiness.
 const PAUSE: Duration = Duration::from_millis(20);
 
