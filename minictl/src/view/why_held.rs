@@ -1,8 +1,8 @@
 //! `minictl why` for an object that waits for a user: a deletion that does not end, writes that a controller holds
 //! back, and a StatefulSet whose update stands still.
 
-use minipod_kube_schema::{elements, text};
-use minipod_proto::v1::{Event, Pod};
+use minipod_kube_schema::{elements, namespace, text};
+use minipod_proto::v1::{Event, Object, Pod};
 use minipod_proto::{Kind, Resource};
 use serde_json::Value as Json;
 
@@ -33,6 +33,14 @@ pub fn deletion(kind: Kind, object: &Json) -> Vec<String> {
         lines
             .push("  a program removes its finalizer when it has cleaned up. If that program is gone for good:".into());
         lines.push(r#"  minictl patch KIND NAME --type=merge -p '{"metadata":{"finalizers":null}}'"#.into());
+    }
+    if Object::from_json(kind, object.clone()).is_ok_and(|it| namespace::waits_for_finalizers(&it)) {
+        let finalizers: Vec<&str> = elements(&object["spec"]["finalizers"]).iter().map(text).collect();
+        lines.push(format!(
+            "  it waits for spec.finalizers: {}. If their programs are gone for good:",
+            finalizers.join(", ")
+        ));
+        lines.push(format!(r#"  echo '{{"metadata":{{"name":"{name}"}}}}' | kubectl replace --raw /api/v1/namespaces/{name}/finalize -f -"#));
     }
     if kind == Kind::Namespace && problems.iter().any(|problem| problem.contains(" pods. has ")) {
         lines.push("  the pods go first, and the other objects wait for them".into());
@@ -101,6 +109,14 @@ mod tests {
             "more: minictl get pods -n a",
         ];
         assert_eq!(deletion(Kind::Namespace, &namespace), want);
+    }
+
+    #[test]
+    fn a_namespace_names_the_finalizers_of_its_spec() {
+        let metadata = json!({"name": "a", "deletionTimestamp": "2030-01-01T00:00:00Z", "annotations": {"minipod.dev/enforced": "true"}});
+        let lines =
+            deletion(Kind::Namespace, &json!({"metadata": metadata, "spec": {"finalizers": ["example.com/b"]}}));
+        assert!(lines[1].contains("example.com/b") && lines[2].contains("/namespaces/a/finalize"), "{lines:?}");
     }
 
     #[test]
