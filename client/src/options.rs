@@ -41,6 +41,8 @@ pub struct Options {
     /// The trace that the client's requests belong to, as a traceparent of W3C Trace Context. Pods that the client
     /// creates join this trace.
     pub traceparent: Option<String>,
+    /// The name under which the client owns the fields that it writes. `None`: `minipod-grpc`.
+    pub field_manager: Option<String>,
     /// Is called with each warning that a server adds to an answer.
     pub on_warning: fn(&str),
 }
@@ -59,6 +61,7 @@ impl Default for Options {
             impersonation: None,
             proxy: None,
             traceparent: None,
+            field_manager: None,
             on_warning: |warning| tracing::warn!(warning, "the API server warns"),
         }
     }

@@ -2,7 +2,7 @@
 
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::{
-    IMPERSONATE_GROUP, IMPERSONATE_USER, connect,
+    FIELD_MANAGER, IMPERSONATE_GROUP, IMPERSONATE_USER, connect,
     credentials::Credentials,
     kubeconfig::Impersonation,
     tls::{self, TlsError, Trust},
@@ -78,6 +78,9 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
     }
     if let Some(traceparent) = &options.traceparent {
         headers.add(minipod_component_base::trace::HEADER, traceparent).map_err(bad)?;
+    }
+    if let Some(name) = &options.field_manager {
+        headers.add(FIELD_MANAGER, name).map_err(bad)?;
     }
     if !is_secure {
         if proxy.is_some() {

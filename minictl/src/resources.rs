@@ -125,6 +125,11 @@ impl Resource {
     /// The URL path and query for an object. With an empty `name`, the path is that of the list of all objects.
     /// Parameters with an empty value are left out.
     pub fn path(&self, namespace: &str, name: &str, parameters: &[(&str, &str)]) -> String {
+        self.path_with_suffix(namespace, name, "", parameters)
+    }
+
+    /// As [`Resource::path`], for a subresource. `suffix` is like `/scale`.
+    pub fn path_with_suffix(&self, namespace: &str, name: &str, suffix: &str, parameters: &[(&str, &str)]) -> String {
         let escaped =
             |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20");
         let namespace = if self.is_namespaced && !namespace.is_empty() {
@@ -134,7 +139,7 @@ impl Resource {
         };
         let given = parameters.iter().filter(|(_, value)| !value.is_empty());
         let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
-        format!("{}{namespace}/{}/{}?{query}", prefix(&self.api_version), self.plural, escaped(name))
+        format!("{}{namespace}/{}/{}{suffix}?{query}", prefix(&self.api_version), self.plural, escaped(name))
     }
 
     /// Sends a request about the object with this name. `verb` is for the text of an error.

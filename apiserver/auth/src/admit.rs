@@ -15,13 +15,13 @@ use crate::{
     Access, Caller, Login, Peer,
     body::{first_message, is_grpc},
     identify::impersonation,
-    recheck::{Grounds, Recheck},
+    recheck::{Recheck, RecheckInputs},
     table::{Needs, Right, is_long, needs, of_call},
 };
 
 /// The checks of one request, and their findings. The audit log reads the findings, also after a refusal.
 #[derive(Default)]
-pub(super) struct Admission {
+pub(super) struct AuthCheck {
     /// Whether the server has an audit log. The log needs `rights` even for an administrator, whose rights are not
     /// checked.
     pub is_audited: bool,
@@ -36,10 +36,10 @@ pub(super) struct Admission {
     /// The parsed call, if the request uses Kubernetes' HTTP API and is about objects.
     pub call: Option<Call>,
     /// The facts that must stay true during a long call.
-    pub grounds: Grounds,
+    pub recheck_inputs: RecheckInputs,
 }
 
-impl Admission {
+impl AuthCheck {
     /// Checks a request. Returns its caller, if the caller may make it.
     pub async fn check(&mut self, access: &Access, head: &Parts, body: &mut Body) -> Result<Caller, Status> {
         let peer = head.extensions.get::<Peer>();
@@ -83,22 +83,23 @@ impl Admission {
         if !self.call.as_ref().map_or_else(|| is_long(head.uri.path()), Call::is_long) {
             return None;
         }
-        let mut grounds = std::mem::take(&mut self.grounds);
+        let mut recheck_inputs = std::mem::take(&mut self.recheck_inputs);
         if !caller.is_master() && !self.rights.is_empty() {
-            grounds.rights.push((Arc::clone(&caller.user), self.rights.clone()));
+            recheck_inputs.rights.push((Arc::clone(&caller.user), self.rights.clone()));
         }
-        (!grounds.rights.is_empty() || grounds.token.is_some()).then(|| Recheck(Arc::clone(access), Arc::new(grounds)))
+        (!recheck_inputs.rights.is_empty() || recheck_inputs.token.is_some())
+            .then(|| Recheck(Arc::clone(access), Arc::new(recheck_inputs)))
     }
 
     /// The user to authorize: the impersonated user if there is one, and otherwise the user who has logged in.
     async fn find_user(&mut self, access: &Access, login: &Login, head: &Parts) -> Result<Arc<User>, Status> {
-        let user = access.identify(login, &head.headers, &mut self.grounds).await?;
+        let user = access.identify(login, &head.headers, &mut self.recheck_inputs).await?;
         self.user = Some(Arc::clone(&user));
         let Some((other, rights)) = impersonation(&head.headers)? else { return Ok(user) };
         let other = Arc::clone(self.impersonated.insert(Arc::new(other)));
         access.roles.known().await?;
         access.check(&user, &rights)?;
-        self.grounds.rights.push((user, rights));
+        self.recheck_inputs.rights.push((user, rights));
         Ok(other)
     }
 

@@ -21,7 +21,7 @@ use tonic::{
 use tower::Layer;
 
 use crate::{
-    Access, Caller, admit::Admission, audit::AuditLog, body::is_grpc, plain_http, reviews::Review, table::needs,
+    Access, Caller, admit::AuthCheck, audit::AuditLog, body::is_grpc, plain_http, reviews::Review, table::needs,
 };
 
 /// Maximum number of warnings in one answer, and of characters in each. Warnings are sent as headers, and some clients
@@ -92,7 +92,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
         if !is_grpc && let Some(answer) = plain_http::public(head.uri.path(), shared.access.trouble()) {
             return Ok(answer);
         }
-        let mut admission = Admission { is_audited: shared.audit.is_some(), ..Admission::default() };
+        let mut admission = AuthCheck { is_audited: shared.audit.is_some(), ..AuthCheck::default() };
         let admitted = admission.check(&shared.access, &head, &mut body).await;
         let recheck = admitted.as_ref().ok().and_then(|caller| admission.recheck(&shared.access, &head, caller));
         let call = admission.call.take();

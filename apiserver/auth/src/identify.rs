@@ -14,7 +14,7 @@ use tonic::{
 
 use crate::{
     Access, Caller, Login,
-    recheck::Grounds,
+    recheck::RecheckInputs,
     roles::{FIRST_READ_TIMEOUT, FIRST_READ_TIMEOUT_OF_NODES},
     table::Right,
     tokens,
@@ -25,12 +25,12 @@ const NO_LOGIN: &str =
 
 impl Access {
     /// Finds the user by the connection's certificate, or else by the request's bearer token. Records the certificate
-    /// or the token's objects in `grounds`, so that a long call can check them again.
+    /// or the token's objects in `recheck_inputs`, so that a long call can check them again.
     pub(super) async fn identify(
         &self,
         login: &Login,
         headers: &HeaderMap,
-        grounds: &mut Grounds,
+        recheck_inputs: &mut RecheckInputs,
     ) -> Result<Arc<User>, Status> {
         match login {
             Login::Root => Ok(Caller::root(None).user),
@@ -49,7 +49,7 @@ impl Access {
                         .known_within(if is_node { FIRST_READ_TIMEOUT_OF_NODES } else { FIRST_READ_TIMEOUT })
                         .await?;
                     self.check_revoked(certificate)?;
-                    grounds.certificate = Some(Arc::clone(certificate));
+                    recheck_inputs.certificate = Some(Arc::clone(certificate));
                 }
                 Ok(Arc::new(certificate.user.clone()))
             }
@@ -66,7 +66,7 @@ impl Access {
                 }
                 let claims = self.check_token(token, &[]).await.map_err(Status::unauthenticated)?;
                 let user = tokens::user(&claims);
-                grounds.token = Some(claims.kubernetes);
+                recheck_inputs.token = Some(claims.kubernetes);
                 Ok(Arc::new(user))
             }
         }

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(4);
 
 /// The facts because of which the guard has admitted a call, and which can change during the call.
 #[derive(Default)]
-pub(super) struct Grounds {
+pub(super) struct RecheckInputs {
     /// The caller's certificate. A node's certificate is revoked when its Node object is deleted.
     pub certificate: Option<Arc<Certificate>>,
     /// The objects that the caller's token is bound to. The token ends when one of them is deleted.
@@ -32,7 +32,7 @@ pub(super) struct Grounds {
     pub rights: Vec<(Arc<User>, Vec<Right>)>,
 }
 
-impl Grounds {
+impl RecheckInputs {
     fn check(&self, access: &Access) -> Result<(), Status> {
         self.certificate.iter().try_for_each(|certificate| access.check_revoked(certificate))?;
         self.token.iter().try_for_each(|objects| access.check_objects(objects)).map_err(Status::unauthenticated)?;
@@ -45,7 +45,7 @@ impl Grounds {
 pub(super) struct LongCalls(Mutex<Option<Vec<LongCall>>>);
 
 struct LongCall {
-    grounds: Arc<Grounds>,
+    recheck_inputs: Arc<RecheckInputs>,
     refusal: oneshot::Sender<Status>,
 }
 
@@ -65,7 +65,7 @@ async fn check_calls(access: Arc<Access>) {
         let calls = access.long_calls.lock().replace(Vec::new()).unwrap_or_default();
         let mut admitted = Vec::with_capacity(calls.len());
         for call in calls.into_iter().filter(|call| !call.refusal.is_closed()) {
-            match call.grounds.check(&access) {
+            match call.recheck_inputs.check(&access) {
                 Ok(()) => admitted.push(call),
                 Err(refusal) => drop(call.refusal.send(refusal)),
             }
@@ -80,9 +80,9 @@ async fn check_calls(access: Arc<Access>) {
     }
 }
 
-/// Lets the server check the `Grounds` of one call again and again.
+/// Lets the server check the `RecheckInputs` of one call again and again.
 #[derive(Clone)]
-pub struct Recheck(pub(super) Arc<Access>, pub(super) Arc<Grounds>);
+pub struct Recheck(pub(super) Arc<Access>, pub(super) Arc<RecheckInputs>);
 
 impl Recheck {
     /// Waits until the caller has lost the right to the call, and returns the refusal.
@@ -92,11 +92,11 @@ impl Recheck {
 
     /// Begins the checks. They end when the receiver is dropped.
     fn refusal(&self) -> oneshot::Receiver<Status> {
-        let Recheck(access, grounds) = self;
+        let Recheck(access, recheck_inputs) = self;
         let (refusal, receiver) = oneshot::channel();
         let mut calls = access.long_calls.lock();
         let is_first = calls.is_none();
-        calls.get_or_insert_default().push(LongCall { grounds: Arc::clone(grounds), refusal });
+        calls.get_or_insert_default().push(LongCall { recheck_inputs: Arc::clone(recheck_inputs), refusal });
         drop(calls);
         if is_first {
             tokio::spawn(check_calls(Arc::clone(access)));

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_component_base::trace;
-use minipod_identity::User;
+use minipod_identity::{FIELD_MANAGER, User};
 use minipod_proto::{
     Kind, Resource, defaults, resize,
     v1::{Object, ResizeRequest},
@@ -13,17 +14,29 @@ use minipod_proto::{
 };
 use tonic::Request;
 
-/// The sender of a request to create objects.
-pub struct Creator {
-    pub user: Arc<User>,
-    /// The trace that the request belongs to; empty if the request names none.
-    pub traceparent: String,
+/// The facts of a write that are in the headers of its call.
+pub struct WriteParams {
+    user: Arc<User>,
+    /// The trace that the call belongs to; empty if it names none.
+    traceparent: String,
+    field_manager: Option<String>,
 }
 
-impl Creator {
-    pub fn of<T>(request: &Request<T>) -> Creator {
-        let header = request.metadata().get(trace::HEADER).and_then(|value| value.to_str().ok());
-        Creator { user: Caller::of(request).user, traceparent: header.unwrap_or_default().to_owned() }
+impl WriteParams {
+    pub fn of<T>(call: &Request<T>) -> WriteParams {
+        let header =
+            |name| std::str::from_utf8(call.metadata().get(name)?.as_bytes()).ok().filter(|text| !text.is_empty());
+        WriteParams {
+            user: Caller::of(call).user,
+            traceparent: header(trace::HEADER).unwrap_or_default().to_owned(),
+            field_manager: header(FIELD_MANAGER).map(str::to_owned),
+        }
+    }
+
+    pub fn request(&self, operation: Operation, kind: Kind) -> WriteRequest<'_> {
+        let request = WriteRequest::by_client(&self.user, operation, kind);
+        let field_manager = self.field_manager.as_deref().unwrap_or(request.field_manager);
+        WriteRequest { traceparent: &self.traceparent, field_manager, ..request }
     }
 }
 

@@ -25,7 +25,7 @@ use tonic::{
     server::{Grpc, NamedService, ServerStreamingService, UnaryService},
 };
 
-use crate::decode::Creator;
+use crate::decode::WriteParams;
 use crate::{
     REQUEST_LIMIT_BYTES, frames,
     nodes::NodesApi,
@@ -148,8 +148,8 @@ impl UnaryService<CreateRequest> for Create {
 
     fn call(&mut self, request: Request<CreateRequest>) -> Self::Future {
         let api = Arc::clone(&self.0);
-        let creator = Creator::of(&request);
-        Box::pin(async move { Ok(Response::new(api.create_encoded(request.into_inner(), &creator).await?)) })
+        let params = WriteParams::of(&request);
+        Box::pin(async move { Ok(Response::new(api.create_encoded(request.into_inner(), &params).await?)) })
     }
 }
 

@@ -14,7 +14,7 @@ use minipod_apiserver_storage::{self as storage, StoreError, error::ApiError, ke
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{Registry, Stored, delete::DeleteOptions},
-    request::{Operation, WriteRequest},
+    request::Operation,
 };
 use minipod_proto::{
     Kind, manifest, names,
@@ -28,7 +28,7 @@ use tokio::sync::mpsc;
 use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status};
 
-use crate::decode::{self, Creator};
+use crate::decode::{self, WriteParams};
 
 /// Maximum number of bytes of one page of a list. Clients accept messages of 4 MiB unless they set another limit.
 const LIST_LIMIT_BYTES: usize = 3 * 1024 * 1024;
@@ -69,13 +69,12 @@ impl ObjectsApi {
         call: Request<UpdateRequest>,
         subresource: Subresource,
     ) -> Result<Response<Object>, Status> {
-        let user = Caller::of(&call).user;
+        let params = WriteParams::of(&call);
         let UpdateRequest { object, dry_run } = call.into_inner();
         let mut sent = object.unwrap_or_default();
         let kind = decode::built_in_kind(&sent)?;
         let key = decode::complete_key(kind, &mut sent)?;
-        let request =
-            WriteRequest::by_client(&user, Operation::Update, kind).with_subresource(subresource).with_dry_run(dry_run);
+        let request = params.request(Operation::Update, kind).with_subresource(subresource).with_dry_run(dry_run);
         let edit = |old: &Object| match subresource {
             // The callers of UpdateStatus need not send the metadata.
             Subresource::Status => Ok(with_stored_metadata(old, sent.clone())),
@@ -84,18 +83,18 @@ impl ObjectsApi {
         Ok(Response::new(self.chain.update(&request, &key, &edit).await?))
     }
 
-    async fn create_one(&self, object: Object, dry_run: bool, creator: &Creator) -> Result<Stored, ApiError> {
-        let request = WriteRequest::by_client(&creator.user, Operation::Create, decode::built_in_kind(&object)?);
-        self.chain.create(&WriteRequest { dry_run, traceparent: &creator.traceparent, ..request }, object).await
+    async fn create_one(&self, object: Object, dry_run: bool, params: &WriteParams) -> Result<Stored, ApiError> {
+        let request = params.request(Operation::Create, decode::built_in_kind(&object)?);
+        self.chain.create(&request.with_dry_run(dry_run), object).await
     }
 
     /// Creates an object.
     pub(crate) async fn create_encoded(
         &self,
         request: CreateRequest,
-        creator: &Creator,
+        params: &WriteParams,
     ) -> Result<EncodedObject, ApiError> {
-        let stored = self.create_one(request.object.unwrap_or_default(), request.dry_run, creator).await?;
+        let stored = self.create_one(request.object.unwrap_or_default(), request.dry_run, params).await?;
         Ok(EncodedObject { kind: stored.kind, inner: stored.inner() })
     }
 
@@ -103,7 +102,11 @@ impl ObjectsApi {
     ///
     /// # Errors
     /// When there are too many objects for one call. Then none is created.
-    async fn create_many(&self, request: CreateManyRequest, creator: &Creator) -> Result<CreateManyResponse, ApiError> {
+    async fn create_many(
+        &self,
+        request: CreateManyRequest,
+        params: &WriteParams,
+    ) -> Result<CreateManyResponse, ApiError> {
         let CreateManyRequest { objects, dry_run } = request;
         if objects.len() > CREATE_LIMIT {
             return Err(ApiError::Invalid(format!(
@@ -112,7 +115,7 @@ impl ObjectsApi {
             )));
         }
         let results = futures_util::stream::iter(objects)
-            .map(|object| async move { created(self.create_one(object, dry_run, creator).await) });
+            .map(|object| async move { created(self.create_one(object, dry_run, params).await) });
         Ok(CreateManyResponse { results: results.buffered(CREATE_AT_ONCE).collect().await })
     }
 
@@ -364,13 +367,13 @@ impl objects_server::Objects for ObjectsApi {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
 
     async fn create(&self, request: Request<CreateRequest>) -> Result<Response<Object>, Status> {
-        let creator = Creator::of(&request);
-        Ok(Response::new(wire::decoded(&self.create_encoded(request.into_inner(), &creator).await?)?))
+        let params = WriteParams::of(&request);
+        Ok(Response::new(wire::decoded(&self.create_encoded(request.into_inner(), &params).await?)?))
     }
 
     async fn create_many(&self, request: Request<CreateManyRequest>) -> Result<Response<CreateManyResponse>, Status> {
-        let creator = Creator::of(&request);
-        Ok(Response::new(self.create_many(request.into_inner(), &creator).await?))
+        let params = WriteParams::of(&request);
+        Ok(Response::new(self.create_many(request.into_inner(), &params).await?))
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Object>, Status> {
@@ -394,12 +397,12 @@ impl objects_server::Objects for ObjectsApi {
     }
 
     async fn patch(&self, call: Request<PatchRequest>) -> Result<Response<Object>, Status> {
-        let user = Caller::of(&call).user;
+        let params = WriteParams::of(&call);
         let patch = call.into_inner();
         let kind = keys::kind(&patch.kind)?;
         let key = keys::object_key(kind, &patch.namespace, &patch.name)?;
         let subresource = if patch.status { Subresource::Status } else { Subresource::None };
-        let request = WriteRequest::by_client(&user, Operation::Update, kind).with_subresource(subresource);
+        let request = params.request(Operation::Update, kind).with_subresource(subresource);
         let edit = |old: &Object| {
             manifest::merge_patch(old, &patch.merge_patch).map_err(|problems| ApiError::Invalid(problems.to_string()))
         };
@@ -407,22 +410,23 @@ impl objects_server::Objects for ObjectsApi {
     }
 
     async fn resize(&self, call: Request<ResizeRequest>) -> Result<Response<Object>, Status> {
-        let user = Caller::of(&call).user;
+        let params = WriteParams::of(&call);
         let resize = call.into_inner();
         let key = keys::object_key(Kind::Pod, &resize.namespace, &resize.name)?;
-        let request = WriteRequest::by_client(&user, Operation::Update, Kind::Pod)
+        let request = params
+            .request(Operation::Update, Kind::Pod)
             .with_subresource(Subresource::Resize)
             .with_dry_run(resize.dry_run);
         Ok(Response::new(self.chain.update(&request, &key, &|old| decode::resized(old, &resize)).await?))
     }
 
     async fn delete(&self, call: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
-        let user = Caller::of(&call).user;
+        let params = WriteParams::of(&call);
         let DeleteRequest { kind, namespace, name, grace_period_seconds, uid, resource_version } = call.into_inner();
         let kind = keys::kind(&kind)?;
         let key = keys::object_key(kind, &namespace, &name)?;
         let options = DeleteOptions { grace_period_seconds, uid, resource_version, ..DeleteOptions::default() };
-        let request = WriteRequest::by_client(&user, Operation::Delete, kind);
+        let request = params.request(Operation::Delete, kind);
         Ok(Response::new(self.chain.delete(&request, &key, &options).await?))
     }
 

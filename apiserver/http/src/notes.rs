@@ -16,12 +16,12 @@ pub struct Notes {
     /// Warnings for the caller.
     pub warnings: Vec<String>,
     /// `None` if the audit log leaves the request out.
-    audit: Option<SharedFacts>,
+    audit: Option<SharedAuditDetails>,
 }
 
 /// The facts for the audit log that only the code of a call knows.
 #[derive(Debug, Default)]
-pub struct Facts {
+pub struct AuditDetails {
     /// The violations of the Pod Security Standard named by the label `pod-security.kubernetes.io/audit`.
     pub violations: Vec<Violation>,
     /// The annotations that admission policies give the audit event, as key and value.
@@ -30,11 +30,11 @@ pub struct Facts {
     pub name: String,
     /// Kubernetes' HTTP API: whether the write is a dry run.
     pub is_dry_run: bool,
-    /// Whether the log wants [`Facts::sent`].
+    /// Whether the log wants [`AuditDetails::sent`].
     pub wants_sent: bool,
     /// Kubernetes' HTTP API: the object or patch in the request.
     pub sent: Option<Json>,
-    /// Whether the log wants [`Facts::answered`].
+    /// Whether the log wants [`AuditDetails::answered`].
     pub wants_answered: bool,
     /// Kubernetes' HTTP API: the object in the answer.
     pub answered: Option<Json>,
@@ -42,16 +42,16 @@ pub struct Facts {
 
 /// The audit log shares the facts with the call, so that it has them even if the caller leaves before the answer.
 #[derive(Debug, Clone)]
-pub struct SharedFacts(Arc<Mutex<Facts>>);
+pub struct SharedAuditDetails(Arc<Mutex<AuditDetails>>);
 
-impl SharedFacts {
+impl SharedAuditDetails {
     /// Shares these facts.
-    pub fn new(facts: Facts) -> SharedFacts {
-        SharedFacts(Arc::new(Mutex::new(facts)))
+    pub fn new(facts: AuditDetails) -> SharedAuditDetails {
+        SharedAuditDetails(Arc::new(Mutex::new(facts)))
     }
 
     /// The facts, for reading or changing.
-    pub fn lock(&self) -> MutexGuard<'_, Facts> {
+    pub fn lock(&self) -> MutexGuard<'_, AuditDetails> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -74,7 +74,7 @@ tokio::task_local! {
 }
 
 /// Runs a request. Returns its result and the remarks on it. `audit` gets the facts for the audit log.
-pub async fn collect<T>(audit: Option<SharedFacts>, request: impl Future<Output = T>) -> (T, Notes) {
+pub async fn collect<T>(audit: Option<SharedAuditDetails>, request: impl Future<Output = T>) -> (T, Notes) {
     let notes = RefCell::new(Notes { audit, ..Notes::default() });
     NOTES.scope(notes, async { (request.await, NOTES.with(RefCell::take)) }).await
 }
@@ -86,7 +86,7 @@ pub fn add(write: impl FnOnce(&mut Notes)) {
 }
 
 /// Adds facts about the request that this task runs. Does nothing if the audit log leaves the request out.
-pub fn audit(write: impl FnOnce(&mut Facts)) {
+pub fn audit(write: impl FnOnce(&mut AuditDetails)) {
     add(|notes| {
         if let Some(facts) = &notes.audit {
             write(&mut facts.lock());

@@ -1,7 +1,7 @@
 //! The strategy of namespaces.
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_kube_schema::namespace::enforce_finalizers;
+use minipod_kube_schema::namespace::{enforce_finalizers, is_dormant};
 use minipod_proto::{Resource, defaults, v1::Namespace};
 
 use crate::{Subresource, WriteContext, strategy::Strategy};
@@ -23,8 +23,11 @@ impl Strategy for NamespaceStrategy {
 
     fn prepare_update(&self, old: &Namespace, new: &mut Namespace, context: &WriteContext) {
         new.status.clone_from(&old.status);
-        // The spec has only the finalizers, which the subresource `finalize` changes.
-        new.spec.clone_from(&old.spec);
+        // The spec has only the finalizers, which the subresource `finalize` changes. Dormant ones may be dropped by the
+        // write that would give them their effect.
+        if !is_dormant(&old.clone().into()) {
+            new.spec.clone_from(&old.spec);
+        }
         if context.client.is_some() {
             enforce_finalizers(new);
         }

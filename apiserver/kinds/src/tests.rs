@@ -59,6 +59,17 @@ fn only_a_client_gives_a_dormant_object_its_effect() {
 }
 
 #[test]
+fn an_update_removes_only_dormant_finalizers_of_a_namespace() {
+    let client = User::default();
+    let dormant = object(Kind::Namespace, "spec: {finalizers: [example.com/a]}");
+    let enforced = updated(&dormant, dormant.clone(), Some(&client)).expect("valid");
+    for (stored, waits) in [(dormant, false), (enforced, true)] {
+        let new = updated(&stored, object(Kind::Namespace, ""), Some(&client)).expect("valid");
+        assert_eq!(namespace::waits_for_finalizers(&new), waits);
+    }
+}
+
+#[test]
 fn a_stored_cron_job_with_a_wrong_schedule_can_be_suspended() {
     let cron_job = |more: &str| {
         let pod = "{spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}";

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use minipod_apiserver_http::{Answer, Failure, answer};
 use minipod_apiserver_write::{
     extensions::aggregated::Offers,
-    resource::{CustomVersion, NEW_EVENTS},
+    resource::{CustomVersion, EVENTS_V1},
 };
 use minipod_kube_schema::{
     elements,
@@ -98,7 +98,7 @@ impl KubernetesApi {
 }
 
 fn built_in_kinds<'a>() -> impl Iterator<Item = Described<'a>> {
-    Kind::ALL.into_iter().map(Described::from).chain([Described { api_version: NEW_EVENTS, ..Kind::Event.into() }])
+    Kind::ALL.into_iter().map(Described::from).chain([Described { api_version: EVENTS_V1, ..Kind::Event.into() }])
 }
 
 fn schema_index(served: &[CustomVersion], offers: &Offers) -> Json {

@@ -92,7 +92,7 @@ impl OutputFormat {
         minipod_kube_schema::readable::mend(&mut object);
         let start = out.len();
         match self {
-            OutputFormat::Whole if matches!(scope.resource, ApiResource::NewEvents) => {
+            OutputFormat::Whole if matches!(scope.resource, ApiResource::EventsV1) => {
                 write(out, &scope.resource.encode(&object))
             }
             OutputFormat::Whole if scope.resource.kind() == Kind::ControllerRevision => {

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use minipod_apiserver_auth::{reviews::Review, table::METRICS};
 use minipod_apiserver_http::{Call, Failure};
-use minipod_apiserver_write::resource::{CustomVersion, NEW_EVENTS};
+use minipod_apiserver_write::resource::{CustomVersion, EVENTS_V1};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
 use serde_json::Value as Json;
@@ -112,7 +112,7 @@ fn built_in() -> Vec<Resource> {
         is_namespaced: measured.namespaced(),
         ..Resource::new(format!("{METRICS}/v1beta1"), measured.plural(), kind, "get list")
     });
-    let events = Resource { api_version: NEW_EVENTS.into(), ..Resource::of_kind(Kind::Event) };
+    let events = Resource { api_version: EVENTS_V1.into(), ..Resource::of_kind(Kind::Event) };
     let bindings = Resource { is_namespaced: true, ..Resource::new("v1", "bindings", "Binding", "create") };
     stored.into_iter().flatten().chain(parts).chain(reviews).chain([events, bindings]).chain(metrics).collect()
 }

@@ -3,7 +3,7 @@
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_http::{Call, Failure, Query, notes};
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_write::resource::{ApiResource, CustomVersion, NEW_EVENTS};
+use minipod_apiserver_write::resource::{ApiResource, CustomVersion, EVENTS_V1};
 use minipod_proto::{
     selector::FieldSelector,
     v1::{Object, ObjectMeta},
@@ -49,7 +49,7 @@ impl RequestScope {
                 notes::add(|notes| notes.warnings.extend(custom.version().warning.clone()));
                 ApiResource::Custom(custom)
             }
-            None if call.api_version == NEW_EVENTS => ApiResource::NewEvents,
+            None if call.api_version == EVENTS_V1 => ApiResource::EventsV1,
             None => call.kind()?.into(),
         };
         Some(RequestScope { resource, api_servers: Vec::new() })
@@ -58,12 +58,12 @@ impl RequestScope {
     /// The key of the object that a call names.
     pub fn key(&self, call: &Call) -> Result<String, ApiError> {
         let key = match self.resource.custom() {
-            Some(served) => keys::custom_key(&served.collection(), &call.namespace, &call.name),
+            Some(served) => keys::custom_key(&served.key_prefix(), &call.namespace, &call.name),
             None => keys::object_key(self.resource.kind(), &call.namespace, &call.name),
         };
         // A `get` with an invalid name is answered with `NotFound`: no such object can exist, and clients check for an
         // object before they create it.
-        let collection = self.resource.custom().map(CustomVersion::collection).unwrap_or_default();
+        let collection = self.resource.custom().map(CustomVersion::key_prefix).unwrap_or_default();
         key.map_err(|error| {
             if call.verb == "get" {
                 ApiError::NotFound { kind: self.resource.kind(), key: collection + &call.name }
@@ -76,7 +76,7 @@ impl RequestScope {
     /// The filter for the namespace and the selectors of a call.
     pub fn filter(&self, call: &Call) -> Result<Filter, ApiError> {
         let mut fields = call.field_selector();
-        if let ApiResource::NewEvents = self.resource {
+        if let ApiResource::EventsV1 = self.resource {
             fields =
                 fields.replace("regarding.", "involvedObject.").replace("reportingController", "reportingComponent");
         }
@@ -89,7 +89,7 @@ impl RequestScope {
         };
         let filter =
             Filter::with_fields(self.resource.kind(), &call.namespace, call.query.text("labelSelector"), fields)?;
-        Ok(Filter { collection: self.resource.custom().map(CustomVersion::collection).unwrap_or_default(), ..filter })
+        Ok(Filter { collection: self.resource.custom().map(CustomVersion::key_prefix).unwrap_or_default(), ..filter })
     }
 
     /// Converts the error of a write into the failure for the client. `name` is the object's name.

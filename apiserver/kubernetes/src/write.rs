@@ -21,9 +21,6 @@ use crate::{
     user,
 };
 
-/// Maximum length of a field manager's name, as in Kubernetes.
-const MANAGER_CHARS: usize = 128;
-
 /// The facts of a write that are in the URL and the headers of its request.
 pub struct WriteParams {
     user: Arc<User>,
@@ -45,7 +42,7 @@ impl WriteParams {
         notes::audit(|facts| facts.is_dry_run |= dry_run);
         Ok(WriteParams {
             user: user(request)?,
-            field_manager: field_manager.chars().filter(|c| !c.is_control()).take(MANAGER_CHARS).collect(),
+            field_manager: field_manager.to_owned(),
             traceparent: header(trace::HEADER).unwrap_or_default().to_owned(),
             subresource: Subresource::from_name(call.subresource),
             dry_run,

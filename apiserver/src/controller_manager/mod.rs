@@ -174,7 +174,7 @@ impl Controllers {
             Task::Control(Kind::HorizontalPodAutoscaler, key) => self.plan_autoscaler(key).await,
             _ => minipod_controllers::plan(task, &context()),
         };
-        // The garbage collector needs no brake: it only removes things. If a webhook undoes that, nothing is written.
+        // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
         if let Task::Control(kind, key) = task
             && let Some(subject) = View::get(self.cache(), *kind, key)
         {

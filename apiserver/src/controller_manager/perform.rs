@@ -8,7 +8,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     extensions::scale,
     registry::delete::DeleteOptions,
-    request::{Operation, WriteRequest},
+    request::{Operation, Origin, WriteRequest},
 };
 use minipod_controllers::{
     ObjectRef, Plan, Task, Write,
@@ -120,7 +120,8 @@ impl Controllers {
                     }
                     Ok(new)
                 };
-                self.chain.update(&self.request(Operation::Update, &target), &target.key, &edit).await.map(drop)
+                let request = WriteRequest { origin: Origin::Bookkeeping, ..self.request(Operation::Update, &target) };
+                self.chain.update(&request, &target.key, &edit).await.map(drop)
             }
             Write::Delete(target, propagation) => {
                 let request = self.request(Operation::Delete, &target);

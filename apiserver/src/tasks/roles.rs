@@ -97,7 +97,7 @@ async fn write_aggregated(chain: &WriteChain) -> Result<(), ApiError> {
 }
 
 async fn update(chain: &WriteChain, objects: &ClusterObjects) -> Result<(), ApiError> {
-    let update = |object| chain.replace_own(object);
+    let update = |object| chain.update_as_server(object);
     join_all(to_objects(objects).into_iter().map(update)).await.into_iter().collect()
 }
 

@@ -1,9 +1,13 @@
 //! Deletes the pods that do not tolerate a `NoExecute` taint that an operator has put on their node. These deletions
 //! pass webhooks, so they have a task of their own: a slow webhook must not delay the failover of a lost node.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_storage::{Guard, error::ApiError, keys};
 use minipod_apiserver_write::{
@@ -15,26 +19,42 @@ use minipod_proto::{Kind, node_loss};
 
 use super::contact::check_interval;
 
+/// Pause before the next attempt for a pod whose deletion has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// About as many deletions as fit into one transaction of the store.
+const CONCURRENT_EVICTIONS: usize = 128;
+
 /// Checks the tainted nodes again and again. `grace` is how long a node may be silent.
 pub async fn run(chain: Arc<WriteChain>, grace: Duration) {
     let cache = &chain.registry.cache;
+    let mut failed_at: HashMap<String, Instant> = HashMap::new();
     loop {
         tokio::time::sleep(check_interval(grace)).await;
         if cache.trouble().is_some() {
             continue;
         }
-        for node in cache.troubled_nodes() {
-            if node.object.as_node().is_some_and(|node| node_loss::evicting_taints(node).next().is_some()) {
-                join_all(cache.pods_of(&node.key).into_iter().map(|pod| evict_if_due(&chain, &node, pod))).await;
+        failed_at.retain(|_, time| time.elapsed() < RETRY_PAUSE);
+        let mut nodes = cache.troubled_nodes();
+        nodes
+            .retain(|node| node.object.as_node().is_some_and(|node| node_loss::evicting_taints(node).next().is_some()));
+        let mut evictions = Vec::new();
+        for node in &nodes {
+            for pod in cache.pods_of(&node.key).into_iter().filter(|pod| !failed_at.contains_key(&pod.key)) {
+                evictions.push(evict_if_due(&chain, node, pod));
             }
         }
+        let results: Vec<_> = stream::iter(evictions).buffer_unordered(CONCURRENT_EVICTIONS).collect().await;
+        failed_at.extend(results.into_iter().filter_map(Result::err).map(|key| (key, Instant::now())));
     }
 }
 
-async fn evict_if_due(chain: &WriteChain, node: &Entry, pod: Arc<Entry>) {
+/// Records the result as an event. The error is the pod's key.
+async fn evict_if_due(chain: &WriteChain, node: &Entry, pod: Arc<Entry>) -> Result<(), String> {
     let eviction =
         pod.object.as_pod().zip(node.object.as_node()).and_then(|(pod, node)| node_loss::eviction(pod, node));
-    let Some((taint, _)) = eviction.filter(|(_, due)| due.unix_ms() <= chain.registry.now().unix_ms()) else { return };
+    let Some((taint, _)) = eviction.filter(|(_, due)| due.unix_ms() <= chain.registry.now().unix_ms()) else {
+        return Ok(());
+    };
     let message = format!("the taint {}:NoExecute of node {} ends the pod", taint.key, node.key);
     let deleted = async {
         let request = WriteRequest::by_controller(Operation::Delete, Kind::Pod);
@@ -42,10 +62,14 @@ async fn evict_if_due(chain: &WriteChain, node: &Entry, pod: Arc<Entry>) {
         let same_taints = Guard::new(keys::object(Kind::Node, &node.key), node.revision);
         chain.registry.end_tainted(&pod, &message, same_taints).await
     };
-    let event = match deleted.await {
-        Ok(Verdict::Keep) | Err(ApiError::NotFound { .. }) => return,
-        Ok(_) => ("Normal", "TaintManagerEviction", message),
-        Err(error) => ("Warning", "FailedEviction", format!("{message}, but its deletion has failed: {error}")),
-    };
-    chain.recorder.of_pod(pod.object.meta(), event);
+    match deleted.await {
+        Ok(Verdict::Keep) | Err(ApiError::NotFound { .. }) => {}
+        Ok(_) => chain.recorder.of_pod(pod.object.meta(), ("Normal", "TaintManagerEviction", message)),
+        Err(error) => {
+            let message = format!("{message}, but its deletion has failed: {error}");
+            chain.recorder.of_pod(pod.object.meta(), ("Warning", "FailedEviction", message));
+            return Err(pod.key.clone());
+        }
+    }
+    Ok(())
 }

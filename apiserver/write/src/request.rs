@@ -16,8 +16,10 @@ static CONTROLLER_USER: LazyLock<User> =
 const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 static SERVER_USER: LazyLock<User> = LazyLock::new(|| User::new("system:apiserver", [MASTERS.to_owned()]));
 const SERVER_MANAGER: &str = "minipod-apiserver";
-/// The field manager of the clients that name none, which are those of gRPC.
+/// The field manager of the clients of gRPC that name none.
 const GRPC_MANAGER: &str = "minipod-grpc";
+/// Maximum length of a field manager's name, as in Kubernetes.
+const MANAGER_CHARS: usize = 128;
 
 /// The sender of a write. It decides which steps of the chain the write skips.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +28,8 @@ pub enum Origin {
     Client,
     /// A controller, the garbage collector, or a task that deletes the objects of users.
     Controller,
+    /// A controller that changes only the owners or the finalizers of an object.
+    Bookkeeping,
     /// An agent that registers its node.
     Node,
     /// The API server, for the objects that every cluster needs, and for its events.
@@ -120,7 +124,7 @@ impl<'a> WriteRequest<'a> {
     /// The sender as an owner in `managedFields`.
     pub fn field_owner(&self, now: Time) -> Writer {
         Writer {
-            manager: self.field_manager.to_owned(),
+            manager: self.field_manager.chars().filter(|c| !c.is_control()).take(MANAGER_CHARS).collect(),
             api_version: self.resource.api_version().to_owned(),
             subresource: self.subresource.name().to_owned(),
             time: now.to_string(),

@@ -12,7 +12,7 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 /// The group and version of the newer resource for Events.
-pub const NEW_EVENTS: &str = "events.k8s.io/v1";
+pub const EVENTS_V1: &str = "events.k8s.io/v1";
 /// The fields that have two names, as (name in `events.k8s.io`, name in the core group).
 const EVENT_FIELDS: [(&str, &str); 7] = [
     ("regarding", "involvedObject"),
@@ -30,7 +30,7 @@ pub enum ApiResource {
     /// A kind in the version in which it is stored.
     BuiltIn(Kind),
     /// The Events of the core group as `events.k8s.io` shows them, with other names for some fields.
-    NewEvents,
+    EventsV1,
     /// A version of a custom kind. The methods below expect objects that are converted to it.
     Custom(CustomVersion),
 }
@@ -46,7 +46,7 @@ impl ApiResource {
     pub fn kind(&self) -> Kind {
         match self {
             ApiResource::BuiltIn(kind) => *kind,
-            ApiResource::NewEvents => Kind::Event,
+            ApiResource::EventsV1 => Kind::Event,
             ApiResource::Custom(_) => Kind::Custom,
         }
     }
@@ -70,7 +70,7 @@ impl ApiResource {
     pub fn api_version(&self) -> &str {
         match self {
             ApiResource::BuiltIn(kind) => kind.api_version(),
-            ApiResource::NewEvents => NEW_EVENTS,
+            ApiResource::EventsV1 => EVENTS_V1,
             ApiResource::Custom(custom) => &custom.version().api_version,
         }
     }
@@ -104,9 +104,9 @@ impl ApiResource {
     pub fn with_equivalents(&self) -> Vec<ApiResource> {
         let mut all = vec![self.clone()];
         match self {
-            ApiResource::BuiltIn(Kind::Event) => all.push(ApiResource::NewEvents),
+            ApiResource::BuiltIn(Kind::Event) => all.push(ApiResource::EventsV1),
             ApiResource::BuiltIn(_) => {}
-            ApiResource::NewEvents => all.push(Kind::Event.into()),
+            ApiResource::EventsV1 => all.push(Kind::Event.into()),
             ApiResource::Custom(custom) => all.extend(CustomVersion::all(&custom.definition).map(ApiResource::Custom)),
         }
         all
@@ -115,7 +115,7 @@ impl ApiResource {
     /// The JSON of an object, without `managedFields`.
     pub fn encode(&self, object: &Object) -> Json {
         let mut json = object.to_json();
-        if let ApiResource::NewEvents = self {
+        if let ApiResource::EventsV1 = self {
             rename_fields(&mut json, EVENT_FIELDS.map(|(new, core)| (core, new)));
         }
         json["apiVersion"] = self.api_version().into();
@@ -148,7 +148,7 @@ impl ApiResource {
     /// # Errors
     /// The values of a wrong type, and the fields that minipod does not support.
     pub fn decode(&self, mut json: Json) -> Result<Object, Problems> {
-        if let ApiResource::NewEvents = self {
+        if let ApiResource::EventsV1 = self {
             rename_fields(&mut json, EVENT_FIELDS);
         }
         let metadata = json.get_mut("metadata").and_then(Json::as_object_mut);
@@ -156,7 +156,7 @@ impl ApiResource {
         let record = metadata.and_then(|fields| fields.swap_remove("managedFields")).filter(|list| !list[0].is_null());
         let mut object = manifest::from_request(self.kind(), json)?;
         if let (Some(document), Some(custom)) = (object.as_document_mut(), self.custom()) {
-            document.collection = custom.collection();
+            document.collection = custom.key_prefix();
         }
         if let (Some(meta), Some(record)) = (object.meta_mut(), record) {
             meta.managed_fields_json = record.to_string();
@@ -198,15 +198,16 @@ impl CustomVersion {
     /// The version of the same kind in which objects are stored.
     #[must_use]
     pub fn storage_version(&self) -> CustomVersion {
-        CustomVersion::storage_version_of(Arc::clone(&self.definition))
+        CustomVersion { definition: Arc::clone(&self.definition), position: self.definition.stored }
     }
 
-    pub(crate) fn storage_version_of(definition: Arc<Definition>) -> CustomVersion {
-        CustomVersion { position: definition.stored, definition }
+    /// The version with this `apiVersion`, served or not. If the definition lacks it, the storage version.
+    pub(crate) fn named_or_storage(definition: Arc<Definition>, api_version: &str) -> CustomVersion {
+        CustomVersion { position: definition.position(api_version).unwrap_or(definition.stored), definition }
     }
 
     /// The prefix of the keys of this kind's objects: `GROUP/PLURAL/`.
-    pub fn collection(&self) -> String {
+    pub fn key_prefix(&self) -> String {
         format!("{}/{}/", self.definition.group, self.definition.plural())
     }
 

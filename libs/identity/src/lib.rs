@@ -45,6 +45,8 @@ pub const USE_TLS: &str = "minipod-use-tls";
 pub const OPEN_PORT: &str = "minipod-open-port";
 /// A key of gRPC metadata whose value is a warning for the user. An answer can have several warnings.
 pub const WARNING: &str = "minipod-warning";
+/// The header with the name under which a caller of gRPC owns the fields that it writes.
+pub const FIELD_MANAGER: &str = "minipod-field-manager";
 /// The header with the user that a caller wants to act as.
 pub const IMPERSONATE_USER: &str = "impersonate-user";
 /// The header with a group of the impersonated user. A request can have this header several times.

@@ -17,6 +17,9 @@ use crate::{
 /// Required fields whose value may be the empty string.
 const MAY_BE_EMPTY: [&str; 5] = ["apiGroup", "audience", "message", "reason", "value"];
 
+/// The message of the problem that a required field is missing.
+pub const MISSING: &str = "missing: the field is required";
+
 /// Finds the problems of an object. Its defaults must already be applied.
 #[must_use]
 pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
@@ -79,7 +82,7 @@ fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
         let is_set = fields.get(field.name).is_some_and(|value| value != "" || MAY_BE_EMPTY.contains(&field.name));
         trail.field(field.name, |trail| {
             if !is_set && !trail.is_in_status() {
-                trail.problem("missing: the field is required");
+                trail.problem(MISSING);
             }
         });
     }

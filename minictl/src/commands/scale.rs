@@ -1,13 +1,15 @@
 //! `scale`: sets the number of pods of a workload.
 
 use clap::Args;
-use minipod_proto::Kind;
+use minipod_client::HttpRequest;
+use minipod_proto::{Kind, v1::CanIRequest};
 use serde_json::json;
 
 use crate::connection::Connection;
 use crate::console::print;
 use crate::error::CliError;
 use crate::objects;
+use crate::resources::Resource;
 use crate::targets::OneObjectArgs;
 
 /// The kinds that have a number of replicas.
@@ -26,6 +28,29 @@ pub struct ScaleArgs {
 pub async fn run(connection: &Connection, options: &ScaleArgs) -> Result<(), CliError> {
     let (kind, workload) = options.workload.get(connection, &SCALABLE).await?;
     let patch = json!({"spec": {"replicas": options.replicas}}).to_string();
-    connection.client.patch_object(kind, &connection.namespace, &workload.meta().name, &patch).await?;
+    let name = &workload.meta().name;
+    if may_use_scale(connection, kind, name).await? {
+        let resource = Resource::of(kind);
+        let path = resource.path_with_suffix(&connection.namespace, name, "/scale", &[("fieldManager", "minictl")]);
+        let request = HttpRequest { method: "PATCH", path, media_type: "application/merge-patch+json", body: patch };
+        resource.send(connection, "scale", name, &request).await?;
+    } else {
+        // A role that may patch the workload need not name its subresource too.
+        connection.client.patch_object(kind, &connection.namespace, name, &patch).await?;
+    }
     print(&format!("{} scaled\n", objects::name(&workload)))
+}
+
+/// Whether the user may patch the subresource `scale`, which the rules of roles, webhooks and policies name.
+async fn may_use_scale(connection: &Connection, kind: Kind, name: &str) -> Result<bool, CliError> {
+    let question = CanIRequest {
+        verb: "patch".into(),
+        group: kind.group().into(),
+        resource: kind.plural().into(),
+        subresource: "scale".into(),
+        namespace: connection.namespace.clone(),
+        name: name.into(),
+        ..CanIRequest::default()
+    };
+    Ok(connection.client.can_i(&question).await?.allowed)
 }

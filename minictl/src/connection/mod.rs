@@ -224,6 +224,21 @@ impl Connection {
         if all_namespaces { "" } else { &self.namespace }
     }
 
+    /// A connection to the same servers whose writes have this name in `managedFields`.
+    ///
+    /// # Errors
+    /// When the name has control characters.
+    pub fn with_field_manager(&self, name: &str) -> Result<Connection, ClientError> {
+        let options = Options { field_manager: Some(name.to_owned()), ..self.options.clone() };
+        Ok(Connection {
+            client: Client::new(&options)?,
+            namespace: self.namespace.clone(),
+            has_namespace_flag: self.has_namespace_flag,
+            options,
+            chosen: self.chosen.clone(),
+        })
+    }
+
     /// A client of one other API server of the same cluster, at `HOST:PORT`. It uses the same scheme (http or https)
     /// and the same credentials.
     ///

@@ -6,9 +6,10 @@ pub mod encoding;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use minipod_kube_schema::{Message, check, rules};
 pub use minipod_proto::manifest::for_creation;
 use minipod_proto::manifest::{self, MAX_FILE_BYTES, Problem};
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{Document, Object};
 use minipod_proto::validate;
 
 use crate::connection::Connection;
@@ -47,14 +48,55 @@ pub fn read_in_namespace(
     namespace: &str,
     is_fixed: bool,
 ) -> Result<Vec<Object>, CliError> {
-    let mut objects = Vec::new();
+    parse_texts(&read_texts(files, recursive)?, files, namespace, is_fixed, check_fields)
+}
+
+/// Same as [`read_with_custom`], but the manifest of an existing object need not be valid by itself. It may have only a
+/// few fields, and the server checks the merged object.
+pub async fn read_for_apply(
+    connection: &Connection,
+    files: &[String],
+    recursive: bool,
+) -> Result<Vec<Object>, CliError> {
+    let texts = read_texts(files, recursive)?;
+    let parse = |check| parse_texts(&texts, files, &connection.namespace, connection.has_namespace_flag, check);
+    let refusal = match parse(check_fields) {
+        Ok(objects) => return Ok(objects),
+        Err(refusal) => refusal,
+    };
+    let Ok(objects) = parse(check_names_and_types) else { return Err(refusal) };
+    for object in &objects {
+        if let Some(kind) = object.kind_of().filter(|kind| kind.is_open() && !check_fields(object).is_empty())
+            && connection.client.get_object(kind, &object.meta().namespace, &object.meta().name).await.is_err()
+        {
+            return Err(refusal);
+        }
+    }
+    Ok(objects)
+}
+
+/// The name and the text of each manifest.
+fn read_texts(files: &[String], recursive: bool) -> Result<Vec<(String, String)>, CliError> {
+    let mut all = Vec::new();
     for file in files {
-        for (name, text) in texts(file, recursive)? {
-            let wrong = |problems| CliError::Manifest { source_name: name.clone(), problems };
-            for mut object in manifest::parse_all(&text, check_fields).map_err(wrong)? {
-                set_namespace(&mut object, namespace, is_fixed).map_err(|problem| wrong(problem.into()))?;
-                objects.push(object);
-            }
+        all.extend(texts(file, recursive)?);
+    }
+    Ok(all)
+}
+
+fn parse_texts(
+    texts: &[(String, String)],
+    files: &[String],
+    namespace: &str,
+    is_fixed: bool,
+    check: fn(&Object) -> Vec<Problem>,
+) -> Result<Vec<Object>, CliError> {
+    let mut objects = Vec::new();
+    for (name, text) in texts {
+        let wrong = |problems| CliError::Manifest { source_name: name.clone(), problems };
+        for mut object in manifest::parse_all(text, check).map_err(wrong)? {
+            set_namespace(&mut object, namespace, is_fixed).map_err(|problem| wrong(problem.into()))?;
+            objects.push(object);
         }
     }
     if objects.is_empty() {
@@ -66,14 +108,29 @@ pub fn read_in_namespace(
 
 /// Checks an object of one of Kubernetes' kinds against the official schema.
 fn check_fields(object: &Object) -> Vec<Problem> {
-    let Some(mut document) = object.as_document().cloned() else { return Vec::new() };
+    as_checked(object).map(|document| rules::problems(None, &document)).unwrap_or_default()
+}
+
+/// The part of [`check_fields`] that holds for a manifest with only some of an object's fields.
+fn check_names_and_types(object: &Object) -> Vec<Problem> {
+    let (Some(document), Some(schema)) = (as_checked(object), object.kind_of().and_then(Message::of)) else {
+        return Vec::new();
+    };
+    let mut problems = check::problems(schema, &document.to_json());
+    problems.retain(|problem| problem.message != check::MISSING);
+    problems
+}
+
+/// A document with its defaults, and without its status.
+fn as_checked(object: &Object) -> Option<Document> {
+    let mut document = object.as_document()?.clone();
     // The status is not checked, because the server ignores the status in a manifest. An export from a newer cluster
     // may have status fields that the schema lacks.
     let mut json = document.to_json();
     objects::remove_field(&mut json, &["status"]);
     document.set_content(json);
     minipod_kube_schema::defaults::apply(&mut document);
-    minipod_kube_schema::rules::problems(None, &document)
+    Some(document)
 }
 
 /// Splits objects into groups, without changing their order. The objects of a group can be created in one call.

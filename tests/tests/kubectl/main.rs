@@ -134,6 +134,11 @@ async fn kubectl_and_minictl_work_with_all_kinds() {
 }
 
 #[tokio::test]
+async fn minictl_writes_as_kubectl_does() {
+    Shell::start().await.play(include_str!("apply.txt"));
+}
+
+#[tokio::test]
 async fn a_policy_holds_for_the_whole_life_of_a_pod() {
     Shell::start().await.play(include_str!("policies.txt"));
 }

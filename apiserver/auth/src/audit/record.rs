@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http_body::Frame;
 use minipod_apiserver_http::{
     answer,
-    notes::{Facts, SharedFacts, Violation},
+    notes::{AuditDetails, SharedAuditDetails, Violation},
 };
 use minipod_identity::User;
 use minipod_proto::v1::{CreateManyResponse, CreateResult, MicroTime, Object, Time};
@@ -29,7 +29,7 @@ use super::{
     policy::{Level, RequestAttributes, Stage},
     targets::{self, Target},
 };
-use crate::{Login, Peer, admit::Admission, body::HEAD};
+use crate::{Login, Peer, admit::AuthCheck, body::HEAD};
 
 /// Maximum number of objects that are logged for one request. The services refuse a request with more objects.
 const MAX_TARGETS: usize = 8_192;
@@ -51,7 +51,7 @@ pub struct Record {
     status: Json,
     answer_type: AnswerType,
     answer: Vec<u8>,
-    pub facts: SharedFacts,
+    pub facts: SharedAuditDetails,
 }
 
 /// A target that the policy wants in the log.
@@ -77,7 +77,7 @@ impl AuditLog {
     pub(crate) fn begin(
         self: &Arc<Self>,
         head: &Parts,
-        admission: Admission,
+        admission: AuthCheck,
         refusal: Option<&Status>,
     ) -> Option<Box<Record>> {
         let (path, method) = (head.uri.path(), head.method.as_str().to_ascii_lowercase());
@@ -98,10 +98,10 @@ impl AuditLog {
             return None;
         }
         let wants = |level| entries.iter().any(|entry| entry.level >= level && entry.target.may_show_content());
-        let facts = Facts {
+        let facts = AuditDetails {
             wants_sent: wants(Level::Request),
             wants_answered: wants(Level::RequestResponse),
-            ..Facts::default()
+            ..AuditDetails::default()
         };
         let record = Box::new(Record {
             log: Arc::clone(self),
@@ -111,7 +111,7 @@ impl AuditLog {
             status: status_of(Code::Cancelled, ""),
             answer_type: AnswerType::of(call),
             answer: Vec::new(),
-            facts: SharedFacts::new(facts),
+            facts: SharedAuditDetails::new(facts),
         });
         record.write(Stage::RequestReceived);
         Some(record)
@@ -218,7 +218,7 @@ impl Record {
     }
 
     /// Adds the fields that say which object the event is about.
-    fn describe(&self, event: &mut Json, target: &Target, stored_name: Option<&String>, facts: &Facts) {
+    fn describe(&self, event: &mut Json, target: &Target, stored_name: Option<&String>, facts: &AuditDetails) {
         let Some(right) = &target.right else { return };
         let given_name = if right.name.is_empty() && right.verb == "create" { &facts.name } else { &right.name };
         let name = stored_name.unwrap_or(given_name);

@@ -18,7 +18,7 @@ const LOCKS_LIMIT: usize = 100_000;
 
 /// One lock for each node, and the ledgers that this server wrote last.
 #[derive(Default)]
-pub struct Writers {
+pub struct WriteLocks {
     locks: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
     /// The last written ledger of each node, with its revision. It stays here until the server's cache of the store has
     /// caught up, so the next write need not read the store first.
@@ -29,10 +29,10 @@ pub struct Writers {
 #[derive(Debug)]
 pub struct Writer(#[expect(dead_code, reason = "held, never read")] OwnedMutexGuard<()>);
 
-impl Writers {
+impl WriteLocks {
     /// Locks the ledger of a node; waiting callers are served in their order. A caller that locks several ledgers must
     /// do so in the order of the nodes' names, so that two callers cannot deadlock.
-    pub async fn take(&self, node: &str) -> Writer {
+    pub async fn lock(&self, node: &str) -> Writer {
         let lock = {
             let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
             if locks.len() > LOCKS_LIMIT {

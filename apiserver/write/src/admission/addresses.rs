@@ -18,7 +18,7 @@ const TRIED_AT_ONCE: usize = 16;
 /// Checks the addresses that a Service asks for, and chooses the missing ones.
 pub async fn assign(registry: &Registry, old: Option<&Object>, service: &mut Object) -> Result<(), ApiError> {
     let key = service.key();
-    let had = match old {
+    let old_addresses = match old {
         Some(old) => addresses_of(Some(old)),
         // If a Service of this name has the requested address, the error must be about the name. The commit reports it.
         None => addresses_of(registry.read(Kind::Service, &key).await?.as_ref().map(|entry| &*entry.object)),
@@ -27,18 +27,18 @@ pub async fn assign(registry: &Registry, old: Option<&Object>, service: &mut Obj
     let mut json = service.to_json();
     let spec = &mut json["spec"];
     let services = registry.settings.known().await?.services;
-    let ip = |number: u32| Ipv4Addr::from_bits(number).to_string();
+    let format_ip = |number: u32| Ipv4Addr::from_bits(number).to_string();
     let range = services.others();
-    let given = spec["clusterIP"].as_str().or(spec["clusterIPs"][0].as_str()).map(str::to_owned);
-    let address = match given {
+    let requested = spec["clusterIP"].as_str().or(spec["clusterIPs"][0].as_str()).map(str::to_owned);
+    let address = match requested {
         _ if spec["type"] == "ExternalName" => None,
-        Some(given) if given == "None" || had.contains(&given) => Some(given),
+        Some(requested) if requested == "None" || old_addresses.contains(&requested) => Some(requested),
         _ if key == API_SERVICE => Some(services.api_address().to_string()),
-        Some(given) => {
-            let number = given.parse::<Ipv4Addr>().ok().map(Ipv4Addr::to_bits);
-            Some(ip(check_free(registry, "spec.clusterIP", &given, number, range, ip).await?))
+        Some(requested) => {
+            let number = requested.parse::<Ipv4Addr>().ok().map(Ipv4Addr::to_bits);
+            Some(format_ip(check_free(registry, "spec.clusterIP", &requested, number, range, format_ip).await?))
         }
-        None => Some(ip(choose(registry, "--service-cidr", range, ip, &taken).await?)),
+        None => Some(format_ip(choose_free(registry, "--service-cidr", range, format_ip, &taken).await?)),
     };
     spec["clusterIPs"] = address.iter().cloned().collect();
     spec["clusterIP"] = address.into();
@@ -49,37 +49,39 @@ pub async fn assign(registry: &Registry, old: Option<&Object>, service: &mut Obj
     }
     for (index, port) in spec["ports"].as_array_mut().into_iter().flatten().enumerate() {
         let field = format!("spec.ports[{index}].nodePort");
-        let given = port["nodePort"].to_string();
+        let requested = port["nodePort"].to_string();
         if port["nodePort"].is_null() && needs_ports {
-            let number = choose(registry, "the range of node ports", NODE_PORTS, |it| it.to_string(), &taken).await?;
+            let number =
+                choose_free(registry, "the range of node ports", NODE_PORTS, |it| it.to_string(), &taken).await?;
             taken.insert(number.to_string());
             port["nodePort"] = number.into();
         } else if !port["nodePort"].is_null() && !is_external {
-            return Err(ApiError::Invalid(format!("{field}: found {given}: want none, or the type NodePort")));
-        } else if !port["nodePort"].is_null() && !had.contains(&given) {
-            check_free(registry, &field, &given, given.parse().ok(), NODE_PORTS, |it| it.to_string()).await?;
+            return Err(ApiError::Invalid(format!("{field}: found {requested}: want none, or the type NodePort")));
+        } else if !port["nodePort"].is_null() && !old_addresses.contains(&requested) {
+            check_free(registry, &field, &requested, requested.parse().ok(), NODE_PORTS, |it| it.to_string()).await?;
         }
     }
     if let Some(document) = service.as_document_mut() {
         document.set_content(json);
         minipod_kube_schema::defaults::apply(document);
     }
-    exposure::note_additions(registry, old, service);
+    exposure::record_added_ports(registry, old, service);
     Ok(())
 }
 
 async fn check_free(
     registry: &Registry,
     field: &str,
-    given: &str,
+    requested: &str,
     number: Option<u32>,
     range: Range<u32>,
-    name: fn(u32) -> String,
+    format_address: fn(u32) -> String,
 ) -> Result<u32, ApiError> {
-    let wrong = |wanted: String| ApiError::Invalid(format!("{field}: found {given:.64}: {wanted}"));
+    let wrong = |wanted: String| ApiError::Invalid(format!("{field}: found {requested:.64}: {wanted}"));
     let number = number.filter(|number| range.contains(number));
-    let number = number.ok_or_else(|| wrong(format!("want {} to {}", name(range.start), name(range.end - 1))))?;
-    match registry.storage.get(keys::service_address(&name(number))).await?.0 {
+    let number = number
+        .ok_or_else(|| wrong(format!("want {} to {}", format_address(range.start), format_address(range.end - 1))))?;
+    match registry.storage.get(keys::service_address(&format_address(number))).await?.0 {
         Some(holder) => {
             Err(wrong(format!("service {} has it: want another one, or none", String::from_utf8_lossy(&holder.value))))
         }
@@ -89,27 +91,29 @@ async fn check_free(
 
 /// Chooses a free address, starting at a random place in the range. The lowest addresses are tried last, so that
 /// they stay free for Services that ask for a specific address.
-async fn choose(
+async fn choose_free(
     registry: &Registry,
-    what: &str,
+    range_name: &str,
     range: Range<u32>,
-    name: fn(u32) -> String,
+    format_address: fn(u32) -> String,
     taken: &BTreeSet<String>,
 ) -> Result<u32, ApiError> {
-    let low = range.start + ((range.end - range.start) / 32).min(256);
-    let start = low + uuid::Uuid::new_v4().as_fields().0 % (range.end - low);
-    let mut all = (start..range.end)
-        .chain(low..start)
-        .chain(range.start..low)
-        .filter(|it| !taken.contains(&name(*it)))
+    let end_of_reserved = range.start + ((range.end - range.start) / 32).min(256);
+    let start = end_of_reserved + uuid::Uuid::new_v4().as_fields().0 % (range.end - end_of_reserved);
+    let mut search_order = (start..range.end)
+        .chain(end_of_reserved..start)
+        .chain(range.start..end_of_reserved)
+        .filter(|it| !taken.contains(&format_address(*it)))
         .peekable();
-    while all.peek().is_some() {
-        let some: Vec<u32> = all.by_ref().take(TRIED_AT_ONCE).collect();
-        let holders =
-            registry.storage.get_many(some.iter().map(|it| keys::service_address(&name(*it))).collect()).await?;
-        if let Some((free, _)) = some.iter().zip(holders).find(|(_, holder)| holder.is_none()) {
+    while search_order.peek().is_some() {
+        let candidates: Vec<u32> = search_order.by_ref().take(TRIED_AT_ONCE).collect();
+        let holders = registry
+            .storage
+            .get_many(candidates.iter().map(|it| keys::service_address(&format_address(*it))).collect())
+            .await?;
+        if let Some((free, _)) = candidates.iter().zip(holders).find(|(_, holder)| holder.is_none()) {
             return Ok(*free);
         }
     }
-    Err(ApiError::Precondition(format!("{what} has nothing free: delete a Service")))
+    Err(ApiError::Precondition(format!("{range_name} has nothing free: delete a Service")))
 }

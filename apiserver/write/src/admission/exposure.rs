@@ -22,7 +22,7 @@ pub fn check(registry: &Registry, old: Option<&Object>, new: &Object) -> Result<
             problems.extend(node_port_problems(registry, &old, &new));
             ApiError::unless_valid(problems)
         }
-        Some(Kind::Namespace) if new.meta().name == SWITCH_NAMESPACE => check_switch(old, new),
+        Some(Kind::Namespace) if new.meta().name == SWITCH_NAMESPACE => check_balancer_annotation(old, new),
         _ => Ok(()),
     }
 }
@@ -68,8 +68,8 @@ fn server_ports(registry: &Registry) -> BTreeSet<SocketAddr> {
 /// port at an external IP that is a node's address.
 fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<String> {
     let mut problems = Vec::new();
-    let is_high = |number: u64| u32::try_from(number).is_ok_and(|number| NODE_PORTS.contains(&number));
-    for (index, port) in new.ports.iter().enumerate().filter(|(_, port)| is_high(port.number)) {
+    let in_node_port_range = |number: u64| u32::try_from(number).is_ok_and(|number| NODE_PORTS.contains(&number));
+    for (index, port) in new.ports.iter().enumerate().filter(|(_, port)| in_node_port_range(port.number)) {
         if new.places.iter().any(|&place| !old.wants(place, port) && is_on_nodes(registry, place))
             && let Some(owner) = exposure::node_port_owner(&*registry.cache, &new.key, port)
         {
@@ -82,8 +82,9 @@ fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Ve
     let added: Vec<_> = new.node_ports.iter().filter(|port| !old.node_ports.contains(port)).collect();
     let others = if added.is_empty() { Vec::new() } else { exposure::with_high_ports(&*registry.cache, &new.key) };
     for port in added {
-        let has_it = |it: &&Exposure| it.ports.contains(port) && it.places.iter().any(|at| is_on_nodes(registry, *at));
-        if let Some(owner) = others.iter().find(has_it) {
+        let has_port_on_nodes =
+            |it: &&Exposure| it.ports.contains(port) && it.places.iter().any(|at| is_on_nodes(registry, *at));
+        if let Some(owner) = others.iter().find(has_port_on_nodes) {
             problems.push(format!(
                 "spec.ports: found the nodePort {}: service {} has this port of the nodes: want another one, or \
                      none",
@@ -109,7 +110,7 @@ pub fn exposed_numbers(registry: &Registry, service: &Object) -> impl Iterator<I
 }
 
 /// Records the ports and places that this write adds to a Service. Only the API server writes this record.
-pub fn note_additions(registry: &Registry, old: Option<&Object>, service: &mut Object) {
+pub fn record_added_ports(registry: &Registry, old: Option<&Object>, service: &mut Object) {
     let record = old.and_then(|old| Exposure::of(service).added_at(&Exposure::of(old), registry.now().unix_ms()));
     if let Some(meta) = service.meta_mut() {
         meta.annotations.remove(ADDED_AT);
@@ -117,7 +118,7 @@ pub fn note_additions(registry: &Registry, old: Option<&Object>, service: &mut O
     }
 }
 
-fn check_switch(old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
+fn check_balancer_annotation(old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
     let stored = old.and_then(|old| old.meta().annotations.get(BALANCER_SWITCH));
     match new.meta().annotations.get(BALANCER_SWITCH) {
         Some(value) if value != "on" && value != "off" && Some(value) != stored => {

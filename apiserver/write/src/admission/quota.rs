@@ -45,7 +45,7 @@ pub async fn charge(
         return Ok(());
     }
     for key in &affected_keys {
-        let _one_at_a_time = registry.writers.take(key).await;
+        let _one_at_a_time = registry.write_locks.lock(key).await;
         match registry.modify(Kind::ResourceQuota, key, with_charge).await {
             Ok(_) | Err(ApiError::NotFound { .. }) => {}
             Err(error) => return Err(error),

@@ -245,7 +245,7 @@ impl Binder {
         // Locked in the order of their names, so that two batches cannot deadlock.
         let mut writers = Vec::with_capacity(nodes.len());
         for node in &nodes {
-            writers.push(self.registry.writers.take(node).await);
+            writers.push(self.registry.write_locks.lock(node).await);
         }
         let mut known = self.known_ledgers(&nodes);
         let (mut min_revision, mut done) = (MinRevision::default(), Results::new());
@@ -288,7 +288,7 @@ impl Binder {
     fn known_ledgers(&self, nodes: &BTreeSet<String>) -> KnownLedgers {
         let cached = self.registry.cache.ledgers(nodes.iter().map(String::as_str));
         let newest = nodes.iter().zip(cached).map(|(node, cached)| {
-            let newest = self.registry.writers.newest(node, cached);
+            let newest = self.registry.write_locks.newest(node, cached);
             (node.clone(), newest.map_or((None, 0), |(ledger, revision)| (Some(ledger), revision)))
         });
         newest.collect()
@@ -383,7 +383,7 @@ impl Binder {
                 self.note_written(conflict_keys, revision);
                 contention.note_written(conflict_keys);
                 for (node, ledger) in ledgers {
-                    self.registry.writers.wrote(&node, Some(ledger), revision);
+                    self.registry.write_locks.wrote(&node, Some(ledger), revision);
                 }
                 self.record_results(batch, plan, revision, done);
             }
@@ -393,7 +393,7 @@ impl Binder {
                 for (node, item) in guarded.into_iter().zip(present.by_ref()) {
                     let ledger = item.as_ref().and_then(|item| decode_ledger(&node, item).ok().map(Arc::new));
                     if item.is_none() {
-                        self.registry.writers.wrote(&node, None, 0);
+                        self.registry.write_locks.wrote(&node, None, 0);
                     }
                     known.insert(node, (ledger, item.map_or(0, |item| item.revision)));
                 }

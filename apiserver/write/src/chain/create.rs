@@ -8,7 +8,7 @@ use minipod_proto::{
     v1::{Node, Object},
 };
 
-use super::{WriteChain, perform::Admission};
+use super::{WriteChain, run_steps::Admission};
 use crate::{
     registry::{ATTEMPTS, Stored},
     request::{Operation, Origin, WriteRequest},

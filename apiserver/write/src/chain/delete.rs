@@ -91,7 +91,7 @@ impl WriteChain {
         key: &str,
         options: &DeleteOptions,
     ) -> Result<Option<String>, ApiError> {
-        if !self.is_reviewed(request).await? {
+        if !self.has_admission_rules(request).await? {
             return Ok(None);
         }
         let old = self.registry.get_by_key(request.resource.kind(), key).await?;
@@ -124,7 +124,7 @@ impl WriteChain {
     /// # Errors
     /// When a step refuses the request.
     pub async fn admit_action(&self, request: &WriteRequest<'_>, key: &str, body: &Json) -> Result<(), ApiError> {
-        if !self.is_reviewed(request).await? {
+        if !self.has_admission_rules(request).await? {
             return Ok(());
         }
         let target = self.registry.get_by_key(request.resource.kind(), key).await?;

@@ -4,14 +4,14 @@
 //! | file | what it does |
 //! |---|---|
 //! | `steps.rs` | the table of the steps: their order, and who skips which |
-//! | `perform.rs` | performs the steps |
+//! | `run_steps.rs` | performs the steps |
 //! | `create.rs`, `update.rs`, `delete.rs` | run the steps, commit, and begin again after a conflict |
 //! | `own_objects.rs` | writes the objects that the server itself provides |
 
 mod create;
 mod delete;
 mod own_objects;
-mod perform;
+mod run_steps;
 mod steps;
 mod update;
 
@@ -47,7 +47,7 @@ pub struct WriteChain {
 impl WriteChain {
     /// Whether any webhook or policy may get this request. A server that has just started first waits until it knows
     /// them all.
-    async fn is_reviewed(&self, request: &WriteRequest<'_>) -> Result<bool, ApiError> {
+    async fn has_admission_rules(&self, request: &WriteRequest<'_>) -> Result<bool, ApiError> {
         if !steps::of(request)
             .any(|step| matches!(step, Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks))
         {

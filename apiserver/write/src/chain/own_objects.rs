@@ -33,7 +33,7 @@ impl WriteChain {
     ///
     /// # Errors
     /// As [`WriteChain::update`].
-    pub async fn replace_own(&self, object: Object) -> Result<(), ApiError> {
+    pub async fn update_as_server(&self, object: Object) -> Result<(), ApiError> {
         let request = WriteRequest::by_server(Operation::Update, kind_of(&object)?);
         self.update(&request, &object.key(), &|_| Ok(object.clone())).await.map(drop)
     }
@@ -75,7 +75,7 @@ impl WriteChain {
             return self.create_if_missing(wanted.into()).await;
         };
         if matches!(&entry.object.kind, Some(object::Kind::ConfigMap(stored)) if stored.data != wanted.data) {
-            self.replace_own(wanted.into()).await?;
+            self.update_as_server(wanted.into()).await?;
         }
         Ok(())
     }

@@ -2,11 +2,11 @@
 
 use crate::request::{
     Operation::{self, Connect, Create, Delete, Update},
-    Origin::{self, Controller, Node, Server},
+    Origin::{self, Bookkeeping, Controller, Node, Server},
     WriteRequest,
 };
 
-/// A step of the chain. `perform.rs` has its code.
+/// A step of the chain. `run_steps.rs` has its code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Refuses a new object while the store is nearly full.
@@ -66,7 +66,8 @@ const STEPS: &[Row] = &[
     Row { step: Step::Lifecycle, operations: &[Create], skipped_by: NOBODY },
     // Before the webhooks, as in Kubernetes: the sender does not own the fields that they add.
     Row { step: Step::FieldOwners, operations: &[Create, Update], skipped_by: NOBODY },
-    Row { step: Step::MutatingWebhooks, operations: ALL, skipped_by: BOOTSTRAP },
+    // A webhook that puts an owner or a finalizer back would make its controller write without end.
+    Row { step: Step::MutatingWebhooks, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
     // After the webhooks, which may add containers, or choose the class and the account.
     Row { step: Step::LimitDefaults, operations: &[Create], skipped_by: NOBODY },
     Row { step: Step::Priority, operations: &[Create], skipped_by: NOBODY },
@@ -74,13 +75,14 @@ const STEPS: &[Row] = &[
     Row { step: Step::Prepare, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
     // Only clients have roles that they could exceed.
-    Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: &[Controller, Node, Server] },
+    Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: &[Controller, Bookkeeping, Node, Server] },
     Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::Policies, operations: ALL, skipped_by: BOOTSTRAP },
     Row { step: Step::ValidatingWebhooks, operations: ALL, skipped_by: BOOTSTRAP },
-    Row { step: Step::StorageVersion, operations: &[Create, Update], skipped_by: NOBODY },
+    // The garbage collector must finish even if the conversion webhook is uninstalled.
+    Row { step: Step::StorageVersion, operations: &[Create, Update], skipped_by: &[Bookkeeping] },
     // Last, so that a refused write is not charged.
     Row { step: Step::Quota, operations: &[Create, Update], skipped_by: BOOTSTRAP },
 ];

@@ -11,7 +11,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::v1::Object;
 
-use super::{CONFLICT_TIMEOUT, WriteChain, conflict_timeout, perform::Admission};
+use super::{CONFLICT_TIMEOUT, WriteChain, conflict_timeout, run_steps::Admission};
 use crate::{
     admission::quota,
     registry::{self, check_preconditions},
@@ -57,7 +57,7 @@ impl Update<'_> {
         let Some(cached) = cache.get(kind, self.key) else { return Ok(None) };
         let may_write_nothing = self.request.dry_run || self.request.subresource == Subresource::Resize;
         if may_write_nothing
-            || self.admission.is_reviewed
+            || self.admission.has_admission_rules
             || !quota::quotas_for(cache, kind, cached.namespace()).is_empty()
         {
             return Ok(None);
@@ -75,7 +75,7 @@ impl Update<'_> {
         let kind = self.request.resource.kind();
         let deadline = Instant::now() + CONFLICT_TIMEOUT;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-        let mut turn = None;
+        let mut conflict_lock = None;
         while Instant::now() < deadline {
             let stored = registry.read(kind, self.key).await?;
             let stored = stored.ok_or_else(|| ApiError::NotFound { kind, key: self.key.to_owned() })?;
@@ -84,8 +84,8 @@ impl Update<'_> {
                 return Ok(written);
             }
             // The losers of a conflict take turns, so that n writers of one object need n attempts and not n².
-            match turn {
-                None => turn = Some(registry.writers.take(&format!("{kind} {}", self.key)).await),
+            match conflict_lock {
+                None => conflict_lock = Some(registry.write_locks.lock(&format!("{kind} {}", self.key)).await),
                 Some(_) => tokio::time::sleep(backoff.next_wait()).await,
             }
         }
@@ -118,12 +118,12 @@ impl Update<'_> {
     /// Returns the written object; `None` after a conflict.
     async fn commit(&self, stored: &Entry, mut new: Object) -> Result<Option<Object>, ApiError> {
         let registry = &self.chain.registry;
-        let revision = if self.request.dry_run {
+        let revision = if self.request.subresource == Subresource::Resize {
+            Box::pin(registry.replace_resized(stored, &mut new, self.request.dry_run)).await?
+        } else if self.request.dry_run {
             // The encoding checks the size.
             registry::encode(self.request.resource.kind(), self.key, &new)?;
             Some(stored.revision)
-        } else if self.request.subresource == Subresource::Resize {
-            Box::pin(registry.replace_resized(stored, &mut new)).await?
         } else {
             let kept = (!completes_deletion(&stored.object, &new)).then_some(&new);
             registry.replace(stored, kept).await?

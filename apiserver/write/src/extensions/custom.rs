@@ -67,15 +67,18 @@ impl Extensions {
     }
 
     /// The resource through which the cluster itself writes a stored object. For a custom resource that is the version
-    /// in which objects are stored, so that the write usually needs no conversion webhook.
+    /// that the object has, so that the write needs no conversion webhook.
     pub fn resource_of(&self, kind: Kind, key: &str) -> ApiResource {
-        let storage_version = || {
+        let own_version = || {
             let (group, rest) = key.split_once('/').filter(|_| kind == Kind::Custom)?;
             let (plural, _) = rest.split_once('/')?;
             let entry = self.registry.cache.get(Kind::CustomResourceDefinition, &format!("{plural}.{group}"))?;
-            self.definitions.of(&entry, Definition::read).map(CustomVersion::storage_version_of)
+            let definition = self.definitions.of(&entry, Definition::read)?;
+            let stored = self.registry.cache.get(kind, key);
+            let api_version = stored.as_ref().and_then(|it| it.object.as_document()).map_or("", |it| &it.api_version);
+            Some(CustomVersion::named_or_storage(definition, api_version))
         };
-        storage_version().map_or(ApiResource::BuiltIn(kind), ApiResource::Custom)
+        own_version().map_or(ApiResource::BuiltIn(kind), ApiResource::Custom)
     }
 
     /// Checks that objects of a custom kind may still be created.

@@ -177,7 +177,7 @@ impl Extensions {
         reference: &ParamRef,
     ) -> Result<Vec<Object>, ApiError> {
         let cache = &self.registry.cache;
-        let collection = served.map(CustomVersion::collection).unwrap_or_default();
+        let collection = served.map(CustomVersion::key_prefix).unwrap_or_default();
         let entries = match (&reference.selector, served) {
             (Some(selector), _) => {
                 let labels = selector.0.clone();

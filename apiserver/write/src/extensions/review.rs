@@ -67,13 +67,13 @@ impl Extensions {
         resource: &ApiResource,
         payload: Payload<'_>,
     ) -> Result<Json, ApiError> {
-        let show = |object| self.show(resource, request.subresource, object);
+        let encode_for_review = |object| self.encode_for_review(resource, request.subresource, object);
         let old_object = match payload {
-            Payload::Object { old: Some(old), .. } | Payload::Deletion { old, .. } => show(old).await?,
+            Payload::Object { old: Some(old), .. } | Payload::Deletion { old, .. } => encode_for_review(old).await?,
             _ => Json::Null,
         };
         let object = match payload {
-            Payload::Object { new, .. } => show(new).await?,
+            Payload::Object { new, .. } => encode_for_review(new).await?,
             Payload::Action { body, .. } => body.clone(),
             Payload::Deletion { .. } => Json::Null,
         };
@@ -105,7 +105,12 @@ impl Extensions {
         Ok(review)
     }
 
-    async fn show(&self, resource: &ApiResource, subresource: Subresource, object: &Object) -> Result<Json, ApiError> {
+    async fn encode_for_review(
+        &self,
+        resource: &ApiResource,
+        subresource: Subresource,
+        object: &Object,
+    ) -> Result<Json, ApiError> {
         let object = self.convert_one(resource.custom(), object.clone()).await?;
         Ok(match subresource {
             Subresource::Scale => scale::of(&object, resource),

@@ -56,7 +56,7 @@ impl Transaction {
     pub(super) async fn run(self, registry: &Registry) -> Result<Outcome, ApiError> {
         let outcome = registry.write_batcher.txn(self.part).await?;
         if let (Outcome::Done { revision }, Some(LedgerWrite { node, next, writer })) = (&outcome, self.ledger_write) {
-            registry.writers.wrote(&node, next, *revision);
+            registry.write_locks.wrote(&node, next, *revision);
             drop(writer);
         }
         Ok(outcome)
@@ -304,7 +304,7 @@ impl Registry {
         }
         let mut ledger_write = None;
         if let Some((node, change)) = ledger_change(old.map(|old| &*old.object), new)? {
-            let writer = self.writers.take(&node).await;
+            let writer = self.write_locks.lock(&node).await;
             let (ledger, revision) = self.ledger(&node, ledger_hint).await?;
             let next = apply_ledger_change(&node, ledger.as_deref(), change)?;
             // A new node may find a matching ledger from a former node of that name. That ledger needs no write, but
@@ -329,13 +329,13 @@ impl Registry {
         let known = match hint {
             Some(Some(item)) => Some((Arc::new(decode_ledger(node, &item)?), item.revision)),
             Some(None) => {
-                self.writers.wrote(node, None, 0);
+                self.write_locks.wrote(node, None, 0);
                 return Ok((None, 0));
             }
             None => self.cache.ledgers(std::iter::once(node)).into_iter().flatten().next(),
         };
         // Another call on this server may have written the ledger since the hint was read.
-        if let Some((ledger, revision)) = self.writers.newest(node, known) {
+        if let Some((ledger, revision)) = self.write_locks.newest(node, known) {
             return Ok((Some(ledger), revision));
         }
         let (item, _) = self.storage.get(keys::ledger(node)).await?;

@@ -32,7 +32,7 @@ use minipod_apiserver_cache::{
     entry::{self, Entry},
 };
 use minipod_apiserver_storage::{
-    Outcome, Part, Storage, StoreError, error::ApiError, keys, ledger::writers::Writers, space::Space,
+    Outcome, Part, Storage, StoreError, error::ApiError, keys, ledger::writers::WriteLocks, space::Space,
 };
 use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::{
@@ -124,8 +124,8 @@ pub struct Registry {
     pub storage: Storage,
     /// The cache of the store's objects.
     pub cache: Arc<Cache>,
-    /// The locks for writes of ledgers.
-    pub writers: Writers,
+    /// Makes the writers of one ledger, quota or contended object take turns.
+    pub write_locks: WriteLocks,
     /// How full the store is.
     pub space: Arc<Space>,
     /// Joins writes into transactions.
@@ -144,9 +144,10 @@ impl Registry {
             metrics.counter("minipod_write_conflicts_total", &[], "Writes repeated because the object had changed.");
         let clock = || Time::from(std::time::SystemTime::now());
         let write_batcher = write_batcher::WriteBatcher::new(storage.clone(), metrics);
-        let (writers, space) = (Writers::default(), Arc::default());
+        let write_locks = WriteLocks::default();
+        let space = Arc::default();
         let settings = SettingsSlot::default();
-        Registry { storage, cache, writers, space, write_batcher, clock, settings, conflicts }
+        Registry { storage, cache, write_locks, space, write_batcher, clock, settings, conflicts }
     }
 
     /// The wall clock.

@@ -14,12 +14,20 @@ use super::{Registry, Verdict};
 
 impl Registry {
     /// As [`Registry::replace`], for a pod with new resources. It writes the decision into the status of `new`. If the
-    /// resources do not fit, that is no error: the pod gets a condition.
-    pub(crate) async fn replace_resized(&self, old: &Entry, new: &mut Object) -> Result<Option<i64>, ApiError> {
+    /// resources do not fit, that is no error: the pod gets a condition. A dry run assumes that they fit.
+    pub(crate) async fn replace_resized(
+        &self,
+        old: &Entry,
+        new: &mut Object,
+        dry_run: bool,
+    ) -> Result<Option<i64>, ApiError> {
         let (Some(old_pod), Some(requested)) = (old.object.as_pod(), new.as_pod().cloned()) else {
             return Err(ApiError::Invalid("only a pod can be resized".into()));
         };
         *new = granted(old_pod, requested.clone()).into();
+        if dry_run {
+            return Ok(Some(old.revision));
+        }
         let mut written = self.replace_unless_equal(old, new).await;
         if let Err(ApiError::NoRoom { .. }) = written {
             // The ledger may have come from a cache that was behind, and enough resources may be free now.

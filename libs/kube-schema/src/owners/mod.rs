@@ -10,6 +10,7 @@ mod set;
 #[cfg(test)]
 mod tests;
 
+use minipod_proto::validate::MAX_ANNOTATION_BYTES;
 use serde_json::{Value as Json, json};
 
 use self::set::Set;
@@ -70,6 +71,10 @@ impl Owner {
         let own = &self.writer;
         (self.has_applied, &own.manager, &own.subresource) == (has_applied, &writer.manager, &writer.subresource)
             && (has_applied || own.api_version == writer.api_version)
+    }
+
+    fn has_last_applied(&self) -> bool {
+        self.fields.to_json()["f:metadata"]["f:annotations"].get(format!("f:{LAST_APPLIED}")).is_some()
     }
 
     fn name(&self) -> String {
@@ -154,15 +159,21 @@ impl Owners {
         if self.0.is_empty() {
             self.update(schema, &json!({}), stored, &Writer { manager: BEFORE_FIRST_APPLY.into(), ..writer.clone() });
         }
-        let before = self.0.extract_if(.., |owner| owner.is(writer, true)).last().map(|owner| owner.fields);
+        // The manager's own client-side apply counts as its last apply. kubectl makes that change by a request of its own.
+        let inherits =
+            |owner: &Owner| writer.manager != "kubectl" && owner.is(writer, false) && owner.has_last_applied();
+        let mut before = Set::default();
+        for owner in self.0.extract_if(.., |owner| owner.is(writer, true) || inherits(owner)) {
+            before.add(&owner.fields);
+        }
         let fields = Set::of_applied(schema, applied);
         let mut owned = fields.clone();
         self.0.iter().for_each(|owner| owned.add(&owner.fields));
         let mut merged = merge::merge(schema, stored, applied);
-        merge::prune(schema, &mut merged, &before.unwrap_or_default(), Some(&owned));
+        merge::prune(schema, &mut merged, &before, Some(&owned));
         let (changed, removed) = Set::of_change(schema, Some(stored), Some(&merged));
         let mut contested = if force { Set::default() } else { changed.clone() };
-        if writer.manager == "kubectl" {
+        if writer.manager == "kubectl" || (writer.manager == "minictl" && !force) {
             contested.remove(&continue_client_side_apply(schema, stored, applied, &mut merged));
         }
         let conflicts = self.0.iter().flat_map(|owner| {
@@ -211,7 +222,7 @@ impl Owners {
     }
 }
 
-/// Lets a user switch from `kubectl apply` to `kubectl apply --server-side`. Returns the fields whose stored values
+/// Lets a user switch from `apply` to `apply --server-side`. Returns the fields whose stored values
 /// still equal the last-applied annotation: these fields cause no conflicts. The function also writes the new manifest
 /// into the annotation in `merged`, so that the user can switch back.
 fn continue_client_side_apply(schema: Schema, stored: &Json, applied: &Json, merged: &mut Json) -> Set {
@@ -220,7 +231,11 @@ fn continue_client_side_apply(schema: Schema, stored: &Json, applied: &Json, mer
     };
     let annotation = merged.pointer_mut("/metadata/annotations").and_then(|all| all.get_mut(LAST_APPLIED));
     if let Some(annotation) = annotation.filter(|_| applied["metadata"]["annotations"][LAST_APPLIED].is_null()) {
-        *annotation = format!("{applied}\n").into();
+        let manifest = format!("{applied}\n");
+        // A large manifest must not make the annotations invalid.
+        if manifest.len() <= text(annotation).len().max(MAX_ANNOTATION_BYTES / 2) {
+            *annotation = manifest.into();
+        }
     }
     let mut unchanged = Set::of_applied(schema, &last);
     unchanged.remove(&Set::of_change(schema, Some(stored), Some(&last)).0);

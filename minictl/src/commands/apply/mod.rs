@@ -76,7 +76,8 @@ struct Applied {
 
 /// Applies every object. Continues after an error, and fails at the end.
 pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), CliError> {
-    let objects = manifests::read_with_custom(connection, &options.files, options.recursive)?;
+    let connection = &connection.with_field_manager(&options.field_manager)?;
+    let objects = manifests::read_for_apply(connection, &options.files, options.recursive).await?;
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     let all = objects.len();
     // A dry run stores no service account. So the server refuses a pod whose service account is new in the same

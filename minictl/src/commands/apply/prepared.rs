@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minipod_kube_schema::three_way::{self, States};
 use minipod_kube_schema::{Message, Schema, owners::Owners};
-use minipod_proto::v1::Object;
+use minipod_proto::{manifest, v1::Object};
 use serde_json::{Value, json};
 
 use super::last_applied::{self, LAST_APPLIED};
@@ -53,7 +53,9 @@ impl PreparedManifest {
         };
         let mut last = user_fields(last.unwrap_or_default(), self.message);
         let mut manifest = self.with_annotation(match annotation {
-            Some(text) if last_applied::is_made_from(&last, &self.written) => text.clone(),
+            Some(text) if last_applied::is_made_from(&last, &self.written) || self.means_the_same(&last) => {
+                text.clone()
+            }
             _ => last_applied::value(&self.written, annotations.iter().chain(&self.object.meta().annotations)),
         });
         // No patch changes the namespace, and a manifest may name one for a kind that has none.
@@ -62,6 +64,12 @@ impl PreparedManifest {
         }
         let patch = three_way::patch(self.message, States { last_applied: &last, manifest: &manifest, live });
         (!patch.is_empty()).then(|| patch.into())
+    }
+
+    /// Whether kubectl has applied the same manifest. It keeps empty values such as `args: []`, which minictl's types drop.
+    fn means_the_same(&self, last: &Value) -> bool {
+        let parsed = self.object.kind_of().and_then(|kind| manifest::from_request(kind, last.clone()).ok());
+        parsed.is_some_and(|last| user_fields(objects::json(&last), self.message) == self.written)
     }
 
     fn with_annotation(&self, value: String) -> Value {

@@ -98,7 +98,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     for group in manifests::creation_groups(objects) {
         // A group of several objects consists of pods, which one call can create. That call returns only names, so it
         // is used only if the output format shows nothing but names.
-        if group.len() > 1 && printer.prints_names() {
+        if group.len() > 1 && printer.prints_names() && options.dry_run != DryRun::Client {
             for created in connection.client.create_many(group, printer.dry_run).await {
                 match created {
                     Ok(created) => printer.print_name(&format!("pod/{}", created.name))?,
@@ -108,18 +108,25 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
             continue;
         }
         for object in group {
+            // `create --dry-run=client -o yaml | apply` must work for an object that exists.
+            let if_name_is_taken = (options.dry_run == DryRun::Client).then(|| object.clone());
             let created = match object.kind_of() {
                 _ if options.is_offline() => Ok(object),
                 Some(_) => connection.client.create_object(object, printer.dry_run).await.map_err(CliError::from),
                 None => create_custom(connection, &mut catalog, &object, printer.dry_run).await,
             };
-            match created {
-                Ok(created) => printer.print(&created)?,
-                Err(error) => errors.push(error),
+            match (created, if_name_is_taken) {
+                (Ok(created), _) => printer.print(&created)?,
+                (Err(error), Some(sent)) if is_name_taken(&error) => printer.print(&sent)?,
+                (Err(error), _) => errors.push(error),
             }
         }
     }
     console::report_all(errors, all)
+}
+
+fn is_name_taken(error: &CliError) -> bool {
+    matches!(error, CliError::Client(error) if error.is_already_exists())
 }
 
 async fn create_custom(

@@ -24,14 +24,14 @@ pub(super) struct Admission<'a> {
     chain: &'a WriteChain,
     request: &'a WriteRequest<'a>,
     /// Whether a webhook or a policy has a rule for the request.
-    pub is_reviewed: bool,
+    pub has_admission_rules: bool,
     /// The object for which the quotas were charged, so that the next attempt is not charged again.
     charged: Option<Box<Object>>,
 }
 
 impl<'a> Admission<'a> {
     pub async fn begin(chain: &'a WriteChain, request: &'a WriteRequest<'a>) -> Result<Admission<'a>, ApiError> {
-        Ok(Admission { chain, request, is_reviewed: chain.is_reviewed(request).await?, charged: None })
+        Ok(Admission { chain, request, has_admission_rules: chain.has_admission_rules(request).await?, charged: None })
     }
 
     /// Turns `new`, the object as it was sent, into the object to store. `old` is the stored object of an update. Both
@@ -57,7 +57,8 @@ impl<'a> Admission<'a> {
                     let owner = || request.field_owner(context.now);
                     managed_fields::record_update(old, new, request.subresource, context.custom_version, owner);
                 }
-                (Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks, _) if !self.is_reviewed => {}
+                (Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks, _)
+                    if !self.has_admission_rules => {}
                 (Step::MutatingWebhooks, _) => Box::pin(chain.extensions.mutate(request, old, new)).await?,
                 (Step::LimitDefaults, _) => limit_range::apply_to_new(&registry.cache, new)?,
                 (Step::Priority, _) => {
