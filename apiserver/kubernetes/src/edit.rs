@@ -135,8 +135,12 @@ impl<'a> Apply<'a> {
     /// The new state of an object, with the new owners of its fields. `old` is `None` if the object does not exist.
     pub fn onto(&self, old: Option<&Object>) -> Result<Object, ApiError> {
         let Apply { scope, call, fields, writer } = self;
-        // Controllers state the uid, so that an apply does not bring back an object that somebody has deleted.
-        if let Some(uid) = fields["metadata"]["uid"].as_str().filter(|uid| old.is_none() && !uid.is_empty()) {
+        // Controllers state the uid, so that an apply does not bring back an object that somebody has deleted. But a
+        // user may apply the export of another cluster.
+        let is_export = writer.manager == "kubectl" && fields["metadata"]["creationTimestamp"].is_string();
+        if let Some(uid) =
+            fields["metadata"]["uid"].as_str().filter(|uid| old.is_none() && !uid.is_empty() && !is_export)
+        {
             return Err(ApiError::Precondition(format!(
                 "uid mismatch: the provided object specified uid {uid:.64}, and no existing object was found; leave out \
                  metadata.uid to create a new one"

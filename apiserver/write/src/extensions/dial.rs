@@ -63,7 +63,7 @@ impl Extensions {
         let uid = uuid::Uuid::new_v4().to_string();
         request["uid"] = uid.as_str().into();
         let review = json!({"apiVersion": api_version, "kind": kind, "request": request}).to_string();
-        let answer = tokio::time::timeout(timeout, self.post(config, review, timeout)).await;
+        let answer = tokio::time::timeout(timeout, self.post(config, review)).await;
         let mut answer = answer.map_err(|_| format!("no answer within {} s", timeout.as_secs()))??;
         // As in Kubernetes, only a review of v1 must come back with its uid.
         let is_ours =
@@ -72,7 +72,7 @@ impl Extensions {
         response.ok_or_else(|| "its answer lacks a response with the uid of the request".to_owned())
     }
 
-    async fn post(&self, config: &Json, body: String, timeout: Duration) -> Result<Json, String> {
+    async fn post(&self, config: &Json, body: String) -> Result<Json, String> {
         let (service, authorities) = (&config["service"], text(&config["caBundle"]));
         let [namespace, name, path] = ["namespace", "name", "path"].map(|field| text(&service[field]));
         let url = config["url"].as_str().map_or_else(|| format!("https://{name}.{namespace}.svc{path}"), str::to_owned);
@@ -92,8 +92,7 @@ impl Extensions {
                     .map_err(|error| error.to_string())?,
             )
         };
-        let request = Request::post(format!("{}?timeout={}s", url.path(), timeout.as_secs()))
-            .header(header::HOST, url.authority().map_or(host, |it| it.as_str()));
+        let request = Request::post(url.path()).header(header::HOST, url.authority().map_or(host, |it| it.as_str()));
         let request = request.header(header::CONTENT_TYPE, JSON).header(header::ACCEPT, JSON);
         let request = request.body(Body::new(body)).map_err(|error| error.to_string())?;
         let answer = send(secure(connection, host, &trust(authorities), None).await?, request).await?;
