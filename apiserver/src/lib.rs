@@ -7,7 +7,7 @@
 //!  etcd ──feed──▶ cache ──Subscription (bounded)──▶ Watch streams, node sessions, routes, namespaces
 //!    ▲             │ Arc<Entry>
 //!    │ txn         ▼
-//!  storage ◀── registry (defaults, validates, compare-and-swap) ◀── Objects, sessions, contact, namespaces, events
+//!  storage ◀── registry (compare-and-swap) ◀── write chain ◀── gRPC, HTTPS, controllers, tasks
 //!    ▲
 //!    └──────── binding (pods, ledgers and conflict keys in one transaction, by rules) ◀── Scheduling
 //!
@@ -15,8 +15,8 @@
 //!                  └──Relay──▶ the API server that holds the node's session, which does the same
 //! ```
 //!
-//! A request passes the crates beside this one in this order: `auth`, then `grpc` or `kubernetes`, then `write` for a
-//! write or `cache` for a read, and at last `storage`. This crate joins them:
+//! A request passes the crates beside this one in this order: `auth`, then `grpc` or `kubernetes`, then `write` and
+//! `kinds` for a write or `cache` for a read, and at last `storage`. This crate joins them:
 //!
 //! | module | what it does |
 //! |---|---|

@@ -13,8 +13,8 @@ use minipod_proto::{
 use crate::Access;
 
 impl Access {
-    /// Checks that a user may write this valid object, if it is a role, a binding or a Service. `old`: the stored object
-    /// that the new one replaces.
+    /// Checks that a user may write this valid object, if it is a role, a binding or a Service. `old`: the stored
+    /// object that the new one replaces.
     ///
     /// # Errors
     /// [`ApiError::Forbidden`] when the object would grant rights that the user lacks. [`ApiError::Invalid`] when the

@@ -1,8 +1,8 @@
 //! The controllers: they turn Deployments, Jobs and the other *workloads* into pods, and Services into endpoints.
 //!
 //! Each controller is a pure function. It reads one object and its dependents from a [`View`] of the cluster, and
-//! returns a [`Plan`] of writes. [`Triggers`] says which objects need a new plan after a change. The API server performs
-//! the plans (`apiserver/src/controller_manager`).
+//! returns a [`Plan`] of writes. [`Triggers`] says which objects need a new plan after a change. The API server
+//! performs the plans (`apiserver/src/controller_manager`).
 //!
 //! A plan has only the next step. Its writes cause changes, and these changes cause the next plan. The API server makes
 //! the next plan only when its cache shows the writes of the previous plan. So no controller has to remember what it

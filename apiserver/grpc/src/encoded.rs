@@ -1,4 +1,5 @@
-//! Wrappers for the services Objects and Nodes, which answer with messages that are already encoded (`minipod_apiserver_cache::wire`).
+//! Wrappers for the services Objects and Nodes, which answer with messages that are already encoded
+//! (`minipod_apiserver_cache::wire`).
 //!
 //! The services that tonic generates cannot do this, because they encode every message themselves. So [`Objects`] and
 //! [`Nodes`] handle the calls that return such messages, and pass all other calls to the generated services.

@@ -23,8 +23,8 @@ impl Strategy for NamespaceStrategy {
 
     fn prepare_update(&self, old: &Namespace, new: &mut Namespace, context: &WriteContext) {
         new.status.clone_from(&old.status);
-        // The spec has only the finalizers, which the subresource `finalize` changes. Dormant ones may be dropped by the
-        // write that would give them their effect.
+        // The spec has only the finalizers, which the subresource `finalize` changes. Dormant ones may be dropped by
+        // the write that would give them their effect.
         if !is_dormant(&old.clone().into()) {
             new.spec.clone_from(&old.spec);
         }

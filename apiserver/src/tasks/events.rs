@@ -1,5 +1,5 @@
-//! Writes the events that `minipod_apiserver_write::events` has queued. Equal events are counted in one object, and old events are
-//! deleted.
+//! Writes the events that `minipod_apiserver_write::events` has queued. Equal events are counted in one object, and old
+//! events are deleted.
 
 use std::{
     sync::Arc,

@@ -1,9 +1,9 @@
 //! Removes pods from nodes that are lost or deleted. [`minipod_proto::node_loss`] decides about each pod.
 //!
 //! To *move* a pod is to replace it with a new one that has no node yet. A node runs movable pods only while it has a
-//! *lease*, which `minipod_apiserver_nodes` renews. A node is *lost* when its agent is silent and its lease has expired. A pod
-//! that is not movable, but has a controller that replaces it, is only removed. Pods leave lost nodes only while at
-//! least half of all nodes are *heard*, that is, not silent.
+//! *lease*, which `minipod_apiserver_nodes` renews. A node is *lost* when its agent is silent and its lease has
+//! expired. A pod that is not movable, but has a controller that replaces it, is only removed. Pods leave lost nodes
+//! only while at least half of all nodes are *heard*, that is, not silent.
 
 use std::{
     collections::{HashMap, HashSet},

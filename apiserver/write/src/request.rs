@@ -131,8 +131,8 @@ impl<'a> WriteRequest<'a> {
         }
     }
 
-    /// The requests that webhooks and policies get for this one. They get a change of the scale twice: as itself, and as
-    /// an update of the whole object. Otherwise `kubectl scale` would get past a rule on `spec.replicas`.
+    /// The requests that webhooks and policies get for this one. They get a change of the scale twice: as itself, and
+    /// as an update of the whole object. Otherwise `kubectl scale` would get past a rule on `spec.replicas`.
     pub(crate) fn as_reviewed(&self) -> impl Iterator<Item = WriteRequest<'a>> + use<'a> {
         let whole = (self.subresource == Subresource::Scale).then(|| self.clone().with_subresource(Subresource::None));
         std::iter::once(self.clone()).chain(whole)

@@ -80,7 +80,8 @@ impl OldUser {
         }
     }
 
-    /// Proves that controllers, scheduler and agents have done their work: a new DaemonSet gets a ready pod on each node.
+    /// Proves that controllers, scheduler and agents have done their work: a new DaemonSet gets a ready pod on each
+    /// node.
     fn await_a_round_of_work(&self, name: &str) {
         let manifest = format!(
             "{{apiVersion: apps/v1, kind: DaemonSet, metadata: {{name: {name}, namespace: probes}}, spec: {{selector: \

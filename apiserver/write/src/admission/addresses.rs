@@ -1,4 +1,5 @@
-//! Chooses the cluster IP and the node ports of a Service. The commit reserves them, see [`crate::registry::addresses`].
+//! Chooses the cluster IP and the node ports of a Service. The commit reserves them, see
+//! [`crate::registry::addresses`].
 
 use std::{collections::BTreeSet, net::Ipv4Addr, ops::Range};
 

@@ -16,7 +16,8 @@ pub fn quotas_for(cache: &Cache, kind: Kind, namespace: &str) -> Vec<SharedObjec
     }
 }
 
-/// Adds what `new` needs beyond `counted` to the quotas. `counted` is the state of the object that they include already.
+/// Adds what `new` needs beyond `counted` to the quotas. `counted` is the state of the object that they include
+/// already.
 ///
 /// # Errors
 /// When the object does not fit one of them.

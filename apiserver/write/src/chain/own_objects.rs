@@ -45,8 +45,8 @@ impl WriteChain {
             if !WELL_KNOWN_NAMESPACES.contains(&name) {
                 return Ok(());
             }
-            // `encryption` turns on the encryption of Secrets in a new cluster, and it considers a cluster new only while
-            // `default` is missing.
+            // `encryption` turns on the encryption of Secrets in a new cluster, and it considers a cluster new only
+            // while `default` is missing.
             self.registry.storage.encryption().await?;
             let mut namespace = Namespace::default();
             namespace.meta_mut().name = name.into();

@@ -159,7 +159,8 @@ impl Owners {
         if self.0.is_empty() {
             self.update(schema, &json!({}), stored, &Writer { manager: BEFORE_FIRST_APPLY.into(), ..writer.clone() });
         }
-        // The manager's own client-side apply counts as its last apply. kubectl makes that change by a request of its own.
+        // The manager's own client-side apply counts as its last apply. kubectl makes that change by a request of its
+        // own.
         let inherits =
             |owner: &Owner| writer.manager != "kubectl" && owner.is(writer, false) && owner.has_last_applied();
         let mut before = Set::default();

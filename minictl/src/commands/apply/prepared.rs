@@ -66,7 +66,8 @@ impl PreparedManifest {
         (!patch.is_empty()).then(|| patch.into())
     }
 
-    /// Whether kubectl has applied the same manifest. It keeps empty values such as `args: []`, which minictl's types drop.
+    /// Whether kubectl has applied the same manifest. It keeps empty values such as `args: []`, which minictl's types
+    /// drop.
     fn means_the_same(&self, last: &Value) -> bool {
         let parsed = self.object.kind_of().and_then(|kind| manifest::from_request(kind, last.clone()).ok());
         parsed.is_some_and(|last| user_fields(objects::json(&last), self.message) == self.written)
