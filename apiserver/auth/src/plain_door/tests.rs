@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::Ipv4Addr,
+    net::{Ipv4Addr, Shutdown},
     os::unix::{fs::MetadataExt as _, process::CommandExt as _},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -62,7 +62,8 @@ async fn root_is_admitted_with_both_address_families() {
         let client = TcpStream::connect((client, port)).await.expect("connect");
         let accepted = accept(&listener).await;
         assert_eq!(admits(&accepted).await, Ok(()), "{client:?}: run this test as root, outside of pods");
-        drop(client);
+        // A child that another test has just forked has a copy of the socket, so a close alone may leave it open.
+        client.into_std().and_then(|client| client.shutdown(Shutdown::Both)).expect("shut the socket down");
         assert_eq!(admits(&accepted).await, Err(Refused(Reason::Closed)), "{server}");
     }
 }
