@@ -27,7 +27,13 @@ const SCALARS: &[&str] = &["Time", "MicroTime", "IntOrString"];
 const RUST_NAMES: &[(&str, &str)] = &[("podIPs", "pod_ips"), ("hostIPs", "host_ips"), ("podCIDRs", "pod_cidrs")];
 
 /// Fields that exist only in gRPC and in the store. JSON and manifests do not have them.
-const NOT_IN_JSON: &[&str] = &["ObjectMeta.traceparent", "ObjectMeta.managedFieldsJson", "NodeStatus.refusedPorts"];
+const NOT_IN_JSON: &[&str] = &[
+    "ObjectMeta.traceparent",
+    "ObjectMeta.managedFieldsJson",
+    "NodeStatus.refusedPorts",
+    "PodSpec.helpers",
+    "PodStatus.helpers",
+];
 
 /// Fields that hold a quantity, or a map from resource names to quantities.
 const QUANTITIES: &[&str] = &[

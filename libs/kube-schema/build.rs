@@ -25,11 +25,13 @@ type Failure = Box<dyn std::error::Error>;
 
 fn main() -> Result<(), Failure> {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed=own");
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let descriptors = out.join("descriptors.bin");
     let mut protoc = Command::new(env::var_os("PROTOC").unwrap_or_else(|| "protoc".into()));
     protoc.current_dir(find_definitions(&out)?).args(["--include_imports", "--include_source_info", "-I.", "-o"]);
-    run(protoc.arg(&descriptors).args(GROUPS.split(' ').map(|group| format!("{group}/generated.proto"))))?;
+    protoc.arg(&descriptors).arg("-I").arg(env::current_dir()?.join("own")).arg("sidecar.proto");
+    run(protoc.args(GROUPS.split(' ').map(|group| format!("{group}/generated.proto"))))?;
     let (mut table, mut texts) = (String::new(), String::new());
     for file in FileDescriptorSet::decode(fs::read(descriptors)?.as_slice())?.file {
         write_file(&file, &mut table, &mut texts)?;

@@ -174,10 +174,16 @@ impl Paths {
         self.logs().join(format!("{}_{name}_{uid}", plain(&namespace)))
     }
 
+    /// The directory with the logs of a container.
+    #[must_use]
+    pub fn log_dir(&self, pod: &Pod, uid: &Uid, container: &str) -> PathBuf {
+        self.logs_of(pod, uid).join(plain(container))
+    }
+
     /// The log of one attempt of a container.
     #[must_use]
     pub fn log_file(&self, pod: &Pod, uid: &Uid, container: &str, attempt: u32) -> PathBuf {
-        self.logs_of(pod, uid).join(plain(container)).join(format!("{attempt}.log"))
+        self.log_dir(pod, uid, container).join(format!("{attempt}.log"))
     }
 }
 
@@ -210,6 +216,12 @@ impl PodPaths {
     #[must_use]
     pub fn attempts(&self, container: &str) -> PathBuf {
         self.roots().join(plain(container))
+    }
+
+    /// The directory with the `files` of a helper. The name of each file is its position among them.
+    #[must_use]
+    pub fn helper_files(&self, container: &str) -> PathBuf {
+        self.attempts(container).join("files")
     }
 
     /// The paths of one attempt of a container.

@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 
 use crate::support::*;
 
-fn agent_with_failpoints() -> PathBuf {
+pub fn agent_with_failpoints() -> PathBuf {
     env!("CARGO_BIN_EXE_minipod-nodeagent-failpoints").into()
 }
 
@@ -66,7 +66,7 @@ async fn die_at(node: &mut Node, name: &str, uid: &str, deletion: bool) -> bool 
     died
 }
 
-async fn wait_until_it_dies_or(node: &mut Node, done: impl Fn(&Node) -> bool) -> bool {
+pub async fn wait_until_it_dies_or(node: &mut Node, done: impl Fn(&Node) -> bool) -> bool {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         if node.has_died() {
@@ -82,7 +82,7 @@ async fn wait_until_it_dies_or(node: &mut Node, done: impl Fn(&Node) -> bool) ->
 
 /// The failpoints of a pod's removal if `deletion` is set, else those of its creation.
 ///
-/// Some have tests of their own and are left out: hooks, resizes, `clean-up-shim` (reached only after the pod's
+/// Some have tests of their own and are left out: hooks, resizes, helpers, `clean-up-shim` (reached only after the pod's
 /// supervisor process has died), and those before and after `remove-pod-data` (reached only if a pod ends by itself).
 /// The failpoint inside `remove-pod-data` is included, because every removal reaches it.
 fn names(deletion: bool) -> Vec<&'static str> {
@@ -92,7 +92,9 @@ fn names(deletion: bool) -> Vec<&'static str> {
             .any(|part| name.contains(part))
     };
     let has_own_test = |name: &&str| {
-        ["clean-up-shim", "post-start", "pre-stop", "resize"].iter().any(|part| name.contains(part))
+        ["clean-up-shim", "post-start", "pre-stop", "resize", "await-listener", "remove-helper"]
+            .iter()
+            .any(|part| name.contains(part))
             || name.ends_with(":remove-pod-data")
     };
     FAILPOINTS.iter().copied().filter(|name| !has_own_test(name) && is_removal(name) == deletion).collect()

@@ -12,6 +12,7 @@ mod conformance;
 mod copy_debug;
 mod crash;
 mod files;
+mod helpers;
 mod hostile;
 mod images;
 mod life;

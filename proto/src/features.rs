@@ -4,3 +4,5 @@
 pub const CLAIM_DIRECTORIES: &str = "ClaimDirectories";
 /// The node's agent answers the call `Inspections.Node`.
 pub const INSPECTION: &str = "Inspection";
+/// The node's agent adds, replaces and removes the helpers of a running pod.
+pub const HELPERS: &str = "Helpers";

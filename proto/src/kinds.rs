@@ -1,5 +1,5 @@
 //! The table of all kinds of objects. To add a kind, add a row here. A kind's fields are defined in core.proto or
-//! documents.proto. Otherwise they come from Kubernetes' own definitions, which the crate minipod-kube-schema reads.
+//! documents.proto. Otherwise the crate minipod-kube-schema has them, mostly from Kubernetes' own definitions.
 
 use std::fmt;
 
@@ -92,7 +92,7 @@ const CUSTOM: Row = Row {
 };
 
 kinds! {
-    52 kinds;
+    54 kinds;
     Pod "pods" "po" "v1" Namespaced Typed All;
     Node "nodes" "no" "v1" Cluster Typed;
     Namespace "namespaces" "ns" "v1" Cluster Typed;
@@ -145,6 +145,8 @@ kinds! {
     PriorityLevelConfiguration "prioritylevelconfigurations" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;
     ValidatingAdmissionPolicy "validatingadmissionpolicies" "" "admissionregistration.k8s.io/v1" Cluster Json Status;
     ValidatingAdmissionPolicyBinding "validatingadmissionpolicybindings" "" "admissionregistration.k8s.io/v1" Cluster Json;
+    Sidecar "sidecars" "" "minipod.dev/v1" Namespaced Json Status;
+    ClusterSidecar "clustersidecars" "" "minipod.dev/v1" Cluster Json Status;
 }
 
 impl Kind {
@@ -217,8 +219,8 @@ impl Kind {
     /// Whether an API group may have custom resources. The group's name must contain a dot, and must not be a built-in
     /// group: a group of a kind in the table, or one of `WITHOUT_ROWS`.
     pub fn is_custom_group(group: &str) -> bool {
-        const WITHOUT_ROWS: [&str; 5] =
-            ["authentication.k8s.io", "authorization.k8s.io", "events.k8s.io", "metrics.k8s.io", "minipod.dev"];
+        const WITHOUT_ROWS: [&str; 4] =
+            ["authentication.k8s.io", "authorization.k8s.io", "events.k8s.io", "metrics.k8s.io"];
         group.contains('.') && !WITHOUT_ROWS.contains(&group) && Kind::ALL.iter().all(|kind| kind.group() != group)
     }
 

@@ -17,6 +17,7 @@
 //!   resources, and [`disruption`] with disruption budgets.
 //! - [`conditions`] merges the conditions that a node reports with those of other writers.
 //! - [`policies`] keeps the NetworkPolicies in the form that API servers send to nodes.
+//! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`helpers`] the containers that pods get from them.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 #![forbid(unsafe_code)]
 
@@ -30,6 +31,7 @@ pub mod defaults;
 pub mod disruption;
 mod documents;
 pub mod features;
+pub mod helpers;
 mod json;
 mod kinds;
 pub mod manifest;
@@ -50,6 +52,7 @@ pub mod scalar;
 pub mod scheduling;
 pub mod schema;
 pub mod selector;
+pub mod sidecars;
 pub mod unsupported;
 pub mod validate;
 

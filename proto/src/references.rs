@@ -24,7 +24,8 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     let Some(spec) = &pod.spec else { return all };
     of_environment(spec, &mut all);
     all.extend(spec.image_pull_secrets.iter().map(|secret| Reference::Secret(secret.name.clone())));
-    spec.volumes.iter().for_each(|volume| of_volume(volume, &mut all));
+    let of_helpers = spec.helpers.iter().flat_map(|helper| &helper.volumes);
+    spec.volumes.iter().chain(of_helpers).for_each(|volume| of_volume(volume, &mut all));
     // An empty name is not a reference. Validation refuses it.
     all.retain(|one| {
         let (Reference::ConfigMap(name) | Reference::Secret(name) | Reference::Claim(name)) = one;
@@ -34,7 +35,8 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
 }
 
 fn of_environment(spec: &PodSpec, all: &mut BTreeSet<Reference>) {
-    let containers = spec.init_containers.iter().chain(&spec.containers).map(|one| (&one.env_from, &one.env));
+    let helpers = spec.helpers.iter().flat_map(|helper| &helper.container);
+    let containers = spec.all_containers().chain(helpers).map(|one| (&one.env_from, &one.env));
     let debug = spec.ephemeral_containers.iter().map(|one| (&one.env_from, &one.env));
     for (env_from, env) in containers.chain(debug) {
         for source in env_from {

@@ -66,9 +66,11 @@ pub fn scheduled_requests(pod: &Pod) -> Result<Resources, ResourceError> {
 /// false, the desired CPU and memory of a resize do not count.
 fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceError> {
     let status = pod.status();
-    requests_by(pod.spec(), &|container: &Container| {
+    requests_by(pod.spec(), crate::helpers::outgoing_requests(pod.spec())?, &|container: &Container| {
         let mut largest = container_requests(container)?;
-        let Some(found) = differing_status(status, container) else { return Ok(largest) };
+        // The status of a helper may be that of its outgoing version.
+        let found = differing_status(status, container).filter(|_| pod.spec().helper(&container.name).is_none());
+        let Some(found) = found else { return Ok(largest) };
         let actual = found.resources.as_ref().map(|all| &all.requests);
         if !with_spec {
             (largest.cpu_milli, largest.memory_bytes) = (0, 0);

@@ -223,15 +223,17 @@ fn requests_or_limits(resources: Option<&ResourceRequirements>, requests: bool) 
 /// Pod-level requests (`spec.resources`) replace the result for CPU, memory and huge pages. `spec.overhead` is added
 /// last.
 pub fn pod_requests(spec: &PodSpec) -> Result<Resources, ResourceError> {
-    requests_by(spec, &container_requests)
+    requests_by(spec, Resources::default(), &container_requests)
 }
 
-/// Like [`pod_requests`], but `resources_of` gives the requests of each container.
+/// Like [`pod_requests`], but `resources_of` gives the requests of each container. `unlisted` has the requests of
+/// sidecars that run although `initContainers` lacks them.
 pub(crate) fn requests_by(
     spec: &PodSpec,
+    unlisted: Resources,
     resources_of: &dyn Fn(&Container) -> Result<Resources, ResourceError>,
 ) -> Result<Resources, ResourceError> {
-    let mut all = aggregate(spec, resources_of)?;
+    let mut all = aggregate(spec, unlisted, resources_of)?;
     replace_by_pod_level(&mut all, requests_or_limits(spec.resources.as_deref(), true)?);
     all = all.checked_add(&Resources::from_map(&spec.overhead)?)?;
     all.pods = 1;
@@ -240,7 +242,7 @@ pub(crate) fn requests_by(
 
 /// The limits of a pod, combined like its requests. A container without a limit adds 0.
 pub fn pod_limits(spec: &PodSpec) -> Result<Resources, ResourceError> {
-    let mut all = aggregate(spec, &container_limits)?;
+    let mut all = aggregate(spec, Resources::default(), &container_limits)?;
     replace_by_pod_level(&mut all, requests_or_limits(spec.resources.as_deref(), false)?);
     let overhead = Resources::from_map(&spec.overhead)?;
     for (name, amount) in overhead.iter() {
@@ -255,9 +257,10 @@ pub fn pod_limits(spec: &PodSpec) -> Result<Resources, ResourceError> {
 
 fn aggregate(
     spec: &PodSpec,
+    mut sidecars: Resources,
     resources_of: &dyn Fn(&Container) -> Result<Resources, ResourceError>,
 ) -> Result<Resources, ResourceError> {
-    let (mut sidecars, mut peak) = (Resources::default(), Resources::default());
+    let mut peak = Resources::default();
     for container in &spec.init_containers {
         let during_init = sidecars.checked_add(&resources_of(container)?)?;
         peak = peak.max(&during_init);

@@ -52,6 +52,13 @@ pub fn uid_digest(uid: &str) -> [u8; 8] {
 }
 
 impl Cache {
+    fn shared_where(&self, kind: Kind, namespace: &str, is_wanted: impl Fn(&Entry) -> bool) -> Vec<SharedObject> {
+        let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
+        let entries = state.kind(kind).objects.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
+        let wanted = entries.filter(|(_, entry)| is_wanted(entry));
+        wanted.map(|(_, entry)| SharedObject(Arc::<Entry>::clone(entry))).collect()
+    }
+
     /// The API server that has run the controllers last.
     pub fn leader(&self) -> Option<LeaderSeen> {
         self.read().leader.clone()
@@ -78,10 +85,13 @@ impl View for Cache {
     }
 
     fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject> {
-        let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
-        let entries = state.kind(kind).objects.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
-        let selected = entries.filter(|(_, entry)| labels.matches(&entry.object.labels()));
-        selected.map(|(_, entry)| SharedObject(Arc::<Entry>::clone(entry))).collect()
+        self.shared_where(kind, namespace, |entry| labels.matches(&entry.object.labels()))
+    }
+
+    fn pods_with_helper(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
+        self.shared_where(Kind::Pod, namespace, |entry| {
+            entry.outline.helpers.iter().flat_map(|helpers| &helpers.sources).any(|other| other == source)
+        })
     }
 
     fn dependents(&self, uid: &str) -> Vec<SharedObject> {

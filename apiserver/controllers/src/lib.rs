@@ -14,6 +14,7 @@
 //! | `endpoints` | the EndpointSlices, the Endpoints and the status of a Service |
 //! | [`exposure`] | which Service has asked first for a port of the nodes or at an external IP |
 //! | [`autoscaler`] | the number of replicas |
+//! | [`sidecar`] | the helpers of pods, and their releases |
 //! | [`brake`] | which writes wait because they have had no effect |
 //! | [`collector`] | which objects are deleted because their owners are gone |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
@@ -44,6 +45,7 @@ pub mod policies;
 pub mod quota;
 mod replica_set;
 mod revisions;
+pub mod sidecar;
 mod stateful_set;
 mod sums;
 mod triggers;
@@ -61,7 +63,8 @@ use owner::Owner;
 use serde::de::DeserializeOwned;
 use workload::Workload;
 
-/// The next step for a task. An autoscaler needs measurements, so it has its own function: [`autoscaler::plan`].
+/// The next step for a task. Autoscalers and Sidecars need more inputs, so they have their own functions:
+/// [`autoscaler::plan`] and [`sidecar::plan`].
 #[must_use]
 pub fn plan(task: &Task, context: &Context) -> Plan {
     let mut plan = next_step(task, context);

@@ -312,7 +312,8 @@ fn only_crashes(pod: &Pod) -> bool {
             && container.startup_probe.is_none()
             && waiting.and_then(last_run_ms).is_some_and(|run_ms| run_ms <= LONGEST_RUN_MS)
     };
-    pod.spec().containers.iter().all(crashes) && !pod.status().init_container_statuses.iter().any(runs)
+    let mut own = pod.status().init_container_statuses.iter().filter(|it| pod.spec().helper(&it.name).is_none());
+    pod.spec().containers.iter().all(crashes) && !own.any(runs)
 }
 
 fn revision_of(pod: &Pod) -> &str {

@@ -6,6 +6,7 @@ use minipod_kube_schema::rules::pod_selector;
 use minipod_proto::{
     Kind,
     selector::LabelSelector,
+    sidecars,
     v1::{Object, OwnerReference},
 };
 
@@ -14,11 +15,11 @@ use crate::{
     collector::{self, FOREGROUND, ORPHAN},
     endpoints,
     job::TRACKING,
-    quota,
+    quota, sidecar,
 };
 
 /// The kinds that have a controller.
-const CONTROLLED: [Kind; 10] = [
+const CONTROLLED: [Kind; 12] = [
     Kind::ReplicaSet,
     Kind::ReplicationController,
     Kind::Deployment,
@@ -29,6 +30,8 @@ const CONTROLLED: [Kind; 10] = [
     Kind::Service,
     Kind::ResourceQuota,
     Kind::HorizontalPodAutoscaler,
+    Kind::Sidecar,
+    Kind::ClusterSidecar,
 ];
 
 /// An object that needs a plan, by its kind and key.
@@ -44,7 +47,7 @@ pub enum Task {
 /// pod does not have to parse them.
 #[derive(Default)]
 pub struct Triggers {
-    /// By namespace, and then by kind and key.
+    /// By namespace, and then by kind and key. ClusterSidecars have the empty namespace.
     selectors: HashMap<String, BTreeMap<(Kind, String), LabelSelector>>,
 }
 
@@ -77,6 +80,7 @@ impl Triggers {
             view.list(kind, namespace).into_iter().map(move |it| Task::Control(kind, it.key()))
         };
         match kind {
+            Kind::Namespace => tasks.extend(sidecar::tasks_of_namespaces(view)),
             Kind::Endpoints => tasks.push(Task::Control(Kind::Service, object.key())),
             // The name of a StatefulSet's claim is `TEMPLATE-SET-NUMBER`.
             Kind::PersistentVolumeClaim if after.is_none() => {
@@ -111,7 +115,7 @@ impl Triggers {
         let fields = object.as_document().filter(|_| exists).and_then(|document| document.fields().ok());
         let selector = fields.and_then(|fields| pod_selector(kind, fields.get("spec")?).ok());
         let known = self.selectors.entry(namespace.clone()).or_default();
-        match selector.filter(|selector| !selector.is_everything()) {
+        match selector.filter(|selector| !selector.is_everything() || sidecars::KINDS.contains(&kind)) {
             Some(selector) => known.insert(key, selector),
             None => known.remove(&key),
         };
@@ -120,8 +124,8 @@ impl Triggers {
         }
     }
 
-    /// Adds tasks for the object's controller, for the workloads that may adopt the object, and for the Services that
-    /// select it.
+    /// Adds tasks for the object's controller, for the workloads that may adopt the object, and for the Services and
+    /// Sidecars that select it.
     fn controllers(&self, kind: Kind, object: &Object, view: &dyn View, tasks: &mut Vec<Task>) {
         let meta = object.meta();
         let task_of = |owner: &OwnerReference| {
@@ -142,11 +146,13 @@ impl Triggers {
         }
         let cares = |selecting: Kind| match (selecting, kind) {
             (Kind::Service, _) => object.as_pod().is_some_and(|pod| !pod.status().pod_ip.is_empty()),
+            (Kind::Sidecar | Kind::ClusterSidecar, _) => kind == Kind::Pod,
             (Kind::Deployment, _) => controller.is_none() && kind == Kind::ReplicaSet,
             _ => controller.is_none() && matches!(kind, Kind::Pod | Kind::ControllerRevision),
         };
         if matches!(kind, Kind::Pod | Kind::ReplicaSet | Kind::ControllerRevision) {
-            let known = self.selectors.get(&meta.namespace).into_iter().flatten();
+            let known =
+                [meta.namespace.as_str(), ""].into_iter().filter_map(|scope| self.selectors.get(scope)).flatten();
             let selecting = known.filter(|((kind, _), selector)| cares(*kind) && selector.matches(&meta.labels));
             tasks.extend(selecting.map(|((kind, key), _)| Task::Control(*kind, key.clone())));
         }

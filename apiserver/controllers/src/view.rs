@@ -37,6 +37,13 @@ pub trait View {
     /// are ignored.
     fn obeys_owners(&self, uid: &str) -> bool;
 
+    /// The pods that have any version of a Sidecar's helper. `source` is its kind and name, such as `Sidecar/logs`.
+    fn pods_with_helper(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
+        let mut pods = self.list(Kind::Pod, namespace);
+        pods.retain(|it| it.as_pod().is_some_and(|pod| pod.spec().helpers.iter().any(|it| it.source == source)));
+        pods
+    }
+
     /// All objects of a kind in a namespace.
     fn list(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
         self.select(kind, namespace, &LabelSelector::default())

@@ -20,6 +20,7 @@ pub mod pod;
 mod policy;
 mod rbac;
 mod service;
+mod sidecar;
 mod strategy;
 mod subresource;
 #[cfg(test)]
@@ -60,6 +61,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding => &policy::AdmissionPolicyStrategy,
         Kind::CertificateSigningRequest => &certificate_request::CertificateRequestStrategy,
         Kind::CustomResourceDefinition => &definition::DefinitionStrategy,
+        Kind::Sidecar | Kind::ClusterSidecar => &sidecar::SidecarStrategy,
         Kind::Custom => &custom_resource::CustomResourceStrategy,
         _ => &strategy::SharedRulesOnly,
     }

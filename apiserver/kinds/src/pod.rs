@@ -53,7 +53,11 @@ impl Strategy for PodStrategy {
             }
             // Validation refuses every change but that of the resources.
             Subresource::Resize => stored.spec.clone_from(&sent.spec),
-            _ => stored.status = Some(merge_status(stored, sent.status().clone())),
+            _ => {
+                // Only the node reports on helpers.
+                let sent = PodStatus { helpers: stored.status().helpers.clone(), ..sent.status().clone() };
+                stored.status = Some(merge_status(stored, sent));
+            }
         }
         Ok(())
     }

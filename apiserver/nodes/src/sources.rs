@@ -46,9 +46,12 @@ impl Sources {
             Reference::Secret(name) => (Kind::Secret, format!("{namespace}/{name}")),
             Reference::Claim(name) => (Kind::PersistentVolumeClaim, format!("{namespace}/{name}")),
         };
-        let wanted: BTreeSet<Source> = pod.outline.references.iter().map(source).collect();
+        let mut wanted: BTreeSet<Source> = pod.outline.references.iter().map(source).collect();
+        let pull_secrets = pod.outline.helpers.iter().flat_map(|helpers| &helpers.pull_secrets);
+        wanted.extend(pull_secrets.map(|key| (Kind::Secret, key.clone())));
         let mut messages = Vec::new();
         for (kind, key) in &wanted {
+            let namespace = namespace_of(key);
             let watch_key = (*kind, namespace.to_owned());
             if !self.watches.contains_key(&watch_key) {
                 // The watch begins before the object is read, so that no change in between is lost.

@@ -12,6 +12,7 @@ mod leader;
 mod perform;
 mod queue;
 mod setup;
+mod sidecars;
 
 use std::{
     collections::HashMap,
@@ -25,7 +26,7 @@ use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::shutdown::Shutdown;
-use minipod_controllers::{Context, Plan, Task, Triggers, View, autoscaler, brake::Brake};
+use minipod_controllers::{Context, Plan, Task, Triggers, View, autoscaler, brake::Brake, sidecar};
 use minipod_proto::{
     Kind,
     v1::{Time, UsageRequest, usage_server::Usage},
@@ -46,6 +47,8 @@ pub struct Controllers {
     started: Time,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
     histories: Mutex<HashMap<String, autoscaler::History>>,
+    /// The changes of pods that have failed, for each Sidecar. A running task takes its entry out.
+    setbacks: Mutex<HashMap<Task, sidecar::Setbacks>>,
     /// The brakes that know of writes without effect. A running task takes its brake out.
     brakes: Mutex<HashMap<Task, Brake>>,
 }
@@ -60,6 +63,7 @@ impl Controllers {
             usage,
             leader,
             histories: Mutex::default(),
+            setbacks: Mutex::default(),
             brakes: Mutex::default(),
         })
     }
@@ -129,6 +133,10 @@ impl Controllers {
             }
             if let Some(entry) = after.as_ref().or(before.as_ref()) {
                 self.after_extension(entry).into_iter().for_each(|task| queue.push(task));
+                // The Sidecar of a helper may be gone, or no longer select the pod.
+                let sources = entry.outline.helpers.iter().flat_map(|helpers| &helpers.sources);
+                let tasks = sources.filter_map(|source| sidecar::task_of_source(source, entry.namespace()));
+                tasks.for_each(|task| queue.push(task));
             }
             triggers.after(self.cache(), old.as_deref(), new.as_deref()).into_iter().for_each(|task| queue.push(task));
             tokio::task::coop::consume_budget().await;
@@ -155,6 +163,9 @@ impl Controllers {
 
     /// Makes the plan of a task and performs it.
     async fn step(&self, task: &Task, refusal: Option<String>) -> Outcome {
+        if let Task::Control(kind @ (Kind::Sidecar | Kind::ClusterSidecar), key) = task {
+            return Box::pin(self.step_sidecar(task, (*kind, key))).await;
+        }
         let mut brake = self.brakes().remove(task).unwrap_or_default();
         let refusal = refusal.or_else(|| brake.refusal().map(str::to_owned));
         let outcome = self.step_with(task, refusal.as_deref(), &mut brake).await;
@@ -180,6 +191,12 @@ impl Controllers {
         {
             brake.hold(&mut plan, &subject, &context());
         }
+        self.perform_as_leader(task, plan, brake).await
+    }
+
+    /// Performs a plan if this server still leads, and waits until the cache shows its writes.
+    async fn perform_as_leader(&self, task: &Task, plan: Plan, brake: &mut Brake) -> Outcome {
+        let registry = &self.chain.registry;
         let wait_ms = |at: Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
         let again_at = plan.again_at.map(|at| Instant::now() + Duration::from_millis(wait_ms(at).min(3_600_000) + 1));
         if plan.writes.is_empty() && plan.events.is_empty() && plan.warning.is_none() {
@@ -189,10 +206,14 @@ impl Controllers {
             return Outcome::Outdated;
         }
         let outcome = self.perform(task, plan, brake).await;
-        while registry.catch_up().await.is_err() {
+        self.until_cached().await;
+        outcome.err().unwrap_or(Outcome::Done { again_at })
+    }
+
+    async fn until_cached(&self) {
+        while self.chain.registry.catch_up().await.is_err() {
             tokio::time::sleep(STANDBY_PAUSE).await;
         }
-        outcome.err().unwrap_or(Outcome::Done { again_at })
     }
 
     async fn plan_autoscaler(&self, key: &str) -> Plan {
@@ -214,9 +235,10 @@ impl Controllers {
 }
 
 /// Whether an object may need a task that no other object triggers. A new node or pod triggers the tasks of workloads
-/// and Services, but these trigger their own tasks too. So only the garbage collector may have to look at it.
+/// and Services, but these trigger their own tasks too. That leaves the garbage collector and deleted Sidecars.
 fn has_own_task(entry: &Entry) -> bool {
     !matches!(entry.object.stored_kind(), Kind::Node | Kind::Pod)
         || !entry.outline.owners.is_empty()
         || entry.outline.is_terminating
+        || entry.outline.helpers.is_some()
 }

@@ -19,7 +19,7 @@ use minipod_proto::v1::Object;
 use super::{Controllers, queue::Outcome};
 
 /// Maximum number of concurrent writes for one plan.
-const WRITES_AT_ONCE: usize = 128;
+pub(super) const WRITES_AT_ONCE: usize = 128;
 
 /// Collects the effects of one plan's writes for its brake.
 struct Observer {

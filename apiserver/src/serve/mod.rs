@@ -152,6 +152,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let (recorder, queue) = Recorder::new(&metrics);
     let members = store.members;
     let chain = Arc::new(WriteChain {
+        injectors: Default::default(),
         registry: Arc::clone(&registry),
         binder: Arc::new(Binder::new(Arc::clone(&registry), recorder.clone(), Arc::clone(&metrics))),
         recorder: recorder.clone(),

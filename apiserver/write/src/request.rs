@@ -30,6 +30,8 @@ pub enum Origin {
     Controller,
     /// A controller that changes only the owners or the finalizers of an object.
     Bookkeeping,
+    /// The controller of Sidecars, which asks whether a running pod could be created with a new helper.
+    Trial,
     /// An agent that registers its node.
     Node,
     /// The API server, for the objects that every cluster needs, and for its events.

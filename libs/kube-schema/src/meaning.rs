@@ -21,7 +21,12 @@ use crate::{
 pub fn keep_spelling(stored: &Object, new: &mut Object) {
     match (&stored.kind, &mut new.kind) {
         (Some(object::Kind::Pod(stored)), Some(object::Kind::Pod(new))) => {
+            // JSON lacks the helpers.
+            let helpers = new.spec().helpers.clone();
             respell_spec("api.core.v1.PodSpec", &stored.spec, &mut new.spec);
+            if let Some(spec) = &mut new.spec {
+                spec.helpers = helpers;
+            }
         }
         (Some(object::Kind::PersistentVolumeClaim(stored)), Some(object::Kind::PersistentVolumeClaim(new))) => {
             respell_spec("api.core.v1.PersistentVolumeClaimSpec", &stored.spec, &mut new.spec);

@@ -8,12 +8,12 @@ use minipod_proto::pod_defaults;
 
 static TABLE: &str = include_str!(concat!(env!("OUT_DIR"), "/table.txt"));
 static TEXTS: &str = include_str!(concat!(env!("OUT_DIR"), "/texts.txt"));
-static FACTS: &str = include_str!("../facts.txt");
+static FACTS: &str = concat!(include_str!("../facts.txt"), include_str!("../own/facts.txt"));
 static MESSAGES: LazyLock<HashMap<&str, Message>> = LazyLock::new(read);
 
 /// Fields that JSON flattens: the fields of their message appear directly in the parent object. The .proto files do not
 /// mark them.
-const INLINE: [&str; 8] = [
+const INLINE: [&str; 9] = [
     "ephemeralContainerCommon",
     "handler",
     "ingressRuleValue",
@@ -21,6 +21,7 @@ const INLINE: [&str; 8] = [
     "persistentVolumeSource",
     "rule",
     "ruleWithOperations",
+    "sidecarTemplate",
     "volumeSource",
 ];
 /// Fields whose name in JSON differs from the name in the .proto files. Each pair has the .proto name first.

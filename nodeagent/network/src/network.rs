@@ -237,6 +237,17 @@ impl Network {
         })
     }
 
+    /// Changes the `hostPort`s of a pod that is attached. If they stay the same, open connections are not touched.
+    ///
+    /// # Errors
+    /// An error of nft.
+    pub fn change_ports(&self, uid: &str, mappings: &[PortMapping]) -> Result<(), NetError> {
+        let Some(pod_ip) = self.address(uid) else { return Ok(()) };
+        let forwards: Vec<PortForward> = mappings.iter().map(|it| PortForward { mapping: *it, pod_ip }).collect();
+        let is_unchanged = self.shared.lock().ports.of(uid).iter().eq(&forwards);
+        if is_unchanged { Ok(()) } else { self.shared.set_forwards(uid, forwards) }
+    }
+
     /// The node's pod CIDR, and the cluster's if it is known.
     #[must_use]
     pub fn ranges(&self) -> (Cidr, Option<Cidr>) {

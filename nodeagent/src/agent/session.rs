@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 
 use super::Agent;
 use crate::api::session::SessionHandler;
+use crate::manifest::helpers::use_run_names;
 use crate::manifest::key_of;
 use crate::net::NodeRoute;
 use crate::node::network::Ranges;
@@ -133,10 +134,11 @@ impl Agent {
         self.metrics.note(self.pods.count(), is_connected, self.host.outbox.waiting());
     }
 
-    async fn take_snapshot(&self, pods: Vec<Pod>) {
+    async fn take_snapshot(&self, mut pods: Vec<Pod>) {
         self.host.sources.settle();
         self.policies.save().await;
         self.policies.note_snapshot(&pods);
+        pods.iter_mut().for_each(use_run_names);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;
         if self.host.states.note_snapshot() {
@@ -145,10 +147,11 @@ impl Agent {
         }
     }
 
-    async fn take_pod(&self, pod: Pod) {
+    async fn take_pod(&self, mut pod: Pod) {
         let uid = pod.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
         self.policies.save().await;
         self.policies.note_pod(&pod);
+        use_run_names(&mut pod);
         let has_projection = pod.spec().volumes.iter().any(is_projection);
         // A change usually concerns only the pod's status, which this agent has reported itself. Then there is nothing
         // to refresh.

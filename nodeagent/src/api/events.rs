@@ -3,6 +3,7 @@
 use minipod_proto::v1::{Container, EventReport, Pod};
 
 use crate::image::pull::Fetched;
+use crate::manifest::helpers::public_name;
 use crate::manifest::{Uid, key_of};
 
 /// The type of an event.
@@ -42,6 +43,11 @@ pub fn container_event(
     severity: Severity,
     (reason, message): (&str, String),
 ) -> EventReport {
+    // Users do not know the run name of a helper.
+    let message = match pod.spec().helper_run_as(container).filter(|helper| helper.name() != container) {
+        Some(helper) => format!("{} (revision {})", message.replace(container, helper.name()), helper.revision),
+        None => message,
+    };
     EventReport { field_path: field_path(pod, container), ..pod_event(pod, uid, severity, reason, message) }
 }
 
@@ -58,7 +64,7 @@ fn field_path(pod: &Pod, name: &str) -> String {
     } else {
         return String::new();
     };
-    format!("spec.{list}{{{name}}}")
+    format!("spec.{list}{{{}}}", public_name(spec, name))
 }
 
 /// The progress of a slow image pull, as an event's text.

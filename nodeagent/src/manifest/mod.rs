@@ -1,5 +1,6 @@
 //! Reads the Pod objects that the API server sends: names, containers, grace periods and resources.
 
+pub mod helpers;
 pub mod resources;
 
 use std::borrow::Cow;

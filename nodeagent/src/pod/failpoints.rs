@@ -49,6 +49,8 @@ failpoints! {
     Step::PostStart { .. } => "post-start",
     Step::PreStop { .. } => "pre-stop",
     Step::Resize { .. } => "resize",
+    Step::AwaitListener { .. } => "await-listener",
+    Step::RemoveHelper { .. } => "remove-helper",
     Step::StopSandbox => "stop-sandbox",
     Step::DetachNetwork => "detach-network",
     Step::RemovePodData => "remove-pod-data",

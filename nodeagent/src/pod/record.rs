@@ -11,13 +11,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use minipod_proto::v1::Pod;
+use minipod_proto::v1::{PinnedImage, Pod};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use crate::pod::plan::backoff::Backoff;
 use crate::pod::plan::model::{
-    Ended, Health, ObservedContainer, ObservedPod, PendingKill, Resources, Run, RunState, Terminal,
+    Ended, Health, ObservedContainer, ObservedHelper, ObservedPod, PendingKill, Resources, Run, RunState, Terminal,
 };
 use crate::pod::stages::Stages;
 use minipod_podshim::file_error::{FileError, file_error};
@@ -88,6 +88,19 @@ pub struct ContainerRecord {
     pub backoff_ms: u64,
     /// The state from which the next delay is computed.
     pub backoff: Backoff,
+    /// Set for a version of a helper.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub helper: Option<Box<ObservedHelper>>,
+}
+
+impl ContainerRecord {
+    /// The image that a version of a helper has got, without its name.
+    #[must_use]
+    pub fn helper_image(&self) -> Option<PinnedImage> {
+        self.helper.as_ref().filter(|_| !self.image_id.is_empty())?;
+        let digest = self.image_pulled_as.rsplit_once('@').unwrap_or_default().1;
+        Some(PinnedImage { name: String::new(), id: self.image_id.clone(), digest: digest.to_owned() })
+    }
 }
 
 /// The user and the stop signal with which a run was started.
@@ -154,6 +167,7 @@ impl Record {
             observed.pending_kill.clone_from(&container.pending_kill);
             observed.applied = container.applied;
             observed.started_from.clone_from(&container.started_from);
+            observed.helper.clone_from(&container.helper);
             observed.backoff = container.backoff;
             observed.backoff_ms = container.backoff_ms;
             // The boot clock begins at 0 again after a reboot. If the record has survived a reboot, `retry_ms` can be
@@ -177,6 +191,7 @@ impl Record {
             record.previous.clone_from(&container.previous);
             record.health = container.health;
             record.pending_kill.clone_from(&container.pending_kill);
+            record.helper.clone_from(&container.helper);
             record.applied = container.applied;
             record.started_from.clone_from(&container.started_from);
             (record.retry_ms, record.backoff_ms, record.backoff) =
@@ -248,10 +263,16 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             (None, Some(terminated), _) | (None, None, Some(terminated)) => ended_of(terminated),
             (None, None, None) => continue,
         };
-        let attempt = u32::try_from(container.restart_count).unwrap_or(0);
+        // The id has the run name of a helper's version.
+        let helper = status.helpers.iter().find(|it| container.container_id.rsplit('/').nth(1) == Some(&it.run_name));
+        let name = helper.map_or(&container.name, |helper| &helper.run_name);
+        let attempt = u32::try_from(helper.and_then(|it| it.attempt).unwrap_or(container.restart_count)).unwrap_or(0);
         // The number 1 stands for the lost sandbox. The next sandbox gets a higher number.
         observed.sandbox_attempt = 1;
-        let entry: &mut ObservedContainer = observed.containers.entry(container.name.clone()).or_default();
+        let entry: &mut ObservedContainer = observed.containers.entry(name.clone()).or_default();
+        if let Some(helper) = helper {
+            entry.helper.get_or_insert_default().returns = attempt.saturating_sub(helper.restarts.unsigned_abs());
+        }
         entry.run =
             Some(Run { attempt, sandbox: 1, started_wall_ms: ended.started_wall_ms, state: RunState::Ended(ended) });
     }

@@ -4,11 +4,13 @@
 use std::sync::Arc;
 
 use minipod_proto::resize;
-use minipod_proto::v1::{Container, ContainerRestartRule, Lifecycle, Pod, PodSpec};
+use minipod_proto::v1::{Container, ContainerRestartRule, Lifecycle, Pod, PodHelper, PodSpec};
 
 use crate::manifest::resources::Resources;
 use crate::manifest::{DEFAULT_GRACE_S, find_container, grace_ms, key_of};
-use crate::pod::plan::model::{ContainerSpecView, Gates, Kind, PodSpecView, ResizePolicy, RestartPolicy, RestartRule};
+use crate::pod::plan::model::{
+    ContainerSpecView, Gates, HelperView, Kind, PodSpecView, ResizePolicy, RestartPolicy, RestartRule,
+};
 
 /// The planner's view of the desired pod. The worker adds the deletion, the deadline, the eviction, the shutdown and
 /// the refusal, because they depend on this node.
@@ -17,7 +19,10 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
     let empty = PodSpec::default();
     let spec = pod.spec.as_ref().unwrap_or(&empty);
     let restart = policy(&spec.restart_policy).unwrap_or(RestartPolicy::Always);
-    let init = spec.init_containers.iter().map(|container| init_spec_view(container, restart));
+    let init = spec.init_containers.iter().map(|container| ContainerSpecView {
+        helper: spec.helper_run_as(&container.name).map(helper_view),
+        ..init_spec_view(container, restart)
+    });
     let apps = spec.containers.iter().map(|container| ContainerSpecView {
         name: container.name.clone(),
         kind: Kind::App,
@@ -27,6 +32,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         gates: gates(container),
         resources: Resources::of(container.resources.as_ref()),
         resize: resize_policy(container),
+        helper: None,
     });
     let debug = spec.ephemeral_containers.iter().map(|container| ContainerSpecView {
         name: container.name.clone(),
@@ -37,6 +43,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         gates: Gates::default(),
         resources: Resources::default(),
         resize: ResizePolicy::default(),
+        helper: None,
     });
     let (namespace, name) = key_of(pod);
     PodSpecView {
@@ -65,7 +72,8 @@ pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
     }
     let mut granted = Pod::clone(&pod);
     let spec = granted.spec_mut();
-    for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
+    let own = spec.init_containers.iter_mut().filter(|container| pod.spec().helper_run_as(&container.name).is_none());
+    for container in own.chain(&mut spec.containers) {
         let before = former.and_then(|former| find_container(former, &container.name));
         match before {
             Some(before) => container.resources.clone_from(&before.resources),
@@ -73,6 +81,19 @@ pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
         }
     }
     Arc::new(granted)
+}
+
+fn helper_view(helper: &PodHelper) -> HelperView {
+    HelperView {
+        public_name: helper.name().to_owned(),
+        source: helper.source.clone(),
+        revision: helper.revision,
+        role: helper.role(),
+        is_required: helper.required,
+        starts_with_app: helper.starts_with_app,
+        has_joined: helper.joined_later,
+        overlaps: helper.overlaps,
+    }
 }
 
 fn init_spec_view(container: &Container, pod_restart: RestartPolicy) -> ContainerSpecView {
@@ -94,6 +115,7 @@ fn init_spec_view(container: &Container, pod_restart: RestartPolicy) -> Containe
         gates: gates(container),
         resources: Resources::of(container.resources.as_ref()),
         resize: resize_policy(container),
+        helper: None,
     }
 }
 

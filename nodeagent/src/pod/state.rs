@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use minipod_proto::helpers::Role;
 use minipod_proto::v1::Pod;
 use tokio::sync::watch;
 
@@ -38,6 +39,18 @@ pub struct PodState {
     pub images: BTreeSet<String>,
     /// The stages of the pod's first start.
     pub stages: Stages,
+}
+
+impl PodState {
+    /// The name on the node for a container that a user names. For a helper it is that of the current version, unless
+    /// only the predecessor has a run that `fits`.
+    #[must_use]
+    pub fn run_name<'a>(&'a self, name: &'a str, fits: fn(&LatestRun) -> bool) -> &'a str {
+        let spec = self.pod.spec();
+        let Some(current) = spec.helper(name) else { return name };
+        let mut versions = [current].into_iter().chain(spec.helper_from(&current.source, Role::Predecessor));
+        &versions.find(|version| self.runs.get(&version.run_name).is_some_and(fits)).unwrap_or(current).run_name
+    }
 }
 
 /// A container's newest run.
@@ -115,6 +128,29 @@ impl PodStates {
                 let _ = state.wait_for(has_run_ended).await;
             }
         }
+    }
+
+    /// Waits for the run that goes on with the work of a helper's version, and returns its container and number. `seen`
+    /// has the runs that do not count. `None` if the version is still the current one, or the helper or its pod ends.
+    pub async fn next_helper_run(
+        &self,
+        uid: &Uid,
+        (source, run_name): (&str, &str),
+        seen: &BTreeSet<(String, u32)>,
+    ) -> Option<(String, u32)> {
+        let current = |state: &PodState| {
+            let helper = state.pod.spec().helper_from(source, Role::Current).filter(|_| !state.pod.is_terminal())?;
+            Some(helper.run_name.clone())
+        };
+        let next = |state: &PodState| {
+            let name = current(state)?;
+            let attempt = state.runs.get(&name)?.attempt;
+            Some((name, attempt)).filter(|run| !seen.contains(run))
+        };
+        let mut state = self.lock().get(uid).cloned()?;
+        current(&state.borrow()).filter(|name| name != run_name)?;
+        let found = state.wait_for(|state| current(state).is_none() || next(state).is_some()).await.ok()?;
+        next(&found)
     }
 
     /// The images that the node's pods use. A pod uses its images until it is finished, even if its containers have

@@ -4,16 +4,17 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::conditions::is_for_node;
+use minipod_proto::helpers::Role;
 use minipod_proto::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    ContainerUser, HostIp, LinuxContainerUser, Pod, PodCondition, PodIp, PodSpec, PodStatus, Time, VolumeMount,
-    VolumeMountStatus,
+    ContainerUser, HostIp, LinuxContainerUser, PinnedImage, Pod, PodCondition, PodHelperStatus, PodIp, PodSpec,
+    PodStatus, Time, VolumeMount, VolumeMountStatus,
 };
 
 use crate::api::time;
 use crate::manifest::{any_container, find_container};
 use crate::pod::container::process::signal_name;
-use crate::pod::plan::model::{Ended, Kind};
+use crate::pod::plan::model::{Ended, Kind, REPLACED};
 use crate::pod::plan::view::{ConditionView, ContainerView, PodView, StateView};
 use crate::pod::record::ProcessSettings;
 
@@ -39,6 +40,8 @@ pub struct StatusFacts {
 pub struct ContainerFacts {
     /// `repository@digest` if the image came from a registry, else the digest of the image's config.
     pub image_id: String,
+    /// For a helper: the content of its image.
+    pub image: Option<PinnedImage>,
     /// User, groups and stop signal of its newest run.
     pub process: Option<Box<ProcessSettings>>,
 }
@@ -53,7 +56,7 @@ pub fn pod_status(pod: &Pod, view: &PodView, facts: &StatusFacts, previous: &Pod
         view.containers
             .iter()
             .filter(|container| belongs(container.kind))
-            .map(|container| container_status(pod, container, facts))
+            .map(|container| as_users_see_it(container_status(pod, container, facts), pod.spec(), view))
             .collect()
     };
     let ips = |ip: &String| (!ip.is_empty()).then(|| ip.clone());
@@ -73,8 +76,32 @@ pub fn pod_status(pod: &Pod, view: &PodView, facts: &StatusFacts, previous: &Pod
         container_statuses: of(|kind| kind == Kind::App),
         ephemeral_container_statuses: of(|kind| kind == Kind::Debug),
         qos_class: stored.qos_class,
+        helpers: view.helpers.iter().map(|helper| with_image(helper.clone(), pod, facts)).collect(),
         ..PodStatus::default()
     }
+}
+
+/// Gives the status of a helper's version the helper's names, and the restarts of all its versions.
+fn as_users_see_it(mut status: ContainerStatus, spec: &PodSpec, view: &PodView) -> ContainerStatus {
+    let Some(shown) = spec.helper_run_as(&status.name) else { return status };
+    let current = spec.helper_from(&shown.source, Role::Current).unwrap_or(shown);
+    let restarts = view.helpers.iter().find(|it| it.run_name == current.run_name).map_or(0, |it| it.restarts);
+    current.name().clone_into(&mut status.name);
+    status.restart_count = current.earlier_restarts.saturating_add(restarts);
+    status.last_state.take_if(|last| last.terminated.as_ref().is_some_and(|ended| ended.reason == REPLACED));
+    for (reported, stated) in
+        status.volume_mounts.iter_mut().zip(shown.container.iter().flat_map(|it| &it.volume_mounts))
+    {
+        reported.name.clone_from(&stated.name);
+    }
+    status
+}
+
+fn with_image(mut status: PodHelperStatus, pod: &Pod, facts: &StatusFacts) -> PodHelperStatus {
+    let found = facts.containers.get(&status.run_name).and_then(|facts| facts.image.clone());
+    let container = find_container(pod, &status.run_name);
+    status.image = found.zip(container).map(|(found, it)| PinnedImage { name: it.image.clone(), ..found });
+    status
 }
 
 /// Like [`time`], but `None` for 0, which means that the time is not known.

@@ -1,36 +1,45 @@
 //! Sends the log of a container to a user, on a tunnel: the connection to the API server for this request. Each run
 //! (start) of a container has its own log.
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{LogsRequest, Time};
 use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::FoundContainer;
 use super::tunnel::Tunnel;
-use crate::logs::{Chunk, LogOptions, exists, read_log};
+use crate::logs::{Chunk, LogError, LogOptions, exists, read_log};
 use crate::paths::Paths;
 use crate::pod::state::PodStates;
 
-/// Sends the log of a container's run, and follows it if the user asks for that.
+/// Sends the log of a container's run, and follows it if the user asks for that. The log of a helper goes on with
+/// that of its next version.
 pub(super) async fn send(
     tunnel: &mut Tunnel,
     (paths, pods): (&Paths, &PodStates),
     FoundContainer { uid, pod, name: container }: &FoundContainer,
     request: &LogsRequest,
 ) -> Result<(), Status> {
-    let run = pod.runs.get(container);
+    let mut name = pod.run_name(container, |_| true).to_owned();
+    let helper = pod.pod.spec().helper_run_as(&name);
     let not_started = || Status::failed_precondition(format!("container {container:?} has not started yet"));
-    let run = run.ok_or_else(not_started)?;
-    let attempt = if request.previous {
+    let run = pod.runs.get(&name).ok_or_else(not_started)?;
+    let mut attempt = run.attempt;
+    if request.previous {
+        let of_earlier_version = || {
+            let earlier = helper.map(|helper| helper.previous_run_name.clone()).filter(|name| !name.is_empty())?;
+            newest_attempt(&paths.log_dir(&pod.pod, uid, &earlier)).map(|attempt| (earlier, attempt))
+        };
         let no_previous_run = || Status::failed_precondition(format!("container {container:?} has no previous run"));
-        run.previous.ok_or_else(no_previous_run)?
-    } else {
-        run.attempt
-    };
-    let path = paths.log_file(&pod.pod, uid, container, attempt);
+        (name, attempt) =
+            run.previous.map(|own| (name, own)).or_else(of_earlier_version).ok_or_else(no_previous_run)?;
+    }
+    let path = paths.log_file(&pod.pod, uid, &name, attempt);
     if !request.follow && !exists(&path) {
         return Err(Status::not_found(format!(
             "the log of run {attempt} of container {container:?} is not kept any more"
@@ -46,8 +55,32 @@ pub(super) async fn send(
         limit_bytes: unsigned(request.limit_bytes),
         timestamps: request.timestamps,
     };
-    let run_end = pods.run_over(uid, container, attempt);
-    let mut chunks = read_log(path, options, run_end);
+    let later = LogOptions { tail_lines: None, since: since.max(Some(SystemTime::now())), ..options.clone() };
+    forward(tunnel, read_log(path, options, pods.run_over(uid, &name, attempt))).await?;
+    let goes_on = request.follow && !request.previous && request.limit_bytes.is_none();
+    let Some(helper) = helper.filter(|_| goes_on) else { return Ok(()) };
+    let ended = pod.runs.iter().filter(|(_, run)| !run.running);
+    let mut seen: BTreeSet<(String, u32)> = ended.map(|(name, run)| (name.clone(), run.attempt)).collect();
+    loop {
+        seen.insert((name.clone(), attempt));
+        let next = tokio::select! {
+            next = pods.next_helper_run(uid, (&helper.source, &name), &seen) => next,
+            () = tunnel.sender.closed() => return Err(Status::cancelled("the reader is gone")),
+        };
+        let Some(next) = next else { return Ok(()) };
+        (name, attempt) = next;
+        let path = paths.log_file(&pod.pod, uid, &name, attempt);
+        forward(tunnel, read_log(path, later.clone(), pods.run_over(uid, &name, attempt))).await?;
+    }
+}
+
+/// The number of the last run that has a log in this directory.
+fn newest_attempt(dir: &Path) -> Option<u32> {
+    let files = std::fs::read_dir(dir).ok()?.flatten();
+    files.filter_map(|file| file.file_name().to_str()?.split('.').next()?.parse().ok()).max()
+}
+
+async fn forward(tunnel: &mut Tunnel, mut chunks: ReceiverStream<Result<Chunk, LogError>>) -> Result<(), Status> {
     loop {
         tokio::select! {
             // Cancel safe: the next item stays in the channel.

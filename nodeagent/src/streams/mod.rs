@@ -211,7 +211,7 @@ impl Streams {
     async fn find(&self, uid: &str, name: &str) -> Result<FoundContainer, Status> {
         let (uid, pod) = self.find_pod(uid).await?;
         if !name.is_empty() {
-            let known = any_container(&pod.pod, name).is_some();
+            let known = pod.pod.spec().helper(name).is_some() || any_container(&pod.pod, name).is_some();
             let unknown = || Status::invalid_argument(format!("the pod has no container {name:?}"));
             return if known { Ok(FoundContainer { uid, pod, name: name.to_owned() }) } else { Err(unknown()) };
         }
@@ -226,10 +226,11 @@ impl Streams {
     /// Like [`Self::find`], for a container that must be running.
     async fn running(&self, uid: &str, name: &str) -> Result<RunningContainer, Status> {
         let FoundContainer { pod, name, .. } = self.find(uid, name).await?;
-        let run = pod.runs.get(&name).filter(|run| run.running);
+        let run_name = pod.run_name(&name, |run| run.running).to_owned();
+        let run = pod.runs.get(&run_name).filter(|run| run.running);
         let not_running = || Status::failed_precondition(format!("container {name:?} is not running"));
         let attempt = run.ok_or_else(not_running)?.attempt;
         let shim = pod.shim.clone().ok_or_else(not_running)?;
-        Ok(RunningContainer { shim, name, attempt })
+        Ok(RunningContainer { shim, name: run_name, attempt })
     }
 }

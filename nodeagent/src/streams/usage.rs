@@ -12,6 +12,7 @@ use tonic::Status;
 
 use super::tunnel::Tunnel;
 use crate::manifest::Uid;
+use crate::manifest::helpers::public_name;
 use crate::node::machine::{self, CpuTimes};
 use crate::pod::state::PodStates;
 use crate::report::chain;
@@ -34,12 +35,18 @@ pub(super) async fn send(
     for uid in request.pod_uids.iter().filter_map(|uid| Uid::parse(uid)) {
         let Some(state) = pods.get(&uid) else { continue };
         for (name, run) in state.runs.iter().filter(|(_, run)| run.running) {
+            let container = public_name(state.pod.spec(), name);
+            if state.run_name(container, |run| run.running) != name {
+                continue;
+            }
             let (namespace, pod) = (state.pod.namespace().to_owned(), state.pod.name().to_owned());
             let group = cgroups.pod(cgroup_root, &uid.0).child(&format!("{name}.{}", run.attempt));
-            let run = format!("{}.{}.{}", uid.0, run.attempt, std::process::id());
+            let run = format!("{}.{name}.{}.{}", uid.0, run.attempt, std::process::id());
             let cpu_counter = Some(CpuCounter { run, ..CpuCounter::default() });
-            containers
-                .push((ContainerUsage { namespace, pod, container: name.clone(), used: None, cpu_counter }, group));
+            containers.push((
+                ContainerUsage { namespace, pod, container: container.to_owned(), used: None, cpu_counter },
+                group,
+            ));
         }
     }
     let usage = tokio::task::spawn_blocking(move || measure(containers)).await;

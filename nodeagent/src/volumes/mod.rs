@@ -23,6 +23,7 @@ use minipod_podshim::protocol::IdRange;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{HostPathVolumeSource, Pod, Volume};
 
+use crate::manifest::helpers::volumes_of;
 use crate::manifest::resources::Resources;
 use crate::paths::PodPaths;
 use crate::pod_facts::PodFacts;
@@ -118,14 +119,27 @@ pub fn empty_dirs(pod: &Pod, paths: &PodPaths) -> BTreeMap<String, PathBuf> {
     volumes.map(|volume| (volume.name.clone(), paths.volume(&volume.name))).collect()
 }
 
-/// Creates all volumes of the pod. Existing volumes keep their contents, except that generated files are updated.
+/// Creates the pod's own volumes. Existing volumes keep their contents, except that generated files are updated.
 ///
 /// # Errors
 /// When a volume cannot be created. The remaining volumes are then not tried.
 pub fn prepare(pod: &Pod, paths: &PodPaths, inputs: &VolumeInputs<'_>) -> Result<(), VolumeError> {
+    account::prepare(pod, paths, (inputs.facts, inputs.writing, inputs.users))?;
+    prepare_each(pod, volumes_of(pod.spec(), None), paths, inputs)
+}
+
+/// As [`prepare`], for some volumes of the pod.
+///
+/// # Errors
+/// When a volume cannot be created.
+pub fn prepare_each<'a>(
+    pod: &Pod,
+    volumes: impl Iterator<Item = &'a Volume>,
+    paths: &PodPaths,
+    inputs: &VolumeInputs<'_>,
+) -> Result<(), VolumeError> {
     let VolumeInputs { facts, writing, claims: all_claims, images, users } = *inputs;
-    account::prepare(pod, paths, (facts, writing, users))?;
-    for volume in pod.spec.iter().flat_map(|spec| &spec.volumes) {
+    for volume in volumes {
         if let Some(source) = &volume.host_path {
             check_host_path(&volume.name, source)?;
             continue;

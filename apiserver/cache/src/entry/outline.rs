@@ -28,12 +28,33 @@ pub struct Outline {
     pub has_container_statuses: bool,
     /// The ConfigMaps, Secrets and volume claims that a bound pod refers to.
     pub references: Box<[Reference]>,
+    /// `None` unless the object is a pod with helpers.
+    pub helpers: Option<Box<HelperOutline>>,
     /// The pod's priority, if a resize of the pod waits for free resources.
     pub waiting_resize_priority: Option<i32>,
     /// Whether the object is a node that has a `NoExecute` taint or is marked as silent.
     pub is_troubled_node: bool,
     /// `None` if the object is no settled pod.
     pub standing: Option<Standing>,
+}
+
+/// The objects that the helpers of a pod refer to, which may be outside of its namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HelperOutline {
+    /// The Sidecars, such as `ClusterSidecar/logs`.
+    pub sources: Vec<String>,
+    /// The Secrets for their images, as `NAMESPACE/NAME`.
+    pub pull_secrets: Vec<String>,
+}
+
+impl HelperOutline {
+    fn of(pod: &Pod) -> Option<Box<HelperOutline>> {
+        let helpers = Some(&pod.spec().helpers).filter(|helpers| !helpers.is_empty())?;
+        Some(Box::new(HelperOutline {
+            sources: helpers.iter().map(|helper| helper.source.clone()).collect(),
+            pull_secrets: helpers.iter().flat_map(|helper| helper.image_pull_secrets.clone()).collect(),
+        }))
+    }
 }
 
 /// The part of a *settled* pod's status that schedulers read. Such a pod is bound, has not ended, and has no resize
@@ -65,6 +86,7 @@ impl Outline {
             node: bound.and_then(|pod| pod.node_name()).unwrap_or_default().into(),
             has_container_statuses: object.as_pod().is_some_and(|pod| !pod.status().container_statuses.is_empty()),
             references: bound.into_iter().flat_map(references).collect(),
+            helpers: object.as_pod().and_then(HelperOutline::of),
             waiting_resize_priority: resizing.map(|pod| pod.spec().priority.unwrap_or(0)),
             is_troubled_node: object.as_node().is_some_and(is_troubled),
             standing: bound.and_then(Standing::of),

@@ -160,7 +160,6 @@ fn wish(metric: &Metric, pods: &[&Pod], usage: &[Figure], present: i64) -> Resul
     if ![CPU, MEMORY].contains(&resource) {
         return Err("minipod measures only the resources cpu and memory".to_owned());
     }
-    let is_meant = |container: &str| source.container.as_ref().is_none_or(|name| name == container);
     let amount =
         |quantity: Quantity| if resource == CPU { quantity.milli_value_ceil() } else { quantity.value_ceil() } as f64;
     let (mut used, mut aim, mut requested, mut measured) = (0.0, 0.0, 0.0, 0);
@@ -168,6 +167,11 @@ fn wish(metric: &Metric, pods: &[&Pod], usage: &[Figure], present: i64) -> Resul
     // measurements.
     let (mut unready, mut missing) = (Vec::new(), Vec::new());
     for pod in pods {
+        // Helpers count only by name, so that another team's release does not scale the app.
+        let is_meant = |container: &str| match &source.container {
+            Some(name) => name == container,
+            None => pod.spec().helpers.iter().all(|helper| helper.name() != container),
+        };
         let running =
             pod.spec().containers.iter().chain(pod.spec().init_containers.iter().filter(|it| it.is_sidecar()));
         let requests = running

@@ -15,12 +15,17 @@ use crate::{
     owner::count,
 };
 
+/// The statuses of a pod's containers without its helpers. Another team's helper must not fail a Job.
+fn own_containers(pod: &Pod) -> impl Iterator<Item = &minipod_proto::v1::ContainerStatus> {
+    let all = pod.status().container_statuses.iter().chain(&pod.status().init_container_statuses);
+    all.filter(|container| pod.spec().helpers.iter().all(|helper| helper.name() != container.name))
+}
+
 /// The action of the first rule in a `podFailurePolicy` that matches the pod, with a message for the user. If no rule
 /// matches, the action is `Count`.
 pub(super) fn action(policy: &PodFailurePolicy, pod: &Pod) -> (Action, String) {
-    let status = pod.status();
     let has_code = |rule: &OnExitCodes| {
-        status.container_statuses.iter().chain(&status.init_container_statuses).any(|container| {
+        own_containers(pod).any(|container| {
             let ended = container.state.as_ref().and_then(|state| state.terminated.as_ref());
             let Some(code) = ended.map(|ended| ended.exit_code).filter(|code| *code != 0) else { return false };
             rule.container_name.as_ref().is_none_or(|name| *name == container.name)
@@ -87,10 +92,7 @@ pub(super) fn decide(
 
 /// The total number of restarts of the active pods' containers; `None` unless the `restartPolicy` is `OnFailure`.
 fn restarts(job: &Job, tally: &Tally, context: &Context) -> Option<i64> {
-    let of_pod = |pod: &Pod| {
-        let all = pod.status().container_statuses.iter().chain(&pod.status().init_container_statuses);
-        all.map(|container| i64::from(container.restart_count)).sum::<i64>()
-    };
+    let of_pod = |pod: &Pod| own_containers(pod).map(|container| i64::from(container.restart_count)).sum::<i64>();
     let complete = tally.active.iter().filter_map(|(pod, _)| context.view.get(Kind::Pod, &pod.key()));
     let restarts = Template::of(job.template()).spec.restart_policy == RestartPolicy::OnFailure;
     restarts.then(|| complete.filter_map(|pod| pod.as_pod().map(of_pod)).sum())

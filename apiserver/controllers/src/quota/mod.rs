@@ -29,6 +29,8 @@ use crate::{
     workload::parse,
 };
 
+/// The beginning of the message for an object that needs more than is left.
+pub const EXCEEDED: &str = "exceeded quota";
 /// Pause between two counts.
 const RECOUNT_S: i64 = 10;
 
@@ -180,8 +182,10 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
     let mut status = json["status"].take();
     let spec: &Spec = &parse(quota, "spec", &json).map_err(|why| format!("failed quota: {name}: {why}"))?;
     let stored_hard = &json["spec"]["hard"];
-    let enters_scope = is_in_scope(new, spec) && old.is_none_or(|old| !is_in_scope(old, spec));
-    if let Some(missing) = new.as_pod().filter(|_| enters_scope).and_then(|pod| unstated(pod, spec)) {
+    let counted_pod = old.filter(|old| is_in_scope(old, spec)).and_then(Object::as_pod);
+    if let Some(missing) =
+        new.as_pod().filter(|_| is_in_scope(new, spec)).and_then(|pod| unstated(pod, counted_pod, spec))
+    {
         return Err(format!("failed quota: {name}: {missing}"));
     }
     let (before, mut more) = (old.map(|old| usage(old, spec)).unwrap_or_default(), usage(new, spec));
@@ -199,7 +203,7 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
         let used = quantity(&status["used"][&resource]);
         let hard = quantity(&stored_hard[&resource]);
         let exceeded =
-            || format!("exceeded quota: {name}: {resource}: {used} of {hard} are used, and this needs {amount} more");
+            || format!("{EXCEEDED}: {name}: {resource}: {used} of {hard} are used, and this needs {amount} more");
         let sum = amount.checked_add(used).ok().filter(|sum| *sum <= hard).ok_or_else(exceeded)?;
         status["used"][&resource] = sum.to_string().into();
     }
@@ -207,8 +211,12 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
 }
 
 /// Returns a message if a container omits a CPU or memory amount that the quota limits. Such a container could use any
-/// amount.
-fn unstated(pod: &Pod, quota: &Spec) -> Option<String> {
+/// amount. If the quota counts an earlier state of the pod, only new versions of helpers are checked.
+fn unstated(pod: &Pod, counted: Option<&Pod>, quota: &Spec) -> Option<String> {
+    let is_new = |name: &str| {
+        let helper = pod.spec().helper(name);
+        counted.is_none_or(|old| helper.is_some_and(|helper| old.spec().helper_run_as(&helper.run_name).is_none()))
+    };
     let limited = |part: &str, resource: &str| {
         quota.hard.contains_key(&format!("{part}.{resource}"))
             || (part == "requests" && quota.hard.contains_key(resource))
@@ -221,6 +229,7 @@ fn unstated(pod: &Pod, quota: &Spec) -> Option<String> {
         let container = pod
             .spec()
             .all_containers()
+            .filter(|it| is_new(&it.name))
             .find(|it| !states(it.resources.as_ref()) && !states(pod.spec().resources.as_deref()))?;
         Some(format!("container {} must state resources.{part}.{resource}", container.name))
     })

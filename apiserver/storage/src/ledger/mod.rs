@@ -176,11 +176,7 @@ impl Ledger {
                 shortfalls.push(shortfall.to_string());
             }
         }
-        for port in &charge.ports {
-            if self.ports.iter().any(|taken| taken.pod_uid != charge.uid && taken.collides(port)) {
-                shortfalls.push(format!("host port {}/{} is taken", port.port, port.protocol));
-            }
-        }
+        shortfalls.extend(charge.ports.iter().filter_map(|port| self.collision(port)));
         if shortfalls.is_empty() { Ok(()) } else { Err(Refusal::NoFit(shortfalls.join(", "))) }
     }
 
@@ -201,7 +197,15 @@ impl Ledger {
                     .push(resources::Shortfall { resource: name.to_owned(), requested: amount, free }.to_string());
             }
         }
+        let new_ports = after.ports.iter().filter(|port| !before.ports.contains(port));
+        shortfalls.extend(new_ports.filter_map(|port| self.collision(port)));
         if shortfalls.is_empty() { Ok(()) } else { Err((Refusal::NoFit(shortfalls.join(", ")), never_fits)) }
+    }
+
+    /// The message for a port that another pod has.
+    fn collision(&self, port: &PortUse) -> Option<String> {
+        let is_taken = self.ports.iter().any(|taken| taken.pod_uid != port.pod_uid && taken.collides(port));
+        is_taken.then(|| format!("host port {}/{} is taken", port.port, port.protocol))
     }
 
     fn free(&self, name: &str) -> i64 {

@@ -3,6 +3,7 @@
 
 pub mod addresses;
 pub mod exposure;
+pub mod helpers;
 pub mod limit_range;
 pub mod pod_security;
 pub mod priority;

@@ -10,6 +10,7 @@ use minipod_proto::{
 
 use super::{WriteChain, run_steps::Admission};
 use crate::{
+    admission::helpers::name_sources,
     registry::{ATTEMPTS, Stored},
     request::{Operation, Origin, WriteRequest},
 };
@@ -77,7 +78,7 @@ impl WriteChain {
         for _ in 0..ATTEMPTS {
             let mut new = if may_retry { sent.clone() } else { std::mem::take(&mut sent) };
             let committed = async {
-                admission.run_steps(None, &mut new).await?;
+                admission.run_steps(None, &mut new).await.map_err(|error| name_sources(error, &new))?;
                 // The field is always overwritten, because a client may send a copy of another pod.
                 if let Some(meta) = new.meta_mut() {
                     traceparent.clone_into(&mut meta.traceparent);

@@ -6,10 +6,12 @@
 //! | `steps.rs` | the table of the steps: their order, and who skips which |
 //! | `run_steps.rs` | performs the steps |
 //! | `create.rs`, `update.rs`, `delete.rs` | run the steps, commit, and begin again after a conflict |
+//! | `helpers.rs` | changes the helpers of an existing pod |
 //! | `own_objects.rs` | writes the objects that the server itself provides |
 
 mod create;
 mod delete;
+mod helpers;
 mod own_objects;
 mod run_steps;
 mod steps;
@@ -23,6 +25,7 @@ use minipod_proto::Kind;
 
 use self::steps::Step;
 use crate::{
+    admission::helpers::Injectors,
     binding::Binder,
     events::Recorder,
     extensions::{self, Extensions},
@@ -42,6 +45,7 @@ pub struct WriteChain {
     pub recorder: Recorder,
     pub access: Arc<Access>,
     pub extensions: Arc<Extensions>,
+    pub injectors: Injectors,
 }
 
 impl WriteChain {
@@ -62,8 +66,8 @@ impl WriteChain {
     async fn until_in_effect(&self, request: &WriteRequest<'_>) {
         let kind = request.resource.kind();
         let is_role = roles::KINDS.contains(&kind);
-        let is_read_by_steps =
-            extensions::KINDS.contains(&kind) || matches!(kind, Kind::ResourceQuota | Kind::LimitRange);
+        let is_read_by_steps = extensions::KINDS.contains(&kind)
+            || matches!(kind, Kind::ResourceQuota | Kind::LimitRange | Kind::Sidecar | Kind::ClusterSidecar);
         if request.origin != Origin::Client || !(is_role || is_read_by_steps) {
             return;
         }

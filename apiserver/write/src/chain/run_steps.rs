@@ -5,7 +5,10 @@
 
 use minipod_apiserver_kinds::{self as kinds, WriteContext, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_proto::{Kind, v1::Object};
+use minipod_proto::{
+    Kind,
+    v1::{Object, Pod, PodHelper},
+};
 use prost::Message;
 
 use super::{
@@ -13,7 +16,7 @@ use super::{
     steps::{self, Step},
 };
 use crate::{
-    admission::{addresses, exposure, limit_range, pod_security, priority, quota, service_account},
+    admission::{addresses, exposure, helpers, limit_range, pod_security, priority, quota, service_account},
     extensions::{Payload, validate_custom},
     registry::OBJECT_LIMIT_BYTES,
     request::{Origin, WriteRequest},
@@ -25,13 +28,21 @@ pub(super) struct Admission<'a> {
     request: &'a WriteRequest<'a>,
     /// Whether a webhook or a policy has a rule for the request.
     pub has_admission_rules: bool,
+    /// For [`Origin::Trial`]: the pod before the steps, and the source of the only helper that they may change.
+    pub trial: Option<(&'a Pod, &'a str)>,
     /// The object for which the quotas were charged, so that the next attempt is not charged again.
     charged: Option<Box<Object>>,
 }
 
 impl<'a> Admission<'a> {
     pub async fn begin(chain: &'a WriteChain, request: &'a WriteRequest<'a>) -> Result<Admission<'a>, ApiError> {
-        Ok(Admission { chain, request, has_admission_rules: chain.has_admission_rules(request).await?, charged: None })
+        Ok(Admission {
+            chain,
+            request,
+            has_admission_rules: chain.has_admission_rules(request).await?,
+            trial: None,
+            charged: None,
+        })
     }
 
     /// Turns `new`, the object as it was sent, into the object to store. `old` is the stored object of an update. Both
@@ -44,6 +55,8 @@ impl<'a> Admission<'a> {
             client: (request.origin == Origin::Client).then_some(request.user),
             custom_version: request.resource.custom_schema(),
         };
+        // A webhook's patch goes through JSON, which lacks `spec.helpers`.
+        let mut injected = Vec::new();
         for step in steps::of(request) {
             match (step, old) {
                 (Step::StoreSpace, _) => registry.space.admit()?,
@@ -61,6 +74,13 @@ impl<'a> Admission<'a> {
                     if !self.has_admission_rules => {}
                 (Step::MutatingWebhooks, _) => Box::pin(chain.extensions.mutate(request, old, new)).await?,
                 (Step::LimitDefaults, _) => limit_range::apply_to_new(&registry.cache, new)?,
+                (Step::InjectHelpers, _) => {
+                    if let Some(pod) = new.as_pod_mut() {
+                        chain.injectors.inject(registry, pod, context.now).await?;
+                        injected.clone_from(&pod.spec().helpers);
+                    }
+                }
+                (Step::KeepHelpers, _) => self.keep_helpers(old, new, std::mem::take(&mut injected))?,
                 (Step::Priority, _) => {
                     if let Some(pod) = new.as_pod_mut() {
                         priority::resolve(registry, pod).await?;
@@ -111,6 +131,26 @@ impl<'a> Admission<'a> {
             drop_owners_if_too_large(new);
         }
         Ok(())
+    }
+
+    fn keep_helpers(
+        &self,
+        old: Option<&Object>,
+        new: &mut Object,
+        mut injected: Vec<PodHelper>,
+    ) -> Result<(), ApiError> {
+        let Some(pod) = new.as_pod_mut() else { return Ok(()) };
+        if let Some(old) = old.and_then(Object::as_pod) {
+            return helpers::keep(old, pod, self.request.subresource);
+        }
+        let Some((running, source)) = self.trial else {
+            injected.iter_mut().for_each(|version| helpers::take_changes(version, pod));
+            return helpers::set(pod, injected);
+        };
+        let mut versions = running.spec().helpers.clone();
+        versions.iter_mut().filter(|it| it.source == source).for_each(|version| helpers::take_changes(version, pod));
+        pod.clone_from(running);
+        helpers::set(pod, versions)
     }
 
     /// The commit checks the namespace again, within its transaction, and reports a missing one.

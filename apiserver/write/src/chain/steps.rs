@@ -2,7 +2,7 @@
 
 use crate::request::{
     Operation::{self, Connect, Create, Delete, Update},
-    Origin::{self, Bookkeeping, Controller, Node, Server},
+    Origin::{self, Bookkeeping, Controller, Node, Server, Trial},
     WriteRequest,
 };
 
@@ -17,10 +17,14 @@ pub enum Step {
     Lifecycle,
     /// Records the sender as the owner of the fields that it changes.
     FieldOwners,
+    /// Gives a new pod the helpers of the Sidecars that select it.
+    InjectHelpers,
     /// Lets the users' webhooks change the object.
     MutatingWebhooks,
     /// Gives a new pod or claim the defaults of the LimitRanges, and checks their bounds.
     LimitDefaults,
+    /// Records what the steps have made of new helpers, and undoes every change of stored ones.
+    KeepHelpers,
     /// Gives a new pod the priority of its class.
     Priority,
     /// Gives a new pod its service account.
@@ -59,6 +63,8 @@ const NOBODY: &[Origin] = &[];
 /// cluster from providing these.
 const BOOTSTRAP: &[Origin] = &[Node, Server];
 
+const ALL_BUT_CLIENTS: &[Origin] = &[Controller, Bookkeeping, Trial, Node, Server];
+
 const STEPS: &[Row] = &[
     // A node must be able to join a full cluster.
     Row { step: Step::StoreSpace, operations: &[Create], skipped_by: &[Node] },
@@ -66,16 +72,20 @@ const STEPS: &[Row] = &[
     Row { step: Step::Lifecycle, operations: &[Create], skipped_by: NOBODY },
     // Before the webhooks, as in Kubernetes: the sender does not own the fields that they add.
     Row { step: Step::FieldOwners, operations: &[Create, Update], skipped_by: NOBODY },
+    // Before the webhooks, so that a helper gets the same changes in a new pod as in a running one.
+    Row { step: Step::InjectHelpers, operations: &[Create], skipped_by: &[Trial] },
     // A webhook that puts an owner or a finalizer back would make its controller write without end.
     Row { step: Step::MutatingWebhooks, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
     // After the webhooks, which may add containers, or choose the class and the account.
     Row { step: Step::LimitDefaults, operations: &[Create], skipped_by: NOBODY },
-    Row { step: Step::Priority, operations: &[Create], skipped_by: NOBODY },
-    Row { step: Step::ServiceAccount, operations: &[Create], skipped_by: NOBODY },
+    Row { step: Step::KeepHelpers, operations: &[Create, Update], skipped_by: NOBODY },
+    // A running pod has its priority and its account, even if these objects have changed.
+    Row { step: Step::Priority, operations: &[Create], skipped_by: &[Trial] },
+    Row { step: Step::ServiceAccount, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::Prepare, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
     // Only clients have roles that they could exceed.
-    Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: &[Controller, Bookkeeping, Node, Server] },
+    Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
@@ -83,8 +93,8 @@ const STEPS: &[Row] = &[
     Row { step: Step::ValidatingWebhooks, operations: ALL, skipped_by: BOOTSTRAP },
     // The garbage collector must finish even if the conversion webhook is uninstalled.
     Row { step: Step::StorageVersion, operations: &[Create, Update], skipped_by: &[Bookkeeping] },
-    // Last, so that a refused write is not charged.
-    Row { step: Step::Quota, operations: &[Create, Update], skipped_by: BOOTSTRAP },
+    // Last, so that a refused write is not charged. After a trial only the pod's growth is charged.
+    Row { step: Step::Quota, operations: &[Create, Update], skipped_by: &[Trial, Node, Server] },
 ];
 
 /// The steps of a request, in their order.

@@ -29,7 +29,7 @@ enum LedgerChange {
     Release(Charge),
     /// A pod is created on the node.
     Take(Charge),
-    /// The requests of a pod on the node change. With `must_fit`, the resources that grow must fit.
+    /// The requests or host ports of a pod change. With `must_fit`, the resources that grow must fit.
     Resize { before: Charge, after: Charge, must_fit: bool },
     /// The node object changes.
     NodeChanged(Box<minipod_proto::v1::Node>),
@@ -323,6 +323,12 @@ impl Registry {
         Ok(Transaction { part: Part { guards, writes }, ledger_write })
     }
 
+    /// Checks whether a change of a pod would fit its node now, and writes nothing.
+    pub(crate) async fn check_room(&self, old: &Object, new: &Object) -> Result<(), ApiError> {
+        let Some((node, change)) = ledger_change(Some(old), Some(new))? else { return Ok(()) };
+        apply_ledger_change(&node, self.ledger(&node, None).await?.0.as_deref(), change).map(drop)
+    }
+
     /// A node's ledger and its revision (0: there is none), from the hint, the cache or the store. `hint` is the
     /// ledger's item that the last failed transaction has returned; `Some(None)`: the ledger does not exist.
     async fn ledger(&self, node: &str, hint: Option<Option<Item>>) -> Result<(Option<Arc<Ledger>>, i64), ApiError> {
@@ -393,7 +399,9 @@ fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(S
         return Ok(match (charge(old)?, charge(new)?) {
             (Some((node, charge)), None) => Some((node, LedgerChange::Release(charge))),
             (None, Some((node, charge))) => Some((node, LedgerChange::Take(charge))),
-            (Some((node, before)), Some((_, after))) if before.requests != after.requests => {
+            (Some((node, before)), Some((_, after)))
+                if before.requests != after.requests || before.ports != after.ports =>
+            {
                 Some((node, LedgerChange::Resize { before, after, must_fit: grants_resources(old, new) }))
             }
             _ => None,

@@ -9,6 +9,7 @@ use minipod_apiserver_storage::{Guard, Outcome, error::ApiError};
 use minipod_component_base::trace::{PodName, Span};
 use minipod_proto::{
     Kind, Resource,
+    helpers::Role,
     v1::{Object, Pod, Time},
 };
 
@@ -66,6 +67,12 @@ pub fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
     pod.meta_mut().resource_version.clear();
     pod.spec_mut().node_name.clear();
     pod.spec_mut().ephemeral_containers.clear();
+    // The pod keeps the helpers that admission has seen. Their controller brings them up to date.
+    pod.spec_mut().helpers.retain(|helper| helper.role() == Role::Current);
+    for helper in &mut pod.spec_mut().helpers {
+        helper.earlier_restarts = 0;
+        helper.previous_run_name.clear();
+    }
     let mut object = Object::from(pod);
     let context = WriteContext { now, ..WriteContext::default() };
     kinds::set_defaults(&mut object, &context);

@@ -93,6 +93,7 @@ const VIEW: &[Rule] = &[
     On(READ, NETWORKING, "ingresses ingresses/status networkpolicies"),
     On(READ, "policy", "poddisruptionbudgets poddisruptionbudgets/status"),
     On("get", MINIPOD, "schedulings"),
+    On(READ, MINIPOD, "sidecars sidecars/status"),
 ];
 
 /// Rules of `edit` in addition to `view`. Reading Secrets and entering containers are not part of `view`, because both
@@ -113,6 +114,7 @@ const EDIT: &[Rule] = &[
     On(WRITE, NETWORKING, "ingresses networkpolicies"),
     On(WRITE, "policy", "poddisruptionbudgets"),
     On("fit", MINIPOD, "schedulings"),
+    On(WRITE, MINIPOD, "sidecars"),
 ];
 
 /// Rules of `admin` in addition to `edit`.

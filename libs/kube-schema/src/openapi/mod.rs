@@ -98,7 +98,10 @@ struct Schemas {
 impl Schemas {
     /// Adds the schema of a message, and the schemas that it refers to. Returns the name of the message's schema.
     fn add(&mut self, message: &'static Message) -> String {
-        let name = format!("io.k8s.{}", message.name.replace('_', "-"));
+        let name = match message.name.strip_prefix("api.minipod.") {
+            Some(own) => format!("dev.minipod.{own}"),
+            None => format!("io.k8s.{}", message.name.replace('_', "-")),
+        };
         if !self.by_name.contains_key(&name) {
             let properties: Json = message.members.iter().map(|field| (field.name, self.of(field))).collect();
             let mut schema =

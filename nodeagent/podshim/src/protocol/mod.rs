@@ -34,7 +34,8 @@ pub const VERSION: u16 = 1;
 /// - 6: [`SandboxSpec::users`]
 /// - 7: [`ContainerSpec::apparmor_profile`], [`SandboxSpec::shared_memory`], [`MountKind::SharedMemory`]
 /// - 8: [`SandboxSpec::has_deadline`]
-pub const FEATURE_LEVEL: u32 = 8;
+/// - 9: [`RequestKind::Forget`]
+pub const FEATURE_LEVEL: u32 = 9;
 /// The largest message in bytes. It is several times as large as the spec of a container with the largest environment.
 pub const MAX_MESSAGE_BYTES: usize = 4 << 20;
 /// The largest piece of output or input in one message, in bytes.

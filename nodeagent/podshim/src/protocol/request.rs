@@ -14,7 +14,7 @@ pub struct Request {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The request itself.
-    #[prost(oneof = "RequestKind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "RequestKind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub kind: Option<RequestKind>,
 }
 
@@ -58,6 +58,9 @@ pub enum RequestKind {
     /// Change the limits of a running pod. If a new memory limit is below the memory in use, no limit changes.
     #[prost(message, tag = "12")]
     Resize(Resize),
+    /// Drop the container with this name from the state, because the pod no longer has it. It must have ended.
+    #[prost(string, tag = "13")]
+    Forget(String),
 }
 
 /// New limits for the pod and for runs of its containers.

@@ -99,6 +99,7 @@ impl Supervisor {
             RequestKind::ExecInput(input) => self.exec_input(request_id, input),
             RequestKind::Attach(attach) => self.attach(request_id, &attach),
             RequestKind::Resize(resize) => self.resize(request_id, &resize),
+            RequestKind::Forget(name) => self.forget(request_id, &name),
         }
     }
 

@@ -631,6 +631,14 @@ impl Supervisor {
         self.done(request_id);
     }
 
+    pub(super) fn forget(&mut self, request_id: RequestId, name: &str) {
+        if self.containers.get(name).is_some_and(Container::may_have_processes) {
+            return self.refuse(request_id, refused("forget container", name, Fault::Request).because("it still runs"));
+        }
+        self.state_changed |= self.containers.remove(name).is_some();
+        self.done(request_id);
+    }
+
     /// Kills containers whose grace period is over, and stops waiting for first clients that did not connect.
     pub(super) fn end_overdue_containers(&mut self, now_ms: u64) {
         for container in self.containers.values_mut() {

@@ -19,11 +19,14 @@ const MIN_MEMORY_BYTES: u64 = 6 << 20;
 /// of service. In a Burstable pod it also depends on the share of the node's memory that the container requests. A pod
 /// of the priority class `system-node-critical` has the value of a Guaranteed pod.
 #[must_use]
-pub fn oom_score_adj(spec: &PodSpec, container: &Container, node_memory_bytes: u64) -> i32 {
+pub fn oom_score_adj(spec: &PodSpec, stored_class: &str, container: &Container, node_memory_bytes: u64) -> i32 {
     if spec.priority_class_name == NODE_CRITICAL && spec.priority.unwrap_or(0) >= CRITICAL_PRIORITY {
         return GUARANTEED_OOM_SCORE_ADJ;
     }
-    match pod_resources::qos_class(spec).unwrap_or(QosClass::BestEffort) {
+    // A pod keeps the class in its status when its helpers change.
+    let classes = [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort];
+    let stored = classes.into_iter().find(|class| class.as_str() == stored_class);
+    match stored.or_else(|| pod_resources::qos_class(spec).ok()).unwrap_or(QosClass::BestEffort) {
         QosClass::Guaranteed => GUARANTEED_OOM_SCORE_ADJ,
         QosClass::BestEffort => 1000,
         QosClass::Burstable => {
@@ -166,7 +169,7 @@ mod tests {
                     if ["sidecar", "init"].contains(&kind) { &mut spec.init_containers } else { &mut spec.containers };
                 list.push(container);
             }
-            let score = |container| oom_score_adj(&spec, container, 8 << 30).to_string();
+            let score = |container| oom_score_adj(&spec, "", container, 8 << 30).to_string();
             assert_eq!(made.iter().map(score).collect::<Vec<_>>().join(" "), scores, "{containers} of {of_pod:?}");
         }
     }
@@ -182,7 +185,7 @@ mod tests {
             let priority_class_name = class.to_owned();
             let containers = vec![container.clone()];
             let spec = PodSpec { priority_class_name, priority, containers, ..PodSpec::default() };
-            assert_eq!(oom_score_adj(&spec, &container, 1), score, "{class}");
+            assert_eq!(oom_score_adj(&spec, "", &container, 1), score, "{class}");
         }
     }
 }

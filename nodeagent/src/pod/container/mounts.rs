@@ -106,6 +106,11 @@ pub(super) fn all(
         volumes.push(made);
     }
     others.extend(volumes);
+    let files = pod.spec().helper_run_as(&container.name).into_iter().flat_map(|helper| helper.files.keys());
+    for (index, target) in files.enumerate() {
+        others.retain(|other| other.target != *target);
+        others.push(bind(&paths.helper_files(&container.name).join(index.to_string()), target, true));
+    }
     if let Some(dir) = &input.facts.account_volume
         && !others.iter().any(is_in_way_of_token)
     {

@@ -210,7 +210,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
         // `no_new_privs`.
         no_new_privs: !context.and_then(|context| context.allow_privilege_escalation).unwrap_or(privileged),
         rlimits: input.open_files.map(open_files).into_iter().collect(),
-        oom_score_adj: oom_score_adj(spec, container, input.node_memory_bytes),
+        oom_score_adj: oom_score_adj(spec, &pod.status().qos_class, container, input.node_memory_bytes),
         root: Some(Rootfs { devices: privileged, ..root(input, readonly_root) }),
         volumes: super::mounts::image_volumes(input.image, &mounts),
         mounts,

@@ -67,13 +67,18 @@ pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
 }
 
 /// Creates the files of a run. Returns the run's spec, and the user and stop signal of its process. Blocks.
-fn prepare_run(job: &Job, name: &str, attempt: u32) -> Result<(ContainerSpec, Box<ProcessSettings>), StepError> {
+pub(super) fn prepare_run(
+    job: &Job,
+    name: &str,
+    attempt: u32,
+) -> Result<(ContainerSpec, Box<ProcessSettings>), StepError> {
     let container = container(job, name)?;
     let image = job.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
     // Debug containers get no token, as in Kubernetes.
     let is_debug = job.pod.spec().ephemeral_container(name).is_some();
+    let gets_token = !is_debug && job.pod.spec().helper_run_as(name).is_none_or(|helper| helper.service_account_token);
     let facts = PodFacts {
-        account_volume: volumes::account::find(&job.host.paths.pod(&job.uid)).filter(|_| !is_debug),
+        account_volume: volumes::account::find(&job.host.paths.pod(&job.uid)).filter(|_| gets_token),
         pod_ip: if job.pod_ip.is_empty() { job.host.node.ip().to_string() } else { job.pod_ip.clone() },
         hostname: hostnames(job)?.uts,
         volumes: volumes::empty_dirs(&job.pod, &job.host.paths.pod(&job.uid)),
@@ -139,6 +144,9 @@ fn prepare_run(job: &Job, name: &str, attempt: u32) -> Result<(ContainerSpec, Bo
 }
 
 pub(super) async fn start_container(job: Job, name: &str, attempt: u32) -> Result<StepOutput, StepError> {
+    if let Some(helper) = job.pod.spec().helper_run_as(name) {
+        Box::pin(super::helpers::prepare_network(&job, helper)).await?;
+    }
     let container_name = name.to_owned();
     let ready = tokio::task::spawn_blocking(move || {
         let (spec, process) = prepare_run(&job, &container_name, attempt)?;
@@ -199,7 +207,7 @@ pub(super) async fn kill_container(job: &Job, name: &str, grace_ms: u64) -> Resu
         // which can have another stop signal.
         Some(signal) => signal,
         None => {
-            let container = container(job, name)?;
+            let container = container(job, name).unwrap_or_default();
             let image = job.image.clone().or_else(|| job.host.images.store.get(&container.image));
             stop_signal(&container, image.as_ref())
         }

@@ -49,7 +49,7 @@ impl ImageOrigin {
 pub(super) async fn prepare_image(job: &Job, name: &str) -> Result<StepOutput, StepError> {
     let container = container(job, name)?;
     let (record, origin) = obtain_image(job, &container.image, &container.image_pull_policy, name).await?;
-    Ok(StepOutput::Image(Box::new(record), origin))
+    Ok(StepOutput::Image(Box::new(record), origin, None))
 }
 
 /// Provides an image according to `policy`, the imagePullPolicy. `Never` does not contact the registry, and
@@ -67,7 +67,15 @@ pub(super) async fn obtain_image(
     let pull_error = |source| StepError::Pull { image: image.to_owned(), source };
     let namespace_objects = job.host.sources.known(&key_of(&job.pod).0);
     let data_of = |name: &str| namespace_objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
-    let (keys, problems) = secrets::credentials(&job.pod, data_of);
+    let (mut keys, mut problems) = secrets::credentials(&job.pod, data_of);
+    for key in job.pod.spec().helper_run_as(name).iter().flat_map(|helper| &helper.image_pull_secrets) {
+        let (namespace, secret) = key.split_once('/').unwrap_or_default();
+        let content = job.host.sources.known(namespace).remove(&Source::Secret(secret.to_owned()));
+        match content.map_or(Err("not found".to_owned()), |content| secrets::read(&content.data)) {
+            Ok(credentials) => keys.append(credentials),
+            Err(why) => problems.push(format!("imagePullSecrets: secret {key:?}: {why}")),
+        }
+    }
     for problem in problems {
         let reason = "FailedToRetrieveImagePullSecret";
         job.host.outbox.event(pod_event(&job.pod, &job.uid, Severity::Warning, reason, problem));

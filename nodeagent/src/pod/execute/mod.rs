@@ -6,8 +6,10 @@ mod containers;
 mod directories;
 mod error;
 mod etc_files;
+mod helpers;
 mod hooks;
 mod image;
+mod listener;
 mod sandbox;
 
 use std::borrow::Cow;
@@ -21,6 +23,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::api::events::{Severity, container_event};
 use crate::image::ImageRecord;
+use crate::manifest::helpers::volumes_of;
 use crate::manifest::resources::Resources;
 use crate::manifest::{Uid, any_container};
 use crate::net::PodNetwork;
@@ -40,6 +43,7 @@ use sandbox::{attach_network, create_sandbox, detach_network, stop_sandbox};
 
 pub use containers::make_mount_points;
 pub use error::StepError;
+pub use helpers::PreparedHelper;
 pub use image::ImageOrigin;
 
 /// The data that a step needs, as it was when the step began.
@@ -87,8 +91,10 @@ pub enum StepOutput {
     Network(PodNetwork),
     /// The volumes exist. The map has the image id of each image volume, by volume name.
     Volumes(BTreeMap<String, String>),
-    /// A container's image, and how the node got it.
-    Image(Box<ImageRecord>, ImageOrigin),
+    /// A container's image, and how the node got it. A helper has got its volumes and files too.
+    Image(Box<ImageRecord>, ImageOrigin, Option<Box<PreparedHelper>>),
+    /// A process of the container listens on its port.
+    Listens,
     /// The limits were changed.
     Resized {
         /// The pod's new resources.
@@ -131,6 +137,7 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     // done when they are interrupted. `PrepareVolumes` takes its permit after it has fetched all images.
     let _permit = match step {
         Step::PostStart { .. } | Step::PreStop { .. } | Step::PrepareImage { .. } | Step::PrepareVolumes => None,
+        Step::AwaitListener { .. } => None,
         _ => Some(host.steps.acquire(step).await.ok_or(StepError::Interrupted)?),
     };
     failpoint(before(step));
@@ -147,12 +154,15 @@ async fn perform_now(job: Job, step: &Step) -> Result<StepOutput, StepError> {
         Step::EnsurePodDir => blocking(move || create_pod_dirs(&job)).await,
         Step::SpawnShim => spawn_shim(&job).await,
         Step::CleanUpShim => clean_up_shim(job).await,
-        Step::PrepareVolumes => prepare_volumes(job).await,
+        Step::PrepareVolumes => prepare_volumes(job, "").await.map(StepOutput::Volumes),
         Step::CreateSandbox { attempt } => create_sandbox(&job, *attempt).await,
         Step::AttachNetwork { .. } => attach_network(&job).await,
         Step::WriteEtcFiles { .. } => blocking(move || etc_files::write(&job)).await,
         Step::PrepareImage { name, .. } => {
-            let prepared = unless_given_up(&job, prepare_image(&job, name)).await?;
+            let prepared = match job.pod.spec().helper_run_as(name) {
+                Some(helper) => Box::pin(helpers::prepare(&job, helper)).await?,
+                None => unless_given_up(&job, prepare_image(&job, name)).await?,
+            };
             let name = name.clone();
             // Creates the directories of the container's first run now, because this step usually runs while the
             // sandbox is being created. That makes the start faster. For later runs, `StartContainer` creates them.
@@ -165,6 +175,8 @@ async fn perform_now(job: Job, step: &Step) -> Result<StepOutput, StepError> {
             run_hook(job, name, *attempt, matches!(step, Step::PreStop { .. })).await
         }
         Step::Resize { runs } => resize(&job, runs).await,
+        Step::AwaitListener { name, attempt } => Box::pin(listener::wait(&job, name, *attempt)).await,
+        Step::RemoveHelper { name } => Box::pin(helpers::remove(job, name.clone())).await,
         Step::StopSandbox => stop_sandbox(&job).await,
         Step::DetachNetwork => detach_network(job).await,
         Step::RemovePodData => blocking(move || remove_data(&job)).await,
@@ -197,12 +209,15 @@ fn container<'a>(job: &'a Job, name: &str) -> Result<Cow<'a, Container>, StepErr
     any_container(&job.pod, name).ok_or_else(|| StepError::Config(format!("container {name} is not in the pod's spec")))
 }
 
-/// Fetches the images and tokens that the pod's volumes contain, and then creates all volumes.
-async fn prepare_volumes(job: Job) -> Result<StepOutput, StepError> {
+/// Fetches the images and tokens that volumes contain, and then creates the volumes. `owner` is the run name of a
+/// helper, or empty for the pod's own volumes. Returns the ids of the images, by volume.
+async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, String>, StepError> {
     let (mut images, mut lowers) = (BTreeMap::new(), BTreeMap::new());
-    for volume in &job.pod.spec().volumes {
+    let volumes: Vec<_> = volumes_of(job.pod.spec(), job.pod.spec().helper_run_as(owner)).collect();
+    let needs_tokens = owner.is_empty() || volumes.iter().any(|volume| volume.projected.is_some());
+    for volume in volumes {
         let Some(source) = &volume.image else { continue };
-        let obtained = obtain_image(&job, &source.reference, &source.pull_policy, "");
+        let obtained = obtain_image(&job, &source.reference, &source.pull_policy, owner);
         let (image, origin) = unless_given_up(&job, obtained).await?;
         if let ImageOrigin::Pulled { .. } = origin {
             job.add_event("", "Pulled", origin.message(&source.reference, &image));
@@ -210,7 +225,10 @@ async fn prepare_volumes(job: Job) -> Result<StepOutput, StepError> {
         lowers.insert(volume.name.clone(), job.host.images.store.lower_dirs(&image));
         images.insert(volume.name.clone(), image.id.as_str().to_owned());
     }
-    unless_given_up(&job, fetch_tokens(&job)).await?;
+    if needs_tokens {
+        unless_given_up(&job, fetch_tokens(&job)).await?;
+    }
+    let owner = owner.to_owned();
     let host = job.host.clone();
     let _permit = host.steps.acquire(&Step::PrepareVolumes).await.ok_or(StepError::Interrupted)?;
     blocking(move || {
@@ -222,10 +240,14 @@ async fn prepare_volumes(job: Job) -> Result<StepOutput, StepError> {
             images: &lowers,
             users: host.security.hold_users(&job.pod, &job.uid)?,
         };
-        Ok(volumes::prepare(&job.pod, &host.paths.pod(&job.uid), &inputs)?)
+        let paths = host.paths.pod(&job.uid);
+        Ok(match job.pod.spec().helper_run_as(&owner) {
+            None => volumes::prepare(&job.pod, &paths, &inputs),
+            helper => volumes::prepare_each(&job.pod, volumes_of(job.pod.spec(), helper), &paths, &inputs),
+        }?)
     })
     .await?;
-    Ok(StepOutput::Volumes(images))
+    Ok(images)
 }
 
 async fn fetch_tokens(job: &Job) -> Result<(), StepError> {

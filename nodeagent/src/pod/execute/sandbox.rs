@@ -73,7 +73,7 @@ pub(super) async fn attach_network(job: &Job) -> Result<StepOutput, StepError> {
     attach_network_to(job, Arc::new(netns_of(pause)?)).await.map(StepOutput::Network)
 }
 
-fn netns_of(pause: u32) -> Result<Netns, StepError> {
+pub(super) fn netns_of(pause: u32) -> Result<Netns, StepError> {
     let path = format!("/proc/{pause}/ns/net");
     Ok(Netns::of_pid(pause).map_err(file_error("open network namespace", Path::new(&path)))?)
 }
@@ -93,7 +93,7 @@ async fn attach_network_to(job: &Job, netns: Arc<Netns>) -> Result<PodNetwork, S
 }
 
 /// The ports of the node that the pod requests (`hostPort`).
-fn port_mappings(pod: &Pod) -> Result<Vec<PortMapping>, String> {
+pub(super) fn port_mappings(pod: &Pod) -> Result<Vec<PortMapping>, String> {
     let mapping = |port: &ContainerPort| {
         let number = |number: i32| u16::try_from(number).map_err(|_| format!("port {number}: want 1 to 65535"));
         let host_ip = match port.host_ip.as_str() {

@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::model::{Ended, Image, ObservedContainer, Run, RunState};
+use super::model::{Ended, Image, ObservedContainer, REPLACED, Run, RunState};
 
 /// Delay before the second restart.
 pub const BASE_MS: u64 = 10_000;
@@ -55,6 +55,9 @@ pub fn note_started(observed: &mut ObservedContainer, attempt: u32, sandbox: u32
         return false;
     }
     if let Some(Run { state: RunState::Ended(ended), .. }) = observed.run.take() {
+        if let Some(helper) = observed.helper.as_mut().filter(|_| ended.reason == REPLACED) {
+            helper.returns += 1;
+        }
         observed.previous = Some(ended);
     }
     observed.run = Some(Run { attempt, sandbox, started_wall_ms, state: RunState::Running });

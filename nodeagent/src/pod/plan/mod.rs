@@ -13,6 +13,9 @@
 //! pod's own process that starts and watches them.
 
 pub mod backoff;
+pub mod handover;
+#[cfg(test)]
+mod handover_tests;
 pub mod model;
 #[cfg(test)]
 mod random_tests;
@@ -25,6 +28,7 @@ mod table_tests;
 mod teardown;
 pub mod view;
 
+use handover::Version;
 use model::{
     ContainerSpecView, Image, Kind, ObservedContainer, ObservedPod, Planned, PodSpecView, RestartPolicy, SandboxState,
     Shim, Step, Terminal,
@@ -111,11 +115,12 @@ static UNKNOWN_CONTAINER: ObservedContainer = ObservedContainer {
     backoff_ms: 0,
     backoff: backoff::Backoff::NONE,
     kill_at_ms: None,
-    health: model::Health { post_started: false, startup_passed: false, ready: false },
+    health: model::Health { post_started: false, startup_passed: false, ready: false, listens: false },
     pre_stopped: false,
     pending_kill: None,
     applied: None,
     started_from: String::new(),
+    helper: None,
 };
 
 impl ObservedPod {
@@ -242,10 +247,12 @@ impl Planner<'_> {
     }
 
     fn keep_running(&mut self) {
-        let spec = self.spec;
+        let Planner { spec, observed, .. } = *self;
         self.cancel_fetches(|step| {
             let Step::PrepareImage { name, image } = step else { return false };
-            spec.container(name).is_none_or(|container| container.image != *image)
+            spec.container(name).is_none_or(|container| {
+                container.image != *image || Version::of(container, spec, observed).is_some_and(Version::is_gone)
+            })
         });
         if !self.observed.dir {
             self.emit(Step::EnsurePodDir, "the pod is new here");
@@ -264,6 +271,7 @@ impl Planner<'_> {
                     self.run_hooks_and_kills();
                     self.resize();
                     self.run_containers();
+                    self.tend_helpers();
                 }
             }
         }
@@ -277,7 +285,10 @@ impl Planner<'_> {
         for container in &self.spec.containers {
             let observed = self.observed.container(&container.name);
             let is_over = |run: &model::Run| !self.observed.runs_again(container, run);
-            if self.observed.is_live(&container.name) || observed.run.as_ref().is_some_and(is_over) {
+            if self.observed.is_live(&container.name)
+                || observed.run.as_ref().is_some_and(is_over)
+                || !self.is_wanted(container)
+            {
                 continue;
             }
             let step = Step::PrepareImage { name: container.name.clone(), image: container.image.clone() };
@@ -379,7 +390,7 @@ impl Planner<'_> {
         for (index, container) in init_list.iter().enumerate() {
             let later_ran = self.has_later_container_run(&init_list[index + 1..]);
             let next_may_start = match container.kind {
-                Kind::Sidecar => self.drive_sidecar(container) || later_ran,
+                Kind::Sidecar => self.drive_sidecar(container) || later_ran || !container.is_awaited(),
                 // If a later container has run, this init container must have succeeded, even if its record is lost.
                 _ => later_ran || self.drive_init(container),
             };
@@ -402,7 +413,8 @@ impl Planner<'_> {
             self.observed.is_starting(&container.name)
                 || observed.run.as_ref().is_some_and(|run| self.is_in_current_sandbox(run))
         };
-        later.iter().any(|container| ran(container))
+        // A helper may have had another place in the list when it ran.
+        later.iter().any(|container| container.helper.is_none() && ran(container))
             || self.spec.containers.iter().any(|container| container.kind == Kind::App && ran(container))
     }
 
@@ -456,6 +468,9 @@ impl Planner<'_> {
     fn start(&mut self, container: &ContainerSpecView, why: &'static str) {
         let observed = self.observed.container(&container.name);
         if self.observed.is_live(&container.name) || resize::waits_for_room(container, self.spec, self.observed) {
+            return;
+        }
+        if Version::of(container, self.spec, self.observed).is_some_and(|version| !version.may_start()) {
             return;
         }
         if observed.run.is_some() && observed.retry_ms > self.now_ms {

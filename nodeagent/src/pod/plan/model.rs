@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minipod_proto::helpers::Role;
 use serde::{Deserialize, Serialize};
 
 use super::backoff::Backoff;
@@ -81,9 +82,66 @@ pub struct ContainerSpecView {
     pub resources: Resources,
     /// Which changes of its resources need a restart.
     pub resize: ResizePolicy,
+    /// Set if the container is a version of a helper, which comes from a Sidecar object.
+    pub helper: Option<HelperView>,
+}
+
+/// The part that a version of a helper has in its pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HelperView {
+    /// The name of the container for users.
+    pub public_name: String,
+    /// The Sidecar. All versions of a helper have the same one.
+    pub source: String,
+    /// The number of the Sidecar's revision.
+    pub revision: i64,
+    /// Whether the version comes or goes.
+    pub role: Role,
+    /// Whether the pod is ready only with the helper.
+    pub is_required: bool,
+    /// Whether the app starts without waiting for the helper.
+    pub starts_with_app: bool,
+    /// Whether the helper was added to a pod that had started already.
+    pub has_joined: bool,
+    /// Whether the version is to start before its predecessor ends.
+    pub overlaps: bool,
+}
+
+/// The reason in the end of a run that has made way for another version of its helper.
+pub const REPLACED: &str = "Replaced";
+
+/// The facts that only a version of a helper has. Saved across restarts of the agent.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ObservedHelper {
+    /// The runs that began because the pod returned to this version. They are no restarts.
+    pub returns: u32,
+    /// How a run last ended by its own fault.
+    pub crash: String,
+    /// Why a probe has last failed.
+    pub probe_failure: String,
+    /// Whether the version has another user than its predecessor. Then the kernel lets them share no port.
+    pub changes_user: bool,
+    /// The version's volumes. They are needed when the spec no longer has the version.
+    pub volumes: BTreeSet<String>,
+    /// The earlier versions whose logs stay as long as this one.
+    pub earlier_logs: BTreeSet<String>,
 }
 
 impl ContainerSpecView {
+    /// The name for messages.
+    #[must_use]
+    pub fn public_name(&self) -> &str {
+        self.helper.as_ref().map_or(&self.name, |helper| &helper.public_name)
+    }
+
+    /// Whether later containers wait until this one has succeeded or started.
+    #[must_use]
+    pub fn is_awaited(&self) -> bool {
+        let is_awaited = |it: &HelperView| it.role == Role::Current && it.is_required && !it.starts_with_app;
+        self.kind.is_of_init_list() && self.helper.as_ref().is_none_or(is_awaited)
+    }
+
     /// Whether the container starts again after a run that ended with `ended`, in the same sandbox.
     #[must_use]
     pub fn restarts(&self, ended: &Ended) -> bool {
@@ -160,6 +218,8 @@ pub struct Health {
     pub startup_passed: bool,
     /// Whether the container is ready according to its readiness probe.
     pub ready: bool,
+    /// Whether [`Step::AwaitListener`] has succeeded.
+    pub listens: bool,
 }
 
 /// A run that has to end because of a probe, its postStart hook, or a change that needs a restart.
@@ -337,6 +397,8 @@ pub struct ObservedContainer {
     /// The reference of the image from which the newest run was started. Empty before the first start, or if an older
     /// version of the agent started the run.
     pub started_from: String,
+    /// Set if the container is, or was, a version of a helper.
+    pub helper: Option<Box<ObservedHelper>>,
 }
 
 impl ObservedContainer {
@@ -505,6 +567,18 @@ pub enum Step {
         /// Containers, each with the number of its run.
         runs: Vec<(String, u32)>,
     },
+    /// Wait for a while until a process of a helper's new version listens on its port.
+    AwaitListener {
+        /// The container.
+        name: String,
+        /// The number of the run.
+        attempt: u32,
+    },
+    /// Remove the files of a helper's version that the pod no longer has.
+    RemoveHelper {
+        /// The container.
+        name: String,
+    },
     /// End `pause` and the supervisor.
     StopSandbox,
     /// Remove the pod's network and free its address.
@@ -516,6 +590,21 @@ pub enum Step {
 }
 
 impl Step {
+    /// The container that the step is for.
+    #[must_use]
+    pub fn container(&self) -> Option<&str> {
+        match self {
+            Self::PrepareImage { name, .. }
+            | Self::StartContainer { name, .. }
+            | Self::PostStart { name, .. }
+            | Self::PreStop { name, .. }
+            | Self::KillContainer { name, .. }
+            | Self::AwaitListener { name, .. }
+            | Self::RemoveHelper { name } => Some(name),
+            _ => None,
+        }
+    }
+
     /// The step as a key for its failures. Each attempt to end a container has a different grace period, so the key
     /// does not contain the grace period.
     #[must_use]
@@ -533,7 +622,7 @@ impl Step {
         matches!(self, Self::PrepareImage { .. } | Self::PrepareVolumes)
     }
 
-    /// Whether the step may create something, such as a process or a file.
+    /// Whether the step may create something, such as a process, a file or the rule for a host port.
     #[must_use]
     pub fn makes_something(&self) -> bool {
         match self {
@@ -544,12 +633,14 @@ impl Step {
             | Self::AttachNetwork { .. }
             | Self::WriteEtcFiles { .. }
             | Self::PrepareImage { .. }
+            | Self::RemoveHelper { .. }
             | Self::StartContainer { .. } => true,
             Self::CleanUpShim
             | Self::PostStart { .. }
             | Self::PreStop { .. }
             | Self::KillContainer { .. }
             | Self::Resize { .. }
+            | Self::AwaitListener { .. }
             | Self::StopSandbox
             | Self::DetachNetwork
             | Self::RemovePodData

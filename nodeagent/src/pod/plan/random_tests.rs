@@ -80,6 +80,7 @@ fn random_pod(random: &mut Random) -> PodSpecView {
             gates: if sidecar { random_gates(random) } else { Gates::default() },
             resources: Resources::default(),
             resize: ResizePolicy::default(),
+            helper: None,
         });
     }
     for index in 0..=random.below(3) {
@@ -92,6 +93,7 @@ fn random_pod(random: &mut Random) -> PodSpecView {
             gates: random_gates(random),
             resources: Resources::default(),
             resize: ResizePolicy::default(),
+            helper: None,
         });
     }
     PodSpecView {
@@ -275,6 +277,7 @@ impl World {
                     self.observed.containers.entry(name.clone()).or_default().applied = wanted;
                 }
             }
+            Step::AwaitListener { .. } | Step::RemoveHelper { .. } => panic!("these pods have no helpers"),
             Step::StopSandbox => {
                 assert!(self.processes.is_empty());
                 (self.pause, self.shim) = (false, false);

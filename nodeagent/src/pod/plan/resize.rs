@@ -54,13 +54,19 @@ pub fn waits_for_room(container: &ContainerSpecView, spec: &PodSpecView, observe
     is_changed && grows && limit(container.resources).is_some_and(|container_limit| container_limit > current)
 }
 
+/// Whether a change of the pod's cgroup alone comes from its helpers. For users that is no resize, unless it fails.
+#[must_use]
+pub fn follows_helpers(observed: &ObservedPod) -> bool {
+    observed.resize_error.is_empty() && observed.containers.values().any(|container| container.helper.is_some())
+}
+
 /// Whether a change of the pod's resources is not complete yet.
 #[must_use]
 pub fn is_in_progress(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     let running =
         |container: &&ContainerSpecView| observed.container(&container.name).run.as_ref().is_some_and(Run::is_running);
     let mut running = spec.containers.iter().filter(running);
-    pod_differs(spec, observed)
+    (pod_differs(spec, observed) && !follows_helpers(observed))
         || running.any(|container| change(container, observed.container(&container.name)) != Change::None)
 }
 

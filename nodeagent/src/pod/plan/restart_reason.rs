@@ -55,6 +55,7 @@ mod tests {
             gates: Gates::default(),
             resources: Resources::default(),
             resize: ResizePolicy { cpu_restarts: true, memory_restarts: false },
+            helper: None,
         };
         let run = |state| Some(Run { attempt: 0, sandbox: 1, started_wall_ms: 1, state });
         let observed = |from: &str| ObservedContainer {

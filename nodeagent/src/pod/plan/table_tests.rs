@@ -46,6 +46,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
                 other => panic!("unknown kind {other:?}"),
             };
             spec.containers.push(ContainerSpecView {
+                helper: None,
                 name: name.into(),
                 kind,
                 image: String::new(),

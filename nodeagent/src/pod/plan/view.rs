@@ -3,11 +3,14 @@
 //! The "init list" is `initContainers`, with init containers and sidecars, and the "apps" are `containers`. A "run" is
 //! one start of a container. The "sandbox" is the set of namespaces that the containers share.
 
+use minipod_proto::helpers::POD_INITIALIZING;
 use minipod_proto::node_loss::SHUTDOWN;
+use minipod_proto::v1::PodHelperStatus;
 
+use super::handover::Version;
 use super::model::{
-    ContainerSpecView, Ended, Image, Kind, ObservedContainer, ObservedPod, PodSpecView, Resources, Run, RunState,
-    SandboxState, Shim, Step, Terminal,
+    ContainerSpecView, Ended, Image, Kind, ObservedContainer, ObservedPod, PodSpecView, REPLACED, Resources, Run,
+    RunState, SandboxState, Shim, Step, Terminal,
 };
 
 /// The phase of a pod.
@@ -106,8 +109,11 @@ pub struct PodView {
     pub message: String,
     /// The pod's conditions, in the same order as in Kubernetes.
     pub conditions: Vec<ConditionView>,
-    /// The containers, in the same order as in [`PodSpecView`]: init list, apps, debug containers.
+    /// The containers, in the same order as in [`PodSpecView`]: init list, apps, debug containers. Each helper is
+    /// there with one version.
     pub containers: Vec<ContainerView>,
+    /// The status of each version of a helper, without its image.
+    pub helpers: Vec<PodHelperStatus>,
 }
 
 /// Computes the status to report.
@@ -139,6 +145,12 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
         Some(terminal) if !live => (terminal.reason.clone(), terminal.message.clone()),
         _ => Default::default(),
     };
+    let version_of = |view: &ContainerView| Version::of(spec.container(&view.name)?, spec, observed);
+    let mut helpers = Vec::new();
+    if Version::all(spec, observed).next().is_some() {
+        helpers.extend(containers.iter().filter_map(|view| Some(helper_status(version_of(view)?, view, observed))));
+        containers.retain(|view| version_of(view).is_none_or(Version::is_shown));
+    }
     let mut conditions = conditions(spec, observed, phase, &containers);
     if terminal.is_some_and(|terminal| terminal.message.starts_with(super::REJECTED)) {
         // The node has refused this pod. So the pod gets no condition DisruptionTarget, and no container state which
@@ -151,7 +163,43 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     if spec.shutdown_ms.is_some() && !ending {
         note_shutdown(&mut conditions, spec, observed);
     }
-    PodView { phase, reason, message, conditions, containers }
+    PodView { phase, reason, message, conditions, containers, helpers }
+}
+
+fn helper_status(version: Version<'_>, view: &ContainerView, observed: &ObservedPod) -> PodHelperStatus {
+    let state = observed.container(&view.name);
+    let facts = state.helper.clone().unwrap_or_default();
+    let creating = |message| ("ContainerCreating", message);
+    let (reason, message) = match &view.state {
+        _ if version.is_ready() || version.is_gone() => ("", ""),
+        StateView::Running { .. } if state.pending_kill.is_some() => ("Terminating", "it is being ended"),
+        StateView::Running { .. } if version.awaits_listener() => {
+            ("NotReady", "none of its processes listens on its port")
+        }
+        StateView::Running { .. } if facts.probe_failure.is_empty() => {
+            ("NotReady", "its probes have not succeeded yet")
+        }
+        StateView::Running { .. } => ("NotReady", facts.probe_failure.as_str()),
+        StateView::Terminated(ended) if ended.reason != REPLACED => (ended.reason.as_str(), facts.crash.as_str()),
+        StateView::Waiting { reason, message } if !message.is_empty() => (reason.as_str(), message.as_str()),
+        _ if state.image == Image::Ready && version.awaits_an_end() => creating("the old version has not ended yet"),
+        StateView::Waiting { reason, .. } if reason == POD_INITIALIZING && !version.awaits_an_end() => {
+            (POD_INITIALIZING, "")
+        }
+        _ => creating("the node prepares its image and its volumes"),
+    };
+    let number = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
+    PodHelperStatus {
+        run_name: view.name.clone(),
+        ready: version.is_ready(),
+        gone: version.is_gone(),
+        attempt: state.run.as_ref().map(|run| number(run.attempt)),
+        restarts: number(view.restarts.saturating_sub(facts.returns)),
+        reason: reason.to_owned(),
+        message: message.to_owned(),
+        crash: facts.crash.clone(),
+        image: None,
+    }
 }
 
 /// Adjusts the conditions while the machine shuts down. `Ready` becomes False. Once the pod is stopped,
@@ -237,13 +285,17 @@ fn state_before_first_run(
     state: &ObservedContainer,
     observed: &ObservedPod,
 ) -> StateView {
-    if waits_for_init_list(spec, container, observed) {
+    let joins = container.helper.is_some() && apps_ran(spec, observed);
+    if !joins && waits_for_init_list(spec, container, observed) {
         return waiting("PodInitializing", "");
     }
     match (&state.image, &observed.volume_image) {
         (Image::Failed { reason, message, .. }, _) => waiting(reason, message),
         (_, (reason, message)) if !reason.is_empty() => waiting(reason, message),
-        _ if container.kind != Kind::Debug && spec.containers.iter().any(|other| other.kind.is_of_init_list()) => {
+        _ if !joins
+            && container.kind != Kind::Debug
+            && spec.containers.iter().any(|other| other.kind.is_of_init_list()) =>
+        {
             waiting("PodInitializing", "")
         }
         _ => waiting("ContainerCreating", ""),
@@ -270,7 +322,7 @@ fn state_between_runs(
         if ended.reason == "StartError" {
             return Some(waiting("RunContainerError", &ended.message));
         }
-        let (delay_s, name, pod) = (state.backoff_ms.div_ceil(1000), &container.name, &spec.display_name);
+        let (delay_s, name, pod) = (state.backoff_ms.div_ceil(1000), container.public_name(), &spec.display_name);
         let message = format!("back-off {delay_s}s restarting failed container={name} pod={pod}");
         return Some(waiting("CrashLoopBackOff", &message));
     }
@@ -280,7 +332,7 @@ fn state_between_runs(
 /// Whether an earlier container of the init list still has to succeed or start up in this sandbox.
 fn waits_for_init_list(spec: &PodSpecView, container: &ContainerSpecView, observed: &ObservedPod) -> bool {
     let mut before = spec.containers.iter().take_while(|other| other.name != container.name);
-    container.kind != Kind::Debug && before.any(|other| other.kind.is_of_init_list() && !init_done(other, observed))
+    container.kind != Kind::Debug && before.any(|other| other.is_awaited() && !init_done(other, observed))
 }
 
 fn init_done(container: &ContainerSpecView, observed: &ObservedPod) -> bool {
@@ -391,6 +443,13 @@ fn phase_from_counts(counts: &StateCounts, apps_have_started: bool, is_terminal:
     }
 }
 
+/// Whether an app has run in the present sandbox. In a new sandbox the whole init list runs again before any app.
+fn apps_ran(spec: &PodSpecView, observed: &ObservedPod) -> bool {
+    spec.containers.iter().filter(|container| container.kind == Kind::App).any(|container| {
+        observed.container(&container.name).run.as_ref().is_some_and(|run| !is_of_earlier_sandbox(run, observed))
+    })
+}
+
 fn conditions(
     spec: &PodSpecView,
     observed: &ObservedPod,
@@ -406,21 +465,20 @@ fn conditions(
         && observed.sandbox == SandboxState::Up
         && (spec.host_network || observed.network_attempt == observed.sandbox_attempt)
         && !observed.in_flight.contains(&Step::StopSandbox);
-    let apps_ran = spec.containers.iter().filter(|container| container.kind == Kind::App).any(|container| {
-        // Only runs in the present sandbox count. In a new sandbox the whole init list runs again before any app.
-        observed.container(&container.name).run.as_ref().is_some_and(|run| !is_of_earlier_sandbox(run, observed))
-    });
+    let apps_ran = apps_ran(spec, observed);
     let incomplete: Vec<&str> = spec
         .containers
         .iter()
-        .filter(|container| container.kind.is_of_init_list() && !init_done(container, observed))
+        .filter(|container| container.is_awaited() && !init_done(container, observed))
         .filter(|container| !(container.kind == Kind::Sidecar && apps_ran))
-        .map(|container| container.name.as_str())
+        .map(ContainerSpecView::public_name)
         .collect();
     let unready: Vec<&str> = containers
         .iter()
         .filter(|view| !matches!(view.kind, Kind::Init | Kind::Debug) && !view.ready)
-        .map(|view| view.name.as_str())
+        .filter_map(|view| spec.container(&view.name))
+        .filter(|container| Version::of(container, spec, observed).is_none_or(Version::holds_back_readiness))
+        .map(ContainerSpecView::public_name)
         .collect();
     let initialized = if phase == Phase::Succeeded || incomplete.is_empty() {
         true_condition("Initialized", if phase == Phase::Succeeded { "PodCompleted" } else { "" })

@@ -96,7 +96,7 @@ pub struct Probes {
 /// The state of the run that decides which probes may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gate {
-    /// Whether the postStart hook has succeeded, or there is none.
+    /// Whether the postStart hook has succeeded, or there is none. A helper's new version must also listen.
     pub post_started: bool,
     /// Whether the pod or this run is about to end. Then only readiness probes still run.
     pub ending: bool,

@@ -176,6 +176,16 @@ fn bracketed(host: &str) -> String {
     if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host.to_owned() }
 }
 
+/// The TCP port to which a probe connects; `None` for a probe that runs a program.
+#[must_use]
+pub fn port_of(container: &Container, probe: &Probe) -> Option<u16> {
+    if let Some(action) = &probe.grpc {
+        return u16::try_from(action.port).ok();
+    }
+    let port = probe.http_get.as_ref().map(|it| &it.port).or(probe.tcp_socket.as_ref().map(|it| &it.port))?;
+    port_number(container, port.as_ref()).ok()
+}
+
 fn port_number(container: &Container, port: Option<&IntOrString>) -> Result<u16, String> {
     let number = match port.and_then(|port| port.value.as_ref()) {
         Some(Port::Int(number)) => i64::from(*number),

@@ -78,6 +78,7 @@ async fn error_of(shim: &Shim, feature: &str) -> ShimError {
         "terminals" => shim.exec("app", 0, &argv, ExecStreams { terminal, ..plain }).await.err(),
         "attaching" => shim.attach("app", 0, plain, false).await.err(),
         "resizes" => shim.resize(protocol::Resize::default()).await.err(),
+        "forgetting" => shim.forget("app").await.err(),
         "kill" => shim.kill("app", 0, 15, 0).await.err(),
         "stop" => shim.stop().await.err(),
         other => panic!("{other}"),
@@ -88,7 +89,7 @@ async fn error_of(shim: &Shim, feature: &str) -> ShimError {
 #[tokio::test]
 async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
     // Each request, and the first feature level that supports it. 0 stands for supervisors that report no level.
-    const SINCE: [(&str, u32); 16] = [
+    const SINCE: [(&str, u32); 17] = [
         ("sandbox", 0),
         ("container", 0),
         ("exec", 0),
@@ -105,6 +106,7 @@ async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
         ("/dev/shm", 7),
         ("on-node-loss", 8),
         ("AppArmor", 7),
+        ("forgetting", 9),
     ];
     let newest = SINCE.iter().map(|(_, since)| *since).max();
     assert_eq!(newest, Some(FEATURE_LEVEL), "a new ability needs a line here");

@@ -120,6 +120,8 @@ const SHARED_MEMORY_SINCE: u32 = 7;
 const APPARMOR_SINCE: u32 = 7;
 /// The first level that supports `SandboxSpec::has_deadline`.
 const DEADLINE_SINCE: u32 = 8;
+/// The first level that supports `RequestKind::Forget`.
+const FORGET_SINCE: u32 = 9;
 
 /// The result of the search for a pod's supervisor.
 #[derive(Debug)]
@@ -323,6 +325,15 @@ impl Shim {
     pub async fn resize(&self, resize: protocol::Resize) -> Result<(), ShimError> {
         self.require_level(RESIZE_SINCE, "resizes")?;
         self.request_without_result("resize the pod", RequestKind::Resize(resize), ANSWER_TIMEOUT).await
+    }
+
+    /// Drops an ended container from the supervisor's state.
+    ///
+    /// # Errors
+    /// [`ShimError::Refused`] when the container runs. [`ShimError::TooOld`] when the supervisor does not support this.
+    pub async fn forget(&self, name: &str) -> Result<(), ShimError> {
+        self.require_level(FORGET_SINCE, "forgetting containers")?;
+        self.request_without_result("forget the container", RequestKind::Forget(name.to_owned()), ANSWER_TIMEOUT).await
     }
 
     /// Kills all processes of the pod, removes the pod's cgroups and ends the supervisor. If the supervisor has already

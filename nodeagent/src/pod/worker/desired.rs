@@ -71,6 +71,7 @@ impl Worker {
                 self.warn("keep the pod's spec", &error);
             }
         }
+        self.note_helpers();
     }
 
     /// Extends the drain time, and so delays SIGTERM, while this node still lists the deleted pod as a ready endpoint.

@@ -8,6 +8,7 @@
 //! The pod's containers are children of a separate process, the supervisor (`Shim`), which sends events to the worker.
 
 mod desired;
+mod helpers;
 mod lease;
 mod outcomes;
 mod probing;
@@ -34,7 +35,7 @@ use crate::manifest::{Uid, any_container};
 use crate::node::admission;
 use crate::pod::execute::{StepError, StepOutput};
 use crate::pod::host::PodHost;
-use crate::pod::plan::model::{Image, ObservedContainer, ObservedPod, PodSpecView, Refusal, Step};
+use crate::pod::plan::model::{Image, ObservedContainer, ObservedPod, PodSpecView, REPLACED, Refusal, Step};
 use crate::pod::plan::view::{PodView, StateView};
 use crate::pod::plan::{DEADLINE_EXCEEDED, Plan, plan, sandbox_restart, shutdown};
 use crate::pod::pods::Desired;
@@ -176,6 +177,9 @@ impl Worker {
             // If the container waits for its next start, its status shows the run that has just ended as its last
             // state.
             let previous = if waits(name) { Some(run.attempt) } else { run.attempt.checked_sub(1) };
+            // Another version of the helper has run since then.
+            let has_returned = !waits(name) && observed.previous.as_ref().is_some_and(|it| it.reason == REPLACED);
+            let previous = previous.filter(|_| !has_returned);
             Some((name.clone(), LatestRun { attempt: run.attempt, running: run.is_running(), previous }))
         };
         let runs: BTreeMap<String, LatestRun> =

@@ -18,7 +18,7 @@ use crate::pod::plan::backoff::{forget, image_delay_ms, note_ended, note_started
 use crate::pod::plan::model::{
     Ended, Image, Resources, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step,
 };
-use crate::pod::plan::resize::is_in_progress;
+use crate::pod::plan::resize::{follows_helpers, is_in_progress};
 use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::plan::{LEASE_EXPIRED, shutdown};
 use crate::pod::shim::ShimError;
@@ -96,12 +96,17 @@ impl Worker {
                 self.observed.volumes = true;
                 self.forget_volume_image();
                 if let StepOutput::Volumes(images) = output {
-                    self.record.volume_images = images;
+                    self.record.volume_images.extend(images);
                 }
             }
-            (Step::PrepareImage { name, .. }, StepOutput::Image(image, origin)) => {
-                self.record_image(name, image, origin)
+            (Step::PrepareImage { name, .. }, StepOutput::Image(image, origin, helper)) => {
+                self.record_image(name, image, origin);
+                if let Some(helper) = helper {
+                    self.record_prepared_helper(name, *helper);
+                }
             }
+            (Step::AwaitListener { name, attempt }, StepOutput::Listens) => self.record_listener(name, *attempt),
+            (Step::RemoveHelper { name }, _) => self.forget_helper(name),
             (Step::StartContainer { name, attempt }, StepOutput::Started { sandbox, wall_ms, process, .. }) => {
                 self.record.containers.entry(name.clone()).or_default().process = Some(process);
                 self.record_run_start(name, *attempt, sandbox, wall_ms);
@@ -115,7 +120,7 @@ impl Worker {
             (Step::RemovePodDir, _) => {
                 (self.observed.dir, self.observed.data, self.observed.logs) = (false, false, false);
             }
-            (Step::KillContainer { .. }, _) => {}
+            (Step::KillContainer { .. } | Step::AwaitListener { .. }, _) => {}
             (Step::Resize { .. }, StepOutput::Resized { pod, runs }) => self.record_resize(pod, runs),
             (step, StepOutput::Hooked(outcome)) => self.handle_hook_result(step, outcome),
             (step, _) => tracing::error!(?step, "a step answered something else than it is for"),
@@ -144,6 +149,7 @@ impl Worker {
     }
 
     fn record_resize(&mut self, pod: Resources, runs: Vec<(String, u32, Resources)>) {
+        let is_for_helpers = runs.is_empty() && follows_helpers(&self.observed);
         self.observed.pod_applied = Some(pod);
         self.observed.resize_error.clear();
         for (name, attempt, resources) in runs {
@@ -153,7 +159,7 @@ impl Worker {
                 observed.applied = Some(resources);
             }
         }
-        if !is_in_progress(&self.spec, &self.observed) {
+        if !is_for_helpers && !is_in_progress(&self.spec, &self.observed) {
             self.pod_event(Severity::Normal, "ResizeCompleted", "the pod's resources have been changed".to_owned());
         }
     }
@@ -200,6 +206,13 @@ impl Worker {
         }
         let resumes = stopped.is_some_and(|container| shutdown::restarts(container, is_movable(&self.pod)));
         ended.restart = changed || is_cut_short || is_expired || resumes;
+        let is_news =
+            observed.run.as_ref().is_none_or(|run| run.attempt < attempt || (is_newest_run && run.is_running()));
+        if is_news && !is_newest_run && observed.helper.is_some() {
+            // The kill was meant for an earlier run.
+            observed.pending_kill = None;
+        }
+        let is_replaced = is_news && !is_ending && super::helpers::note_end(observed, &mut ended);
         let times = (boot_ms(), self.host.settings.max_restart_backoff_ms);
         if !note_ended(observed, (attempt, sandbox), ended, times) {
             return;
@@ -209,7 +222,7 @@ impl Worker {
             let message = format!("container {name} was ended, because no API server confirmed the node's heartbeats");
             return self.container_event(name, Severity::Warning, LEASE_EXPIRED, message);
         }
-        if changed || is_by_shutdown {
+        if changed || is_by_shutdown || is_replaced {
             forget(observed);
         }
         if observed.backoff_ms > 0 && !is_ending {

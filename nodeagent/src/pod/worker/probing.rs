@@ -10,6 +10,7 @@ use super::Worker;
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::find_container;
+use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{Health, PendingKill, RestartPolicy, Step};
 use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::probe::perform::{Target, probe as perform_probe};
@@ -53,8 +54,9 @@ impl Worker {
             }
             let address = self.address();
             let Some(probes) = self.probes.containers.get_mut(&spec.name) else { continue };
+            let awaits_listener = Version::of(&spec, &self.spec, &self.observed).is_some_and(Version::awaits_listener);
             let gate = Gate {
-                post_started: observed.health.post_started || !spec.gates.post_start,
+                post_started: (observed.health.post_started || !spec.gates.post_start) && !awaits_listener,
                 ending: is_stopping || observed.pending_kill.is_some(),
             };
             for kind in probes.due(gate, now_ms) {
@@ -86,7 +88,9 @@ impl Worker {
         let has_event = count <= 3 || count.is_power_of_two();
         match outcome {
             Outcome::Failure(why) if has_event => {
-                self.container_event(name, Severity::Warning, "Unhealthy", format!("{kind} probe failed: {why}"));
+                let message = format!("{kind} probe failed: {why}");
+                self.note_probe_failure(name, &message);
+                self.container_event(name, Severity::Warning, "Unhealthy", message);
             }
             Outcome::Success(warning) if has_event && !warning.is_empty() => {
                 let message = format!("{kind} probe warning: {warning}");
@@ -135,6 +139,7 @@ impl Worker {
         if self.is_stopping() {
             return;
         }
+        self.end_relieved_helpers();
         let due = self.spec.containers.iter().filter_map(|container| {
             let observed = self.observed.container(&container.name);
             let reason = restart_reason(container, observed).filter(|_| observed.pending_kill.is_none())?;

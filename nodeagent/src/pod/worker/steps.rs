@@ -14,6 +14,7 @@ use crate::image::ImageRecord;
 use crate::pod::execute::{Job, StepError, StepOutput, perform};
 use crate::pod::plan::Plan;
 use crate::pod::plan::model::Step;
+use crate::pod::plan::resize::follows_helpers;
 
 /// The steps that are running.
 #[derive(Default)]
@@ -61,6 +62,7 @@ impl Worker {
                     // these values from the pod's supervisor process.
                     self.save();
                 }
+                Step::Resize { runs } if runs.is_empty() && follows_helpers(&self.observed) => {}
                 // One event for each change of resources, even if it takes several attempts.
                 Step::Resize { .. } if self.observed.resize_error.is_empty() => {
                     let message = "the pod's resources are being changed".to_owned();
@@ -78,14 +80,7 @@ impl Worker {
 
     /// Collects the data that the step's task needs. For a step that fetches images, also registers its cancel signal.
     pub(super) fn job(&mut self, step: &Step) -> Job {
-        let container = match step {
-            Step::PrepareImage { name, .. }
-            | Step::StartContainer { name, .. }
-            | Step::PostStart { name, .. }
-            | Step::PreStop { name, .. }
-            | Step::KillContainer { name, .. } => name,
-            _ => "",
-        };
+        let container = step.container().unwrap_or_default();
         let given_up = Arc::default();
         if step.fetches() {
             self.steps.fetching.insert(step.clone(), Arc::clone(&given_up));

@@ -135,6 +135,11 @@ impl Worker {
                 self.observed.sandbox = state.sandbox;
                 self.observed.sandbox_attempt = self.observed.sandbox_attempt.max(state.sandbox_attempt);
                 for (name, run) in state.runs {
+                    // An older supervisor still lists the versions of helpers that were removed.
+                    let is_known = self.spec.container(&name).is_some() || self.observed.containers.contains_key(&name);
+                    if !is_known && !run.is_running() {
+                        continue;
+                    }
                     self.record_run_start(&name, run.attempt, run.sandbox, run.started_wall_ms);
                     if let RunState::Ended(mut ended) = run.state {
                         self.add_termination_message(&name, run.attempt, &mut ended);

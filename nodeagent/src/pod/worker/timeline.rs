@@ -23,7 +23,7 @@ impl Worker {
             Ok(StepOutput::Sandbox { timing: Some(timing), .. } | StepOutput::Started { timing: Some(timing), .. }) => {
                 stages.supervisor_worked(step, spec, *timing);
             }
-            Ok(StepOutput::Image(_, origin)) => {
+            Ok(StepOutput::Image(_, origin, _)) => {
                 let origin = match origin {
                     ImageOrigin::Present => "already on the node",
                     ImageOrigin::Confirmed => "confirmed by the registry",

@@ -1,0 +1,206 @@
+//! Says how far each selected pod is on its way to the wanted revision.
+
+use std::collections::HashMap;
+
+use minipod_proto::{
+    Kind, Phase, Resource, features,
+    helpers::{POD_INITIALIZING, Role},
+    node_loss,
+    sidecars::{Attach, Revision, Sidecar},
+    v1::{Pod, PodHelper, PodHelperStatus, Time},
+};
+
+use super::{
+    history,
+    versions::{self, HelperChange, Obstacle, Reason},
+};
+use crate::{Context, ObjectRef, View};
+
+/// The pauses before a change is tried again for a pod that waits, and for one that is skipped.
+const RETRY_WAITING_S: i64 = 2;
+const RETRY_SKIPPED_S: i64 = 30;
+
+/// A change that the API server could not perform.
+#[derive(Debug, Clone)]
+pub struct Setback {
+    /// The revision that the pod was to get.
+    pub revision: i64,
+    /// The cause.
+    pub obstacle: Obstacle,
+    /// Whether admission refuses the pod only with this revision.
+    pub blames_revision: bool,
+    /// The time of the attempt.
+    pub at: Time,
+}
+
+/// The setbacks of one Sidecar, by the pod's uid. They are only in memory: another server finds them again.
+pub type Setbacks = HashMap<String, Setback>;
+
+#[derive(Debug)]
+pub(super) enum State {
+    /// The pod has the wanted revision.
+    Updated,
+    /// The pod can get the wanted revision.
+    Outdated,
+    /// The last attempt has failed.
+    SetBack(Setback),
+    /// An attempt would be in vain.
+    Blocked(Obstacle),
+    /// The pod has no helper and is not meant to get one.
+    LeftOut,
+}
+
+/// A pod that a Sidecar selects.
+#[derive(Debug)]
+pub(super) struct Member<'a> {
+    pub pod: &'a Pod,
+    pub current: Option<&'a PodHelper>,
+    pub state: State,
+    /// Whether the pod's node is ready and knows helpers. Otherwise its status says nothing.
+    is_reachable: bool,
+}
+
+impl<'a> Member<'a> {
+    pub fn all(sidecar: &Sidecar, pods: &[&'a Pod], setbacks: &mut Setbacks, context: &Context) -> Vec<Member<'a>> {
+        let source = sidecar.source();
+        let wanted = history::wanted(sidecar).map(|revision| versions::of(sidecar, revision, false));
+        let mut known = std::mem::take(setbacks);
+        let member = |pod: &'a Pod| {
+            let current = pod.spec().helper_from(&source, Role::Current);
+            let of_node = node_obstacle(pod, context.view);
+            let is_reachable = of_node.is_none();
+            let revision = wanted.as_ref().map_or(0, |wanted| wanted.revision);
+            let setback = known.remove(&pod.meta().uid).filter(|setback| setback.revision == revision);
+            let state = match (state_of(pod, current, wanted.as_ref(), sidecar), of_node, setback) {
+                (State::Outdated, Some(obstacle), _) => State::Blocked(obstacle),
+                (State::Updated, Some(obstacle), _) if obstacle.reason == Reason::NodeTooOld => {
+                    State::Blocked(obstacle)
+                }
+                (State::Outdated, None, Some(setback)) => {
+                    setbacks.insert(pod.meta().uid.clone(), setback.clone());
+                    State::SetBack(setback)
+                }
+                (state, ..) => state,
+            };
+            Member { pod, current, state, is_reachable }
+        };
+        pods.iter().copied().map(member).collect()
+    }
+
+    pub fn obstacle(&self) -> Option<&Obstacle> {
+        match &self.state {
+            State::SetBack(Setback { obstacle, .. }) | State::Blocked(obstacle) => Some(obstacle),
+            State::Updated | State::Outdated | State::LeftOut => None,
+        }
+    }
+
+    /// The node's report on the current version.
+    pub fn report(&self) -> Option<&'a PodHelperStatus> {
+        self.pod.status().of_helper(self.current?).filter(|_| self.is_reachable)
+    }
+
+    /// The current version and the outgoing ones.
+    pub fn versions(&self) -> impl Iterator<Item = &'a PodHelper> {
+        let all = self.pod.spec().helpers.iter();
+        all.filter(|version| self.current.is_some_and(|current| current.source == version.source))
+    }
+
+    pub fn has_ready_helper(&self) -> bool {
+        self.is_reachable && self.versions().filter_map(|it| self.pod.status().of_helper(it)).any(|status| status.ready)
+    }
+
+    /// Whether the pod does no useful work, so that a change cannot make it worse.
+    pub fn is_unready(&self) -> bool {
+        let has_begun = self.report().is_some_and(|report| report.reason != POD_INITIALIZING);
+        (has_begun && !self.has_ready_helper()) || (self.is_running() && !self.pod.condition_true("Ready"))
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.pod.phase() == Phase::Running
+    }
+
+    /// Whether the pod has the wanted revision, and its node can show whether that works.
+    pub fn is_trying(&self) -> bool {
+        matches!(self.state, State::Updated)
+            && self.is_reachable
+            && self.pod.node_name().is_some()
+            && self.report().is_none_or(|report| report.reason != POD_INITIALIZING)
+    }
+
+    /// Whether the pod may still show whether the revision works.
+    pub fn could_try(&self) -> bool {
+        let is_in_line = match &self.state {
+            State::Updated | State::Outdated => true,
+            State::SetBack(_) | State::Blocked(_) => self.obstacle().is_some_and(|it| it.reason.is_temporary()),
+            State::LeftOut => false,
+        };
+        self.is_trying() || (is_in_line && (self.is_running() || self.is_unready()))
+    }
+
+    /// Whether a release cannot be complete before this pod has changed.
+    pub fn must_change(&self) -> bool {
+        match &self.state {
+            State::Outdated => true,
+            State::SetBack(setback) => setback.obstacle.reason.is_temporary() && self.current.is_some(),
+            State::Updated | State::Blocked(_) | State::LeftOut => false,
+        }
+    }
+
+    /// Whether a change can be tried now.
+    pub fn may_change(&self, now: Time) -> bool {
+        let State::SetBack(setback) = &self.state else { return matches!(self.state, State::Outdated) };
+        let pause_s = if setback.obstacle.reason.is_temporary() { RETRY_WAITING_S } else { RETRY_SKIPPED_S };
+        setback.at.plus_seconds(pause_s).unix_ms() <= now.unix_ms()
+    }
+
+    /// The change that gives the pod a revision, or takes its helper away.
+    pub fn change_to(&self, sidecar: &Sidecar, revision: Option<&Revision>) -> (ObjectRef, HelperChange) {
+        let uid = self.pod.meta().uid.clone();
+        let target = ObjectRef { kind: Kind::Pod, key: self.pod.key(), uid, resource_version: String::new() };
+        let source = sidecar.source();
+        let Some(revision) = revision else { return (target, HelperChange::Remove { source }) };
+        let joined_later = self.current.map_or(self.pod.node_name().is_some(), |current| current.joined_later);
+        let version = versions::of(sidecar, revision, joined_later);
+        if self.pod.spec().helper_from(&source, Role::Predecessor).is_some_and(|old| is_same(self.pod, old, &version)) {
+            return (target, HelperChange::GoBack { source });
+        }
+        (target, HelperChange::Install(Box::new(PodHelper { replaces_unready: self.is_unready(), ..version })))
+    }
+}
+
+fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, sidecar: &Sidecar) -> State {
+    let Some(wanted) = wanted else { return if current.is_some() { State::Outdated } else { State::LeftOut } };
+    if current.is_some_and(|current| is_same(pod, current, wanted)) {
+        return State::Updated;
+    }
+    if let Err(obstacle) = versions::check_names(pod, wanted) {
+        return State::Blocked(obstacle);
+    }
+    let created_ms = |time: Option<Time>| time.map(|time| time.unix_ms());
+    let is_younger = created_ms(pod.meta().creation_timestamp) >= created_ms(sidecar.metadata.creation_timestamp);
+    // A pod that has moved off a lost node is new, but has not passed the write chain.
+    if current.is_some() || sidecar.spec.attach == Attach::Running || (is_younger && node_loss::is_movable(pod)) {
+        return State::Outdated;
+    }
+    let skipped_for = is_younger.then(|| versions::new_pod_with(pod, wanted.clone()).err()).flatten();
+    skipped_for.map_or(State::LeftOut, State::Blocked)
+}
+
+/// Whether a version has the wanted revision and image. It may have got its image before the revision had pinned one.
+fn is_same(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool {
+    let found = pod.status().of_helper(version).and_then(|status| status.image.as_ref());
+    let has_other_image = version.pinned_image.is_none()
+        && found.zip(wanted.pinned_image.as_ref()).is_some_and(|(found, pinned)| found.contradicts(pinned));
+    version.source_uid == wanted.source_uid && version.revision == wanted.revision && !has_other_image
+}
+
+/// Why the node of a pod cannot change its helpers now.
+pub(super) fn node_obstacle(pod: &Pod, view: &dyn View) -> Option<Obstacle> {
+    let name = pod.node_name()?;
+    let object = view.get(Kind::Node, name);
+    let Some(node) = object.as_ref().and_then(|object| object.as_node()).filter(|node| node.is_ready()) else {
+        return Some(Reason::NodeNotReady.because(format!("node {name} is not ready")));
+    };
+    let knows_helpers = node.status().declared_features.iter().any(|feature| feature == features::HELPERS);
+    (!knows_helpers).then(|| Reason::NodeTooOld.because(format!("the agent of node {name} needs an upgrade")))
+}

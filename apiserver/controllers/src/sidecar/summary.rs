@@ -1,0 +1,100 @@
+//! Writes the counts, the problems and the message of a Sidecar's status.
+
+use minipod_proto::{
+    Resource,
+    helpers::POD_INITIALIZING,
+    sidecars::{Phase, PodProblem, Sidecar, Status},
+    v1::{Condition, Time},
+};
+
+use super::{
+    history,
+    member::{Member, State},
+    steps,
+};
+
+const MAX_PROBLEMS: usize = 20;
+const MAX_MESSAGE_CHARS: usize = 1000;
+
+/// Completes a status that has its phase and its step.
+pub(super) fn fill(status: &mut Status, sidecar: &Sidecar, members: &[Member], now: Time) {
+    let count = |counts: &dyn Fn(&Member) -> bool| members.iter().filter(|member| counts(member)).count();
+    let waits = |member: &Member| member.obstacle().is_some_and(|obstacle| obstacle.reason.is_temporary());
+    let newest = (&sidecar.metadata.uid, status.revision);
+    status.observed_generation = sidecar.metadata.generation;
+    status.selected_pods = members.len();
+    status.pods = count(&|it| it.current.is_some() || waits(it) || matches!(it.state, State::Outdated));
+    status.updated_pods = count(&|it| it.current.is_some_and(|it| (&it.source_uid, it.revision) == newest));
+    status.ready_pods = count(&|member| member.has_ready_helper());
+    status.waiting_pods = count(&waits);
+    status.skipped_pods = count(&|member| member.obstacle().is_some()) - status.waiting_pods;
+    status.problems = problems(members);
+    status.message = message(status, sidecar);
+    status.conditions = vec![ready_condition(status, now)];
+}
+
+/// The problems of the pods. Each reason gets its turn, so that a frequent one hides no other.
+fn problems(members: &[Member]) -> Vec<PodProblem> {
+    let mut counts = std::collections::BTreeMap::<String, usize>::new();
+    let mut ranked = Vec::new();
+    for member in members {
+        let unready = member.report().filter(|report| !report.ready && report.reason != POD_INITIALIZING);
+        let (reason, message) = match (member.obstacle(), unready) {
+            (Some(obstacle), _) => (format!("{:?}", obstacle.reason), &obstacle.message),
+            (None, Some(report)) => (report.reason.clone(), &report.message),
+            (None, None) => continue,
+        };
+        let count = counts.entry(reason.clone()).or_default();
+        *count += 1;
+        if *count <= MAX_PROBLEMS {
+            let message = message.chars().take(MAX_MESSAGE_CHARS).collect();
+            ranked.push((*count, PodProblem { pod: member.pod.key(), reason, message }));
+        }
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, problem)| problem).take(MAX_PROBLEMS).collect()
+}
+
+fn message(status: &Status, sidecar: &Sidecar) -> String {
+    let Status { revision, stable_revision, updated_pods, pods, .. } = status;
+    let progress = format!("{updated_pods} of {pods} pods have revision {revision}");
+    let steps = steps::of(&sidecar.spec.rollout).len();
+    let step = format!("step {} of {steps}", status.step.min(steps));
+    let failed = |result: &str| {
+        format!("revision {revision} has failed, and {result}: {}", history::failure(status).unwrap_or_default())
+    };
+    let mut message = match status.phase {
+        Phase::Progressing if revision != stable_revision => format!("{step}: {progress}"),
+        Phase::Paused => format!("paused at {step}: {progress}"),
+        Phase::Progressing | Phase::Complete if status.selected_pods == 0 => "no pod matches the selector".to_owned(),
+        Phase::Progressing | Phase::Complete => progress,
+        Phase::RollingBack | Phase::RolledBack if *stable_revision == 0 => failed("its helpers are removed"),
+        Phase::RollingBack => failed(&format!("the pods go back to revision {stable_revision}")),
+        Phase::RolledBack => failed(&format!("the pods are back at revision {stable_revision}")),
+        Phase::Failed => failed("autoRollback is off"),
+    };
+    for (count, what) in [(status.waiting_pods, "waiting"), (status.skipped_pods, "skipped")] {
+        if count > 0 {
+            message += &format!("; {count} {what}");
+        }
+    }
+    message
+}
+
+fn ready_condition(status: &Status, now: Time) -> Condition {
+    let (is_true, reason) = match status.phase {
+        Phase::Complete if status.pods == 0 && status.skipped_pods > 0 => (false, "AllPodsSkipped".to_owned()),
+        Phase::Complete if status.ready_pods < status.pods => (false, "HelpersNotReady".to_owned()),
+        phase => (phase == Phase::Complete, format!("{phase:?}")),
+    };
+    let value = if is_true { "True" } else { "False" };
+    let unchanged = status.conditions.first().filter(|old| old.status == value);
+    Condition {
+        r#type: "Ready".to_owned(),
+        status: value.to_owned(),
+        observed_generation: status.observed_generation,
+        last_transition_time: unchanged.and_then(|old| old.last_transition_time).or(Some(now)),
+        reason,
+        message: status.message.clone(),
+    }
+}

@@ -1,0 +1,253 @@
+//! Releases in a cluster in memory. The name of a helper's image says how it behaves.
+
+use std::sync::Arc;
+
+use minipod_kube_schema::defaults;
+use minipod_proto::{
+    Resource, features, manifest, resize,
+    sidecars::{Handover, Spec},
+    v1::{Document, Node, PinnedImage, PodHelper, PodHelperStatus, Time},
+};
+use serde_json::json;
+
+use super::{versions::Reason, *};
+use crate::fake::{Objects, Stored};
+
+struct World {
+    sidecar: Sidecar,
+    pods: Vec<Pod>,
+    node: Node,
+    now: Time,
+    setbacks: Setbacks,
+    /// The pods for which the node has no room.
+    cramped: Vec<&'static str>,
+    /// The number of pods with the newest revision, each time that it has changed.
+    counts: Vec<usize>,
+}
+
+impl World {
+    /// Running pods that were created with revision 1.
+    fn new(pods: usize) -> World {
+        let text = "{kind: Sidecar, metadata: {name: s, namespace: n, uid: s}, \
+            spec: {selector: {}, container: {name: helper, image: good, resources: {requests: {cpu: 100m}}}}}";
+        let mut document = Document::from_json(manifest::parse_value(text).expect("YAML")).expect("an object");
+        defaults::apply(&mut document);
+        let mut sidecar = Sidecar::read(&document).expect("a Sidecar");
+        let now = Time::from_unix(1_800_000_000, 0);
+        record_spec(&mut sidecar, None, now);
+        let mut node = Node::default();
+        node.meta_mut().name = "node".into();
+        node.status_mut().set_condition("Ready", "True", "", "", now);
+        node.status_mut().declared_features.push(features::HELPERS.into());
+        let mut world =
+            World { sidecar, pods: Vec::new(), node, now, setbacks: Setbacks::new(), cramped: vec![], counts: vec![] };
+        world.pods = (0..pods).map(|number| world.new_pod(&format!("p{number}"))).collect();
+        world.run(1);
+        world
+    }
+
+    fn new_pod(&self, name: &str) -> Pod {
+        let pod = json!({
+            "metadata": {"name": name, "namespace": "n", "uid": name},
+            "spec": {"nodeName": "node", "containers": [{"name": "app", "image": "good"}]},
+            "status": {"phase": "Running"},
+        });
+        let mut pod = serde_json::from_value(pod).expect("a pod");
+        Injector::of(&self.sidecar).inject(&mut pod, &Objects::default(), self.now).expect("the helper fits");
+        pod
+    }
+
+    fn edit(&mut self, edit: impl FnOnce(&mut Spec)) {
+        let old = self.sidecar.spec.clone();
+        edit(&mut self.sidecar.spec);
+        self.sidecar.metadata.generation += 1;
+        record_spec(&mut self.sidecar, Some(&old), self.now);
+        self.counts = vec![0];
+    }
+
+    fn release(&mut self, image: &str) {
+        self.edit(|spec| spec.template.container.image = image.into());
+    }
+
+    fn run(&mut self, seconds: i64) -> Phase {
+        for _ in 0..seconds {
+            while self.step() {}
+            self.now = self.now.plus_seconds(1);
+        }
+        self.sidecar.status.phase
+    }
+
+    /// Lets the node report, and performs one plan. Returns whether that had anything to do.
+    fn step(&mut self) -> bool {
+        self.pods.iter_mut().for_each(|pod| report(pod, self.now));
+        let Sidecar { kind, metadata, spec, status } = &self.sidecar;
+        let document = Document::from_json(json!({"kind": kind, "metadata": metadata, "spec": spec, "status": status}));
+        let others = [Object::from(document.expect("an object")), self.node.clone().into()];
+        let entry = |it: Object| ((it.kind_of().expect("a kind"), it.key()), SharedObject(Arc::new(Stored(it))));
+        let view = Objects(self.pods.iter().cloned().map(Object::from).chain(others).map(entry).collect());
+        let context = Context { view: &view, now: self.now, refusal: None };
+        let SidecarPlan { plan, changes } = plan((Kind::Sidecar, "n/s"), &mut self.setbacks, &context);
+        if let [Write::Status(written)] = &plan.writes[..] {
+            self.sidecar = written.as_document().and_then(Sidecar::read).expect("a Sidecar");
+            self.counts.push(self.sidecar.status.updated_pods);
+            self.counts.dedup();
+        }
+        for (target, change) in &changes {
+            let pod = self.pods.iter_mut().find(|pod| pod.key() == target.key).expect("a pod");
+            if self.cramped.contains(&pod.name()) {
+                let obstacle = Reason::NoRoom.because("full");
+                let setback =
+                    Setback { revision: change.revision(pod), obstacle, blames_revision: false, at: self.now };
+                self.setbacks.insert(target.uid.clone(), setback);
+            } else {
+                *pod = change.apply(pod, self.now).expect("the helper fits");
+            }
+        }
+        !(plan.writes.is_empty() && changes.is_empty())
+    }
+
+    fn has_only(&self, image: &str) -> bool {
+        self.pods.iter().all(|pod| pod.spec().helpers.len() == 1 && image_of(pod) == image)
+    }
+}
+
+fn image_of(pod: &Pod) -> &str {
+    pod.spec().container("helper").map_or("", |helper| &helper.image)
+}
+
+fn report(pod: &mut Pod, now: Time) {
+    let status = |helper: &PodHelper| {
+        let image = helper.container.as_ref().map_or("", |container| &container.image);
+        let gone = helper.role() != Role::Current;
+        PodHelperStatus {
+            run_name: helper.run_name.clone(),
+            gone,
+            ready: !gone && !matches!(image, "missing" | "unready"),
+            reason: if image == "missing" { "ImagePullBackOff" } else { "NotReady" }.into(),
+            crash: if image == "crashes" { "exit code 1" } else { "" }.into(),
+            image: (image != "missing").then(|| PinnedImage { name: image.into(), ..PinnedImage::default() }),
+            ..PodHelperStatus::default()
+        }
+    };
+    pod.status_mut().helpers = pod.spec().helpers.iter().map(status).collect();
+    pod.status_mut().observed_generation = pod.meta().generation;
+    let is_ready = pod.spec().containers[0].image == "good" && image_of(pod) != "harms";
+    pod.status_mut().set_condition("Ready", if is_ready { "True" } else { "False" }, "", "", now);
+}
+
+#[test]
+fn a_release_goes_in_steps_and_new_pods_get_the_stable_revision() {
+    let mut world = World::new(30);
+    world.release("better");
+    assert_eq!((world.run(10), &world.counts[..]), (Phase::Progressing, &[0, 1][..]));
+    assert_eq!(image_of(&world.new_pod("new")), "good");
+    assert_eq!((world.run(12), &world.counts[..]), (Phase::Complete, &[0, 1, 3, 30][..]));
+    assert!(world.has_only("better"));
+    assert_eq!(image_of(&world.new_pod("new")), "better");
+    let unpinned = world.pods.iter().filter(|pod| pod.spec().helpers[0].pinned_image.is_none());
+    assert_eq!(unpinned.count(), 1, "only the first pod has looked the tag up");
+}
+
+#[test]
+fn a_broken_release_stops_at_its_first_step_and_goes_back_in_time() {
+    for (image, seconds, why) in [
+        ("crashes", 1, "has crashed: exit code 1"),
+        ("missing", 1, "cannot get its image"),
+        ("unready", 121, "is not ready after 120 s"),
+        ("harms", 121, "is no longer ready"),
+    ] {
+        let mut world = World::new(5);
+        world.release(image);
+        assert_eq!((world.run(seconds - 1), world.run(1)), (Phase::Progressing, Phase::RolledBack), "{image}");
+        assert_eq!(world.counts, [0, 1, 0], "{image}");
+        assert!(world.sidecar.status.message.contains(why), "{}", world.sidecar.status.message);
+        assert!(world.has_only("good") && image_of(&world.new_pod("new")) == "good", "{image}");
+        let before = world.pods.clone();
+        world.release("good");
+        assert_eq!((world.run(1), world.sidecar.status.revision), (Phase::Complete, 1));
+        assert_eq!(world.pods, before, "the spec has only followed the pods");
+    }
+}
+
+#[test]
+fn unready_pods_come_first_and_do_not_count() {
+    let mut world = World::new(6);
+    world.pods[4..].iter_mut().for_each(|pod| pod.spec_mut().containers[0].image = "bad".into());
+    world.release("better");
+    world.run(1);
+    assert_eq!(world.pods.iter().map(image_of).collect::<Vec<_>>().join(" "), "better good good good better better");
+    assert_eq!(world.run(12), Phase::Complete);
+}
+
+#[test]
+fn a_pause_or_a_failure_without_rollback_leaves_the_pods_alone() {
+    for (image, phase) in [("better", Phase::Paused), ("crashes", Phase::Failed)] {
+        let mut world = World::new(3);
+        world.edit(|spec| spec.rollout.auto_rollback = false);
+        world.release(image);
+        world.run(1);
+        world.edit(|spec| spec.paused = true);
+        assert_eq!((world.run(200), world.sidecar.status.updated_pods), (phase, 1));
+        world.edit(|spec| spec.paused = false);
+        world.release("better");
+        assert!(world.run(12) == Phase::Complete && world.has_only("better"), "{image}");
+    }
+}
+
+#[test]
+fn a_release_waits_for_room_and_for_nodes() {
+    type Hinder = fn(&mut World);
+    let cases: [(Hinder, &str, usize); 3] = [
+        (|world| world.cramped.push("p0"), "NoRoom", 2),
+        (|world| world.node.status_mut().declared_features.clear(), "NodeTooOld", 0),
+        (|world| world.node.status_mut().conditions.clear(), "NodeNotReady", 0),
+    ];
+    for (hinder, reason, updated) in cases {
+        let mut world = World::new(3);
+        let healthy = world.node.clone();
+        hinder(&mut world);
+        world.release("better");
+        assert_eq!((world.run(200), world.sidecar.status.updated_pods), (Phase::Progressing, updated), "{reason}");
+        assert_eq!(world.sidecar.status.problems[0].reason, reason);
+        (world.node, world.cramped) = (healthy, Vec::new());
+        assert!(world.run(15) == Phase::Complete && world.has_only("better"), "{reason}");
+    }
+}
+
+#[test]
+fn a_revision_that_fits_no_pod_fails() {
+    let mut world = World::new(2);
+    world.edit(|spec| spec.template.container.name = "app".into());
+    assert_eq!(world.run(1), Phase::RolledBack);
+    assert!(world.sidecar.status.message.ends_with("the pod has a container \"app\" of its own"));
+}
+
+#[test]
+fn the_ledger_counts_both_versions_only_for_an_overlap() {
+    for (handover, cpu, wanted) in
+        [(Handover::Overlap, "30m", 130), (Handover::Restart, "30m", 100), (Handover::Restart, "300m", 300)]
+    {
+        let mut world = World::new(1);
+        world.edit(|spec| {
+            spec.handover = handover;
+            spec.template.container.resources.get_or_insert_default().requests.insert("cpu".into(), cpu.into());
+        });
+        let requests = |world: &World| resize::bound_requests(&world.pods[0]).expect("a sum");
+        world.step();
+        assert_eq!(requests(&world).cpu_milli, wanted);
+        world.run(1);
+        assert_eq!(requests(&world).to_map()["cpu"], cpu);
+    }
+}
+
+#[test]
+fn the_history_is_bounded_and_keeps_the_stable_revision() {
+    let mut world = World::new(1);
+    (0..20).for_each(|number| world.release(&format!("v{number}")));
+    let numbers = |world: &World| world.sidecar.status.revisions.iter().map(|it| it.number).collect::<Vec<_>>();
+    assert_eq!(numbers(&world), [1, 13, 14, 15, 16, 17, 18, 19, 20, 21]);
+    for letter in ["a", "b", "c", "d", "e"] {
+        world.edit(|spec| spec.template.files = [("/large".into(), letter.repeat(120 << 10))].into());
+    }
+    assert_eq!(numbers(&world), [1, 23, 24, 25, 26]);
+}

@@ -1,0 +1,149 @@
+//! Gives a new pod the helpers of its Sidecars, and keeps them in every later write of the pod.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_http::notes;
+use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_controllers::{
+    View,
+    sidecar::{Injector, sort_by_precedence, versions::used_volumes},
+};
+use minipod_proto::{
+    Kind, Resource,
+    helpers::{self, ANNOTATION},
+    sidecars::{self, Sidecar},
+    v1::{Container, Object, Pod, PodHelper, Time},
+};
+
+use crate::registry::Registry;
+
+/// The parsed Sidecars with their resourceVersions, so that a new pod parses none.
+#[derive(Default)]
+pub struct Injectors(Mutex<HashMap<(Kind, String), Parsed>>);
+
+struct Parsed {
+    resource_version: String,
+    injector: Arc<Injector>,
+}
+
+impl Injectors {
+    /// Replaces the helpers that a new pod was sent with by those of the Sidecars that select it.
+    pub(crate) async fn inject(&self, registry: &Registry, pod: &mut Pod, now: Time) -> Result<(), ApiError> {
+        let cache = &*registry.cache;
+        helpers::edit(pod, Vec::clear);
+        if sidecars::KINDS.into_iter().all(|kind| cache.count(kind) == 0) {
+            return Ok(());
+        }
+        // The namespace may be a moment old, and its labels decide.
+        if !cache.has(Kind::Namespace, pod.namespace()) {
+            Box::pin(registry.catch_up()).await?;
+        }
+        let mut objects = View::list(cache, Kind::ClusterSidecar, "");
+        objects.extend(View::list(cache, Kind::Sidecar, pod.namespace()));
+        sort_by_precedence(&mut objects);
+        for injector in objects.iter().filter_map(|object| self.parsed(cache, object)) {
+            if let Err(warning) = injector.inject(pod, cache, now) {
+                notes::add(|notes| notes.warnings.push(warning));
+            }
+        }
+        Ok(())
+    }
+
+    fn parsed(&self, cache: &Cache, object: &Object) -> Option<Arc<Injector>> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (object.kind_of()?, object.key());
+        let resource_version = &object.meta().resource_version;
+        match known.get(&key) {
+            Some(parsed) if parsed.resource_version == *resource_version => return Some(Arc::clone(&parsed.injector)),
+            Some(_) => {}
+            None => known.retain(|(kind, key), _| cache.has(*kind, key)),
+        }
+        let injector = Arc::new(Injector::of(&Sidecar::read(object.as_document()?)?));
+        known.insert(key, Parsed { resource_version: resource_version.clone(), injector: Arc::clone(&injector) });
+        Some(injector)
+    }
+}
+
+/// Copies into a version what defaults, webhooks and limit ranges have made of it in `pod`.
+pub(crate) fn take_changes(version: &mut PodHelper, pod: &Pod) {
+    let spec = pod.spec();
+    if let Some(changed) = spec.init_containers.iter().find(|container| container.name == version.name()) {
+        let restart_policy = "Always".to_owned();
+        version.container = Some(Container { restart_policy, restart_policy_rules: Vec::new(), ..changed.clone() });
+    }
+    for volume in &mut version.volumes {
+        let changed = spec.volumes.iter().find(|other| other.name == volume.name);
+        if let Some(changed) = changed.filter(|changed| changed.persistent_volume_claim.is_none()) {
+            volume.clone_from(changed);
+        }
+    }
+}
+
+/// Makes `versions` the helpers of a pod, whatever it was sent with.
+///
+/// # Errors
+/// When the rest of the pod depends on a helper, which may go at any time.
+pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiError> {
+    // The first call removes the helpers that the sender has seen, and the second one those of `versions`.
+    helpers::hide(pod);
+    pod.spec_mut().helpers = versions;
+    if pod.spec().helpers.is_empty() {
+        return Ok(());
+    }
+    helpers::hide(pod);
+    let spec = pod.spec();
+    let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|debug| debug.as_container()).collect();
+    for container in spec.all_containers().chain(&debug) {
+        for helper in &spec.helpers {
+            let (name, source) = (&container.name, &helper.source);
+            if helper.run_name == *name || helper.previous_run_name == *name {
+                return Err(ApiError::Invalid(format!("spec: container {name:?}: want another name, {source} has it")));
+            }
+            let is_of_helper = |name: &&String| helper.volumes.iter().any(|volume| volume.name == **name);
+            if let Some(volume) = used_volumes(container).find(is_of_helper) {
+                return Err(ApiError::Invalid(format!(
+                    "spec: container {name:?} uses the volume {volume:?} of {source}: want a volume of the pod itself"
+                )));
+            }
+        }
+    }
+    helpers::show(pod);
+    Ok(())
+}
+
+/// Gives the new state of a pod the stored helpers. A sender that has changed one is told so.
+///
+/// # Errors
+/// As [`set`], and for the resize of a helper.
+pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result<(), ApiError> {
+    // A sender with another annotation has an older state of the pod, or only the manifest.
+    if old.meta().annotations.get(ANNOTATION) == new.meta().annotations.get(ANNOTATION) {
+        for helper in old.spec().current_helpers() {
+            let (name, source) = (helper.name(), &helper.source);
+            let (Some(sent), Some(stored)) = (new.spec().container(name), &helper.container) else { continue };
+            let advice = || format!("container {name:?} comes from {source}, and changes only with that object");
+            let amounts = |container: &Container| container.resources.clone().unwrap_or_default();
+            if subresource == Subresource::Resize && amounts(sent) != amounts(stored) {
+                return Err(ApiError::Invalid(format!("spec.initContainers: {}", advice())));
+            } else if (&sent.image, &sent.command, &sent.args) != (&stored.image, &stored.command, &stored.args) {
+                notes::add(|notes| notes.warnings.push(advice()));
+            }
+        }
+    }
+    set(new, old.spec().helpers.clone())
+}
+
+/// Adds to the refusal of a new pod where its helpers come from. The pod's author may not know of them.
+pub(crate) fn name_sources(mut error: ApiError, refused: &Object) -> ApiError {
+    if let ApiError::Forbidden(message) | ApiError::Refused { message, .. } = &mut error {
+        for helper in refused.as_pod().iter().flat_map(|pod| pod.spec().current_helpers()) {
+            *message += &format!("; container {:?} comes from {}", helper.name(), helper.source);
+        }
+    }
+    error
+}

@@ -1,0 +1,117 @@
+//! Changes the helpers of an existing pod.
+//!
+//! Many policies look only at the creation of pods. So a new version passes the steps as the dry run of a new pod, the
+//! *trial*. A change that ends a version or returns to one needs no trial, so that no broken webhook can prevent it.
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_controllers::{
+    ObjectRef,
+    sidecar::{
+        Setback,
+        versions::{self, HelperChange, Obstacle, Reason},
+    },
+};
+use minipod_proto::{
+    Kind, Resource,
+    helpers::Role,
+    v1::{Object, Pod, PodHelper},
+};
+
+use super::{WriteChain, run_steps::Admission};
+use crate::{
+    admission::quota,
+    registry::Verdict,
+    request::{Operation, Origin, WriteRequest},
+};
+
+impl WriteChain {
+    /// Performs a change, unless the pod has ended meanwhile.
+    ///
+    /// # Errors
+    /// When admission refuses a new version, the node has no room, or the store fails.
+    pub async fn change_helper(&self, target: &ObjectRef, mut change: HelperChange) -> Result<(), Setback> {
+        let registry = &*self.registry;
+        let is_target = |pod: &&Pod| pod.meta().uid == target.uid && !pod.is_terminal() && !pod.is_terminating();
+        let cached = registry.cache.get(Kind::Pod, &target.key);
+        let Some(pod) = cached.as_ref().and_then(|entry| entry.object.as_pod()).filter(is_target) else {
+            return Ok(());
+        };
+        let revision = change.revision(pod);
+        let setback = |obstacle| Setback { revision, obstacle, blames_revision: false, at: registry.now() };
+        if let HelperChange::Install(version) = &mut change {
+            match self.admit_version(pod, version).await {
+                Ok(admitted) => **version = admitted,
+                Err(obstacle) => {
+                    // A pod may be older than the rule that refuses it. Then the revision is not to blame.
+                    let blames_revision =
+                        obstacle.reason == Reason::Refused && self.trial(as_new(pod), "").await.is_ok();
+                    return Err(Setback { blames_revision, ..setback(obstacle) });
+                }
+            }
+            self.charge_change(pod, &change).await.map_err(setback)?;
+        }
+        let written = registry.modify(Kind::Pod, &target.key, |stored| {
+            // The change was made for the helpers in the cache. If they differ, the next plan decides again.
+            let is_as_planned = |old: &&Pod| change.source_versions(old).eq(change.source_versions(pod));
+            let Some(old) = stored.as_pod().filter(is_target).filter(is_as_planned) else { return Ok(Verdict::Keep) };
+            let new = change.apply(old, registry.now()).map_err(|obstacle| ApiError::Invalid(obstacle.message))?;
+            Ok(if new == *old { Verdict::Keep } else { Verdict::put(new) })
+        });
+        match written.await {
+            Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(setback(obstacle_of(&error))),
+        }
+    }
+
+    /// The version as admission leaves it.
+    async fn admit_version(&self, pod: &Pod, version: &PodHelper) -> Result<PodHelper, Obstacle> {
+        let candidate = versions::new_pod_with(&as_new(pod), version.clone())?;
+        let admitted = self.trial(candidate, &version.source).await.map_err(|error| obstacle_of(&error))?;
+        let admitted = admitted.as_pod().and_then(|pod| pod.spec().helper_from(&version.source, Role::Current));
+        admitted.cloned().ok_or_else(|| Reason::Refused.because("admission has removed the helper"))
+    }
+
+    /// Runs the steps of a creation. Of their changes, only those to the helper from `source` count.
+    async fn trial(&self, pod: Pod, source: &str) -> Result<Object, ApiError> {
+        let request = WriteRequest::by_controller(Operation::Create, Kind::Pod).with_dry_run(true);
+        let request = WriteRequest { origin: Origin::Trial, ..request };
+        let mut object = Object::from(pod.clone());
+        let mut admission = Admission::begin(self, &request).await?;
+        admission.trial = Some((&pod, source));
+        Box::pin(admission.run_steps(None, &mut object)).await?;
+        Ok(object)
+    }
+
+    /// Charges the quotas for what the new version needs beyond the old one.
+    async fn charge_change(&self, pod: &Pod, change: &HelperChange) -> Result<(), Obstacle> {
+        let quotas = quota::quotas_for(&self.registry.cache, Kind::Pod, pod.namespace());
+        if quotas.is_empty() {
+            return Ok(());
+        }
+        let old = Object::from(pod.clone());
+        let new = Object::from(change.apply(pod, self.registry.now())?);
+        // Each attempt on a full node would take quota from the apps until the next count.
+        self.registry.check_room(&old, &new).await.map_err(|error| obstacle_of(&error))?;
+        quota::charge(&self.registry, quotas, Some(&old), &new, false).await.map_err(|error| obstacle_of(&error))
+    }
+}
+
+/// A pod without the fields that it has got since its creation.
+fn as_new(pod: &Pod) -> Pod {
+    let mut new = Pod { status: None, ..pod.clone() };
+    new.meta_mut().resource_version.clear();
+    new.spec_mut().node_name.clear();
+    new.spec_mut().ephemeral_containers.clear();
+    new
+}
+
+fn obstacle_of(error: &ApiError) -> Obstacle {
+    let reason = match error {
+        ApiError::NoRoom { .. } => Reason::NoRoom,
+        ApiError::Forbidden(message) if message.starts_with(minipod_controllers::quota::EXCEEDED) => Reason::NoRoom,
+        ApiError::Forbidden(_) | ApiError::Refused { code: ..500, .. } => Reason::Refused,
+        ApiError::Invalid(_) | ApiError::TooLarge(_) => Reason::Invalid,
+        _ => Reason::Delayed,
+    };
+    reason.because(error.to_string())
+}

@@ -1,0 +1,70 @@
+//! Turns the helpers of a pod into ordinary sidecars. A helper is a container that comes from a Sidecar object.
+//!
+//! For users a helper is one container. On the node each of its versions is a container of its own, under its *run
+//! name*. So images, probes, logs, cgroups and the supervisor need no idea of two versions.
+
+use minipod_proto::helpers::{self, Role};
+use minipod_proto::v1::{Pod, PodHelper, PodSpec, ResourceFieldSelector, Volume};
+
+/// Gives a pod from the API server the form that the agent uses. `spec.helpers` and the status keep the users' names.
+pub fn use_run_names(pod: &mut Pod) {
+    if pod.spec().helpers.is_empty() {
+        return;
+    }
+    let metadata = pod.metadata.clone();
+    helpers::hide(pod);
+    pod.metadata = metadata;
+    let spec = pod.spec_mut();
+    let renamed: Vec<PodHelper> = spec.helpers.iter().map(with_run_names).collect();
+    helpers::add_to_spec(spec, &renamed);
+    for debug in &mut spec.ephemeral_containers {
+        let is_target = |it: &&PodHelper| it.role() == Role::Current && it.name() == debug.target_container_name;
+        if let Some(target) = spec.helpers.iter().find(is_target) {
+            debug.target_container_name.clone_from(&target.run_name);
+        }
+    }
+}
+
+fn with_run_names(helper: &PodHelper) -> PodHelper {
+    let rename_volume = |name: &mut String| *name = helper.volume_run_name(name).to_owned();
+    let rename_container = |selector: &mut ResourceFieldSelector| {
+        if selector.container_name == helper.name() {
+            selector.container_name.clone_from(&helper.run_name);
+        }
+    };
+    let mut renamed = helper.clone();
+    let container = renamed.container.get_or_insert_default();
+    container.name.clone_from(&helper.run_name);
+    container.volume_mounts.iter_mut().for_each(|mount| rename_volume(&mut mount.name));
+    for source in container.env.iter_mut().flat_map(|variable| &mut variable.value_from) {
+        source.resource_field_ref.iter_mut().for_each(rename_container);
+        source.file_key_ref.iter_mut().for_each(|file| rename_volume(&mut file.volume_name));
+    }
+    if helper.role() != Role::Current {
+        container.ports.iter_mut().for_each(|port| port.host_port = 0);
+    }
+    for volume in &mut renamed.volumes {
+        rename_volume(&mut volume.name);
+        let projected = volume.projected.iter_mut().flat_map(|projected| &mut projected.sources);
+        let of_projected = projected.flat_map(|source| &mut source.downward_api).flat_map(|it| &mut it.items);
+        let items = volume.downward_api.iter_mut().flat_map(|it| &mut it.items).chain(of_projected);
+        items.flat_map(|item| &mut item.resource_field_ref).for_each(rename_container);
+    }
+    renamed
+}
+
+/// The name under which users know a container. For all versions of a helper it is that of the current one.
+#[must_use]
+pub fn public_name<'a>(spec: &'a PodSpec, name: &'a str) -> &'a str {
+    let Some(helper) = spec.helper_run_as(name) else { return name };
+    spec.helper_from(&helper.source, Role::Current).unwrap_or(helper).name()
+}
+
+/// The volumes of a helper's version, or with `None` those of the pod itself.
+pub fn volumes_of<'a>(spec: &'a PodSpec, owner: Option<&'a PodHelper>) -> impl Iterator<Item = &'a Volume> {
+    spec.volumes.iter().filter(move |volume| {
+        let has_it =
+            |helper: &PodHelper| helper.volumes.iter().any(|it| helper.volume_run_name(&it.name) == volume.name);
+        owner.map_or_else(|| !spec.helpers.iter().any(has_it), has_it)
+    })
+}

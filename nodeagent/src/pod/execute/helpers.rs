@@ -1,0 +1,164 @@
+//! Prepares and removes the versions of helpers. A version gets its volumes together with its image, so that the app
+//! does not wait for them.
+
+use std::collections::BTreeMap;
+
+use minipod_podshim::file_error::file_error;
+use minipod_proto::helpers::Role;
+use minipod_proto::v1::{PinnedImage, PodHelper};
+
+use super::containers::prepare_run;
+use super::image::{ImageOrigin, obtain_image};
+use super::sandbox::{netns_of, port_mappings};
+use super::{Job, StepError, StepOutput, blocking, container, prepare_volumes, set_mode, shim, unless_given_up};
+use crate::api::events::{Severity, container_event};
+use crate::image::{ImageRecord, Reference};
+use crate::pod::plan::model::Run;
+use crate::pod::shim::ShimError;
+use crate::report::chain;
+use crate::volumes::removal::remove_tree;
+
+/// With this setting, the connections that wait at a closing listener move to another one of the same port
+/// (Linux 5.14).
+const MIGRATE_REQUESTS: &str = "/proc/sys/net/ipv4/tcp_migrate_req";
+
+/// The findings of the preparation of a version.
+#[derive(Debug)]
+pub struct PreparedHelper {
+    /// `repository@digest` of the image; empty if it is not from a registry.
+    pub pulled_as: String,
+    /// The ids of the images that are its volumes, by volume.
+    pub volume_images: BTreeMap<String, String>,
+    /// Whether it runs as another user than its predecessor.
+    pub changes_user: bool,
+}
+
+/// Provides the image, the volumes and the files of a version.
+pub(super) async fn prepare(job: &Job, helper: &PodHelper) -> Result<StepOutput, StepError> {
+    let name = helper.run_name.clone();
+    let (image, origin, pulled_as) = unless_given_up(job, obtain_pinned_image(job, helper)).await?;
+    let mut volume_images = BTreeMap::new();
+    if !helper.volumes.is_empty() {
+        volume_images = prepare_volumes(job.clone(), &name).await.map_err(|error| match error {
+            // The status of the container shows this kind of error.
+            StepError::Volume(_) | StepError::Token(_) => StepError::Config(chain(&error)),
+            error => error,
+        })?;
+    }
+    let job = Job { image: Some(image.clone()), ..job.clone() };
+    let checked = tokio::task::spawn_blocking(move || {
+        let Some(helper) = job.pod.spec().helper_run_as(&name) else { return Ok(false) };
+        write_files(&job, helper)?;
+        rehearse_start(&job, helper)
+    });
+    let changes_user = checked.await.map_err(|_| StepError::Interrupted)??;
+    let prepared = PreparedHelper { pulled_as, volume_images, changes_user };
+    Ok(StepOutput::Image(Box::new(image), origin, Some(Box::new(prepared))))
+}
+
+/// Provides the image that the revision has in other pods, or that this version has had before. Also returns its
+/// `repository@digest`.
+async fn obtain_pinned_image(job: &Job, helper: &PodHelper) -> Result<(ImageRecord, ImageOrigin, String), StepError> {
+    let container = container(job, &helper.run_name)?;
+    let (tag, policy, store) = (&container.image, container.image_pull_policy.as_str(), &job.host.images.store);
+    // A webhook may have given this pod another image than the others.
+    let pin = helper.pinned_image.clone().filter(|pin| pin.name == *tag);
+    let pin = pin.or_else(|| job.record.containers.get(&helper.run_name)?.helper_image());
+    let (reference, policy) = match (&pin, Reference::parse(tag)) {
+        (Some(pin), _) if policy != "Always" && store.get(tag).is_some_and(|it| it.id.as_str() == pin.id) => {
+            (tag.clone(), policy)
+        }
+        (Some(pin), Ok(named)) if !pin.digest.is_empty() => (format!("{}@{}", named.repository, pin.digest), policy),
+        (Some(pin), _) if store.get(&pin.id).is_some() => (pin.id.clone(), "Never"),
+        _ => (tag.clone(), policy),
+    };
+    let (image, origin) = obtain_image(job, &reference, policy, &helper.run_name).await?;
+    if let Some(PinnedImage { id, .. }) = pin.filter(|pin| pin.digest.is_empty() && pin.id != image.id.as_str()) {
+        let (revision, source) = (helper.revision, helper.source.to_lowercase());
+        return Err(StepError::Config(format!(
+            "image {tag:?} is {} on this node, but revision {revision} has {id}; load that image, or release the new \
+             one: minictl rollout restart {source}",
+            image.id.as_str()
+        )));
+    }
+    let pulled_as = image.pulled_as(&reference).unwrap_or_default();
+    Ok((image, origin, pulled_as))
+}
+
+/// No run of the version is alive meanwhile, so nobody sees half a file.
+fn write_files(job: &Job, helper: &PodHelper) -> Result<(), StepError> {
+    let dir = job.host.paths.pod(&job.uid).helper_files(&helper.run_name);
+    for (index, content) in helper.files.values().enumerate() {
+        let file = dir.join(index.to_string());
+        std::fs::create_dir_all(&dir)
+            .and_then(|()| std::fs::write(&file, content))
+            .map_err(file_error("write", &file))?;
+        set_mode(&file, 0o644)?;
+    }
+    Ok(())
+}
+
+/// Builds the spec of the next run while the predecessor still runs. So the predecessor does not end for a version that
+/// cannot start, for example for lack of a Secret. Returns whether the two have different users.
+fn rehearse_start(job: &Job, helper: &PodHelper) -> Result<bool, StepError> {
+    let record_of = |version: &PodHelper| job.record.containers.get(&version.run_name);
+    let predecessor = job.pod.spec().helper_from(&helper.source, Role::Predecessor).and_then(record_of);
+    let Some(predecessor) = predecessor.filter(|it| it.run.as_ref().is_some_and(Run::is_running)) else {
+        return Ok(false);
+    };
+    let attempt = record_of(helper).and_then(|it| it.run.as_ref()).map_or(0, |run| run.attempt + 1);
+    let (_, process) = prepare_run(job, &helper.run_name, attempt)?;
+    Ok(predecessor.process.as_ref().is_some_and(|old| old.uid != process.uid))
+}
+
+/// Prepares the pod's network for the start of a version.
+pub(super) async fn prepare_network(job: &Job, helper: &PodHelper) -> Result<(), StepError> {
+    let spec = job.pod.spec();
+    if spec.host_network || helper.role() != Role::Current {
+        return Ok(());
+    }
+    let mut netns = None;
+    if helper.overlaps && spec.helper_from(&helper.source, Role::Predecessor).is_some() {
+        let pause = shim(job)?.state().await.map_err(StepError::Shim)?.pause_pid.ok_or(StepError::NoSandbox)?;
+        netns = Some(netns_of(pause)?);
+    }
+    let (job, name) = (job.clone(), helper.run_name.clone());
+    let work = move || {
+        let written = netns.map_or(Ok(()), |netns| netns.run(|| std::fs::write(MIGRATE_REQUESTS, "1"))?);
+        if let Err(error) = written {
+            let message =
+                format!("Container {name} may lose connections as it takes over: {MIGRATE_REQUESTS}: {error}");
+            let event = container_event(&job.pod, &job.uid, &name, Severity::Warning, ("StartWarning", message));
+            job.host.outbox.event(event);
+        }
+        forward_ports(&job)
+    };
+    blocking(work).await.map(drop)
+}
+
+fn forward_ports(job: &Job) -> Result<(), StepError> {
+    let Some(network) = job.host.network.now().filter(|_| !job.pod.spec().host_network) else { return Ok(()) };
+    network.change_ports(&job.uid.0, &port_mappings(&job.pod).map_err(StepError::Config)?).map_err(StepError::Network)
+}
+
+/// Removes the files, volumes, logs and host ports of a version, unless another version needs them.
+pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepError> {
+    match shim(&job)?.forget(&name).await {
+        Ok(()) | Err(ShimError::TooOld { .. }) => {}
+        Err(error) => return Err(StepError::Shim(error)),
+    }
+    blocking(move || {
+        let (spec, paths) = (job.pod.spec(), job.host.paths.pod(&job.uid));
+        let facts = job.record.containers.get(&name).and_then(|it| it.helper.clone()).unwrap_or_default();
+        let volumes = facts.volumes.iter().filter(|volume| spec.volumes.iter().all(|it| it.name != **volume));
+        let is_needed =
+            |log: &String| spec.helpers.iter().any(|it| it.run_name == *log || it.previous_run_name == *log);
+        let logs = facts.earlier_logs.iter().chain([&name]).filter(|log| !is_needed(log));
+        let logs = logs.map(|log| job.host.paths.log_dir(&job.pod, &job.uid, log));
+        for dir in volumes.map(|volume| paths.volume(volume)).chain(logs).chain([paths.attempts(&name)]) {
+            remove_tree(&dir)?;
+        }
+        forward_ports(&job)
+    })
+    .await
+}

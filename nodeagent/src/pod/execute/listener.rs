@@ -1,0 +1,92 @@
+//! Waits until the new version of a helper listens. While two versions share a port, either may answer a probe. So the
+//! agent looks for a listening socket among the open files of the new version's processes.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use minipod_podshim::cgroup::Cgroups;
+use minipod_proto::v1::Container;
+
+use super::{Job, StepError, StepOutput, container};
+use crate::pod::probe::perform::port_of;
+
+/// The pauses before the looks of one step, in milliseconds. The planner repeats the step.
+const PAUSES_MS: [u64; 6] = [10, 20, 50, 120, 300, 500];
+/// A version with neither a port nor a probe must survive this long before its predecessor ends.
+const MIN_LIFE: Duration = Duration::from_secs(1);
+/// `TCP_LISTEN` as /proc/net/tcp prints it (proc_net(5)).
+const LISTEN: &str = "0A";
+
+/// Returns [`StepOutput::Listens`], or after a second [`StepOutput::Nothing`].
+pub(super) async fn wait(job: &Job, name: &str, attempt: u32) -> Result<StepOutput, StepError> {
+    let container = container(job, name)?;
+    let ports = ports_of(&container);
+    if ports.is_empty() {
+        if container.readiness_probe.is_none() && container.startup_probe.is_none() {
+            tokio::time::sleep(MIN_LIFE).await;
+        }
+        return Ok(StepOutput::Listens);
+    }
+    let of_pod = Cgroups::detect()?.pod(&job.host.launch(&job.uid).cgroup_root, &job.uid.0);
+    for pause_ms in PAUSES_MS {
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        let (group, ports) = (of_pod.child(&format!("{name}.{attempt}")), ports.clone());
+        if tokio::task::spawn_blocking(move || has_listener(&group.processes(), &ports))
+            .await
+            .map_err(|_| StepError::Interrupted)?
+        {
+            return Ok(StepOutput::Listens);
+        }
+    }
+    Ok(StepOutput::Nothing)
+}
+
+/// The ports of which one must have a listener: that of the probe, or else the container's TCP ports.
+fn ports_of(container: &Container) -> Vec<u16> {
+    let mut probes = container.readiness_probe.iter().chain(&container.startup_probe);
+    if let Some(port) = probes.find_map(|probe| port_of(container, probe)) {
+        return vec![port];
+    }
+    let declared = container.ports.iter().filter(|port| matches!(port.protocol.as_str(), "" | "TCP"));
+    declared.filter_map(|port| u16::try_from(port.container_port).ok()).collect()
+}
+
+/// Whether one of these processes, which share a network, listens on one of the ports.
+fn has_listener(pids: &[u32], ports: &[u16]) -> bool {
+    let Some(first) = pids.first() else { return false };
+    let tables = ["tcp", "tcp6"].into_iter().filter_map(|table| File::open(format!("/proc/{first}/net/{table}")).ok());
+    // The kernel lists the listeners first. The connections after them may be tens of thousands.
+    let listeners = tables.flat_map(|table| BufReader::new(table).lines().skip(1).map_while(|it| listener(&it.ok()?)));
+    let sockets: Vec<PathBuf> = listeners.filter(|(port, _)| ports.contains(port)).map(|(_, link)| link).collect();
+    let mut open = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok()).flatten().flatten();
+    open.any(|file| fs::read_link(file.path()).is_ok_and(|target| sockets.contains(&target)))
+}
+
+/// The port of a listening socket, and the socket as a link in /proc/PID/fd names it.
+fn listener(line: &str) -> Option<(u16, PathBuf)> {
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { return None };
+    Some((u16::from_str_radix(local.rsplit(':').next()?, 16).ok()?, format!("socket:[{inode}]").into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn only_the_process_that_has_the_socket_listens() {
+        for address in ["127.0.0.1:0", "[::1]:0"] {
+            let socket = TcpListener::bind(address).expect("listen");
+            let port = socket.local_addr().expect("an address").port();
+            let (own, parent) = (std::process::id(), std::os::unix::process::parent_id());
+            // The kernel may skip a line of its table while other listeners come and go.
+            assert!((0..10).any(|_| has_listener(&[own], &[port])), "{address}");
+            assert!(!has_listener(&[own], &[1]), "another port");
+            assert!(!has_listener(&[parent], &[port]), "another process");
+        }
+    }
+}

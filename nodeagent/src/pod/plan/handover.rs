@@ -1,0 +1,207 @@
+//! Decides when the versions of a helper start and end. A helper is a container that comes from a Sidecar object.
+//!
+//! The API server names a *current* version, and during a release also a *predecessor*. With the hand-over `Restart`,
+//! the predecessor ends when the current version has all that its start needs. With `Overlap` it ends when the current
+//! version is ready. For a rollback the API server swaps the two roles, so the same rules lead back.
+
+use minipod_proto::helpers::Role;
+
+use super::model::{
+    ContainerSpecView, HelperView, Image, ObservedContainer, ObservedPod, PodSpecView, REPLACED, Run, Step,
+};
+use super::resize::pod_differs;
+use super::{MINIMUM_GRACE_MS, Planner};
+
+/// A version of a helper, within its pod.
+#[derive(Debug, Clone, Copy)]
+pub struct Version<'a> {
+    spec: &'a PodSpecView,
+    observed: &'a ObservedPod,
+    /// The version as a container.
+    pub container: &'a ContainerSpecView,
+    helper: &'a HelperView,
+}
+
+impl<'a> Version<'a> {
+    /// `None` if the container is no helper.
+    #[must_use]
+    pub fn of(container: &'a ContainerSpecView, spec: &'a PodSpecView, observed: &'a ObservedPod) -> Option<Self> {
+        Some(Self { spec, observed, container, helper: container.helper.as_ref()? })
+    }
+
+    /// The versions of all helpers of a pod.
+    pub fn all(spec: &'a PodSpecView, observed: &'a ObservedPod) -> impl Iterator<Item = Self> {
+        spec.containers.iter().filter_map(|container| Self::of(container, spec, observed))
+    }
+
+    /// All versions of this helper.
+    fn siblings(self) -> impl Iterator<Item = Self> {
+        Self::all(self.spec, self.observed).filter(move |other| other.helper.source == self.helper.source)
+    }
+
+    fn sibling(self, role: Role) -> Option<Self> {
+        self.siblings().find(|other| other.helper.role == role)
+    }
+
+    fn state(self) -> &'a ObservedContainer {
+        self.observed.container(&self.container.name)
+    }
+
+    fn is_live(self) -> bool {
+        self.observed.is_live(&self.container.name)
+    }
+
+    /// Whether the version runs, and is not being ended.
+    fn is_serving(self) -> bool {
+        self.state().run.as_ref().is_some_and(Run::is_running) && self.state().pending_kill.is_none()
+    }
+
+    fn was_replaced(self) -> bool {
+        self.state().run.as_ref().and_then(Run::ended).is_some_and(|ended| ended.reason == REPLACED)
+    }
+
+    fn overlaps(self) -> bool {
+        self.helper.overlaps && !self.state().helper.as_ref().is_some_and(|helper| helper.changes_user)
+    }
+
+    /// Whether the predecessor may be the one that answers this version's probes.
+    #[must_use]
+    pub fn awaits_listener(self) -> bool {
+        self.helper.role == Role::Current
+            && !self.state().health.listens
+            && self.overlaps()
+            && self.sibling(Role::Predecessor).is_some_and(Self::is_serving)
+    }
+
+    /// Whether the version is known to work.
+    #[must_use]
+    pub fn is_ready(self) -> bool {
+        self.is_serving() && self.state().is_ready(self.container.gates) && !self.awaits_listener()
+    }
+
+    /// Whether the pod's cgroup has to grow for this version. Otherwise the version could take the app's memory.
+    fn awaits_room(self) -> bool {
+        let Some(applied) = self.observed.pod_applied.filter(|_| self.state().run.is_none()) else { return false };
+        let grows = |now: Option<u64>, wanted: Option<u64>| now.is_some_and(|now| wanted.is_none_or(|it| it > now));
+        grows(applied.memory_limit_bytes, self.spec.resources.memory_limit_bytes)
+            || grows(applied.cpu_limit_milli, self.spec.resources.cpu_limit_milli)
+    }
+
+    /// Whether another version has to end before this one starts.
+    #[must_use]
+    pub fn awaits_an_end(self) -> bool {
+        self.siblings().filter(|other| other.is_live()).any(|other| match other.helper.role {
+            Role::Current => false,
+            Role::Predecessor => !self.overlaps(),
+            Role::Leaving => true,
+        })
+    }
+
+    /// Whether this version, the current one, is so far that its predecessor can end.
+    fn takes_over(self) -> bool {
+        if self.overlaps() {
+            return self.is_ready();
+        }
+        self.is_live() || (self.state().image == Image::Ready && !self.awaits_room())
+    }
+
+    fn is_relieved(self) -> bool {
+        match self.helper.role {
+            Role::Current => false,
+            Role::Predecessor => self.sibling(Role::Current).is_none_or(Self::takes_over),
+            Role::Leaving => true,
+        }
+    }
+
+    fn is_rolled_back(self) -> bool {
+        self.sibling(Role::Current).is_some_and(|current| current.helper.revision < self.helper.revision)
+    }
+
+    /// The grace period, if the version has to end now. One that has failed must not hold up the rollback.
+    #[must_use]
+    pub fn end_within_ms(self) -> Option<u64> {
+        let has_failed = self.is_rolled_back() && !self.state().is_ready(self.container.gates);
+        (self.is_serving() && self.is_relieved()).then_some(if has_failed {
+            MINIMUM_GRACE_MS
+        } else {
+            self.spec.grace_ms
+        })
+    }
+
+    /// Whether the version starts when it does not run. A predecessor does so only if it crashes while it is needed.
+    #[must_use]
+    pub fn is_wanted(self) -> bool {
+        let has_served = self.state().run.is_some() && !self.was_replaced();
+        let leaves_room = |current: Self| current.overlaps() || current.state().run.is_none();
+        self.helper.role == Role::Current
+            || (has_served
+                && !self.is_relieved()
+                && !self.is_rolled_back()
+                && self.sibling(Role::Current).is_some_and(leaves_room))
+    }
+
+    pub(super) fn may_start(self) -> bool {
+        self.is_wanted() && !(self.helper.role == Role::Current && (self.awaits_room() || self.awaits_an_end()))
+    }
+
+    /// Whether the version has ended for good.
+    #[must_use]
+    pub fn is_gone(self) -> bool {
+        !self.is_live() && !self.is_wanted()
+    }
+
+    /// Whether the status of the helper's container is that of this version.
+    pub(super) fn is_shown(self) -> bool {
+        let Some(current) = self.sibling(Role::Current) else { return false };
+        let still_works = |old: &Self| {
+            let is_behind = old.is_rolled_back() || !old.is_serving();
+            old.is_live() && !(is_behind && current.is_live())
+        };
+        self.sibling(Role::Predecessor).filter(still_works).unwrap_or(current).container.name == self.container.name
+    }
+
+    /// Whether the helper keeps its pod from being ready. A helper that is joining does not. Nor does one without probes
+    /// in the moment between two versions: otherwise a large step would take all pods out of their Services at once.
+    pub(super) fn holds_back_readiness(self) -> bool {
+        let Some(current) = self.sibling(Role::Current) else { return false };
+        let (state, gates) = (current.state(), current.container.gates);
+        let is_about_to_run = !(gates.readiness || gates.startup || matches!(state.image, Image::Failed { .. }))
+            && (state.run.is_none() || current.was_replaced() || current.is_serving());
+        let is_between_versions = is_about_to_run && self.sibling(Role::Predecessor).is_some_and(Self::was_replaced);
+        let is_joining = current.helper.has_joined && self.siblings().all(|version| version.state().run.is_none());
+        let is_any_ready = self.siblings().any(|version| version.state().is_ready(version.container.gates));
+        current.helper.is_required && !(is_any_ready || is_between_versions || is_joining)
+    }
+}
+
+impl Planner<'_> {
+    /// Whether the container may ever start again, as far as its role says.
+    pub(super) fn is_wanted(&self, container: &ContainerSpecView) -> bool {
+        Version::of(container, self.spec, self.observed).is_none_or(Version::is_wanted)
+    }
+
+    /// Plans the waits for listeners, and the removal of the versions that the pod no longer has.
+    pub(super) fn tend_helpers(&mut self) {
+        let Planner { spec, observed, .. } = *self;
+        for version in Version::all(spec, observed).filter(|it| it.is_serving() && it.awaits_listener()) {
+            let attempt = version.state().run.as_ref().map_or(0, |run| run.attempt);
+            let step = Step::AwaitListener { name: version.container.name.clone(), attempt };
+            self.emit(step, "its predecessor may answer its probes");
+        }
+        let dropped =
+            observed.containers.iter().filter(|(name, it)| it.helper.is_some() && spec.container(name).is_none());
+        // The change of the cgroup counts as a helper's only while the version is known.
+        let is_shrinking = pod_differs(spec, observed) && observed.resize_error.is_empty();
+        for (name, state) in dropped {
+            if state.run.as_ref().is_some_and(Run::is_running) {
+                // The store was restored from a snapshot that is older than this version.
+                if state.kill_at_ms.is_none() {
+                    let step = Step::KillContainer { name: name.clone(), grace_ms: MINIMUM_GRACE_MS };
+                    self.emit(step, "the pod does not have this version");
+                }
+            } else if observed.in_flight.iter().all(|step| step.container() != Some(name)) && !is_shrinking {
+                self.emit(Step::RemoveHelper { name: name.clone() }, "the pod no longer has this version");
+            }
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! *Helpers* are the containers that a pod gets from [Sidecars](crate::sidecars).
+//!
+//! `spec.helpers` has each *version* of a helper that may run. Clients of Kubernetes do not know that list. For them
+//! [`show`] copies the current versions to `initContainers` and `volumes`, and names these copies in [`ANNOTATION`].
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Resource,
+    resources::{ResourceError, Resources, container_requests},
+    v1::{Container, ObjectMeta, PinnedImage, Pod, PodHelper, PodHelperStatus, PodSpec, PodStatus},
+};
+
+/// The annotation of a pod that lists its helpers, as JSON.
+pub const ANNOTATION: &str = "minipod.dev/sidecars";
+/// The reason in the status of a version whose turn to start has not come.
+pub const POD_INITIALIZING: &str = "PodInitializing";
+
+/// The part that a version has in its pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// The version that shall run.
+    Current,
+    /// Runs until the current version takes over.
+    Predecessor,
+    /// Ends now.
+    Leaving,
+}
+
+impl PodHelper {
+    /// The version's role.
+    pub fn role(&self) -> Role {
+        match self.role.as_str() {
+            "Predecessor" => Role::Predecessor,
+            "Leaving" => Role::Leaving,
+            _ => Role::Current,
+        }
+    }
+
+    /// Sets the version's role.
+    pub fn set_role(&mut self, role: Role) {
+        let name = match role {
+            Role::Current => "Current",
+            Role::Predecessor => "Predecessor",
+            Role::Leaving => "Leaving",
+        };
+        name.clone_into(&mut self.role);
+    }
+
+    /// The container's name, as users see it.
+    pub fn name(&self) -> &str {
+        self.container.as_ref().map_or("", |container| &container.name)
+    }
+
+    /// The name that a volume has on the node for this version.
+    pub fn volume_run_name<'a>(&'a self, volume: &'a str) -> &'a str {
+        self.volume_run_names.get(volume).map_or(volume, String::as_str)
+    }
+}
+
+impl PinnedImage {
+    /// Whether one name stands for two different contents. One digest has an id for each architecture.
+    pub fn contradicts(&self, other: &PinnedImage) -> bool {
+        self.name == other.name && self.id != other.id && (self.digest.is_empty() || self.digest != other.digest)
+    }
+}
+
+impl PodSpec {
+    /// The current version of each helper.
+    pub fn current_helpers(&self) -> impl Iterator<Item = &PodHelper> {
+        self.helpers.iter().filter(|helper| helper.role() == Role::Current)
+    }
+
+    /// The current version of the helper whose container has this name.
+    pub fn helper(&self, container: &str) -> Option<&PodHelper> {
+        self.current_helpers().find(|helper| helper.name() == container)
+    }
+
+    /// The version of a Sidecar's helper that has this role.
+    pub fn helper_from(&self, source: &str, role: Role) -> Option<&PodHelper> {
+        self.helpers.iter().find(|helper| helper.source == source && helper.role() == role)
+    }
+
+    /// The version that has this name on the node.
+    pub fn helper_run_as(&self, run_name: &str) -> Option<&PodHelper> {
+        self.helpers.iter().find(|helper| helper.run_name == run_name)
+    }
+}
+
+impl PodStatus {
+    /// The node's report on a version.
+    pub fn of_helper(&self, helper: &PodHelper) -> Option<&PodHelperStatus> {
+        self.helpers.iter().find(|status| status.run_name == helper.run_name)
+    }
+}
+
+/// An entry of [`ANNOTATION`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Listed {
+    container: String,
+    from: String,
+    revision: i64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    volumes: Vec<String>,
+}
+
+impl Listed {
+    fn of(helper: &PodHelper) -> Listed {
+        Listed {
+            container: helper.name().to_owned(),
+            from: helper.source.clone(),
+            revision: helper.revision,
+            volumes: helper.volumes.iter().map(|volume| volume.name.clone()).collect(),
+        }
+    }
+
+    fn take_all(meta: &mut ObjectMeta) -> Vec<Listed> {
+        meta.annotations.remove(ANNOTATION).and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+    }
+}
+
+/// Removes everything that [`show`] has added. This works for an exported pod too, which lacks `spec.helpers`.
+pub fn hide(pod: &mut Pod) {
+    let mut listed = pod.metadata.as_mut().map(Listed::take_all).unwrap_or_default();
+    listed.extend(pod.spec().current_helpers().map(Listed::of));
+    let Some(spec) = pod.spec.as_mut().filter(|_| !listed.is_empty()) else { return };
+    let containers: BTreeSet<&String> = listed.iter().map(|entry| &entry.container).collect();
+    let volumes: BTreeSet<&String> = listed.iter().flat_map(|entry| &entry.volumes).collect();
+    spec.init_containers.retain(|container| !containers.contains(&container.name));
+    spec.volumes.retain(|volume| !volumes.contains(&volume.name));
+}
+
+/// Copies the current versions into the fields that Kubernetes' clients know. The pod must not have such copies.
+pub fn show(pod: &mut Pod) {
+    let spec = pod.spec_mut();
+    spec.helpers.sort_by(|a, b| (a.position, &a.source).cmp(&(b.position, &b.source)));
+    let current: Vec<PodHelper> = spec.current_helpers().cloned().collect();
+    if current.is_empty() {
+        return;
+    }
+    add_to_spec(spec, &current);
+    let listed: Vec<Listed> = current.iter().map(Listed::of).collect();
+    pod.meta_mut().annotations.insert(ANNOTATION.to_owned(), serde_json::to_string(&listed).unwrap_or_default());
+}
+
+/// Changes `spec.helpers`, and renews the copies.
+pub fn edit(pod: &mut Pod, change: impl FnOnce(&mut Vec<PodHelper>)) {
+    hide(pod);
+    change(&mut pod.spec_mut().helpers);
+    show(pod);
+}
+
+/// Puts the containers of these versions before or after the pod's own init containers, and adds their volumes.
+pub fn add_to_spec(spec: &mut PodSpec, helpers: &[PodHelper]) {
+    let containers = |starts_with_app: bool| -> Vec<Container> {
+        let chosen = helpers.iter().filter(|helper| helper.starts_with_app == starts_with_app);
+        chosen.filter_map(|helper| helper.container.clone()).collect()
+    };
+    spec.init_containers.splice(..0, containers(false));
+    spec.init_containers.extend(containers(true));
+    for volume in helpers.iter().flat_map(|helper| &helper.volumes) {
+        if spec.volumes.iter().all(|other| other.name != volume.name) {
+            spec.volumes.push(volume.clone());
+        }
+    }
+}
+
+/// The resources that outgoing versions need beyond those of the current ones. A version that ends before the current
+/// one starts needs only the amount by which it is larger.
+pub(crate) fn outgoing_requests(spec: &PodSpec) -> Result<Resources, ResourceError> {
+    let requests = |helper: &PodHelper| helper.container.as_ref().map_or(Ok(Resources::default()), container_requests);
+    let mut sum = Resources::default();
+    for outgoing in spec.helpers.iter().filter(|helper| helper.role() != Role::Current) {
+        let mut extra = requests(outgoing)?;
+        if let Some(current) = spec.helper_from(&outgoing.source, Role::Current)
+            && !(current.overlaps && outgoing.role() == Role::Predecessor)
+        {
+            extra = Resources::default().max(&extra.checked_sub(&requests(current)?)?);
+        }
+        sum = sum.checked_add(&extra)?;
+    }
+    Ok(sum)
+}
