@@ -28,10 +28,12 @@ enum Cell {
     Since(&'static str),
     /// A label selector, or a map of labels.
     Selector(&'static str),
+    /// As `Selector`, with `<all>` for an empty selector.
+    SelectorOrAll(&'static str),
     /// A function computes the cell from the object.
     With(fn(&Json) -> String),
 }
-use Cell::{Any, Count, Selector, Share, Since, Text, With};
+use Cell::{Any, Count, Selector, SelectorOrAll, Share, Since, Text, With};
 
 type Column = (&'static str, Cell);
 
@@ -156,6 +158,22 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::PersistentVolume => {
             (&[("CAPACITY", Text(".spec.capacity.storage")), ("STATUS", Text(".status.phase")), AGE], &[])
         }
+        Kind::Sidecar | Kind::ClusterSidecar => (
+            &[
+                ("READY", Share(".status.readyPods", ".status.pods")),
+                ("UP-TO-DATE", Count(".status.updatedPods")),
+                ("WAITING", Count(".status.waitingPods")),
+                ("SKIPPED", Count(".status.skippedPods")),
+                ("REVISION", Count(".status.revision")),
+                ("STATUS", Any(".status.phase")),
+                AGE,
+            ],
+            &[
+                ("CONTAINER", Text(".spec.container.name")),
+                ("IMAGE", Text(".spec.container.image")),
+                ("SELECTOR", SelectorOrAll(".spec.selector")),
+            ],
+        ),
         _ => (&[AGE], &[]),
     }
 }
@@ -237,6 +255,7 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
     let find = |path: &str| Path::parse(path).map(|path| path.of(&object)).unwrap_or_default();
     let text = |path: &str| jsonpath::join(&find(path), ",");
     let count = |path: &str| find(path).first().and_then(|count| count.as_i64()).unwrap_or(0);
+    let labels = |path: &str| find(path).first().and_then(|value| selector(value)).unwrap_or_default();
     let cell = |(_, cell): &Column| match *cell {
         Text(path) => text(path),
         Any(path) => or_none(&text(path)),
@@ -244,7 +263,9 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         Share(part, all) => format!("{}/{}", count(part), count(all)),
         Since(path) if text(path).is_empty() => or_none(""),
         Since(path) => age::since(text(path).parse().ok(), now),
-        Selector(path) => or_none(&find(path).first().and_then(|value| selector(value)).unwrap_or_default()),
+        Selector(path) => or_none(&labels(path)),
+        SelectorOrAll(path) if labels(path).is_empty() => "<all>".to_owned(),
+        SelectorOrAll(path) => labels(path),
         With(make) => make(&object),
     };
     shown(document.kind_of().unwrap_or(Kind::Custom), is_wide).map(cell).collect()

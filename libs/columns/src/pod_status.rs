@@ -1,12 +1,13 @@
 //! The columns READY, STATUS and RESTARTS of a pod, computed as in kubectl (kubernetes/kubernetes,
 //! pkg/printers/internalversion, printPod).
 
-use minipod_proto::v1::{Container, ContainerState, ContainerStateTerminated, ContainerStatus, Pod, Time};
+use minipod_proto::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodHelper, Time};
 
 use super::age;
 
 /// The reason that the API server gives the condition Ready of a pod whose node is silent.
 const NODE_NOT_READY: &str = "NodeNotReady";
+const CRASH_LOOP: &str = "CrashLoopBackOff";
 
 /// The values of the three columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,12 +87,22 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
     let mut sidecar_restarts = 0;
     let mut word = None;
     for (index, status) in pod.status().init_container_statuses.iter().enumerate() {
-        let container = spec.init_containers.iter().find(|container| container.name == status.name);
-        let sidecar = container.is_some_and(Container::is_sidecar);
+        // The status of a helper that has left the spec stays until the node's next report.
+        let Some(container) = spec.init_containers.iter().find(|container| container.name == status.name) else {
+            continue;
+        };
+        let sidecar = container.is_sidecar();
         restarts += i64::from(status.restart_count);
         sidecar_restarts += if sidecar { i64::from(status.restart_count) } else { 0 };
         if summary.last_restart.is_none_or(|last| last_end(status).is_some_and(|end| later(end, last))) {
             summary.last_restart = last_end(status).or(summary.last_restart);
+        }
+        if let Some(helper) = spec.helper(&status.name).filter(|helper| !delays_app(pod, helper)) {
+            summary.ready += usize::from(status.ready);
+            if helper.required && waiting_reason(status) == CRASH_LOOP {
+                CRASH_LOOP.clone_into(&mut summary.status);
+            }
+            continue;
         }
         if word.is_some() {
             continue;
@@ -118,6 +129,11 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
         summary.status = word;
     }
     initializing
+}
+
+/// Whether the app containers wait until this helper has started.
+fn delays_app(pod: &Pod, helper: &PodHelper) -> bool {
+    helper.required && !helper.starts_with_app && !pod.condition_true("Initialized")
 }
 
 fn app_containers(pod: &Pod, summary: &mut Summary) {
@@ -169,7 +185,9 @@ fn later(one: Time, other: Time) -> bool {
 #[cfg(test)]
 mod tests {
     use minipod_proto::Resource;
-    use minipod_proto::v1::{ContainerStateRunning, ContainerStateWaiting, PodCondition, PodSpec, PodStatus};
+    use minipod_proto::v1::{
+        Container, ContainerStateRunning, ContainerStateWaiting, PodCondition, PodSpec, PodStatus,
+    };
 
     use super::*;
 
@@ -179,6 +197,7 @@ mod tests {
     /// - `deleted`: it is terminating. `gated`: it has a scheduling gate. `silent`: its node is silent.
     /// - `Initialized`, `Ready`: conditions that are true.
     /// - `init:STATE`, `~init:STATE`, `app:STATE`: an init container, a sidecar, an app container.
+    /// - `required`, `optional`, `with-app`: the sidecar before this word is such a helper. `left`: the spec lacks it.
     ///
     /// STATE is `wait[=reason]`, `run` (not ready), `ready` or `end=code[/reason][*signal]`. After it, `!` means that a
     /// sidecar has started, and `^N` that the container was restarted N times.
@@ -215,6 +234,15 @@ mod tests {
         phase=Running Initialized silent app:ready^1                        | 0/1 NodeNotReady 1
         phase=Running Initialized silent deleted app:ready                  | 0/1 Terminating 0
         phase=Succeeded Initialized silent app:end=0/Completed              | 0/1 Completed 0
+        phase=Running Initialized ~init:wait=ContainerCreating required ~init:ready! app:ready | 2/3 Running 0
+        phase=Running Initialized ~init:end=143 required app:ready                 | 1/2 Running 0
+        phase=Running Initialized ~init:ready! required app:ready                  | 2/2 Running 0
+        phase=Running Initialized ~init:wait=CrashLoopBackOff^2 required app:ready | 1/2 CrashLoopBackOff 2
+        phase=Running Initialized ~init:wait=CrashLoopBackOff^2 optional app:ready | 1/2 Running 2
+        phase=Running Initialized ~init:ready! left app:ready                      | 1/1 Running 0
+        phase=Pending ~init:wait=ErrImagePull required app:wait=PodInitializing    | 0/2 Init:ErrImagePull 0
+        phase=Pending ~init:wait=ErrImagePull optional init:run app:wait           | 0/2 Init:1/2 0
+        phase=Pending ~init:run with-app app:wait=ContainerCreating                | 0/2 ContainerCreating 0
     ";
 
     fn container(text: &str) -> (bool, ContainerStatus) {
@@ -281,6 +309,13 @@ mod tests {
             } else {
                 match word {
                     "deleted" => pod.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0)),
+                    "required" | "optional" | "with-app" => spec.helpers.push(PodHelper {
+                        container: spec.init_containers.last().cloned(),
+                        required: word != "optional",
+                        starts_with_app: word == "with-app",
+                        ..Default::default()
+                    }),
+                    "left" => drop(spec.init_containers.pop()),
                     "silent" => status.conditions.push(condition("Ready", "False", "NodeNotReady")),
                     "gated" => status.conditions.push(condition("PodScheduled", "False", "SchedulingGated")),
                     kind => status.conditions.push(condition(kind, "True", "")),
@@ -294,7 +329,7 @@ mod tests {
     #[test]
     fn the_table_of_states() {
         let lines: Vec<&str> = TABLE.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-        assert_eq!(lines.len(), 32);
+        assert_eq!(lines.len(), 41);
         for line in lines {
             let (text, expected) = line.split_once('|').unwrap();
             let summary = summary(&pod(text));

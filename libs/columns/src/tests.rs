@@ -43,6 +43,24 @@ fn cells_are_those_of_kubectl() {
 }
 
 #[test]
+fn a_sidecar_shows_its_release() {
+    for (kind, selector, shown) in
+        [("Sidecar", json!({"matchLabels": {"app": "shop"}}), "app=shop"), ("ClusterSidecar", json!({}), "<all>")]
+    {
+        let json = json!({
+            "apiVersion": "minipod.dev/v1",
+            "kind": kind,
+            "metadata": {"name": "logs", "creationTimestamp": "1970-01-01T00:00:10Z"},
+            "spec": {"selector": selector, "container": {"name": "collector", "image": "tail:2"}},
+            "status": {"phase": "Paused", "revision": 2, "pods": 9, "readyPods": 8, "updatedPods": 3, "skippedPods": 1},
+        });
+        let object = Document::from_json(json).expect("a document").into();
+        let cells = row(&object, Columns { wide: true, ..Columns::default() }, Time::from_unix(60, 0));
+        assert_eq!(cells.join(" "), format!("logs 8/9 3 0 1 2 Paused 50s collector tail:2 {shown}"));
+    }
+}
+
+#[test]
 fn only_kubectl_gets_the_roles_of_nodes() {
     for (server, label, expected) in [
         ("10.0.0.1:6443", "zone", "control-plane"),
