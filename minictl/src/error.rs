@@ -138,6 +138,14 @@ pub enum CliError {
         /// Its namespace.
         namespace: String,
     },
+    /// The release of a Sidecar has failed, or was not complete in time.
+    #[error("{message}")]
+    Release {
+        /// The object, and the reason.
+        message: String,
+        /// The command that tells more.
+        hint: String,
+    },
     /// A command in a container ended with this code. minictl exits with the same code.
     #[error("the command ended with exit code {0}")]
     Exit(i32),
@@ -230,7 +238,7 @@ impl CliError {
             CliError::NoPod { owner, namespace } => Some(format!(
                 "see the reason: minictl why {owner} -n {namespace}; or wait for one: --pod-running-timeout=1m"
             )),
-            CliError::Usage { hint, .. } => Some(hint.clone()),
+            CliError::Usage { hint, .. } | CliError::Release { hint, .. } => Some(hint.clone()),
             CliError::StoreMember(RemoteError::Connect { .. }) => Some(
                 "the API server serves its store where --store-listen says; without --endpoints minictl asks the API server".to_owned(),
             ),

@@ -2,6 +2,7 @@
 
 use minipod_kube_schema::{Message, strategic};
 use minipod_proto::Kind;
+use minipod_proto::sidecars::{self, Sidecar};
 use minipod_proto::v1::{Document, Object};
 use serde_json::{Value, json};
 
@@ -19,6 +20,12 @@ pub fn json(object: &Object) -> Value {
 /// roles.
 pub fn document(value: &impl serde::Serialize) -> Result<Object, CliError> {
     Document::of(value).map(Object::from).map_err(unreadable)
+}
+
+/// Reads a Sidecar or a ClusterSidecar. `None` for an object of another kind.
+pub fn sidecar(object: &Object) -> Result<Option<Sidecar>, CliError> {
+    let is_sidecar = object.kind_of().is_some_and(|kind| sidecars::KINDS.contains(&kind));
+    object.as_document().filter(|_| is_sidecar).map(Document::read).transpose().map_err(unreadable)
 }
 
 /// The error for an object whose fields are not those that minictl knows.

@@ -30,6 +30,7 @@ async fn the_completion_knows_the_cluster() {
     let mut node = minipod_proto::v1::Node::default();
     node.meta_mut().name = "rack-1".into();
     fake.put(node);
+    fake.put(crate::sidecars::release("Complete"));
     let dir = tempfile::tempdir().expect("a directory");
     let config = dir.path().join("config.yaml");
     std::fs::write(&config, "contexts: [{name: home}, {name: gone, server: 'http://127.0.0.1:1'}]").expect("written");
@@ -44,6 +45,11 @@ async fn the_completion_knows_the_cluster() {
         ("top pods we", "web-1 web-2"),
         ("logs web-1 -c l", "log"),
         ("exec web-1 --container = l", "log"),
+        ("rollout status s", "statefulset sidecar"),
+        ("rollout undo clustersidecar l", "logs"),
+        ("rollout pause clustersidecar/", "clustersidecar/logs"),
+        ("why clustersidecar/", "clustersidecar/logs"),
+        ("explain side", "sidecars"),
         ("drain r", "rack-1"),
         ("image ls --node r", "rack-1"),
         ("config use-context ", "home gone"),

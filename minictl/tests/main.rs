@@ -7,4 +7,5 @@ mod support;
 mod cli;
 mod help;
 mod kubectl;
+mod sidecars;
 mod terminal;

@@ -13,6 +13,8 @@ use minipod_proto::v1::{Container, Pod};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Termios, tcgetattr};
 
+use crate::sidecars;
+
 /// Time limit of each wait.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -122,4 +124,25 @@ async fn the_terminal_is_given_back_after_a_signal() {
         assert_eq!(stage.exit_code().await, Some(code), "{signal}");
         assert!(!stage.is_raw(), "{signal} left the terminal raw");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_progress_of_a_release_stays_in_one_line_until_the_pods_are_back() {
+    let fake = fake().await;
+    fake.put(sidecars::release("Progressing"));
+    let mut stage = Stage::with(&fake.url(), &["rollout", "status", sidecars::NAME, "--timeout=20s"]);
+    let mut shown = String::new();
+    for (part, next) in [("Progressing", "RollingBack"), ("RollingBack", "RolledBack")] {
+        while !shown.contains(part) {
+            shown += &stage.shown();
+            assert!(!shown.contains('\n'), "{shown:?}");
+        }
+        fake.put(sidecars::release(next));
+    }
+    assert_eq!(stage.exit_code().await, Some(1));
+    while !shown.contains('\n') {
+        shown += &stage.shown();
+    }
+    assert_eq!(shown.matches("\r\x1b[K").count(), 3, "{shown:?}");
+    assert!(shown.contains(r"is not rolled out: RolledBack\u{1b}"), "{shown:?}");
 }

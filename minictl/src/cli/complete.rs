@@ -12,6 +12,7 @@ use minipod_proto::Kind;
 use minipod_proto::v1::Pod;
 
 use crate::commands::completion::VARIABLE;
+use crate::commands::rollout;
 use crate::connection::config_file::ConfigFile;
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::{local, pod_choice, targets};
@@ -25,6 +26,8 @@ enum Values {
     Kinds,
     /// A kind and then names, or `KIND/NAME`.
     Targets,
+    /// As `Targets`, with the kinds that `rollout` takes.
+    Rollouts,
     Names(Kind),
     Containers,
     Contexts,
@@ -42,7 +45,8 @@ fn values_of(command: &str, id: &str) -> Option<Values> {
         (_, "namespace") => Values::Names(Kind::Namespace),
         (_, "container") | ("logs", "named") | ("debug", "target") => Values::Containers,
         (_, "context") | ("config", "name") => Values::Contexts,
-        ("auth", "resource") => Values::Kinds,
+        ("rollout", "object") => Values::Rollouts,
+        ("auth", "resource") | ("explain", "path") => Values::Kinds,
         ("down", "clusters") => Values::LocalClusters,
         _ => return None,
     })
@@ -123,7 +127,7 @@ impl Typed {
         let texts = |id| last.try_get_many::<String>(id).ok().flatten().into_iter().flatten().cloned();
         Typed {
             connection: ConnectionArgs::from_arg_matches(&matches).unwrap_or_default(),
-            targets: texts("targets").chain(texts("words")).collect(),
+            targets: texts("targets").chain(texts("words")).chain(texts("object")).collect(),
             pod: texts("pod").next(),
         }
     }
@@ -133,6 +137,10 @@ impl Typed {
         let kind_of = |word: &str| Some(targets::parse(&[word.to_owned()]).ok()?.first()?.kind);
         match values {
             Values::Kinds => Some(Kind::ALL.iter().map(|kind| kind.plural().to_owned()).collect()),
+            Values::Rollouts if self.targets.is_empty() && !start.contains('/') => {
+                Some(rollout::KINDS.iter().map(|kind| kind.name().to_ascii_lowercase()).collect())
+            }
+            Values::Rollouts => self.values(Values::Targets, start),
             Values::Targets => match (start.split_once('/'), self.targets.first().filter(|word| !word.contains('/'))) {
                 (Some((kind, _)), _) => {
                     Some(self.names(kind_of(kind)?)?.iter().map(|name| format!("{kind}/{name}")).collect())

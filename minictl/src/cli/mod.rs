@@ -115,7 +115,7 @@ enum Command {
     Explain(ExplainArgs),
     /// Give your login to kubectl, helm and other tools.
     Kubeconfig(KubeconfigArgs),
-    /// Follow, undo, restart or pause the update of a Deployment, a StatefulSet or a DaemonSet.
+    /// Follow, undo, restart or pause the update of a Deployment, a StatefulSet, a DaemonSet or a Sidecar.
     #[command(subcommand)]
     Rollout(RolloutCommand),
     /// Set the number of pods of a Deployment, a StatefulSet or a ReplicaSet.
@@ -124,7 +124,7 @@ enum Command {
     Autoscale(AutoscaleArgs),
     /// Make a Service for the pods of a workload, or for one pod.
     Expose(ExposeArgs),
-    /// Say why a pod, a workload or a Service is not ready.
+    /// Say why a pod, a workload, a Service or a Sidecar is not ready.
     Why(WhyArgs),
     /// Show how long each stage of a pod's start took, in milliseconds.
     Timeline(TimelineArgs),

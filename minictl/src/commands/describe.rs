@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use minipod_client::{ClientError, Query};
 use minipod_proto::Resource;
+use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{Pod, object};
 
 use super::events;
@@ -52,7 +53,10 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
                 let query = Query::namespace(claim.namespace());
                 describe::claim(claim, &readable_pods(connection, &query).await?, &events, now)
             }
-            _ => describe::other(object, &events, now),
+            _ => match object.as_document().and_then(Sidecar::read) {
+                Some(sidecar) => describe::sidecar(&sidecar, &events, now),
+                None => describe::other(object, &events, now),
+            },
         };
         print(&format!("{gap}{text}"))?;
     }

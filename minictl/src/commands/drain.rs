@@ -83,13 +83,20 @@ fn check_data(pods: &[Pod], options: &DrainArgs, state: &str) -> Result<(), CliE
     if options.delete_emptydir_data {
         return Ok(());
     }
-    let has_data = |pod: &&Pod| !pod.is_terminal() && pod.spec().volumes.iter().any(|one| one.empty_dir.is_some());
-    let keys: Vec<String> = pods.iter().filter(has_data).map(Resource::key).collect();
+    let keys: Vec<String> = pods.iter().filter(|pod| has_data(pod)).map(Resource::key).collect();
     if keys.is_empty() {
         return Ok(());
     }
     let message = format!("pods with data in emptyDir volumes, which would be lost: {}", keys.join(", "));
     Err(CliError::usage(message, format!("say --delete-emptydir-data to lose it; {state}")))
+}
+
+/// Whether a pod has data in an emptyDir volume. A helper's own volumes do not count. Otherwise one ClusterSidecar
+/// would make every drain need `--delete-emptydir-data`, and the check would no longer protect the apps.
+fn has_data(pod: &Pod) -> bool {
+    let spec = pod.spec();
+    let is_of_helper = |name: &str| spec.current_helpers().flat_map(|it| &it.volumes).any(|it| it.name == name);
+    !pod.is_terminal() && spec.volumes.iter().any(|volume| volume.empty_dir.is_some() && !is_of_helper(&volume.name))
 }
 
 /// The state of a running `drain`.
@@ -221,5 +228,22 @@ impl Drain<'_> {
             print_stderr!("{}", text::line(reason));
             self.last_reason = reason.to_owned();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::Volume;
+
+    use super::*;
+    use crate::view::helpers::tests::pod_in_handover;
+
+    #[test]
+    fn only_the_pods_own_volumes_count_as_data() {
+        let mut pod = pod_in_handover();
+        assert!(!has_data(&pod));
+        let own = Volume { name: "work".into(), ..pod.spec().volumes[0].clone() };
+        pod.spec_mut().volumes.push(own);
+        assert!(has_data(&pod));
     }
 }

@@ -1,4 +1,4 @@
-//! `why`: explains why a pod, a workload or a Service is not ready.
+//! `why`: explains why a pod, a workload, a Service or a Sidecar is not ready.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -7,22 +7,22 @@ use clap::Args;
 use minipod_client::Query;
 use minipod_kube_schema::rules::pod_selector;
 use minipod_proto::v1::{Explanation, Node, Pod};
-use minipod_proto::{Kind, node_loss};
+use minipod_proto::{Kind, node_loss, sidecars};
 
 use super::{events, scale::SCALABLE};
 use crate::args::ExplanationFormat;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
-use crate::targets;
-use crate::view::{explanation, outlook, text, why, why_held, why_workload};
+use crate::view::{explanation, outlook, sidecar, text, why, why_held, why_workload};
+use crate::{objects, targets};
 
 /// Maximum number of nodes that are read for a workload or a Service.
 const NODES: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    /// A pod, or KIND/NAME, such as deployment/web or service/web.
+    /// A pod, or KIND/NAME, such as deployment/web, service/web or sidecar/logs.
     #[arg(value_name = "OBJECT")]
     pub pod: String,
     /// wide: every node, however many there are; json: what the scheduler answers.
@@ -63,19 +63,21 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
     print(&why::why(&pod, reasons.as_deref(), &events, SystemTime::now().into()))
 }
 
-/// Prints the state of a workload, an autoscaler or a Service, and the problems of its pods.
+/// Prints the state of a workload, an autoscaler, a Service or a Sidecar, and the problems of its pods.
 async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
     let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
     let named = targets::OneObjectArgs { object: vec![options.pod.clone()] };
-    let (kind, object) = named.get(connection, &[&SCALABLE[..], &others, &why_held::CONTAINERS].concat()).await?;
+    let (kind, object) =
+        named.get(connection, &[&SCALABLE[..], &others, &sidecars::KINDS, &why_held::CONTAINERS].concat()).await?;
     if options.output == Some(ExplanationFormat::Json) {
         return Err(CliError::usage("only the explanation of a pod has a JSON form", "leave out -o json"));
     }
+    if let Some(found) = objects::sidecar(&object)? {
+        return print_lines(&sidecar::why::lines(&found));
+    }
     let json = object.to_json();
     if why_held::CONTAINERS.contains(&kind) {
-        return print(
-            &why_held::deletion(kind, &json).iter().map(|line| format!("{}\n", text::line(line))).collect::<String>(),
-        );
+        return print_lines(&why_held::deletion(kind, &json));
     }
     let pods = match pod_selector(kind, &json["spec"]).ok().filter(|selector| !selector.is_everything()) {
         Some(selector) => {
@@ -92,6 +94,10 @@ async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<
     why_held::add_to(&mut lines, kind, &json, &pods, &events);
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
+    print_lines(&lines)
+}
+
+fn print_lines(lines: &[String]) -> Result<(), CliError> {
     print(&lines.iter().map(|line| format!("{}\n", text::line(line))).collect::<String>())
 }
 

@@ -3,8 +3,10 @@
 pub mod columns;
 pub mod describe;
 pub mod explanation;
+pub mod helpers;
 pub mod outlook;
 pub mod progress;
+pub mod sidecar;
 pub mod table;
 pub mod text;
 pub mod timeline;

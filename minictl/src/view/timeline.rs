@@ -55,6 +55,8 @@ pub fn rows(pod: &Pod, recorded: &Timeline) -> Vec<Row> {
     for (kind, container) in node_stages(pod) {
         let row = match recorded.stages.iter().find(|stage| stage.kind() == kind && stage.container == container) {
             Some(stage) => recorded_row(stage),
+            // This version of a helper came after the pod's creation, so it is no part of the pod's start.
+            None if pod.spec().helper(container).is_some_and(|helper| helper.run_name != container) => continue,
             None if !recorded.stages.is_empty() => Row::default(),
             None => row_of_status(pod, kind, container),
         };
@@ -295,6 +297,16 @@ mod tests {
         assert_eq!(shown(&pod, &recorded)[..3], want);
         assert!(shown(&pod, &recorded)[3..].iter().all(|line| line.ends_with("- - not yet")));
         assert_eq!(note(&pod, &recorded), None);
+    }
+
+    #[test]
+    fn a_later_version_of_a_helper_has_no_stages() {
+        let mut pod = crate::view::helpers::tests::pod_in_handover();
+        let stages = |pod: &Pod| rows(pod, &Timeline::default()).iter().filter(|row| row.container == "proxy").count();
+        assert_eq!(stages(&pod), 0);
+        pod.spec_mut().helpers.pop();
+        pod.spec_mut().helpers[0].set_role(minipod_proto::helpers::Role::Current);
+        assert_eq!(stages(&pod), 2);
     }
 
     #[test]

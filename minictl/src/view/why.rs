@@ -2,11 +2,11 @@
 
 use std::fmt::Write as _;
 
-use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, Time};
+use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodHelper, Time};
 use minipod_proto::{Phase, Resource};
 
 use super::pod_status::summary;
-use super::{age, columns, text};
+use super::{age, columns, helpers, text};
 
 /// Maximum number of events that are shown, the newest first.
 const EVENTS: usize = 10;
@@ -47,7 +47,13 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
 pub fn trouble(pod: &Pod) -> Option<String> {
     let status = pod.status();
     let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
-    let of_container = containers.find_map(|it| Some(format!("container {}: {}", it.name, container_problem(it)?)));
+    let of_container = containers.find_map(|it| {
+        let title = match helpers::shown_version(pod, it) {
+            Some(helper) => helper.required.then(|| helpers::title(helper))?,
+            None => format!("container {}", it.name),
+        };
+        Some(format!("{title}: {}", container_problem(it)?))
+    });
     let of_pod =
         status.conditions.iter().find(|it| it.status != "True" && !it.message.is_empty()).map(|it| it.message.clone());
     let reason = of_container.or(of_pod).unwrap_or_else(|| [summary(pod).status, status.message.clone()].join(" "));
@@ -154,12 +160,25 @@ fn containers(out: &mut String, pod: &Pod) {
         .chain(status.container_statuses.iter().map(|container| ("container", container)))
     {
         if let Some(text) = container_problem(container) {
-            line(out, 0, &format!("{what} {}: {text}", container.name));
+            match helpers::shown_version(pod, container) {
+                Some(helper) => troubled_helper(out, pod, helper, &text),
+                None => line(out, 0, &format!("{what} {}: {text}", container.name)),
+            }
         }
         if lacks_example(pod, container) {
             line(out, 1, "an image of the examples: cargo xtask images makes it, minictl image load FILE brings it");
         }
     }
+    for helper in helpers::incoming(pod) {
+        if let Some(text) = helpers::problem(pod, helper) {
+            troubled_helper(out, pod, helper, &text);
+        }
+    }
+}
+
+fn troubled_helper(out: &mut String, pod: &Pod, helper: &PodHelper, problem: &str) {
+    line(out, 0, &format!("{}: {problem}", helpers::title(helper)));
+    line(out, 1, &format!("more: {}", helpers::why_command(pod, helper)));
 }
 
 /// Whether the node has failed to pull one of minipod's example images (`minipod.local/…`) for this container. No

@@ -14,7 +14,7 @@ use std::collections::HashSet;
 use clap::{ArgAction, Args};
 use minipod_client::ClientError;
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, validate};
+use minipod_proto::{Kind, helpers, validate};
 use serde_json::Value;
 
 use crate::args::{Format, SimpleFormat, dry_run};
@@ -78,7 +78,7 @@ struct Applied {
 pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), CliError> {
     let connection = &connection.with_field_manager(&options.field_manager)?;
     let objects = manifests::read_for_apply(connection, &options.files, options.recursive).await?;
-    let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
+    let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).map(without_helpers).collect();
     let all = objects.len();
     // A dry run stores no service account. So the server refuses a pod whose service account is new in the same
     // manifests. The loop below reports such a pod as created.
@@ -132,6 +132,15 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
         console::print_objects(format, &results, all == 1)?;
     }
     console::report_all(errors, all)
+}
+
+/// Removes the helpers from an exported pod. Otherwise `apply` would merge an old version of a helper with the present
+/// one, and the result may be invalid.
+fn without_helpers(mut object: Object) -> Object {
+    if let Some(pod) = object.as_pod_mut() {
+        helpers::hide(pod);
+    }
+    object
 }
 
 /// `namespace/name` of a pod's service account, if the error says that this account does not exist.

@@ -1,11 +1,11 @@
 //! Builds the containers and pods for `debug` from the options. Pure functions.
 
-use minipod_proto::Resource;
 use minipod_proto::v1::{
     Affinity, Capabilities, Container, EphemeralContainer, HostPathVolumeSource, NodeAffinity, NodeSelector,
     NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, SeccompProfile, SecurityContext, Toleration, Volume,
     VolumeMount,
 };
+use minipod_proto::{Resource, helpers};
 
 use super::args::{DebugArgs, Profile};
 use crate::args::environment;
@@ -79,8 +79,10 @@ fn container(options: &DebugArgs, name: &str, is_on_node: bool) -> Result<Contai
 /// Makes a copy of a pod for debugging. Also returns the name of the container to debug in. This is either an existing
 /// container, perhaps with another command, or an additional container with the name `new`. Unless the options say
 /// otherwise, the copy has no labels, so that no selector matches it, and no probes, so that no probe ends its
-/// containers.
+/// containers. The copy has no helpers: the API server adds those of the Sidecars that select the copy.
 pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Pod, String), CliError> {
+    let mut pod = pod.clone();
+    helpers::edit(&mut pod, Vec::clear);
     let mut made = Pod::default();
     (made.meta_mut().name, made.meta_mut().namespace) = (name.to_owned(), pod.namespace().to_owned());
     let keep = &options.keep;
@@ -278,6 +280,15 @@ status: {phase: Running}
         ] {
             assert!(copied(wrong).is_err_and(|error| error.to_string().contains(part)), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_copy_has_no_helpers() {
+        let pod = crate::view::helpers::tests::pod_in_handover();
+        let (made, _) = copy(&pod, "copy", &options("web --copy-to copy --keep-annotations"), "new").expect("made");
+        let spec = made.spec();
+        assert!(spec.helpers.is_empty() && spec.init_containers.is_empty() && spec.volumes.is_empty(), "{spec:?}");
+        assert!(made.meta().annotations.is_empty());
     }
 
     #[test]

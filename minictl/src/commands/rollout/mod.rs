@@ -1,27 +1,31 @@
-//! `rollout`: follows and steers the update of a Deployment, a StatefulSet or a DaemonSet.
+//! `rollout`: follows and steers the update of a Deployment, a StatefulSet, a DaemonSet or a Sidecar.
 
 mod revisions;
+mod sidecar_undo;
+mod status;
 
 use std::time::{Duration, SystemTime};
 
 use clap::{ArgAction, Subcommand};
 use minipod_proto::Kind;
-use minipod_proto::v1::{Object, Time};
+use minipod_proto::v1::{MicroTime, Object, Time};
 use serde_json::{Value as Json, json};
 
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
-use crate::console::{print, print_progress};
+use crate::console::print;
 use crate::error::CliError;
+use crate::objects;
 use crate::targets::OneObjectArgs;
-use crate::view::progress::{self, Progress};
-use crate::{objects, waiting};
 
-const KINDS: [Kind; 3] = [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet];
+/// The kinds that have updates.
+pub const KINDS: [Kind; 5] =
+    [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet, Kind::Sidecar, Kind::ClusterSidecar];
+const PAUSABLE: [Kind; 3] = [Kind::Deployment, Kind::Sidecar, Kind::ClusterSidecar];
 
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
-    /// Wait until all pods have the present template and are available.
+    /// Wait until all pods have the present template and are available, or until the update has failed.
     Status {
         #[command(flatten)]
         workload: OneObjectArgs,
@@ -39,13 +43,14 @@ pub enum RolloutCommand {
     Undo {
         #[command(flatten)]
         workload: OneObjectArgs,
-        /// A number from `rollout history` [default: the one before the present].
+        /// A number from `rollout history` [default: the one before the present; for a Sidecar, the last one
+        /// before it whose release was complete].
         #[arg(long, value_name = "N")]
         to_revision: Option<i64>,
     },
-    /// Replace all pods, as an update would.
+    /// Replace all pods, as an update would. For a Sidecar, replace only its helpers.
     Restart(OneObjectArgs),
-    /// Keep changes of a Deployment's template from its pods.
+    /// Keep changes of a Deployment's template, or of a Sidecar, from the pods.
     Pause(OneObjectArgs),
     /// End a pause.
     Resume(OneObjectArgs),
@@ -53,31 +58,42 @@ pub enum RolloutCommand {
 
 /// Runs a subcommand.
 pub async fn run(connection: &Connection, command: &RolloutCommand) -> Result<(), CliError> {
-    let (workload, kinds, patch, done) = match command {
+    match command {
         RolloutCommand::Status { workload, watch, timeout } => {
-            return status(connection, workload, *watch, *timeout).await;
+            status::run(connection, workload, *watch, *timeout).await
         }
-        RolloutCommand::History(workload) => return revisions::history(connection, workload).await,
-        RolloutCommand::Undo { workload, to_revision } => {
-            return revisions::undo(connection, workload, *to_revision).await;
+        RolloutCommand::History(workload) => revisions::history(connection, workload).await,
+        RolloutCommand::Undo { workload, to_revision } => revisions::undo(connection, workload, *to_revision).await,
+        RolloutCommand::Restart(workload) => restart(connection, workload).await,
+        RolloutCommand::Pause(workload) => {
+            patch_spec(connection, workload.get(connection, &PAUSABLE).await?, json!({"paused": true}), "paused").await
         }
-        RolloutCommand::Pause(workload) => (workload, &KINDS[..1], json!({"paused": true}), "paused"),
-        RolloutCommand::Resume(workload) => (workload, &KINDS[..1], json!({"paused": null}), "resumed"),
-        RolloutCommand::Restart(workload) => {
-            // The time has microseconds, so that two restarts within one second still give different templates.
-            let now = minipod_proto::v1::MicroTime::from(Time::from(SystemTime::now()));
-            let annotations = json!({"kubectl.kubernetes.io/restartedAt": now});
-            (workload, &KINDS[..], json!({"template": {"metadata": {"annotations": annotations}}}), "restarted")
+        RolloutCommand::Resume(workload) => {
+            patch_spec(connection, workload.get(connection, &PAUSABLE).await?, json!({"paused": null}), "resumed").await
         }
-    };
-    let (kind, object) = workload.get(connection, kinds).await?;
-    if patch.get("template").is_some() {
-        check_not_paused(&object, &object.to_json())?;
     }
-    connection
-        .client
-        .patch_object(kind, &connection.namespace, &object.meta().name, &json!({"spec": patch}).to_string())
-        .await?;
+}
+
+async fn restart(connection: &Connection, workload: &OneObjectArgs) -> Result<(), CliError> {
+    let (kind, object) = workload.get(connection, &KINDS).await?;
+    check_not_paused(&object, &object.to_json())?;
+    // The time has microseconds, so that two restarts within one second still give different templates.
+    let now = MicroTime::from(Time::from(SystemTime::now()));
+    let patch = match kind {
+        Kind::Sidecar | Kind::ClusterSidecar => json!({"restartedAt": now}),
+        _ => json!({"template": {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": now}}}}),
+    };
+    patch_spec(connection, (kind, object), patch, "restarted").await
+}
+
+async fn patch_spec(
+    connection: &Connection,
+    (kind, object): (Kind, Object),
+    patch: Json,
+    done: &str,
+) -> Result<(), CliError> {
+    let meta = object.meta();
+    connection.client.patch_object(kind, &meta.namespace, &meta.name, &json!({"spec": patch}).to_string()).await?;
     print(&format!("{} {done}\n", objects::name(&object)))
 }
 
@@ -86,33 +102,5 @@ fn check_not_paused(object: &Object, json: &Json) -> Result<(), CliError> {
     match json["spec"]["paused"] == true {
         true => Err(CliError::usage(format!("{name} is paused"), format!("first: minictl rollout resume {name}"))),
         false => Ok(()),
-    }
-}
-
-async fn status(
-    connection: &Connection,
-    workload: &OneObjectArgs,
-    waits: bool,
-    timeout: Duration,
-) -> Result<(), CliError> {
-    let (kind, object) = workload.get(connection, &KINDS).await?;
-    let (name, mut last) = (objects::name(&object), String::new());
-    let failed = |why: &str| CliError::usage(format!("{name} {why}"), format!("see: minictl why {name}"));
-    let check = |now: Option<&Object>| match now.map(|now| progress::of(kind, &now.to_json())) {
-        None => Some(Err(CliError::usage(format!("{name} was deleted"), "see: minictl events"))),
-        Some(Progress::Stuck(why)) => Some(Err(failed(&why))),
-        Some(Progress::Done) => Some(print(&format!("{name} successfully rolled out\n"))),
-        Some(Progress::Going(state)) => {
-            if state != last {
-                print_progress!("{name}: {state}");
-                last = state;
-            }
-            (!waits).then_some(Ok(()))
-        }
-    };
-    let waited = waiting::until(connection, kind, (&connection.namespace, &object.meta().name), check);
-    match tokio::time::timeout_at(waiting::deadline(timeout), waited).await {
-        Ok(result) => result?,
-        Err(_) => Err(failed(&format!("is not rolled out after {} s: {last}", timeout.as_secs()))),
     }
 }

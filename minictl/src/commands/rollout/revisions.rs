@@ -1,19 +1,22 @@
-//! `rollout history` and `rollout undo`. The earlier templates of a Deployment are in its ReplicaSets, and those of the
-//! other kinds in their ControllerRevisions.
+//! `rollout history` and `rollout undo`. The earlier templates of a Deployment are in its ReplicaSets, those of a
+//! Sidecar in its status, and those of the other kinds in their ControllerRevisions.
+
+use std::time::SystemTime;
 
 use minipod_client::ClientError;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
+use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::Object;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
-use super::{KINDS, check_not_paused};
+use super::{KINDS, check_not_paused, sidecar_undo};
 use crate::connection::Connection;
-use crate::console::print;
+use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::objects;
 use crate::targets::{self, OneObjectArgs};
-use crate::view::table::Table;
+use crate::view::{self, table::Table};
 
 /// The annotation in which users say why they have changed a template.
 const CAUSE: &str = "kubernetes.io/change-cause";
@@ -48,6 +51,9 @@ async fn list(connection: &Connection, kind: Kind, workload: &Object) -> Result<
 
 pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Result<(), CliError> {
     let (kind, object) = workload.get(connection, &KINDS).await?;
+    if let Some(sidecar) = objects::sidecar(&object)? {
+        return print(&view::sidecar::history(&sidecar.status, SystemTime::now().into()).render(true));
+    }
     let mut table = Table::new(&["REVISION", "IMAGES", "CHANGE-CAUSE"]);
     for Revision { number, template, cause } in list(connection, kind, &object).await? {
         let images: Vec<&str> = elements(&template["spec"]["containers"]).iter().map(|it| text(&it["image"])).collect();
@@ -56,20 +62,47 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Resul
     print(&table.render(true))
 }
 
+/// The revision of a workload to which `undo` goes back.
+async fn workload_target(
+    connection: &Connection,
+    kind: Kind,
+    workload: &Object,
+    wanted: Option<i64>,
+) -> Result<Option<Revision>, CliError> {
+    let (present, mut all) = (workload.to_json(), list(connection, kind, workload).await?.into_iter());
+    check_not_paused(workload, &present)?;
+    Ok(match wanted {
+        Some(number) => all.find(|it| it.number == number),
+        None => all.rfind(|it| it.template != present["spec"]["template"]),
+    })
+}
+
+/// The revision of a Sidecar to which `undo` goes back. The Sidecar may be paused: a `resume` before the `undo` would
+/// give the unwanted revision to more pods.
+fn sidecar_target(Sidecar { status, .. }: &Sidecar, wanted: Option<i64>) -> Option<Revision> {
+    let found = wanted.map_or_else(|| sidecar_undo::default_target(status), |number| status.find(number))?;
+    let cause = Some(found.change_cause.clone()).filter(|cause| !cause.is_empty());
+    Some(Revision { number: found.number, template: json!(found.template), cause })
+}
+
 pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Option<i64>) -> Result<(), CliError> {
     let (kind, mut object) = workload.get(connection, &KINDS).await?;
-    let (name, present, all) = (objects::name(&object), object.to_json(), list(connection, kind, &object).await?);
-    check_not_paused(&object, &present)?;
-    let found = match wanted.filter(|number| *number != 0) {
-        Some(number) => all.iter().find(|it| it.number == number).ok_or(format!("revision {number}")),
-        None => all.iter().rfind(|it| it.template != present["spec"]["template"]).ok_or("earlier revision".to_owned()),
+    let (name, sidecar) = (objects::name(&object), objects::sidecar(&object)?);
+    let wanted = wanted.filter(|number| *number != 0);
+    let found = match &sidecar {
+        Some(sidecar) => sidecar_target(sidecar, wanted),
+        None => workload_target(connection, kind, &object, wanted).await?,
     };
-    let found = found.map_err(|what| {
+    let found = found.ok_or_else(|| {
+        let what = wanted.map_or("earlier revision".to_owned(), |number| format!("revision {number}"));
         CliError::usage(format!("{name} has no {what}"), format!("see: minictl rollout history {name}"))
     })?;
     for attempt in 1.. {
         let mut json = objects::json(&object);
-        json["spec"]["template"] = found.template.clone();
+        match sidecar {
+            Some(_) => sidecar_undo::set_template(&mut json["spec"], &found.template),
+            None => json["spec"]["template"] = found.template.clone(),
+        }
         objects::remove_field(&mut json, &["metadata", "annotations", CAUSE]);
         found.cause.iter().for_each(|cause| json["metadata"]["annotations"][CAUSE] = cause.as_str().into());
         match connection.client.update_object(objects::document(&json)?, false).await {
@@ -81,6 +114,9 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
                 break;
             }
         }
+    }
+    if let Some(paused) = sidecar.filter(|sidecar| sidecar.spec.paused) {
+        print_stderr!("note: {name} stays paused until: minictl rollout resume {}", view::sidecar::argument(&paused));
     }
     print(&format!("{name} rolled back to revision {}\n", found.number))
 }

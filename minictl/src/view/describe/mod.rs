@@ -2,20 +2,23 @@
 
 mod parts;
 mod roles;
+mod sidecars;
+
+pub use sidecars::sidecar;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{
-    Container, ContainerState, ContainerStatus, Event, Node, Object, ObjectMeta, PersistentVolumeClaim, Pod,
+    Condition, Container, ContainerState, ContainerStatus, Event, Node, Object, ObjectMeta, PersistentVolumeClaim, Pod,
     PodDisruptionBudget, ResourceRequirements, Time, object,
 };
 use minipod_proto::{Resource, claims};
 
 use super::pod_status::summary;
 use super::table::Table;
-use super::{age, columns, text};
+use super::{age, columns, helpers, text};
 use parts::{environment, environment_from, port, probe, toleration, volume};
 
 /// The width to which a field's label is padded, in characters, so that the values line up.
@@ -76,6 +79,18 @@ impl Page {
         }
     }
 
+    fn conditions(&mut self, conditions: &[Condition], now: Time) {
+        if conditions.is_empty() {
+            return;
+        }
+        let mut table = Table::new(&["Type", "Status", "Since", "Reason", "Message"]);
+        for one in conditions {
+            let since = age::since(one.last_transition_time, now);
+            table.row([one.r#type.clone(), one.status.clone(), since, one.reason.clone(), one.message.clone()]);
+        }
+        self.within("Conditions", |page| page.table(&table));
+    }
+
     fn events(&mut self, events: &[Event], now: Time) {
         if events.is_empty() {
             return self.field("Events", "<none>");
@@ -133,10 +148,9 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
     if let Ok(requests) = resources::pod_requests(spec) {
         page.field("Requests", &resources_line(&requests));
     }
+    handovers(&mut page, pod);
     if !spec.init_containers.is_empty() {
-        page.within("Init containers", |page| {
-            containers(page, &spec.init_containers, &status.init_container_statuses, now)
-        });
+        page.within("Init containers", |page| init_containers(page, pod, now));
     }
     page.within("Containers", |page| containers(page, &spec.containers, &status.container_statuses, now));
     if !spec.ephemeral_containers.is_empty() {
@@ -165,6 +179,35 @@ fn pod_conditions(page: &mut Page, pod: &Pod, now: Time) {
         table.row([one.r#type.clone(), one.status.clone(), since, one.reason.clone(), one.message.clone()]);
     }
     page.within("Conditions", |page| page.table(&table));
+}
+
+/// Adds the versions of helpers that come or go.
+fn handovers(page: &mut Page, pod: &Pod) {
+    let mut lines = Vec::new();
+    for helper in &pod.spec().helpers {
+        if let Some(part) = helpers::handover(pod, helper) {
+            let state = helpers::problem(pod, helper).unwrap_or_else(|| "ready".to_owned());
+            lines.push(format!("{} {part}; state: {state}", helpers::title(helper)));
+        }
+    }
+    if !lines.is_empty() {
+        page.within("Hand-over", |page| lines.iter().for_each(|line| page.line(line)));
+    }
+}
+
+/// Adds the init containers. Of a helper it adds the version that the status describes, so that the fields agree.
+fn init_containers(page: &mut Page, pod: &Pod, now: Time) {
+    for container in &pod.spec().init_containers {
+        let status = pod.status().init_container_statuses.iter().find(|status| status.name == container.name);
+        let helper = status.map_or_else(|| pod.spec().helper(&container.name), |it| helpers::shown_version(pod, it));
+        page.within(&container.name, |page| {
+            if let Some(helper) = helper {
+                let need = if helper.required { "required" } else { "not required" };
+                page.field("From", &format!("{} ({need})", helpers::origin(helper)));
+            }
+            one_container(page, helper.and_then(|helper| helper.container.as_ref()).unwrap_or(container), status, now);
+        });
+    }
 }
 
 fn containers(page: &mut Page, containers: &[Container], statuses: &[ContainerStatus], now: Time) {
@@ -356,14 +399,7 @@ pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> Stri
         page.field("Healthy", &format!("{} (want {})", status.current_healthy, status.desired_healthy));
         page.field("Pods", &status.expected_pods.to_string());
     });
-    if !status.conditions.is_empty() {
-        let mut table = Table::new(&["Type", "Status", "Since", "Reason", "Message"]);
-        for one in &status.conditions {
-            let since = age::since(one.last_transition_time, now);
-            table.row([one.r#type.clone(), one.status.clone(), since, one.reason.clone(), one.message.clone()]);
-        }
-        page.within("Conditions", |page| page.table(&table));
-    }
+    page.conditions(&status.conditions, now);
     page.events(events, now);
     page.out
 }

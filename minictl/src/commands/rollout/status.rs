@@ -1,0 +1,104 @@
+//! `rollout status`: shows the progress of an update until it ends.
+
+use std::io::{IsTerminal, stdout};
+use std::time::Duration;
+
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, sidecars};
+use rustix::termios::tcgetwinsize;
+
+use super::KINDS;
+use crate::connection::Connection;
+use crate::console::{print, print_progress, print_stderr};
+use crate::error::CliError;
+use crate::targets::OneObjectArgs;
+use crate::view::progress::{self, Progress};
+use crate::view::{sidecar, text};
+use crate::{objects, waiting};
+
+/// Moves the cursor to the beginning of its line, and erases the line (ECMA-48, EL).
+const ERASE_LINE: &str = "\r\x1b[K";
+/// The width of a terminal that does not report one, characters.
+const DEFAULT_WIDTH: usize = 80;
+
+pub async fn run(
+    connection: &Connection,
+    workload: &OneObjectArgs,
+    waits: bool,
+    timeout: Duration,
+) -> Result<(), CliError> {
+    let (kind, object) = workload.get(connection, &KINDS).await?;
+    let (name, meta) = (objects::name(&object), object.meta());
+    let hint = format!("see: minictl why {}", sidecar::in_namespace(&name, &meta.namespace));
+    let is_sidecar = sidecars::KINDS.contains(&kind);
+    let error = |why: &str, hint: &str| match is_sidecar {
+        true => CliError::Release { message: format!("{name} {}", text::line(why)), hint: hint.to_owned() },
+        // For a workload the exit code is 2, as in earlier releases.
+        false => CliError::usage(format!("{name} {why}"), hint),
+    };
+    let failed = |why: &str| error(why, &hint);
+    let is_in_place = waits && is_sidecar && stdout().is_terminal();
+    let mut line = StateLine { name: &name, is_in_place, last: String::new() };
+    let check = |now: Option<&Object>| {
+        let Some(now) = now else {
+            return Some(Err(error("was deleted", "see: minictl events")));
+        };
+        match progress_of(kind, now) {
+            Err(error) => Some(Err(error)),
+            Ok(Progress::Stuck(why)) => Some(Err(failed(&why))),
+            Ok(Progress::Done) => Some(Ok(Some(now.clone()))),
+            Ok(Progress::Going(state)) => {
+                line.show(state);
+                (!waits).then_some(Ok(None))
+            }
+        }
+    };
+    let waited = waiting::until(connection, kind, (&meta.namespace, &meta.name), check);
+    let ended = tokio::time::timeout_at(waiting::deadline(timeout), waited).await;
+    let last = line.finish();
+    let ended = ended.map_err(|_| failed(&format!("is not rolled out after {} s: {last}", timeout.as_secs())))?;
+    let Some(complete) = ended?? else { return Ok(()) };
+    print(&format!("{name} successfully rolled out\n"))?;
+    if let Some(note) = objects::sidecar(&complete)?.as_ref().and_then(sidecar::shortfall) {
+        print_stderr!("note: {}", text::line(&note));
+    }
+    Ok(())
+}
+
+fn progress_of(kind: Kind, object: &Object) -> Result<Progress, CliError> {
+    Ok(objects::sidecar(object)?.as_ref().map_or_else(|| progress::of(kind, &object.to_json()), sidecar::progress))
+}
+
+/// Prints each new state. Ignores errors, because the wait must continue even if nobody reads.
+struct StateLine<'a> {
+    name: &'a str,
+    /// Whether a state overwrites the one before it.
+    is_in_place: bool,
+    last: String,
+}
+
+impl StateLine<'_> {
+    fn show(&mut self, state: String) {
+        if state == self.last {
+            return;
+        }
+        let line = format!("{}: {}", self.name, text::line(&state));
+        self.last = state;
+        if self.is_in_place {
+            // The terminal would wrap a longer line, and then erase only its last part.
+            let width = tcgetwinsize(stdout()).ok().map(|size| usize::from(size.ws_col)).filter(|width| *width > 0);
+            let fitting: String = line.chars().take(width.unwrap_or(DEFAULT_WIDTH) - 1).collect();
+            let _ = print(&format!("{ERASE_LINE}{fitting}"));
+        } else {
+            print_progress!("{line}");
+        }
+    }
+
+    /// Frees the terminal's line, and returns the last state.
+    fn finish(self) -> String {
+        if self.is_in_place {
+            let _ = print(ERASE_LINE);
+        }
+        self.last
+    }
+}

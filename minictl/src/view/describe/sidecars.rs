@@ -1,0 +1,79 @@
+//! The page of `minictl describe` for a Sidecar or a ClusterSidecar.
+
+use minipod_proto::sidecars::{Rollout, Sidecar, Status, Template};
+use minipod_proto::v1::{Event, Time};
+
+use super::{Page, one_container, volume};
+use crate::view::sidecar::{counts, history, labels};
+use crate::view::table::Table;
+
+/// Describes a Sidecar or a ClusterSidecar with its events. Of its files the page shows only the sizes.
+#[must_use]
+pub fn sidecar(sidecar: &Sidecar, events: &[Event], now: Time) -> String {
+    let (mut page, spec) = (Page { out: String::new(), depth: 0 }, &sidecar.spec);
+    page.meta(&sidecar.metadata, now);
+    page.field("Selector", labels(spec.selector.as_ref()).as_deref().unwrap_or("<all>"));
+    if sidecar.metadata.namespace.is_empty() {
+        let namespaces = labels(spec.namespace_selector.as_ref());
+        page.field("Namespaces", namespaces.as_deref().unwrap_or("<all except kube-system>"));
+    }
+    page.field("Attach", &format!("{:?}", spec.attach));
+    page.field("Hand-over", &format!("{:?}", spec.handover));
+    page.within("Rollout", |page| {
+        let Rollout { steps, pause_seconds, deadline_seconds, auto_rollback } = &spec.rollout;
+        page.field("Steps", &steps.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "));
+        page.field("Pause", &format!("{pause_seconds} s between steps"));
+        page.field("Deadline", &format!("{deadline_seconds} s for a step"));
+        page.field("Auto rollback", &auto_rollback.to_string());
+        page.field("Paused", &spec.paused.to_string());
+    });
+    page.within("Helper", |page| helper(page, &spec.template, now));
+    release(&mut page, &sidecar.status, now);
+    page.events(events, now);
+    page.out
+}
+
+fn helper(page: &mut Page, template: &Template, now: Time) {
+    page.field("Name", &template.container.name);
+    one_container(page, &template.container, None, now);
+    page.field("Start", &format!("{:?}, position {}", template.order.start, template.order.position));
+    let required = template.required.map(|required| required.to_string());
+    page.field("Required", required.as_deref().unwrap_or("only in pods that are created with it"));
+    page.field("Pod's token", &template.service_account_token.to_string());
+    for secret in &template.image_pull_secrets {
+        page.field("Pull secret", format!("{}/{}", secret.namespace, secret.name).trim_start_matches('/'));
+    }
+    for own in &template.volumes {
+        page.field("Volume", &format!("{} ({})", own.name, volume(own)));
+    }
+    for (path, content) in &template.files {
+        page.field("File", &format!("{path} ({} bytes)", content.len()));
+    }
+}
+
+fn release(page: &mut Page, status: &Status, now: Time) {
+    page.field("Status", &format!("{:?}", status.phase));
+    if !status.message.is_empty() {
+        page.field("Message", &status.message);
+    }
+    page.field("Revision", &status.revision.to_string());
+    if let Some(image) = status.find(status.revision).and_then(|revision| revision.image.as_ref()) {
+        page.field("Image ID", if image.digest.is_empty() { &image.id } else { &image.digest });
+    }
+    page.field("Selected pods", &status.selected_pods.to_string());
+    page.field("Progress", &counts(status));
+    if !status.problems.is_empty() {
+        let mut table = Table::new(&["Pod", "Reason", "Message"]);
+        for problem in &status.problems {
+            table.row([&problem.pod, &problem.reason, &problem.message].map(String::clone));
+        }
+        page.within("Problems", |page| page.table(&table));
+    }
+    page.conditions(&status.conditions, now);
+    page.within("Revisions", |page| {
+        page.table(&history(status, now));
+        for revision in status.revisions.iter().filter(|revision| !revision.failure.is_empty()) {
+            page.line(&format!("revision {} has failed: {}", revision.number, revision.failure));
+        }
+    });
+}

@@ -1,0 +1,170 @@
+//! The helpers of a pod, for `describe` and `why`. During a release a pod has several versions of a helper, and the
+//! container's status shows only one of them.
+
+use minipod_proto::Resource;
+use minipod_proto::helpers::Role;
+use minipod_proto::v1::{ContainerStatus, Pod, PodHelper};
+
+use super::sidecar::in_namespace;
+
+/// The container's name on the node and the number of its run, from the id `minipod://UID/NAME/ATTEMPT`.
+#[must_use]
+pub fn run_of(status: &ContainerStatus) -> Option<(&str, i32)> {
+    let (rest, attempt) = status.container_id.rsplit_once('/')?;
+    Some((rest.rsplit_once('/')?.1, attempt.parse().ok()?))
+}
+
+/// The version that a container's status describes. `None` if the container is no helper.
+#[must_use]
+pub fn shown_version<'a>(pod: &'a Pod, status: &ContainerStatus) -> Option<&'a PodHelper> {
+    let spec = pod.spec();
+    run_of(status).and_then(|(run_name, _)| spec.helper_run_as(run_name)).or_else(|| spec.helper(&status.name))
+}
+
+/// The Sidecar and the revision of a version, such as `sidecar/logs, revision 2`.
+#[must_use]
+pub fn origin(helper: &PodHelper) -> String {
+    format!("{}, revision {}", helper.source.to_ascii_lowercase(), helper.revision)
+}
+
+/// Names a version in a message.
+#[must_use]
+pub fn title(helper: &PodHelper) -> String {
+    format!("helper {} ({})", helper.name(), origin(helper))
+}
+
+/// The command that explains the release of a helper.
+#[must_use]
+pub fn why_command(pod: &Pod, helper: &PodHelper) -> String {
+    let namespace = if helper.source.starts_with("Sidecar/") { pod.namespace() } else { "" };
+    format!("minictl why {}", in_namespace(&helper.source.to_ascii_lowercase(), namespace))
+}
+
+/// The reason why a version is not ready. `None` if it is ready.
+#[must_use]
+pub fn problem(pod: &Pod, helper: &PodHelper) -> Option<String> {
+    let Some(status) = pod.status().of_helper(helper) else { return Some("no node has reported it yet".to_owned()) };
+    let mut text = match status.reason.as_str() {
+        _ if status.ready => return None,
+        _ if status.gone => return Some("ended".to_owned()),
+        "" => "not ready".to_owned(),
+        reason => reason.to_owned(),
+    };
+    text.extend((!status.message.is_empty()).then(|| format!(": {}", status.message)));
+    if !text.contains(&status.crash) {
+        text += &format!("; before: {}", status.crash);
+    }
+    Some(text)
+}
+
+/// The current versions that a running pod's container statuses do not show yet.
+pub fn incoming(pod: &Pod) -> impl Iterator<Item = &PodHelper> {
+    let is_live = pod.status().start_time.is_some() && !pod.is_terminal();
+    pod.spec().current_helpers().filter(move |helper| {
+        let mut shown = pod.status().init_container_statuses.iter().filter_map(|status| shown_version(pod, status));
+        is_live && shown.all(|version| version.run_name != helper.run_name)
+    })
+}
+
+/// The part that a version has in a hand-over. `None` if it is the only version of its helper, and stays.
+#[must_use]
+pub fn handover(pod: &Pod, helper: &PodHelper) -> Option<String> {
+    let other = |role| pod.spec().helper_from(&helper.source, role);
+    Some(match (helper.role(), other(Role::Current)) {
+        (Role::Current, _) => format!("replaces revision {}", other(Role::Predecessor)?.revision),
+        (Role::Predecessor, Some(next)) if next.overlaps => format!("ends when revision {} is ready", next.revision),
+        (Role::Predecessor, Some(next)) => format!("ends before revision {} starts", next.revision),
+        (Role::Predecessor, None) | (Role::Leaving, _) => "ends now".to_owned(),
+    })
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use minipod_proto::v1::{PodHelperStatus, Time};
+    use serde_json::json;
+
+    use super::*;
+    use crate::view::{describe, why};
+
+    /// A running pod whose helper `proxy` has revision 1. The node cannot pull the image of revision 2.
+    pub fn pod_in_handover() -> Pod {
+        let running = |name: &str| {
+            let id = format!("minipod://u/{name}/0");
+            json!({"name": name, "ready": true, "containerID": id, "state": {"running": {}}})
+        };
+        let json = json!({
+            "metadata": {"name": "web", "namespace": "shop"},
+            "spec": {"nodeName": "a", "containers": [{"name": "app", "image": "x"}]},
+            "status": {
+                "phase": "Running",
+                "startTime": "1970-01-01T00:00:10Z",
+                "initContainerStatuses": [running("proxy")],
+                "containerStatuses": [running("app")],
+            },
+        });
+        let mut pod: Pod = serde_json::from_value(json).expect("a pod");
+        let container = json!({"name": "proxy", "image": "x", "restartPolicy": "Always"});
+        let version = |revision, run_name: &str, role: &str| PodHelper {
+            source: "Sidecar/mesh".into(),
+            revision,
+            run_name: run_name.into(),
+            role: role.into(),
+            container: serde_json::from_value(container.clone()).expect("a container"),
+            volumes: serde_json::from_value(json!([{"name": "cache", "emptyDir": {}}])).expect("volumes"),
+            overlaps: true,
+            ..PodHelper::default()
+        };
+        pod.spec_mut().helpers = vec![version(1, "proxy", "Predecessor"), version(2, "proxy-abcdef", "Current")];
+        minipod_proto::helpers::show(&mut pod);
+        let report = |run_name: &str| PodHelperStatus { run_name: run_name.into(), ..PodHelperStatus::default() };
+        pod.status_mut().helpers = vec![
+            PodHelperStatus { ready: true, ..report("proxy") },
+            PodHelperStatus { reason: "ErrImagePull".into(), message: "no\nimage".into(), ..report("proxy-abcdef") },
+        ];
+        pod
+    }
+
+    #[test]
+    fn why_names_each_troubled_version_once() {
+        let mut pod = pod_in_handover();
+        let text = |pod: &Pod| why::why(pod, None, &[], Time::from_unix(60, 0));
+        let expected = r"pod shop/web: Running, on a
+helper proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
+  more: minictl why sidecar/mesh -n shop
+";
+        assert_eq!(text(&pod), expected);
+        pod.status_mut().init_container_statuses[0].ready = false;
+        assert!(text(&pod).contains("revision 1): runs, not ready"), "{}", text(&pod));
+        pod.status_mut().init_container_statuses[0].container_id = "minipod://u/proxy-abcdef/0".into();
+        assert_eq!(text(&pod), expected.replace(r"ErrImagePull: no\nimage", "runs, not ready"));
+    }
+
+    #[test]
+    fn only_a_required_helper_is_the_reason_of_an_unready_pod() {
+        let mut pod = pod_in_handover();
+        pod.status_mut().init_container_statuses[0].ready = false;
+        pod.status_mut().container_statuses[0].ready = false;
+        for (required, culprit) in [(false, "container app"), (true, "helper proxy (sidecar/mesh, revision 1)")] {
+            pod.spec_mut().helpers[0].required = required;
+            assert_eq!(why::trouble(&pod), Some(format!("is not ready: {culprit}: runs, not ready")));
+        }
+    }
+
+    #[test]
+    fn describe_shows_the_origin_and_the_handover() {
+        let mut pod = pod_in_handover();
+        let expected = r"
+Hand-over:
+  helper proxy (sidecar/mesh, revision 1) ends when revision 2 is ready; state: ready
+  helper proxy (sidecar/mesh, revision 2) replaces revision 1; state: ErrImagePull: no\nimage
+Init containers:
+  proxy:
+    From:          sidecar/mesh, revision 1 (not required)
+";
+        let page = describe::pod(&pod, &[], Time::from_unix(60, 0));
+        assert!(page.contains(expected), "{page}");
+        pod.spec_mut().helpers.remove(0);
+        let page = describe::pod(&pod, &[], Time::from_unix(60, 0));
+        assert!(!page.contains("Hand-over") && page.contains("sidecar/mesh, revision 2"), "{page}");
+    }
+}

@@ -1,0 +1,104 @@
+//! The release of a Sidecar or a ClusterSidecar: its progress, its history, and the reasons why it stands still.
+
+#[cfg(test)]
+mod tests;
+pub mod why;
+
+use minipod_proto::selector::LabelSelector;
+use minipod_proto::sidecars::{Phase, Revision, Sidecar, Status};
+use minipod_proto::v1::{self, Time};
+
+use super::age;
+use super::progress::Progress;
+use super::table::Table;
+
+/// The words that name the object in a command, such as `sidecar/logs -n shop`.
+#[must_use]
+pub fn argument(sidecar: &Sidecar) -> String {
+    in_namespace(&sidecar.source().to_ascii_lowercase(), &sidecar.metadata.namespace)
+}
+
+/// Adds the flag `-n` to a name, except for the default namespace.
+#[must_use]
+pub fn in_namespace(name: &str, namespace: &str) -> String {
+    match namespace {
+        "" | "default" => name.to_owned(),
+        _ => format!("{name} -n {namespace}"),
+    }
+}
+
+/// A selector such as `app=shop`. `None` if it is absent or selects everything.
+#[must_use]
+pub fn labels(selector: Option<&v1::LabelSelector>) -> Option<String> {
+    let selector = LabelSelector::from_message(selector?).ok()?;
+    (!selector.is_everything()).then(|| selector.to_string())
+}
+
+/// Whether the status describes the present spec.
+fn is_observed(sidecar: &Sidecar) -> bool {
+    sidecar.status.observed_generation >= sidecar.metadata.generation
+}
+
+/// The state of the newest release.
+#[must_use]
+pub fn progress(sidecar: &Sidecar) -> Progress {
+    let Status { phase, message, ready_pods, .. } = &sidecar.status;
+    match phase {
+        _ if !is_observed(sidecar) => Progress::Going("the controller has not seen the last change yet".to_owned()),
+        Phase::Complete => Progress::Done,
+        Phase::Progressing | Phase::Paused => Progress::Going(format!("{message}; {ready_pods} ready")),
+        Phase::RollingBack => Progress::Going(message.clone()),
+        Phase::RolledBack | Phase::Failed => Progress::Stuck(format!("is not rolled out: {message}")),
+    }
+}
+
+/// The numbers of pods, such as `3 of 9 pods updated, 8 ready, 1 skipped`.
+#[must_use]
+pub fn counts(status: &Status) -> String {
+    let mut text = format!("{} of {} pods updated, {} ready", status.updated_pods, status.pods, status.ready_pods);
+    for (count, word) in [(status.waiting_pods, "waiting"), (status.skipped_pods, "skipped")] {
+        text.extend((count > 0).then(|| format!(", {count} {word}")));
+    }
+    text
+}
+
+/// A note for a complete release that has reached no pod, or has left pods out.
+#[must_use]
+pub fn shortfall(sidecar: &Sidecar) -> Option<String> {
+    let Status { selected_pods, updated_pods, .. } = sidecar.status;
+    let fact = match selected_pods {
+        0 => "no pod is selected".to_owned(),
+        _ if updated_pods < selected_pods => {
+            format!("{updated_pods} of {selected_pods} selected pods have this revision")
+        }
+        _ => return None,
+    };
+    Some(format!("{fact}; see: minictl why {}", argument(sidecar)))
+}
+
+/// The table of the revisions, oldest first.
+#[must_use]
+pub fn history(status: &Status, now: Time) -> Table {
+    let mut table = Table::new(&["REVISION", "STATUS", "IMAGE", "AGE", "CHANGE-CAUSE"]);
+    for revision in &status.revisions {
+        table.row([
+            revision.number.to_string(),
+            outcome(status, revision).to_owned(),
+            revision.template.container.image.clone(),
+            age::since(revision.created_at, now),
+            if revision.change_cause.is_empty() { "<none>".to_owned() } else { revision.change_cause.clone() },
+        ]);
+    }
+    table
+}
+
+fn outcome(status: &Status, revision: &Revision) -> &'static str {
+    match revision.number {
+        number if number == status.stable_revision => "Stable",
+        _ if !revision.failure.is_empty() => "Failed",
+        number if number == status.revision && status.phase == Phase::Paused => "Paused",
+        number if number == status.revision => "Progressing",
+        _ if revision.released => "Released",
+        _ => "Unfinished",
+    }
+}

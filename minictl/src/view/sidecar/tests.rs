@@ -1,0 +1,156 @@
+//! A Sidecar in the middle of a release, and one change of it for each text.
+
+use minipod_proto::sidecars::{Attach, PodProblem};
+use serde_json::json;
+
+use super::*;
+use crate::view::describe;
+
+type Change = fn(&mut Sidecar);
+
+fn sidecar(change: Change) -> Sidecar {
+    let template = |image: &str| json!({"container": {"name": "collector", "image": image}});
+    let json = json!({
+        "kind": "Sidecar",
+        "metadata": {"name": "logs", "namespace": "shop", "generation": 5},
+        "spec": {
+            "selector": {"matchLabels": {"app": "web"}},
+            "container": {"name": "collector", "image": "tail:5"},
+            "files": {"/etc/\u{1b}[2J": "four"},
+            "rollout": {"steps": [1, "100%"], "pauseSeconds": 10, "deadlineSeconds": 120, "autoRollback": true},
+        },
+        "status": {
+            "observedGeneration": 5, "phase": "Progressing", "revision": 5, "stableRevision": 4, "message": "the state",
+            "selectedPods": 9, "pods": 9, "updatedPods": 3, "readyPods": 8,
+            "revisions": [
+                {"number": 1, "template": template("tail:1"), "released": true, "changeCause": "first"},
+                {"number": 2, "template": template("tail:2"), "failure": "no image"},
+                {"number": 3, "template": template("tail:3")},
+                {"number": 4, "template": template("tail:4"), "released": true},
+                {"number": 5, "template": template("tail:5")},
+            ],
+        },
+    });
+    let mut sidecar: Sidecar = serde_json::from_value(json).expect("a Sidecar");
+    sidecar.status.revisions.iter_mut().for_each(|revision| revision.created_at = Some(Time::from_unix(10, 0)));
+    change(&mut sidecar);
+    sidecar
+}
+
+#[test]
+fn only_the_end_of_the_newest_release_ends_the_wait() {
+    let going = |text: &str| Progress::Going(text.to_owned());
+    let stuck = || Progress::Stuck("is not rolled out: the state".to_owned());
+    let unseen = "the controller has not seen the last change yet";
+    let cases: [(Change, Progress); 8] = [
+        (|_| {}, going("the state; 8 ready")),
+        (|s| s.status.phase = Phase::Paused, going("the state; 8 ready")),
+        (|s| s.status.phase = Phase::Complete, Progress::Done),
+        (|s| (s.status.phase, s.metadata.generation) = (Phase::Complete, 6), going(unseen)),
+        (|s| (s.status.phase, s.metadata.generation) = (Phase::RolledBack, 6), going(unseen)),
+        (|s| s.status.phase = Phase::RollingBack, going("the state")),
+        (|s| s.status.phase = Phase::RolledBack, stuck()),
+        (|s| s.status.phase = Phase::Failed, stuck()),
+    ];
+    for (change, expected) in cases {
+        assert_eq!(progress(&sidecar(change)), expected);
+    }
+}
+
+#[test]
+fn a_release_that_leaves_pods_out_has_a_note() {
+    assert_eq!(shortfall(&sidecar(|s| s.status.updated_pods = 9)), None);
+    let note = "3 of 9 selected pods have this revision; see: minictl why sidecar/logs -n shop";
+    assert_eq!(shortfall(&sidecar(|_| {})).as_deref(), Some(note));
+}
+
+#[test]
+fn why_names_the_cause_and_the_next_step() {
+    let cases: [(Change, &str); 7] = [
+        (|s| s.status.selected_pods = 0, "no pod with the labels app=web runs in the namespace shop"),
+        (
+            |s| (s.status.selected_pods, s.spec.selector, s.metadata.namespace) = (0, None, String::new()),
+            "no pod runs outside of kube-system",
+        ),
+        (|s| s.status.selected_pods = 11, "2 of 11 selected pods were created without the helper"),
+        (|s| s.status.phase = Phase::Paused, "next: minictl rollout resume sidecar/logs -n shop"),
+        (|s| s.metadata.generation = 6, "has not seen the last change"),
+        (|s| s.status.phase = Phase::Failed, "write revision 4 into the spec: minictl rollout undo"),
+        (
+            |s| (s.status.phase, s.status.stable_revision) = (Phase::RolledBack, 0),
+            "minictl delete sidecar/logs -n shop",
+        ),
+    ];
+    for (change, part) in cases {
+        let text = why::lines(&sidecar(change)).join("\n");
+        assert!(text.contains(part), "{part:?} is not in:\n{text}");
+    }
+}
+
+#[test]
+fn why_groups_the_pods_by_their_reasons() {
+    let mut sidecar = sidecar(|s| (s.spec.attach, s.status.selected_pods) = (Attach::Running, 20));
+    (sidecar.status.waiting_pods, sidecar.status.skipped_pods) = (6, 1);
+    for (index, reason) in ["NoRoom", "NameConflict", "NoRoom", "ErrImagePull", "NoRoom", "NoRoom"].iter().enumerate() {
+        let problem = PodProblem { pod: format!("shop/p{index}"), reason: (*reason).into(), message: "why".into() };
+        sidecar.status.problems.push(problem);
+    }
+    let expected = "\
+sidecar/logs: Progressing, 8 of 9 helpers are ready
+  the state
+  not ready (ErrImagePull):
+    pod shop/p3: why
+    next: minictl why p3 -n shop
+  skipped (NameConflict):
+    pod shop/p1: why
+    next: give the helper's container or volume another name
+  waiting (NoRoom):
+    pod shop/p0: why
+    pod shop/p2: why
+    pod shop/p4: why
+    and 1 more
+    next: make room on the node or in the quota, or lower the helper's requests
+  and 2 more waiting or skipped
+next: minictl rollout status sidecar/logs -n shop";
+    assert_eq!(why::lines(&sidecar).join("\n"), expected);
+}
+
+#[test]
+fn describe_shows_the_spec_the_release_and_the_history() {
+    let expected = r"Name:              logs
+Namespace:         shop
+Labels:            <none>
+Annotations:       <none>
+Selector:          app=web
+Attach:            NewPods
+Hand-over:         Restart
+Rollout:
+  Steps:           1, 100%
+  Pause:           10 s between steps
+  Deadline:        120 s for a step
+  Auto rollback:   true
+  Paused:          false
+Helper:
+  Name:            collector
+  Image:           tail:5
+  Start:           BeforeApp, position 0
+  Required:        only in pods that are created with it
+  Pod's token:     false
+  File:            /etc/\u{1b}[2J (4 bytes)
+Status:            Progressing
+Message:           the state
+Revision:          5
+Selected pods:     9
+Progress:          3 of 9 pods updated, 8 ready
+Revisions:
+  REVISION   STATUS        IMAGE    AGE   CHANGE-CAUSE
+  1          Released      tail:1   50s   first
+  2          Failed        tail:2   50s   <none>
+  3          Unfinished    tail:3   50s   <none>
+  4          Stable        tail:4   50s   <none>
+  5          Progressing   tail:5   50s   <none>
+  revision 2 has failed: no image
+Events:            <none>
+";
+    assert_eq!(describe::sidecar(&sidecar(|_| {}), &[], Time::from_unix(60, 0)), expected);
+}
