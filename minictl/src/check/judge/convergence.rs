@@ -1,14 +1,16 @@
 //! Finds work that the cluster should have done by now, and nodes that are silent, not ready or under pressure. A pod
 //! that fits on no node, keeps failing or has finished is not a finding.
 
+use minipod_proto::helpers::Role;
 use minipod_proto::node_loss::is_marked_silent;
-use minipod_proto::v1::{Node, Pod};
-use minipod_proto::{Resource, defaults};
+use minipod_proto::v1::{Node, Pod, PodHelper};
+use minipod_proto::{Resource, defaults, features};
 
 use crate::check::facts::Stored;
 use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Bounded, Converged};
 use crate::check::finding::Proof::{Lasting, Twice};
+use crate::view::helpers::title;
 
 pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
     for node in store.nodes.values() {
@@ -62,6 +64,19 @@ fn problem_of(pod: &Pod, store: &Stored) -> Option<String> {
         Some(node) if node.is_ready() && pod.status().start_time.is_none() => {
             Some(format!("is bound to the ready node {name}, which has not taken it up"))
         }
+        Some(node) if node.is_ready() && node.status().declared_features.iter().any(|it| it == features::HELPERS) => {
+            pod.spec().helpers.iter().find_map(|helper| helper_problem(pod, helper, store.now_ms))
+        }
         Some(_) => None,
     }
+}
+
+/// A predecessor may run for any time, because it serves until the next version works.
+fn helper_problem(pod: &Pod, helper: &PodHelper, now_ms: i64) -> Option<String> {
+    if pod.status().of_helper(helper).is_none() {
+        return Some(format!("has the {}, which its node has not taken up", title(helper)));
+    }
+    let grace_ms = pod.spec().grace_seconds().saturating_mul(1000);
+    let is_late = helper.role() == Role::Leaving && helper.since?.unix_ms().saturating_add(grace_ms) < now_ms;
+    is_late.then(|| format!("still has the {}, although its grace period has ended", title(helper)))
 }

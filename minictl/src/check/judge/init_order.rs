@@ -26,8 +26,19 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
 /// All pairs of an init container (or sidecar) and a container that must start after it.
 fn pairs(pod: &Pod) -> impl Iterator<Item = (&Container, &Container)> {
     let spec = pod.spec();
-    spec.init_containers.iter().enumerate().flat_map(move |(index, earlier)| {
+    let all = spec.init_containers.iter().enumerate().flat_map(move |(index, earlier)| {
         spec.init_containers[index + 1..].iter().chain(&spec.containers).map(move |later| (earlier, later))
+    });
+    all.filter(move |(earlier, later)| is_ordered(pod, earlier) && is_ordered(pod, later))
+}
+
+/// Whether a container has a place in the order. A helper has one only if the app has waited for this very version.
+fn is_ordered(pod: &Pod, container: &Container) -> bool {
+    let mut versions = pod.spec().helpers.iter().filter(|helper| helper.name() == container.name);
+    versions.all(|helper| {
+        let is_original = helper.run_name == container.name && !helper.joined_later;
+        let is_first_run = pod.status().of_helper(helper).and_then(|status| status.attempt).unwrap_or(0) == 0;
+        is_original && is_first_run && helper.required && !helper.starts_with_app
     })
 }
 

@@ -1,7 +1,7 @@
 //! Compares what each node's kernel and disk have with the pods in the store. Also checks the agents' use of memory and
 //! file descriptors.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{NodeInspection, Pod, PodRemains};
@@ -11,6 +11,7 @@ use crate::check::facts::Facts;
 use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Alive, Bounded, Converged, Orphans};
 use crate::check::finding::Proof::Lasting;
+use crate::view::helpers::run_of;
 
 /// An agent may have this many open file descriptors, plus [`DESCRIPTORS_PER_POD`] for each pod. At their maximum
 /// number, the streams of users (such as `exec` and logs) need about half of this.
@@ -81,21 +82,22 @@ fn judge_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>
         let text = format!("pod {} (uid {}) on node {node}: {problem}", pod.key(), pod.uid());
         out.push(Finding::new(invariant, Lasting, text).on([node]));
     };
-    for status in statuses(pod).filter(|status| is_running(status)) {
-        let (name, attempt) = (&status.name, status.restart_count);
-        if !live_runs(remains).any(|run| run.container == name && run.attempt == attempt) {
+    let reports = reported_runs(pod);
+    for ((name, attempt), _) in reports.iter().filter(|(_, state)| **state == Reported::Running) {
+        if !live_runs(remains).any(|run| run.container == *name && run.attempt == *attempt) {
             found(Alive, format!("run {attempt} of container {name} is reported as running, and has no process"));
         }
     }
     for run in live_runs(remains) {
         let words = format!("run {} of container {} ({})", run.attempt, run.container, process_words(run.process));
-        let status = statuses(pod).find(|status| status.name == run.container);
-        let has_ended = status.and_then(|status| status.state.as_ref()).is_some_and(|state| state.terminated.is_some());
-        match status.map(|status| status.restart_count) {
-            Some(reported) if run.attempt < reported || run.attempt == reported && has_ended => {
+        match reports.iter().rfind(|((name, _), _)| *name == run.container) {
+            _ if !may_run(pod, run.container) => found(Orphans, format!("{words} is alive, and is not in the spec")),
+            Some((&(_, newest), &state))
+                if run.attempt < newest || run.attempt == newest && state == Reported::Ended =>
+            {
                 found(Orphans, format!("{words} is alive, and is reported as ended"));
             }
-            Some(reported) if run.attempt == reported => {}
+            Some((&(_, newest), _)) if run.attempt == newest => {}
             _ => found(Converged, format!("the node has not reported {words}")),
         }
     }
@@ -106,6 +108,45 @@ fn judge_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>
     if pod.status().start_time.is_some() && !pod.is_terminating() && remains.run_directory.is_empty() {
         found(Converged, "the node has reported the pod, and has no record of it".to_owned());
     }
+}
+
+/// The state of a run according to the pod's status.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reported {
+    Running,
+    Ended,
+    /// The run may have a process or not.
+    Open,
+}
+
+/// The runs in a pod's status, by the container's name on the node and the number of the run.
+fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
+    let state = |runs, has_ended| match (runs, has_ended) {
+        (true, _) => Reported::Running,
+        (_, true) => Reported::Ended,
+        _ => Reported::Open,
+    };
+    let mut runs = BTreeMap::new();
+    for status in statuses(pod) {
+        // Each version of a helper has its own name on the node, and counts its runs from 0.
+        let is_helper = pod.spec().helpers.iter().any(|helper| helper.name() == status.name);
+        let run = if is_helper { run_of(status) } else { Some((status.name.as_str(), status.restart_count)) };
+        let has_ended = status.state.as_ref().is_some_and(|state| state.terminated.is_some());
+        runs.extend(run.map(|run| (run, state(is_running(status), has_ended))));
+    }
+    for status in &pod.status().helpers {
+        if let Some(attempt) = status.attempt {
+            runs.entry((status.run_name.as_str(), attempt)).or_insert(state(status.ready, status.gone));
+        }
+    }
+    runs
+}
+
+/// Whether the pod's spec has a container, or a version of a helper, with this name on the node.
+fn may_run(pod: &Pod, name: &str) -> bool {
+    let spec = pod.spec();
+    let is_own = spec.container(name).is_some() && spec.helper(name).is_none();
+    is_own || spec.ephemeral_container(name).is_some() || spec.helper_run_as(name).is_some()
 }
 
 fn bounds(node: &str, kernel: &NodeInspection) -> Vec<Finding> {

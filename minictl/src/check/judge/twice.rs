@@ -1,8 +1,9 @@
-//! Finds things that exist twice in the cluster: instances of a pod, addresses, and ranges of addresses.
+//! Finds things that exist twice in the cluster: instances of a pod or a helper, addresses, and ranges of addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_proto::v1::PodRemains;
+use minipod_proto::helpers::Role;
+use minipod_proto::v1::{PodHelper, PodRemains};
 use minipod_proto::{Resource, node_loss};
 
 use super::{ByUid, all_remains, is_running, live_runs, process_words, statuses};
@@ -16,6 +17,7 @@ type Holder<'a> = (&'a str, String);
 
 pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     instances(facts, pods, out);
+    helpers(facts, pods, out);
     addresses(facts, pods, out);
     let ranges =
         facts.store.nodes.iter().map(|(name, node)| (node.spec().pod_cidr.as_str(), (name.as_str(), name.clone())));
@@ -46,6 +48,20 @@ fn instances(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     }
     for (_, holders) in shared(by_uid) {
         out.push(Finding::new(Resources, Twice, format!("one pod runs {}", list(&holders))).on(nodes(&holders)));
+    }
+}
+
+/// Finds helpers that run beside their predecessor without `Overlap`. The ledger has room for only one of the two.
+fn helpers(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
+    for (node, remains) in all_remains(facts) {
+        let Some(pod) = pods.get(remains.uid.as_str()) else { continue };
+        let runs = |helper: &PodHelper| live_runs(remains).any(|run| run.container == helper.run_name);
+        for new in pod.spec().current_helpers().filter(|helper| !helper.overlaps && runs(helper)) {
+            if pod.spec().helper_from(&new.source, Role::Predecessor).is_some_and(runs) {
+                let text = format!("pod {} runs two versions of helper {} without Overlap", pod.key(), new.name());
+                out.push(Finding::new(Resources, Lasting, text).on([node]));
+            }
+        }
     }
 }
 

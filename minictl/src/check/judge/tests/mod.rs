@@ -1,5 +1,7 @@
 //! A healthy cluster, and one change of it for each rule.
 
+mod helpers;
+
 use minipod_proto::v1::pod_remains::{Cgroup, Process};
 use minipod_proto::v1::*;
 use minipod_proto::{Kind, Resource, node_loss};

@@ -1,0 +1,131 @@
+//! The rules for a pod with a helper.
+
+use minipod_proto::features;
+use minipod_proto::helpers::{self, Role};
+
+use super::*;
+
+/// The name of the second version on the node.
+const NEW: &str = "h-abcdef";
+
+fn version(revision: i64, run_name: &str) -> PodHelper {
+    let container = json!({"name": "h", "restartPolicy": "Always", "resources": {"requests": {"cpu": "100m"}}});
+    PodHelper {
+        source: "Sidecar/s".into(),
+        revision,
+        run_name: run_name.into(),
+        container: serde_json::from_value(container).expect("a container"),
+        required: true,
+        ..PodHelper::default()
+    }
+}
+
+impl Facts {
+    fn version(&mut self, index: usize) -> &mut PodHelper {
+        &mut self.p().spec_mut().helpers[index]
+    }
+
+    fn report(&mut self, index: usize) -> &mut PodHelperStatus {
+        &mut self.p().status_mut().helpers[index]
+    }
+
+    fn cpu(&mut self, used_milli: i64) -> &mut Facts {
+        self.ledger().used.insert("cpu".into(), used_milli);
+        self
+    }
+
+    fn start(&mut self, version: PodHelper) {
+        let run_name = version.run_name.clone();
+        helpers::edit(self.p(), |all| all.push(version));
+        self.remains().cgroups.push(cgroup(&format!("{run_name}.0"), 30));
+        let report = PodHelperStatus { run_name, ready: true, attempt: Some(0), ..PodHelperStatus::default() };
+        self.p().status_mut().helpers.push(report);
+    }
+
+    fn kill(&mut self, run_name: &str) -> &mut Facts {
+        self.remains().cgroups.retain(|cgroup| cgroup.name != format!("{run_name}.0"));
+        self
+    }
+
+    /// Pod p was created with the helper h, which started at this second. The app started at second 4.
+    fn helper_since(&mut self, second: i64) -> &mut Facts {
+        self.a().status_mut().declared_features.push(features::HELPERS.into());
+        self.start(version(1, "h"));
+        let container_id = "minipod://uid-p/h/0".into();
+        let status = ContainerStatus { name: "h".into(), container_id, state: running(second), ..Default::default() };
+        self.p().status_mut().init_container_statuses.insert(0, status);
+        self.cpu(700)
+    }
+
+    /// Two versions run, and the container's status shows the old one.
+    fn overlap(&mut self) -> &mut Facts {
+        self.helper_since(0).version(0).set_role(Role::Predecessor);
+        self.start(PodHelper { overlaps: true, ..version(2, NEW) });
+        self.cpu(800)
+    }
+
+    /// Only the new version is left.
+    fn released(&mut self) -> &mut Facts {
+        self.overlap().kill("h").p().spec_mut().helpers.remove(0);
+        self.p().status_mut().helpers.remove(0);
+        (self.init(0).container_id, self.init(0).state) = (format!("minipod://uid-p/{NEW}/0"), running(50));
+        self.cpu(700)
+    }
+
+    /// The helper must end within 30 s from this second. The present is second 100.
+    fn leaving_since(&mut self, second: i64) {
+        helpers::edit(self.helper_since(0).p(), |all| all[0].set_role(Role::Leaving));
+        self.version(0).since = Some(at(second));
+        self.p().spec_mut().termination_grace_period_seconds = Some(30);
+        self.p().status_mut().init_container_statuses.remove(0);
+    }
+}
+
+#[test]
+fn the_states_of_a_release_are_no_findings() {
+    check(&[
+        (|f| _ = f.helper_since(0), &[]),
+        (|f| _ = f.overlap(), &[]),
+        (|f| f.overlap().report(1).ready = false, &[]),
+        (|f| f.overlap().kill(NEW).report(1).ready = false, &[]),
+        (|f| _ = f.released(), &[]),
+        // Earlier versions have crashed.
+        (|f| f.released().init(0).restart_count = 3, &[]),
+        (|f| f.leaving_since(90), &[]),
+        // An old agent runs a helper as a plain sidecar.
+        (
+            |f| {
+                f.helper_since(0).p().status_mut().helpers.clear();
+                f.a().status_mut().declared_features.clear();
+            },
+            &[],
+        ),
+    ]);
+}
+
+#[test]
+fn only_a_helper_for_which_the_app_has_waited_is_ordered() {
+    check(&[
+        (|f| _ = f.helper_since(50), &["I init started before", "I side started before", "I app started before"]),
+        (|f| f.helper_since(50).version(0).required = false, &[]),
+        (|f| f.helper_since(50).version(0).starts_with_app = true, &[]),
+        (|f| f.helper_since(50).version(0).joined_later = true, &[]),
+    ]);
+}
+
+#[test]
+fn the_faults_of_a_release_are_found() {
+    check(&[
+        (|f| _ = f.overlap().kill("h"), &["A run 0 of container h is reported as running"]),
+        (|f| _ = f.overlap().kill(NEW), &["A run 0 of container h-abcdef is reported as running"]),
+        (|f| _ = f.released().kill(NEW), &["A run 0 of container h-abcdef is reported as running"]),
+        (|f| f.released().remains().cgroups.push(cgroup("h.0", 30)), &["O is alive, and is not in the spec"]),
+        (|f| (f.overlap().report(1).ready, f.report(1).gone) = (false, true), &["O is reported as ended"]),
+        (|f| f.overlap().report(1).attempt = Some(1), &["O run 0 of container h-abcdef", "A run 1"]),
+        (|f| f.overlap().report(1).attempt = None, &["C has not reported run 0 of container h-abcdef"]),
+        (|f| f.overlap().kill(NEW).p().status_mut().helpers.truncate(1), &["C revision 2), which its node has not"]),
+        (|f| f.leaving_since(60), &["C still has the helper h (sidecar/s, revision 1)"]),
+        (|f| _ = f.overlap().cpu(700), &["R cpu 700m in use, and its pods request 800m"]),
+        (|f| f.overlap().cpu(700).version(1).overlaps = false, &["R two versions of helper h without Overlap"]),
+    ]);
+}
