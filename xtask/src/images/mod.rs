@@ -3,10 +3,12 @@
 //! - `minipod.local/busybox`: Debian's static busybox with its applets.
 //! - `minipod.local/toolbox`: busybox with a second layer, which holds OpenBSD's nc (for unix sockets) and its
 //!   libraries.
+//! - `minipod.local/nginx`, for the example release-proxy: see [`nginx`].
 //! - `minipod.local/tomcat` and `minipod.local/sample`, for the example tomcat-war: see [`tomcat`].
 //!
 //! The archives are OCI layouts. The same packages always give the same bytes.
 
+mod nginx;
 mod tomcat;
 
 use crate::{run, setup};
@@ -33,12 +35,13 @@ pub fn build_all() -> Result<(), String> {
     tomcat::build()
 }
 
-/// Builds busybox and toolbox, which all examples except one use. Keeps the archives if they are newer than xtask and
-/// the programs in them.
+/// Builds the images of the demo: nginx, busybox and toolbox. Keeps the last two if they are newer than xtask and the
+/// programs in them.
 ///
 /// # Errors
-/// When a program is missing, or a file cannot be written.
+/// When a program or package is missing, or a file cannot be written.
 pub fn build_base() -> Result<(), String> {
+    nginx::build()?;
     let busybox = program("busybox")?;
     let nc = program("nc.openbsd")?;
     let archives = [dir().join("busybox.oci.tar"), dir().join("toolbox.oci.tar")];
@@ -57,7 +60,7 @@ fn build_in(work: &Path, busybox: &Path, nc: &Path, archives: &[PathBuf; 2]) -> 
     let base = work.join("busybox");
     busybox_rootfs(&base, busybox)?;
     let tools = work.join("toolbox");
-    toolbox_rootfs(&tools, nc)?;
+    copy_with_libraries(nc, &tools, "bin/nc")?;
     let base = Layer::pack(&base, &work.join("busybox.tar"))?;
     let tools = Layer::pack(&tools, &work.join("toolbox.tar"))?;
     archive("minipod.local/busybox:latest", &[&base], SHELL, &work.join("busybox-layout"), &archives[0])?;
@@ -85,9 +88,10 @@ fn busybox_rootfs(root: &Path, busybox: &Path) -> Result<(), String> {
     write(&root.join("etc/nsswitch.conf"), "hosts: files dns\n")
 }
 
-fn toolbox_rootfs(root: &Path, nc: &Path) -> Result<(), String> {
-    copy(nc, &root.join("bin/nc"))?;
-    let libraries = shared_libraries(nc)?;
+/// Copies a program to the path `to` below `root`, and its shared libraries to their usual paths there.
+fn copy_with_libraries(program: &Path, root: &Path, to: &str) -> Result<(), String> {
+    copy(program, &root.join(to))?;
+    let libraries = shared_libraries(program)?;
     for library in &libraries {
         let place = library.strip_prefix("/").unwrap_or(library);
         copy(library, &root.join(place))?;
