@@ -1,5 +1,8 @@
 //! Runs the examples of `deploy/examples` on a cluster of real processes and checks them in the API and in the kernel.
 
+mod overlap;
+mod releases;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

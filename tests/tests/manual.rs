@@ -1,11 +1,12 @@
 //! Runs the commands of docs/using.md on a real cluster, as they stand on the page.
 
-use std::os::unix::fs::symlink;
-use std::path::Path;
-use std::process::{Command, Stdio};
+pub mod shell;
+mod sidecars;
 
-use minipod_tests::cluster::{Cluster, bin_dir, image, text};
+use minipod_tests::cluster::Cluster;
 use minipod_tests::port::free_port;
+
+use shell::Shell;
 
 const MANUAL: &str = include_str!("../../docs/using.md");
 
@@ -66,24 +67,8 @@ fn as_a_person(command: &str) -> String {
 #[tokio::test]
 async fn the_commands_of_the_manual_work() {
     let cluster = Cluster::start(&[("node-a", "64Gi"), ("node-b", "64Gi")]).await;
-    let home = tempfile::tempdir().expect("a directory");
-    std::fs::create_dir(home.path().join("target")).expect("a directory");
-    for (name, original) in [
-        ("deploy", Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")),
-        ("target/images", image("toolbox").with_file_name("")),
-        ("admin.conf", cluster.local.admin_kubeconfig().expect("the cluster is up")),
-    ] {
-        symlink(original, home.path().join(name)).expect("a link");
-    }
-    let run = |script: &str| {
-        let mut shell = Command::new("timeout");
-        shell.args(["90", "bash", "-c", script]).current_dir(&home).stdin(Stdio::null()).env_clear();
-        shell.env("PATH", format!("{}:/usr/bin:/bin", bin_dir().display())).env("HOME", home.path());
-        shell.env("MINIPOD_SERVER", cluster.local.server()).env("EDITOR", "sed -i s/blue/green/");
-        let output = shell.output().expect("a shell");
-        let printed = text(&output.stdout) + &text(&output.stderr);
-        (!output.status.success()).then(|| format!("$ {script}\n{printed}{}\n", output.status))
-    };
+    let shell = Shell::new(&cluster);
+    let run = |script: &str| shell.run(script).err();
     assert!(commands().count() > 40, "the page's commands are not found");
     let mut failures = String::new();
     for command in commands() {

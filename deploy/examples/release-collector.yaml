@@ -1,0 +1,109 @@
+# A log collector for all pods of a namespace gets a new version, and the apps keep running. The Sidecar belongs to the
+# platform team. The manifests of the apps do not mention it. A visitor sends requests all the time, and prints the
+# number of failed requests and of the app's restarts.
+#
+#   minictl apply -f deploy/examples/release-collector.yaml
+#   minictl -n blog rollout status deployment/blog
+#   minictl -n blog wait pod/visitor --for=condition=Ready
+#   minictl -n blog patch sidecar logs -p '{"spec":{"files":{"/etc/version":"2"}}}'
+#   minictl -n blog rollout status sidecar/logs
+#   minictl -n blog logs visitor -c app --tail=3
+#
+# release-proxy.yaml goes on from here. `minictl delete namespace blog` removes both examples.
+apiVersion: v1
+kind: Namespace
+metadata: {name: blog}
+---
+apiVersion: minipod.dev/v1
+kind: Sidecar
+metadata: {name: logs, namespace: blog}
+spec:
+  selector: {}
+  rollout: {steps: [1, 100%], pauseSeconds: 1}
+  container:
+    name: collector
+    image: minipod.local/busybox
+    imagePullPolicy: IfNotPresent
+    command: [sh, /etc/collect.sh]
+    volumeMounts:
+      # This volume belongs to the pod.
+      - {name: log, mountPath: /log, readOnly: true}
+      - {name: position, mountPath: /position}
+  # This volume outlives a release, so the new version goes on after the last line of the old one.
+  volumes: [{name: position, emptyDir: {}}]
+  files:
+    /etc/version: "1"
+    /etc/collect.sh: |
+      trap 'stop=yes' TERM
+      echo "collector version $(cat /etc/version)"
+      until [ "$stop" ]; do
+        sleep 0.5 & wait
+        sent=$(cat /position/bytes 2>/dev/null)
+        size=$(stat -c %s /log/app.log 2>/dev/null) || continue
+        tail -c +$((sent + 1)) /log/app.log | head -c $((size - sent))
+        echo $size >/position/bytes
+      done
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: blog, namespace: blog}
+spec:
+  replicas: 2
+  selector:
+    matchLabels: {app: blog}
+  template:
+    metadata:
+      labels: {app: blog}
+    spec:
+      volumes: [{name: log, emptyDir: {}}]
+      containers:
+        - name: app
+          image: minipod.local/busybox
+          imagePullPolicy: IfNotPresent
+          command: [sh, -c]
+          args:
+            - |
+              trap exit TERM
+              echo started >>/log/app.log
+              starts=$(grep -c started /log/app.log)
+              echo "$((starts - 1)) restarts of $HOSTNAME, no proxy" >/tmp/index.html
+              httpd -f -v -p 8080 -h /tmp 2>>/log/app.log & wait
+          volumeMounts: [{name: log, mountPath: /log}]
+          readinessProbe:
+            httpGet: {port: 8080}
+            periodSeconds: 1
+            timeoutSeconds: 5
+---
+apiVersion: v1
+kind: Service
+metadata: {name: blog, namespace: blog}
+spec:
+  selector: {app: blog}
+  ports: [{port: 80, targetPort: 8080}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: visitor, namespace: blog}
+spec:
+  volumes: [{name: log, emptyDir: {}}]
+  containers:
+    - name: app
+      image: minipod.local/busybox
+      imagePullPolicy: IfNotPresent
+      command: [sh, -c]
+      args:
+        - |
+          trap exit TERM
+          until wget -qO /dev/null http://blog/ 2>/dev/null; do sleep 0.1; done
+          requests=0 failed=0
+          while sleep 0.05; do
+            answer=$(wget -qO- http://blog/ 2>&1) || failed=$((failed + 1))
+            requests=$((requests + 1))
+            echo "$requests requests, $failed failed, $answer" | tee -a /log/app.log
+          done
+      volumeMounts: [{name: log, mountPath: /log}]
+      # The visitor is ready when it has begun to count.
+      startupProbe:
+        exec: {command: [test, -s, /log/app.log]}
+        periodSeconds: 1
+        failureThreshold: 300
