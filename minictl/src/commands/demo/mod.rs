@@ -4,6 +4,7 @@
 
 mod chapters;
 mod processes;
+mod releases;
 mod shop;
 mod stage;
 
@@ -92,6 +93,7 @@ async fn chapters(cluster: &LocalCluster, options: &DemoArgs) -> Result<Vec<Stri
     chapters::shared_data(&stage).await?;
     chapters::init_order(&stage).await?;
     chapters::sidecar(&stage).await?;
+    releases::run(&stage, &images).await?;
     shop::run(&stage).await?;
     Ok(images)
 }

@@ -36,8 +36,7 @@ pub async fn run(stage: &Stage) -> Result<(), CliError> {
     stage.until_logged("customer", "ask", &["version 1"]).await?;
 
     let patch = r#"{"spec":{"template":{"metadata":{"labels":{"version":"2"}}}}}"#;
-    stage.say(&format!("minictl patch deployment shop -p '{patch}'"));
-    stage.client.patch_object(Kind::Deployment, NAMESPACE, "shop", patch).await?;
+    stage.patch(Kind::Deployment, "shop", patch).await?;
     until_rolled_out(stage).await?;
     let old = minipod_client::Query::namespace(NAMESPACE).with_labels("app=shop,version=1");
     stage

@@ -24,16 +24,22 @@ const READING_PAUSE: Duration = Duration::from_secs(2);
 pub const NAMESPACE: &str = "default";
 
 /// Runs the steps of a chapter on the cluster and prints them.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Stage {
     pub client: Client,
+    namespace: &'static str,
     examples: PathBuf,
     fast: bool,
 }
 
 impl Stage {
     pub fn new(client: Client, examples: PathBuf, fast: bool) -> Stage {
-        Stage { client, examples, fast }
+        Stage { client, namespace: NAMESPACE, examples, fast }
+    }
+
+    /// The stage for a chapter whose objects are in another namespace.
+    pub fn in_namespace(&self, namespace: &'static str) -> Stage {
+        Stage { namespace, ..self.clone() }
     }
 
     /// Prints the title of a chapter and what it will prove.
@@ -92,7 +98,7 @@ impl Stage {
     pub fn read(&self, file: &str) -> Result<Vec<Object>, CliError> {
         let path = self.examples.join(file).display().to_string();
         self.say(&format!("minictl apply -f {path}"));
-        manifests::read_in_namespace(&[path], false, NAMESPACE, false)
+        manifests::read_in_namespace(&[path], false, self.namespace, false)
     }
 
     /// Creates the objects of a manifest. Returns the pod.
@@ -110,9 +116,17 @@ impl Stage {
         pod.ok_or_else(|| CliError::usage("the example has no pod", "want one pod per example"))
     }
 
+    /// Changes an object with a merge patch, and shows the command for that.
+    pub async fn patch(&self, kind: Kind, name: &str, patch: &str) -> Result<(), CliError> {
+        let flag = if self.namespace == NAMESPACE { String::new() } else { format!(" -n {}", self.namespace) };
+        self.say(&format!("minictl{flag} patch {} {name} -p '{patch}'", kind.name().to_lowercase()));
+        self.client.patch_object(kind, self.namespace, name, patch).await?;
+        Ok(())
+    }
+
     /// Reads the pod.
     pub async fn pod(&self, name: &str) -> Result<Pod, CliError> {
-        Ok(self.client.get(NAMESPACE, name).await?)
+        Ok(self.client.get(self.namespace, name).await?)
     }
 
     /// Waits until `wanted` returns true, and prints each change of the pod's status. Returns the pod.
@@ -169,7 +183,7 @@ impl Stage {
     /// Deletes the pod and waits until it is gone.
     pub async fn delete(&self, name: &str) -> Result<(), CliError> {
         self.say(&format!("minictl delete pod {name}"));
-        self.client.delete::<Pod>(NAMESPACE, name, &DeleteOptions::default()).await?;
+        self.client.delete::<Pod>(self.namespace, name, &DeleteOptions::default()).await?;
         self.until_some(&format!("{name} is gone"), async || match self.pod(name).await {
             Err(CliError::Client(error)) if error.is_not_found() => Ok(Ok(())),
             Err(error) => Err(error),
@@ -180,14 +194,14 @@ impl Stage {
 
     /// The events about a pod.
     pub async fn events(&self, pod: &Pod) -> Result<Vec<Event>, CliError> {
-        let query = Query::namespace(NAMESPACE).with_fields(format!("involvedObject.uid={}", pod.uid()));
+        let query = Query::namespace(self.namespace).with_fields(format!("involvedObject.uid={}", pod.uid()));
         Ok(self.client.list(&query).await?.items)
     }
 
     /// The log of a container.
     pub async fn logs(&self, pod: &str, container: &str) -> Result<String, CliError> {
         let request = LogsRequest {
-            namespace: NAMESPACE.to_owned(),
+            namespace: self.namespace.to_owned(),
             pod: pod.to_owned(),
             container: container.to_owned(),
             ..LogsRequest::default()
@@ -213,7 +227,7 @@ impl Stage {
     /// Runs a command in a container. Returns its exit code and its output.
     pub async fn exec(&self, pod: &str, container: &str, command: &[&str]) -> Result<(i32, String), CliError> {
         let start = ExecStart {
-            namespace: NAMESPACE.to_owned(),
+            namespace: self.namespace.to_owned(),
             pod: pod.to_owned(),
             container: container.to_owned(),
             command: command.iter().map(|&word| word.to_owned()).collect(),
