@@ -5,6 +5,7 @@
 mod failover;
 mod kubernetes_api;
 mod login;
+mod sidecar_release;
 mod up;
 mod workloads;
 
@@ -55,6 +56,12 @@ enum Bench {
         /// How many pods; the node's bridge has 1,023 ports.
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1000))]
         pods: u32,
+    },
+    /// A new version of a Sidecar for all pods of one node, beside new pods.
+    SidecarRelease {
+        /// How many pods.
+        #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..=1000))]
+        pods: u16,
     },
     /// Programs run in a container, and the throughput of its log.
     Access,
@@ -115,6 +122,9 @@ async fn main() -> ExitCode {
             Ok(())
         }),
         Bench::Density { pods } => ("density", density(pods as usize).await),
+        Bench::SidecarRelease { pods } => {
+            ("sidecar-release", sidecar_release::run(pods.into()).await.map_err(|error| error.to_string()))
+        }
         Bench::Apiserver { nodes, dir } => {
             let show = |figures: measure::Figures| figures.iter().for_each(|(key, value)| figure(key, *value));
             ("apiserver", scale::measure::run(nodes.into(), &dir, show).await)
@@ -394,12 +404,17 @@ spec:
     ))
 }
 
-async fn density(pods: usize) -> Result<(), String> {
+/// A cluster whose one node has room and addresses for a thousand pods.
+async fn dense_node() -> Cluster {
     let node =
         NodeOptions { name: "node".into(), allocatable: "cpu=64,memory=64Gi,pods=1100".into(), ..Default::default() };
     let mut options = Options::new(bin_dir(), vec![node]);
     options.apiserver_flags.push("--node-cidr-mask-size=21".to_owned());
-    let mut cluster = Cluster::start_with(options).await;
+    Cluster::start_with(options).await
+}
+
+async fn density(pods: usize) -> Result<(), String> {
+    let mut cluster = dense_node().await;
     let client = cluster.client().clone();
     // After this pod, the node has its image mounted and its cgroups and bridge created.
     start_one(&cluster, "warm-up").await;
