@@ -23,6 +23,7 @@ mod schedulers;
 mod secrets;
 mod secure_etcd;
 mod shutdown;
+mod sidecars;
 mod store;
 mod top;
 mod tracing;

@@ -1,0 +1,117 @@
+//! Running pods get and lose a helper, wait for it, or are skipped.
+
+use minipod_client::DeleteOptions;
+use minipod_proto::Kind;
+use minipod_proto::sidecars::Phase;
+use minipod_proto::v1::Pod;
+use minipod_tests::cluster::Cluster;
+
+use super::processes::Processes;
+use super::team::Team;
+
+async fn a_running_pod_gets_and_loses_the_helper(team: Team) {
+    team.add_pod("a", "", "").await;
+    let before = team.until_ready().await;
+    let sidecar = team.add_sidecar("selector: {matchExpressions: [{key: alone, operator: DoesNotExist}]}").await;
+    assert_eq!(sidecar.until("the pod", |status| status.selected_pods == 1).await.status.pods, 0);
+    team.assert_runs(&before, &[]).await;
+
+    sidecar.change("attach: Running").await;
+    sidecar.until("the helper", |status| status.ready_pods == 1).await;
+    team.assert_runs(&before, &["v1"]).await;
+
+    team.patch(Kind::Pod, "a", "metadata: {labels: {alone: please}}").await;
+    team.until_without_helpers().await;
+    team.assert_runs(&before, &[]).await;
+
+    team.patch(Kind::Pod, "a", "metadata: {labels: null}").await;
+    team.until_pods("with a helper", |pod| pod.status().init_container_statuses.iter().any(|it| it.ready)).await;
+    team.assert_runs(&before, &["v1"]).await;
+
+    sidecar.delete().await;
+    team.until_without_helpers().await;
+    team.assert_runs(&before, &[]).await;
+}
+
+async fn the_second_sidecar_waits_for_the_name(team: Team) {
+    let first = team.add_sidecar_as(Kind::Sidecar, "first", "").await;
+    team.add_pod("a", "", "").await;
+    let before = team.until_ready().await;
+    let second = team.add_sidecar_as(Kind::Sidecar, "second", "attach: Running, container: {args: [other]}").await;
+    let status = second.until_problem("NameConflict").await;
+    assert_eq!((status.skipped_pods, status.problems[0].pod.as_str()), (1, "conflict/a"));
+    assert!(status.problems[0].message.contains("first"), "want the name's owner: {:?}", status.problems);
+    assert_eq!(team.processes().await.helpers(), before.helpers());
+
+    first.delete().await;
+    second.until("the helper", |status| status.ready_pods == 1 && status.problems.is_empty()).await;
+    team.until_pods("with one helper", |pod| pod.spec().helpers.len() == 1).await;
+    team.assert_runs(&before, &["other"]).await;
+}
+
+async fn a_pod_without_the_volume_is_skipped(team: Team) {
+    const MOUNT: &str = "volumeMounts: [{name: journal, mountPath: /journal}]";
+    team.add_pod("with", "volumes: [{name: journal, emptyDir: {}}]", MOUNT).await;
+    team.add_pod("without", "", "").await;
+    let before = team.until_ready().await;
+    team.exec("with", "app", "echo entry >/journal/a").await;
+    let sidecar = team.add_sidecar(&format!("attach: Running, container: {{{MOUNT}}}")).await;
+    let status = sidecar.until_ended(Phase::Complete).await;
+    let [problem] = &status.problems[..] else { panic!("{:?}", status.problems) };
+    assert_eq!([&problem.pod, &problem.reason], ["volume/without", "MissingVolume"]);
+    assert!(problem.message.contains("journal"), "{problem:?}");
+    team.assert_runs(&before, &["v1"]).await;
+    assert_eq!(team.exec("with", "helper", "cat /journal/a").await, "entry");
+
+    sidecar.delete().await;
+    team.until_without_helpers().await;
+    assert_eq!(team.exec("with", "app", "cat /journal/a").await, "entry");
+}
+
+/// The node has room for two of the three requests. No other case requests memory.
+async fn an_overlap_waits_for_room(team: Team) {
+    const REQUEST: &str = "resources: {requests: {memory: 400Mi}}";
+    team.add_pod("filler", "", REQUEST).await;
+    let sidecar = team.add_sidecar(&format!("handover: Overlap, container: {{{REQUEST}}}")).await;
+    team.add_pod("a", "", "").await;
+    let before = team.until_ready().await;
+    sidecar.change("container: {args: [v2]}").await;
+    let status = sidecar.until_problem("NoRoom").await;
+    assert_eq!((status.phase, status.waiting_pods), (Phase::Progressing, 1));
+    assert_eq!(team.processes().await.helpers(), before.helpers());
+
+    let before = Processes::of(&team.pods().await[..1]);
+    team.client.delete::<Pod>(&team.namespace, "filler", &DeleteOptions::default()).await.expect("deleted");
+    sidecar.until_ended(Phase::Complete).await;
+    team.assert_runs(&before, &["v2"]).await;
+}
+
+async fn a_larger_helper_waits_for_quota(team: Team) {
+    team.add(Kind::ResourceQuota, "a", "spec: {hard: {pods: 1, requests.cpu: 20m}}").await;
+    let sidecar = team.add_sidecar("container: {resources: {requests: {cpu: 10m}}}").await;
+    team.add_pod("a", "", "resources: {requests: {cpu: 10m}}").await;
+    let before = team.until_ready().await;
+    // The quota is full, but the dry run of a new pod must not count the pod twice.
+    sidecar.release("container: {args: [v2]}").await;
+
+    sidecar.change("container: {args: [v3], resources: {requests: {cpu: 20m}}}").await;
+    let status = sidecar.until("a waiting pod", |status| status.waiting_pods == 1).await.status;
+    assert!(status.problems[0].message.contains("exceeded quota"), "{:?}", status.problems);
+    team.assert_runs(&before, &["v2"]).await;
+    team.patch(Kind::ResourceQuota, "a", "spec: {hard: {requests.cpu: 30m}}").await;
+    sidecar.until_ended(Phase::Complete).await;
+    team.assert_runs(&before, &["v3"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pods_get_the_helper_or_the_status_says_why_not() {
+    let cluster = Cluster::start(&[("a", "1Gi")]).await;
+    tokio::join!(
+        a_running_pod_gets_and_loses_the_helper(Team::new(&cluster, "attach").await),
+        the_second_sidecar_waits_for_the_name(Team::new(&cluster, "conflict").await),
+        a_pod_without_the_volume_is_skipped(Team::new(&cluster, "volume").await),
+        an_overlap_waits_for_room(Team::new(&cluster, "room").await),
+        a_larger_helper_waits_for_quota(Team::new(&cluster, "quota").await),
+    );
+    super::check_and_stop(cluster).await;
+}
