@@ -70,3 +70,14 @@ server.request("GET", "/apis/weather.example.com/v1/namespaces/default/" + sys.a
 print(server.getresponse().read().decode())
 END
 }
+
+# Prints the helpers of the pod `web`, and the ids of its containers.
+helpers_of_web() {
+    minictl get pod web -o 'jsonpath={.spec.initContainers} {.spec.volumes} {..containerID}
+        {.metadata.annotations.minipod\.dev/sidecars}'
+}
+
+# keeps_helpers COMMAND...: succeeds if the command does, and `helpers_of_web` still prints the file `helpers`.
+keeps_helpers() {
+    "$@" && helpers_of_web | diff helpers -
+}

@@ -179,3 +179,14 @@ async fn services_names_and_policies_work() {
 async fn helm_traefik_and_prometheus_work() {
     Shell::start().await.play(include_str!("programs.txt"));
 }
+
+#[tokio::test]
+async fn no_write_of_a_pod_changes_the_helper_of_a_sidecar() {
+    Shell::start().await.play(include_str!("sidecars.txt"));
+}
+
+#[tokio::test]
+#[ignore = "needs the programs that `cargo xtask judge` installs"]
+async fn helm_releases_a_sidecar() {
+    Shell::start().await.play(include_str!("sidecar-chart.txt"));
+}
