@@ -94,3 +94,7 @@ ValidatingAdmissionPolicy:
   change: {spec: {failurePolicy: Ignore}}
   status: {observedGeneration: 1}
 ValidatingAdmissionPolicyBinding: {object: {spec: {policyName: b, validationActions: [Deny]}}, change: {spec: {policyName: c}}}
+Sidecar: &sidecar
+  object: {spec: {selector: {matchLabels: {app: a}}, container: {name: helper, image: a}}}
+  change: {spec: {container: {image: b}}}
+ClusterSidecar: *sidecar

@@ -10,6 +10,7 @@ mod policies;
 mod reviews;
 mod roles;
 mod services;
+mod sidecars;
 mod table;
 mod transports;
 mod updates;

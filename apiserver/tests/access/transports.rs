@@ -211,6 +211,12 @@ fn comparable(object: &Object) -> Json {
             condition["lastTransitionTime"].take();
         }
     }
+    if let Some(Json::Array(revisions)) = json.pointer_mut("/status/revisions") {
+        for revision in revisions {
+            revision["createdAt"].take();
+        }
+        json["status"]["stepStartedAt"].take();
+    }
     // Tasks of the server write these at their own pace.
     if let Some(Kind::Namespace | Kind::CustomResourceDefinition | Kind::PodDisruptionBudget | Kind::APIService) =
         object.kind_of()

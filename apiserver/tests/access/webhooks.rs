@@ -26,16 +26,16 @@ use crate::identity::Secure;
 
 /// The reviews that the webhooks of a test have got, each with the name of its webhook in the member `webhook`.
 #[derive(Clone, Default)]
-struct Reviews(Arc<Mutex<Vec<Json>>>);
+pub struct Reviews(Arc<Mutex<Vec<Json>>>);
 
 impl Reviews {
-    fn take(&self) -> Vec<Json> {
+    pub fn take(&self) -> Vec<Json> {
         std::mem::take(&mut self.0.lock().expect("the reviews"))
     }
 
     /// Starts and registers a webhook that allows everything. With a `patch` it is a mutating one. `rule` has the
     /// operation, the API group and the resource.
-    async fn add_webhook(&self, secure: &Secure, name: &'static str, rule: [&str; 3], patch: Option<&str>) {
+    pub async fn add_webhook(&self, secure: &Secure, name: &'static str, rule: [&str; 3], patch: Option<&str>) {
         let subject =
             Subject { name: name.into(), group: String::new(), hosts: vec!["127.0.0.1".into()], lifetime: MONTH };
         let own =
