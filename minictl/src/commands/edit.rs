@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{Object, Pod, PodHelper};
 use minipod_proto::{Kind, manifest};
 use serde_json::{Map, Value};
 use tokio::signal::unix::{SignalKind, signal};
@@ -18,6 +18,7 @@ use crate::error::CliError;
 use crate::manifests::encoding;
 use crate::objects;
 use crate::targets::{self, ChosenObject, SelectArgs};
+use crate::view::{helpers, text};
 
 #[derive(Debug, Args)]
 pub struct EditArgs {
@@ -54,6 +55,11 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
             [after] => changes(&before, &content(after)),
             more => return Err(refused(format!("found {} objects, want one", more.len()))),
         };
+        if let Some((live, edited)) = live.as_pod().zip(after.first().and_then(Object::as_pod)) {
+            for title in edited_helpers(live, edited).map(helpers::title) {
+                print_stderr!("warning: the {} stays as it is: edit its Sidecar instead", text::line(&title));
+            }
+        }
         match patch {
             None => print_stderr!("{} stays as it is", objects::name(&live)),
             Some(patch) => {
@@ -66,6 +72,12 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         std::fs::remove_file(&path).map_err(CliError::file("remove", &path))?;
     }
     Ok(())
+}
+
+/// The helpers whose containers the user has changed or removed. The API server ignores these changes.
+fn edited_helpers<'a>(live: &'a Pod, edited: &'a Pod) -> impl Iterator<Item = &'a PodHelper> {
+    let container = |pod: &Pod, name: &str| serde_json::to_value(pod.spec().container(name)).ok();
+    live.spec().current_helpers().filter(move |it| container(live, it.name()) != container(edited, it.name()))
 }
 
 /// The parts of an object that a user may change. The uid stays in the text, so that a later `minictl replace -f FILE`
@@ -130,6 +142,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_edit_of_a_helper_is_noticed() {
+        let live = helpers::tests::pod_in_handover();
+        let mut edited = live.clone();
+        edited.spec_mut().containers[0].image = "other".into();
+        assert_eq!(edited_helpers(&live, &edited).count(), 0);
+        edited.spec_mut().init_containers[0].image = "other".into();
+        assert_eq!(edited_helpers(&live, &edited).count(), 1);
+    }
 
     #[test]
     fn a_patch_says_what_was_edited() {
