@@ -97,6 +97,8 @@ fn outcome(status: &Status, revision: &Revision) -> &'static str {
         number if number == status.stable_revision => "Stable",
         _ if !revision.failure.is_empty() => "Failed",
         number if number == status.revision && status.phase == Phase::Paused => "Paused",
+        // No pod has run it yet.
+        number if number == status.revision && status.phase == Phase::Complete => "Untried",
         number if number == status.revision => "Progressing",
         _ if revision.released => "Released",
         _ => "Unfinished",

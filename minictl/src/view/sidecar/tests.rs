@@ -65,6 +65,12 @@ fn a_release_that_leaves_pods_out_has_a_note() {
 }
 
 #[test]
+fn a_complete_release_that_is_not_stable_is_untried() {
+    let status = sidecar(|s| s.status.phase = Phase::Complete).status;
+    assert_eq!(outcome(&status, &status.revisions[4]), "Untried");
+}
+
+#[test]
 fn why_names_the_cause_and_the_next_step() {
     let cases: [(Change, &str); 7] = [
         (|s| s.status.selected_pods = 0, "no pod with the labels app=web runs in the namespace shop"),
