@@ -10,13 +10,17 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Resource,
     resources::{ResourceError, Resources, container_requests},
-    v1::{Container, ObjectMeta, PinnedImage, Pod, PodHelper, PodHelperStatus, PodSpec, PodStatus},
+    v1::{Container, ContainerPort, ObjectMeta, PinnedImage, Pod, PodHelper, PodHelperStatus, PodSpec, PodStatus},
 };
 
 /// The annotation of a pod that lists its helpers, as JSON.
 pub const ANNOTATION: &str = "minipod.dev/sidecars";
 /// The reason in the status of a version whose turn to start has not come.
 pub const POD_INITIALIZING: &str = "PodInitializing";
+/// The reason of a version that the node is preparing or starting.
+pub const CREATING: &str = "ContainerCreating";
+/// The reason of a version that waits until an old one has ended.
+pub const HANDING_OVER: &str = "HandingOver";
 
 /// The part that a version has in its pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,6 +170,19 @@ pub fn add_to_spec(spec: &mut PodSpec, helpers: &[PodHelper]) {
             spec.volumes.push(volume.clone());
         }
     }
+}
+
+/// The host ports that only outgoing versions have. They stay taken, so that the way back is free.
+pub(crate) fn outgoing_host_ports(spec: &PodSpec) -> Vec<&ContainerPort> {
+    let outgoing = spec.helpers.iter().filter(|helper| helper.role() != Role::Current);
+    let mut ports: Vec<&ContainerPort> = Vec::new();
+    for port in outgoing.flat_map(|helper| &helper.container).flat_map(|container| &container.ports) {
+        let mut known = spec.all_containers().flat_map(|container| &container.ports).chain(ports.iter().copied());
+        if port.host_port > 0 && !known.any(|it| it.host_port == port.host_port && it.protocol == port.protocol) {
+            ports.push(port);
+        }
+    }
+    ports
 }
 
 /// The resources that outgoing versions need beyond those of the current ones. A version that ends before the current

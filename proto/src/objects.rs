@@ -419,7 +419,8 @@ impl PodSpec {
     /// because other init containers end before the pod runs.
     pub fn host_ports(&self) -> impl Iterator<Item = &ContainerPort> {
         let sidecars = self.init_containers.iter().filter(|container| container.is_sidecar());
-        sidecars.chain(&self.containers).flat_map(|container| &container.ports).filter(|port| port.host_port > 0)
+        let ports = sidecars.chain(&self.containers).flat_map(|container| &container.ports);
+        ports.filter(|port| port.host_port > 0).chain(crate::helpers::outgoing_host_ports(self))
     }
 
     /// Debug container of that name.

@@ -168,7 +168,11 @@ fn check_files(template: &Template, problems: &mut Vec<Problem>) {
             ));
         } else if let Some(other) = others.find(|other| contains(path, other) || contains(other, path)) {
             // The mount point of a file would be written into the volume, which may be the app's.
-            problems.push(Problem::found("spec.files", path, format!("want a path apart from {other:?}")));
+            problems.push(Problem::found(
+                "spec.files",
+                path,
+                format!("want a path that is not at, above or below the file or mount {other:?}"),
+            ));
         }
     }
 }
@@ -189,7 +193,7 @@ fn check_rollout(rollout: &Rollout, problems: &mut Vec<Problem>) {
     for (index, step) in steps.iter().enumerate() {
         let share = Share::parse(step);
         let advice = match (std::mem::replace(&mut before, share), share) {
-            (_, None) => "want a number of pods from 1, or a percentage from 1% to 100%",
+            (_, None) => "want a number of pods from 1 without quotes, or a percentage from 1% to 100%",
             (Some(Share::Percent(100)), _) => "want no step after 100%",
             (Some(Share::Pods(earlier)), Some(Share::Pods(later)))
             | (Some(Share::Percent(earlier)), Some(Share::Percent(later)))

@@ -7,9 +7,9 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use minipod_controllers::{
-    Context, Task,
+    Context, ObjectRef, Task,
     brake::Brake,
-    sidecar::{self, Setbacks, SidecarPlan},
+    sidecar::{self, Setback, Setbacks, SidecarPlan, versions::HelperChange},
 };
 use minipod_proto::Kind;
 
@@ -42,7 +42,7 @@ impl Controllers {
     }
 
     async fn perform_sidecar(&self, task: &Task, planned: SidecarPlan, setbacks: &mut Setbacks) -> Outcome {
-        let SidecarPlan { plan, mut changes } = planned;
+        let SidecarPlan { plan, trials, mut changes } = planned;
         let outcome = self.perform_as_leader(task, plan, &mut Brake::default()).await;
         if changes.is_empty() || !matches!(outcome, Outcome::Done { .. }) {
             return outcome;
@@ -51,14 +51,23 @@ impl Controllers {
             return Outcome::Outdated;
         }
         changes.truncate(CHANGES_PER_PLAN);
-        let attempts = stream::iter(changes).map(|(target, change)| async move {
-            let setback = self.chain.change_helper(&target, change).await.err()?;
-            Some((target.uid, setback))
-        });
-        let failed: Vec<_> = attempts.buffer_unordered(WRITES_AT_ONCE).filter_map(std::future::ready).collect().await;
+        let mut failed = self.change_helpers(trials, true).await;
+        failed.retain(|(_, setback)| setback.blames_revision);
+        if failed.is_empty() {
+            failed = self.change_helpers(changes, false).await;
+        }
         setbacks.extend(failed);
         self.until_cached().await;
         // A failed change triggers nothing, and the status has to show it.
         Outcome::Done { again_at: Some(Instant::now()) }
+    }
+
+    /// Returns the failures, each with the uid of its pod.
+    async fn change_helpers(&self, changes: Vec<(ObjectRef, HelperChange)>, dry_run: bool) -> Vec<(String, Setback)> {
+        let attempts = stream::iter(changes).map(|(target, change)| async move {
+            let setback = self.chain.change_helper(&target, change, dry_run).await.err()?;
+            Some((target.uid, setback))
+        });
+        attempts.buffer_unordered(WRITES_AT_ONCE).filter_map(std::future::ready).collect().await
     }
 }

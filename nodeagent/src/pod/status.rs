@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::conditions::is_for_node;
-use minipod_proto::helpers::Role;
+use minipod_proto::helpers::{HANDING_OVER, POD_INITIALIZING, Role};
 use minipod_proto::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
     ContainerUser, HostIp, LinuxContainerUser, PinnedImage, Pod, PodCondition, PodHelperStatus, PodIp, PodSpec,
@@ -76,7 +76,11 @@ pub fn pod_status(pod: &Pod, view: &PodView, facts: &StatusFacts, previous: &Pod
         container_statuses: of(|kind| kind == Kind::App),
         ephemeral_container_statuses: of(|kind| kind == Kind::Debug),
         qos_class: stored.qos_class,
-        helpers: view.helpers.iter().map(|helper| with_image(helper.clone(), pod, facts)).collect(),
+        helpers: view
+            .helpers
+            .iter()
+            .map(|helper| with_image(with_time(helper, previous, now_wall_ms), pod, facts))
+            .collect(),
         ..PodStatus::default()
     }
 }
@@ -95,6 +99,12 @@ fn as_users_see_it(mut status: ContainerStatus, spec: &PodSpec, view: &PodView) 
         reported.name.clone_from(&stated.name);
     }
     status
+}
+
+fn with_time(status: &PodHelperStatus, previous: &PodStatus, now_wall_ms: u64) -> PodHelperStatus {
+    let is_excused = status.ready || status.gone || matches!(status.reason.as_str(), POD_INITIALIZING | HANDING_OVER);
+    let known = previous.helpers.iter().find(|it| it.run_name == status.run_name).and_then(|it| it.unready_since);
+    PodHelperStatus { unready_since: (!is_excused).then(|| known.unwrap_or(time(now_wall_ms))), ..status.clone() }
 }
 
 fn with_image(mut status: PodHelperStatus, pod: &Pod, facts: &StatusFacts) -> PodHelperStatus {

@@ -15,7 +15,12 @@ const MAX_HISTORY_BYTES: usize = 512 << 10;
 /// Begins a release if the spec has another template than `old`, which is `None` for a new object.
 pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
     let Sidecar { metadata, spec, status, .. } = sidecar;
-    if old.is_some_and(|old| old.template == spec.template) && status.find(status.revision).is_some() {
+    // These two settings may be the cause of a failure.
+    let settings = |spec: &Spec| (spec.handover, spec.rollout.deadline_seconds);
+    let tries_again = |old: &Spec| failure(status).is_some() && settings(old) != settings(spec);
+    if old.is_some_and(|old| old.template == spec.template && !tries_again(old))
+        && status.find(status.revision).is_some()
+    {
         return;
     }
     let is_first = status.revisions.is_empty();

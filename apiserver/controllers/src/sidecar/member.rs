@@ -4,8 +4,7 @@ use std::collections::HashMap;
 
 use minipod_proto::{
     Kind, Phase, Resource, features,
-    helpers::{POD_INITIALIZING, Role},
-    node_loss,
+    helpers::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
     sidecars::{Attach, Revision, Sidecar},
     v1::{Pod, PodHelper, PodHelperStatus, Time},
 };
@@ -46,7 +45,7 @@ pub(super) enum State {
     SetBack(Setback),
     /// An attempt would be in vain.
     Blocked(Obstacle),
-    /// The pod has no helper and is not meant to get one.
+    /// The pod has no helper and is not meant to get one, mostly because it is older than the Sidecar.
     LeftOut,
 }
 
@@ -111,7 +110,8 @@ impl<'a> Member<'a> {
 
     /// Whether the pod does no useful work, so that a change cannot make it worse.
     pub fn is_unready(&self) -> bool {
-        let has_begun = self.report().is_some_and(|report| report.reason != POD_INITIALIZING);
+        let has_begun =
+            self.report().is_some_and(|it| !matches!(it.reason.as_str(), POD_INITIALIZING | CREATING | HANDING_OVER));
         (has_begun && !self.has_ready_helper()) || (self.is_running() && !self.pod.condition_true("Ready"))
     }
 
@@ -150,7 +150,7 @@ impl<'a> Member<'a> {
     pub fn may_change(&self, now: Time) -> bool {
         let State::SetBack(setback) = &self.state else { return matches!(self.state, State::Outdated) };
         let pause_s = if setback.obstacle.reason.is_temporary() { RETRY_WAITING_S } else { RETRY_SKIPPED_S };
-        setback.at.plus_seconds(pause_s).unix_ms() <= now.unix_ms()
+        !(setback.at.unix_ms()..setback.at.plus_seconds(pause_s).unix_ms()).contains(&now.unix_ms())
     }
 
     /// The change that gives the pod a revision, or takes its helper away.
@@ -160,7 +160,10 @@ impl<'a> Member<'a> {
         let source = sidecar.source();
         let Some(revision) = revision else { return (target, HelperChange::Remove { source }) };
         let joined_later = self.current.map_or(self.pod.node_name().is_some(), |current| current.joined_later);
-        let version = versions::of(sidecar, revision, joined_later);
+        let mut version = versions::of(sidecar, revision, joined_later);
+        // A gap is better than a rollback that waits for room.
+        let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
+        version.overlaps &= !(goes_back && self.obstacle().is_some_and(|obstacle| obstacle.reason == Reason::NoRoom));
         if self.pod.spec().helper_from(&source, Role::Predecessor).is_some_and(|old| is_same(self.pod, old, &version)) {
             return (target, HelperChange::GoBack { source });
         }
@@ -178,12 +181,8 @@ fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, 
     }
     let created_ms = |time: Option<Time>| time.map(|time| time.unix_ms());
     let is_younger = created_ms(pod.meta().creation_timestamp) >= created_ms(sidecar.metadata.creation_timestamp);
-    // A pod that has moved off a lost node is new, but has not passed the write chain.
-    if current.is_some() || sidecar.spec.attach == Attach::Running || (is_younger && node_loss::is_movable(pod)) {
-        return State::Outdated;
-    }
-    let skipped_for = is_younger.then(|| versions::new_pod_with(pod, wanted.clone()).err()).flatten();
-    skipped_for.map_or(State::LeftOut, State::Blocked)
+    let is_meant = current.is_some() || sidecar.spec.attach == Attach::Running || is_younger;
+    if is_meant { State::Outdated } else { State::LeftOut }
 }
 
 /// Whether a version has the wanted revision and image. It may have got its image before the revision had pinned one.

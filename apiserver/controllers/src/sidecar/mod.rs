@@ -43,6 +43,8 @@ const RECHECK_S: i64 = 2;
 pub struct SidecarPlan {
     /// The status and the events. They come first, so that no pod changes by a decision that is not stored.
     pub plan: Plan,
+    /// Changes that are only tried. If admission blames the revision for one of them, no pod changes.
+    pub trials: Vec<(ObjectRef, HelperChange)>,
     /// The changes of pods.
     pub changes: Vec<(ObjectRef, HelperChange)>,
 }
@@ -94,9 +96,16 @@ fn plan_release(
 ) -> SidecarPlan {
     let pods: Vec<&Pod> = selected.iter().filter_map(|object| live_pod(object)).collect();
     let members = Member::all(&sidecar, &pods, setbacks, context);
-    let mut release = Release::decide(&sidecar, &members, context.now);
+    let source = sidecar.source();
+    let has_newest = |pod: &Pod| {
+        let helper = pod.spec().helper_from(&source, Role::Current).filter(|helper| !helper.replaces_unready);
+        helper.is_some_and(|it| it.revision == sidecar.status.revision && it.source_uid == sidecar.metadata.uid)
+    };
+    let ended: Vec<&Pod> =
+        selected.iter().filter_map(|it| it.as_pod()).filter(|pod| pod.is_terminal() && has_newest(pod)).collect();
+    let mut release = Release::decide(&sidecar, &members, &ended, context.now);
     summary::fill(&mut release.status, &sidecar, &members, context.now);
-    let Release { status, mut plan, changes, .. } = release;
+    let Release { status, mut plan, trials, changes, .. } = release;
     if status.waiting_pods > 0 || !setbacks.is_empty() {
         plan.wake_at(context.now.plus_seconds(RECHECK_S));
     }
@@ -114,7 +123,7 @@ fn plan_release(
     if status != *before {
         plan.writes.push(Write::Status(owner.with(|json| json["status"] = serde_json::json!(status))));
     }
-    SidecarPlan { plan, changes }
+    SidecarPlan { plan, trials, changes }
 }
 
 /// The task of the Sidecar from which a pod in `namespace` has a helper.

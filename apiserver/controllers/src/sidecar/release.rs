@@ -4,8 +4,9 @@
 
 use minipod_proto::{
     Resource,
+    helpers::{CREATING, HANDING_OVER},
     sidecars::{Phase, Revision, Sidecar, Status},
-    v1::Time,
+    v1::{Pod, Time},
 };
 
 use super::{
@@ -19,6 +20,8 @@ use crate::{ObjectRef, Plan};
 /// The shortest time for which the helpers of a step are watched. A helper without a probe is ready as soon as it runs,
 /// even if it crashes in the next moment.
 const MIN_WATCH_S: i64 = 1;
+/// A single pod may fail for its own reasons.
+const MIN_FAILED_PODS: usize = 2;
 /// The waiting reasons that fail a release before its deadline. One failed pull may be the registry's fault.
 const HOPELESS: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
 
@@ -29,6 +32,7 @@ pub(super) struct Release<'a> {
     now: Time,
     pub status: Status,
     pub plan: Plan,
+    pub trials: Vec<(ObjectRef, HelperChange)>,
     pub changes: Vec<(ObjectRef, HelperChange)>,
 }
 
@@ -43,14 +47,20 @@ fn has_become_unready(member: &Member) -> bool {
     has_changed && was_ready(member) && member.is_running() && !member.pod.condition_true("Ready")
 }
 
+fn has_failed(pod: &Pod) -> bool {
+    pod.phase() == minipod_proto::Phase::Failed
+}
+
 fn works(member: &Member) -> bool {
     member.report().is_some_and(|report| report.ready && report.crash.is_empty())
 }
 
 impl<'a> Release<'a> {
-    pub fn decide(sidecar: &'a Sidecar, members: &'a [Member<'a>], now: Time) -> Release<'a> {
+    /// `ended` has the pods that have ended with the newest revision.
+    pub fn decide(sidecar: &'a Sidecar, members: &'a [Member<'a>], ended: &[&Pod], now: Time) -> Release<'a> {
         let status = sidecar.status.clone();
-        let mut release = Release { sidecar, members, now, status, plan: Plan::default(), changes: Vec::new() };
+        let mut release =
+            Release { sidecar, members, now, status, plan: Plan::default(), trials: Vec::new(), changes: Vec::new() };
         let status = &sidecar.status;
         let goes_back = sidecar.spec.rollout.auto_rollback;
         // A client has overwritten the status. The next write of the spec mends it.
@@ -63,12 +73,12 @@ impl<'a> Release<'a> {
             None if status.revision == status.stable_revision => {
                 release.change_all(Phase::Progressing, Phase::Complete)
             }
-            None => match release.find_failure() {
+            None => match release.find_failure().or_else(|| release.find_failed_pods(ended)) {
                 Some(failure) => {
                     release.edit_revision(status.revision, |revision| revision.failure = failure);
                     if goes_back { Phase::RollingBack } else { Phase::Failed }
                 }
-                None => release.advance(),
+                None => release.advance(ended),
             },
         };
         release
@@ -92,9 +102,14 @@ impl<'a> Release<'a> {
         true
     }
 
-    /// The time by which a pod's new version must be ready. The wait of a new pod for a node does not count.
+    /// The time by which a pod's new version must be ready. It begins again when the version or its pod stops being
+    /// ready, so that one bad moment fails no release. The grace period of the old version does not count.
     fn deadline(&self, member: &Member) -> Time {
-        let times = member.current.and_then(|current| current.since).into_iter().chain(member.pod.status().start_time);
+        let unready_since = match member.report() {
+            Some(report) if !report.ready => report.unready_since.or(Some(self.now)),
+            _ => member.pod.condition("Ready").filter(|it| it.status != "True").and_then(|it| it.last_transition_time),
+        };
+        let times = member.current.and_then(|current| current.since).into_iter().chain(unready_since);
         times.max_by_key(Time::unix_ms).unwrap_or(self.now).plus_seconds(self.sidecar.spec.rollout.deadline_seconds)
     }
 
@@ -108,7 +123,9 @@ impl<'a> Release<'a> {
         let is_changing = |member: &&Member| match member.report() {
             None => true,
             Some(report) if report.ready => member.versions().count() > 1 || has_become_unready(member),
-            Some(report) => was_ready(member) || !has_proof || report.reason == "ContainerCreating",
+            Some(report) => {
+                was_ready(member) || !has_proof || matches!(report.reason.as_str(), CREATING | HANDING_OVER)
+            }
         };
         let changing = self.trying().filter(is_changing).filter(|member| !self.is_overdue(member));
         let next_deadline = changing.map(|member| self.deadline(member)).min_by_key(Time::unix_ms);
@@ -120,7 +137,12 @@ impl<'a> Release<'a> {
         let wanted = history::wanted(self.sidecar);
         let due = self.members.iter().filter(|member| member.may_change(self.now));
         self.changes = due.map(|member| member.change_to(self.sidecar, wanted)).collect();
-        let is_going = self.members.iter().any(Member::must_change) || self.is_under_way();
+        let keeps_another = |member: &Member| {
+            matches!(member.state, State::SetBack(_))
+                && member.current.is_some_and(|it| it.revision > self.status.stable_revision)
+        };
+        let is_going =
+            self.members.iter().any(|member| member.must_change() || keeps_another(member)) || self.is_under_way();
         let was_done = self.status.phase == done && self.status.observed_generation == self.sidecar.metadata.generation;
         if is_going && !was_done { going } else { done }
     }
@@ -157,6 +179,16 @@ impl<'a> Release<'a> {
         refusal.or_else(fault).or_else(harm).or_else(misfit)
     }
 
+    /// Finds a revision that makes whole pods fail. Each such pod leaves its step, and the next one would follow it.
+    fn find_failed_pods(&self, ended: &[&Pod]) -> Option<String> {
+        let (failed, succeeded): (Vec<&Pod>, Vec<&Pod>) = ended.iter().partition(|pod| has_failed(pod));
+        let is_most = failed.len() >= MIN_FAILED_PODS && failed.len() > succeeded.len() + self.trying().count();
+        failed
+            .first()
+            .filter(|_| is_most)
+            .map(|pod| format!("{} pods have failed with it, such as {}", failed.len(), pod.key()))
+    }
+
     /// How the new version has failed in a pod.
     fn fault(&self, member: &Member) -> Option<String> {
         let report = member.report()?;
@@ -173,7 +205,7 @@ impl<'a> Release<'a> {
     }
 
     /// Performs the present step, or moves on to the next one.
-    fn advance(&mut self) -> Phase {
+    fn advance(&mut self, ended: &[&Pod]) -> Phase {
         let is_under_way = self.is_under_way();
         if self.sidecar.spec.paused {
             return Phase::Paused;
@@ -188,6 +220,10 @@ impl<'a> Release<'a> {
         self.choose_pods(if is_last { usize::MAX } else { size_of(step).saturating_sub(reached) }, is_under_way);
         let is_filled = if is_last { !self.members.iter().any(Member::must_change) } else { reached >= size_of(step) };
         let has_proof = self.trying().any(works);
+        // The watch begins again when its pods are gone. The pods of short Jobs have to share one.
+        if !has_proof && ended.iter().all(|pod| has_failed(pod)) {
+            self.status.step_done_at = None;
+        }
         // A revision must not become stable only because the nodes of its pods are silent.
         let awaits_proof = !has_proof && self.members.iter().any(Member::could_try);
         if !is_filled || awaits_proof || (is_under_way && self.status.step_done_at.is_none()) {
@@ -196,6 +232,12 @@ impl<'a> Release<'a> {
             }
             return Phase::Progressing;
         }
+        // New pods get the revision from now on. The release is judged when they have tried it.
+        if is_last && !has_proof && self.status.stable_revision > 0 {
+            return Phase::Complete;
+        }
+        // The wall clock may have been set back.
+        self.status.step_done_at.take_if(|at| at.seconds > self.now.seconds);
         let done_at = *self.status.step_done_at.get_or_insert(self.now.into());
         let watch_s = if is_last { MIN_WATCH_S } else { rollout.pause_seconds.max(MIN_WATCH_S) };
         let watched_at = Time::from_unix(done_at.seconds, done_at.nanos).plus_seconds(watch_s);
@@ -221,17 +263,25 @@ impl<'a> Release<'a> {
         let wanted = history::wanted(self.sidecar);
         let due = self.members.iter().filter(|member| member.may_change(self.now));
         let (mut chosen, mut others): (Vec<&Member>, Vec<&Member>) = due.partition(|member| member.is_unready());
-        others.retain(|member| member.is_running() || budget == usize::MAX);
+        let awaits_proof = !self.trying().any(works) && self.members.iter().any(|it| it.is_running() && it.could_try());
+        others.retain(|member| member.is_running() || (budget == usize::MAX && !awaits_proof));
         others.sort_by_key(|member| {
             let tried_at = if let State::SetBack(setback) = &member.state { setback.at.unix_ms() } else { 0 };
             let is_stable = member.current.is_none_or(|current| current.revision == self.status.stable_revision);
-            (tried_at, !member.is_running(), is_stable)
+            // An old pod is the most likely one to outlast the step.
+            (tried_at, !member.is_running(), is_stable, member.pod.meta().creation_timestamp.map(|time| time.seconds))
         });
         // One pod goes ahead and finds the image for all others.
         let needs_image = wanted.is_some_and(|it| it.image.is_none()) && others.iter().any(|it| it.is_running());
         let is_looking = is_under_way && self.trying().any(was_ready);
         others.truncate(if needs_image { budget.min(usize::from(!is_looking)) } else { budget });
         chosen.append(&mut others);
+        // Each namespace has rules of its own. If one of them refuses the revision, the release ends before its first pod.
+        if !chosen.is_empty() && self.sidecar.metadata.namespace.is_empty() && self.trying().next().is_none() {
+            let mut samples: Vec<_> = self.members.iter().filter(|it| matches!(it.state, State::Outdated)).collect();
+            samples.dedup_by_key(|member| member.pod.namespace());
+            self.trials = samples.into_iter().map(|member| member.change_to(self.sidecar, wanted)).collect();
+        }
         self.changes = chosen.into_iter().map(|member| member.change_to(self.sidecar, wanted)).collect();
     }
 }

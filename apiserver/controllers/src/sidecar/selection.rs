@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minipod_proto::{
     Kind, Resource,
     selector::{LabelSelector, Operator},
-    sidecars::Sidecar,
+    sidecars::{Phase, Sidecar},
     v1::{self, Pod, PodHelper, Time},
 };
 
@@ -75,7 +75,10 @@ impl Injector {
     /// they get the new one. Otherwise a stream of new pods would keep the release from ending.
     pub fn of(sidecar: &Sidecar) -> Injector {
         let Sidecar { spec, status, metadata, .. } = sidecar;
-        let is_last_step = status.step >= steps::of(&spec.rollout).len();
+        // A revision that no node has taken yet may fit on none.
+        let has_begun =
+            status.phase == Phase::Complete || status.find(status.revision).is_some_and(|it| it.image.is_some());
+        let is_last_step = status.step >= steps::of(&spec.rollout).len() && has_begun;
         let takes_newest =
             history::failure(status).is_none() && !spec.paused && (is_last_step || status.stable_revision == 0);
         let revision = status.find(if takes_newest { status.revision } else { status.stable_revision });

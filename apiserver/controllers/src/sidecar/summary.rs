@@ -66,6 +66,9 @@ fn message(status: &Status, sidecar: &Sidecar) -> String {
     let mut message = match status.phase {
         Phase::Progressing if revision != stable_revision => format!("{step}: {progress}"),
         Phase::Paused => format!("paused at {step}: {progress}"),
+        Phase::Complete if revision != stable_revision => {
+            format!("no pod has tried revision {revision} yet; new pods get it")
+        }
         Phase::Progressing | Phase::Complete if status.selected_pods == 0 => "no pod matches the selector".to_owned(),
         Phase::Progressing | Phase::Complete => progress,
         Phase::RollingBack | Phase::RolledBack if *stable_revision == 0 => failed("its helpers are removed"),
@@ -73,9 +76,9 @@ fn message(status: &Status, sidecar: &Sidecar) -> String {
         Phase::RolledBack => failed(&format!("the pods are back at revision {stable_revision}")),
         Phase::Failed => failed("autoRollback is off"),
     };
-    for (count, what) in [(status.waiting_pods, "waiting"), (status.skipped_pods, "skipped")] {
+    for (count, what) in [(status.waiting_pods, "wait"), (status.skipped_pods, "are skipped")] {
         if count > 0 {
-            message += &format!("; {count} {what}");
+            message += &format!("; {count} of {} selected pods {what}", status.selected_pods);
         }
     }
     message

@@ -86,7 +86,7 @@ impl World {
         let entry = |it: Object| ((it.kind_of().expect("a kind"), it.key()), SharedObject(Arc::new(Stored(it))));
         let view = Objects(self.pods.iter().cloned().map(Object::from).chain(others).map(entry).collect());
         let context = Context { view: &view, now: self.now, refusal: None };
-        let SidecarPlan { plan, changes } = plan((Kind::Sidecar, "n/s"), &mut self.setbacks, &context);
+        let SidecarPlan { plan, changes, .. } = plan((Kind::Sidecar, "n/s"), &mut self.setbacks, &context);
         if let [Write::Status(written)] = &plan.writes[..] {
             self.sidecar = written.as_document().and_then(Sidecar::read).expect("a Sidecar");
             self.counts.push(self.sidecar.status.updated_pods);
@@ -119,10 +119,13 @@ fn report(pod: &mut Pod, now: Time) {
     let status = |helper: &PodHelper| {
         let image = helper.container.as_ref().map_or("", |container| &container.image);
         let gone = helper.role() != Role::Current;
+        let ready = !gone && !matches!(image, "missing" | "unready") && pod.status().reason != "Rebooting";
+        let unready_since = pod.status().of_helper(helper).and_then(|it| it.unready_since).unwrap_or(now);
         PodHelperStatus {
             run_name: helper.run_name.clone(),
             gone,
-            ready: !gone && !matches!(image, "missing" | "unready"),
+            ready,
+            unready_since: (!ready).then_some(unready_since),
             reason: if image == "missing" { "ImagePullBackOff" } else { "NotReady" }.into(),
             crash: if image == "crashes" { "exit code 1" } else { "" }.into(),
             image: (image != "missing").then(|| PinnedImage { name: image.into(), ..PinnedImage::default() }),
@@ -131,6 +134,9 @@ fn report(pod: &mut Pod, now: Time) {
     };
     pod.status_mut().helpers = pod.spec().helpers.iter().map(status).collect();
     pod.status_mut().observed_generation = pod.meta().generation;
+    if image_of(pod) == "kills" {
+        pod.status_mut().phase = "Failed".into();
+    }
     let is_ready = pod.spec().containers[0].image == "good" && image_of(pod) != "harms";
     pod.status_mut().set_condition("Ready", if is_ready { "True" } else { "False" }, "", "", now);
 }
@@ -166,6 +172,82 @@ fn a_broken_release_stops_at_its_first_step_and_goes_back_in_time() {
         world.release("good");
         assert_eq!((world.run(1), world.sidecar.status.revision), (Phase::Complete, 1));
         assert_eq!(world.pods, before, "the spec has only followed the pods");
+    }
+}
+
+#[test]
+fn a_bad_moment_late_in_a_release_does_not_fail_it() {
+    let mut world = World::new(3);
+    world.edit(|spec| spec.rollout.pause_seconds = 300);
+    world.release("better");
+    world.run(200);
+    world.pods[0].status_mut().reason = "Rebooting".into();
+    world.run(5);
+    world.pods[0].status_mut().reason.clear();
+    assert_eq!(world.run(100), Phase::Complete);
+}
+
+#[test]
+fn a_revision_that_makes_pods_fail_does_not_reach_them_all() {
+    let mut world = World::new(9);
+    world.release("kills");
+    assert_eq!(world.run(1), Phase::RolledBack);
+    assert_eq!(world.pods.iter().filter(|pod| pod.is_terminal()).count(), 2);
+}
+
+#[test]
+fn the_pause_begins_again_when_its_pod_is_deleted() {
+    let mut world = World::new(4);
+    world.release("better");
+    world.run(6);
+    world.pods.remove(0);
+    assert_eq!((world.run(9), world.sidecar.status.updated_pods), (Phase::Progressing, 1));
+    assert_eq!(world.run(4), Phase::Complete);
+}
+
+#[test]
+fn a_release_without_pods_is_judged_by_the_first_one() {
+    for (image, phase, stable) in [("crashes", Phase::RolledBack, 1), ("better", Phase::Complete, 2)] {
+        let mut world = World::new(0);
+        world.release(image);
+        assert_eq!((world.run(500), world.sidecar.status.stable_revision), (Phase::Complete, 1));
+        world.pods.push(world.new_pod("first"));
+        assert_eq!(image_of(&world.pods[0]), image);
+        assert_eq!((world.run(2), world.sidecar.status.stable_revision), (phase, stable));
+    }
+}
+
+#[test]
+fn a_corrected_selector_brings_the_helpers_back() {
+    let mut world = World::new(2);
+    world.edit(|spec| spec.selector.get_or_insert_default().match_labels = [("a".into(), "typo".into())].into());
+    world.run(1);
+    assert!(world.pods.iter().all(|pod| pod.spec().helpers.is_empty() && pod.meta().annotations.is_empty()));
+    world.edit(|spec| spec.selector = Some(Default::default()));
+    assert!(world.run(1) == Phase::Complete && world.has_only("good"));
+}
+
+#[test]
+fn new_pods_get_no_revision_that_fits_nowhere() {
+    let mut world = World::new(1);
+    world.cramped.push("p0");
+    world.edit(|spec| spec.rollout.steps = vec!["100%".into()]);
+    world.release("huge");
+    world.run(3);
+    let mut pod = world.new_pod("new");
+    (pod.spec_mut().node_name, pod.status_mut().phase) = (String::new(), "Pending".into());
+    world.pods.push(pod);
+    assert!(world.run(5) == Phase::Progressing && world.has_only("good"));
+}
+
+#[test]
+fn another_hand_over_tries_a_failed_template_again() {
+    for (image, revision) in [("crashes", 3), ("better", 2)] {
+        let mut world = World::new(1);
+        world.release(image);
+        world.run(15);
+        world.edit(|spec| spec.handover = Handover::Overlap);
+        assert_eq!(world.sidecar.status.revision, revision);
     }
 }
 

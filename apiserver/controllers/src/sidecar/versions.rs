@@ -4,6 +4,7 @@
 use minipod_proto::{
     Resource, defaults,
     helpers::{self, Role},
+    resources::MEMORY,
     sidecars::{Handover, PullSecret, Revision, Sidecar, Start},
     v1::{Container, ContainerPort, Object, Pod, PodHelper, Time, Volume},
     validate,
@@ -101,11 +102,16 @@ impl HelperChange {
                 check_names(old, version)?;
                 install(&mut list, PodHelper { since: Some(now), ..PodHelper::clone(version) }, old);
             }
-            HelperChange::GoBack { source } => go_back(&mut list, source, old, now),
+            HelperChange::GoBack { source } => go_back(&mut list, source, old),
             HelperChange::Remove { source } => {
                 list.iter_mut().filter(|it| it.source == *source).for_each(|it| it.set_role(Role::Leaving));
             }
             HelperChange::DropGone { source } => list.retain(|it| !gone(old, source).any(|gone| gone == it)),
+        }
+        for version in &mut list {
+            if old.spec().helper_run_as(&version.run_name).is_none_or(|before| before.role != version.role) {
+                version.since = Some(now);
+            }
         }
         if old.node_name().is_none() {
             list.retain(|version| version.role() == Role::Current);
@@ -167,6 +173,14 @@ pub(super) fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), Obstacle
         check_owner("container", name, spec.helper(name))?;
     }
     let has = |volumes: &[Volume], name: &str| volumes.iter().any(|volume| volume.name == name);
+    // The pod may still go back to the predecessor of another helper.
+    for other in spec.helpers.iter().filter(|other| other.role() == Role::Predecessor) {
+        if other.name() == name {
+            check_owner("container", name, Some(other))?;
+        } else if let Some(volume) = version.volumes.iter().find(|volume| has(&other.volumes, &volume.name)) {
+            check_owner("volume", &volume.name, Some(other))?;
+        }
+    }
     let owner_of = |name: &str| spec.current_helpers().find(|helper| has(&helper.volumes, name));
     for volume in version.volumes.iter().filter(|volume| has(&spec.volumes, &volume.name)) {
         check_owner("volume", &volume.name, owner_of(&volume.name))?;
@@ -223,7 +237,9 @@ fn install(list: &mut Vec<PodHelper>, mut version: PodHelper, pod: &Pod) {
         version.volume_run_names.insert(volume.name.clone(), run_name);
     }
     if let Some(old) = predecessor {
-        version.overlaps &= host_ports(old).eq(host_ports(&version));
+        // A limit of the whole pod does not grow, so a second version would take the app's memory.
+        let is_capped = pod.spec().resources.as_ref().is_some_and(|of_pod| of_pod.limits.contains_key(MEMORY));
+        version.overlaps &= !is_capped && host_ports(old).eq(host_ports(&version));
         inherit(&mut version, old, pod);
     }
     for old in list.iter_mut().filter(|old| old.source == version.source) {
@@ -249,7 +265,7 @@ fn inherit(version: &mut PodHelper, old: &PodHelper, pod: &Pod) {
     }
 }
 
-fn go_back(list: &mut [PodHelper], source: &str, pod: &Pod, now: Time) {
+fn go_back(list: &mut [PodHelper], source: &str, pod: &Pod) {
     let find = |role| pod.spec().helper_from(source, role);
     let (Some(failed), Some(_)) = (find(Role::Current), find(Role::Predecessor)) else { return };
     for version in list.iter_mut().filter(|version| version.source == source) {
@@ -257,7 +273,6 @@ fn go_back(list: &mut [PodHelper], source: &str, pod: &Pod, now: Time) {
             Role::Current => version.set_role(Role::Predecessor),
             Role::Predecessor => {
                 version.set_role(Role::Current);
-                version.since = Some(now);
                 // With the same hand-over, the way back needs no more room.
                 version.overlaps = failed.overlaps;
                 inherit(version, failed, pod);

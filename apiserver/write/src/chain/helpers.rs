@@ -25,11 +25,16 @@ use crate::{
 };
 
 impl WriteChain {
-    /// Performs a change, unless the pod has ended meanwhile.
+    /// Performs a change, unless the pod has ended meanwhile. A dry run only asks admission.
     ///
     /// # Errors
     /// When admission refuses a new version, the node has no room, or the store fails.
-    pub async fn change_helper(&self, target: &ObjectRef, mut change: HelperChange) -> Result<(), Setback> {
+    pub async fn change_helper(
+        &self,
+        target: &ObjectRef,
+        mut change: HelperChange,
+        dry_run: bool,
+    ) -> Result<(), Setback> {
         let registry = &*self.registry;
         let is_target = |pod: &&Pod| pod.meta().uid == target.uid && !pod.is_terminal() && !pod.is_terminating();
         let cached = registry.cache.get(Kind::Pod, &target.key);
@@ -39,16 +44,22 @@ impl WriteChain {
         let revision = change.revision(pod);
         let setback = |obstacle| Setback { revision, obstacle, blames_revision: false, at: registry.now() };
         if let HelperChange::Install(version) = &mut change {
+            let blamed = |obstacle: Obstacle| Setback {
+                blames_revision: obstacle.reason == Reason::Refused,
+                ..setback(obstacle)
+            };
             match self.admit_version(pod, version).await {
                 Ok(admitted) => **version = admitted,
-                Err(obstacle) => {
-                    // A pod may be older than the rule that refuses it. Then the revision is not to blame.
-                    let blames_revision =
-                        obstacle.reason == Reason::Refused && self.trial(as_new(pod), "").await.is_ok();
-                    return Err(Setback { blames_revision, ..setback(obstacle) });
+                // A pod may be older than the rule that refuses it. Then the revision is not to blame.
+                Err(obstacle) if obstacle.reason == Reason::Refused && self.trial(as_new(pod), "").await.is_err() => {
+                    return Err(setback(obstacle));
                 }
+                Err(obstacle) => return Err(blamed(obstacle)),
             }
-            self.charge_change(pod, &change).await.map_err(setback)?;
+            self.charge_change(pod, &change, dry_run).await.map_err(blamed)?;
+        }
+        if dry_run {
+            return Ok(());
         }
         let written = registry.modify(Kind::Pod, &target.key, |stored| {
             // The change was made for the helpers in the cache. If they differ, the next plan decides again.
@@ -83,7 +94,7 @@ impl WriteChain {
     }
 
     /// Charges the quotas for what the new version needs beyond the old one.
-    async fn charge_change(&self, pod: &Pod, change: &HelperChange) -> Result<(), Obstacle> {
+    async fn charge_change(&self, pod: &Pod, change: &HelperChange, dry_run: bool) -> Result<(), Obstacle> {
         let quotas = quota::quotas_for(&self.registry.cache, Kind::Pod, pod.namespace());
         if quotas.is_empty() {
             return Ok(());
@@ -92,7 +103,7 @@ impl WriteChain {
         let new = Object::from(change.apply(pod, self.registry.now())?);
         // Each attempt on a full node would take quota from the apps until the next count.
         self.registry.check_room(&old, &new).await.map_err(|error| obstacle_of(&error))?;
-        quota::charge(&self.registry, quotas, Some(&old), &new, false).await.map_err(|error| obstacle_of(&error))
+        quota::charge(&self.registry, quotas, Some(&old), &new, dry_run).await.map_err(|error| obstacle_of(&error))
     }
 }
 

@@ -424,6 +424,12 @@ fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(S
 /// already, so it needs no check.
 fn grants_resources(old: Option<&Object>, new: Option<&Object>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return false };
+    // Nothing may prevent the end of a helper, or the return to a version that the pod still has.
+    if let Some((old, new)) =
+        old.as_pod().zip(new.as_pod()).filter(|(old, new)| old.spec().helpers != new.spec().helpers)
+    {
+        return new.spec().helpers.iter().any(|helper| old.spec().helper_run_as(&helper.run_name).is_none());
+    }
     let has_pending_resize = |object: &Object| object.as_pod().is_some_and(|pod| resize::pending(pod).is_some());
     old.meta().generation != new.meta().generation || (has_pending_resize(old) && !has_pending_resize(new))
 }

@@ -105,7 +105,9 @@ pub fn refusal(pod: &Pod, node: &Support) -> Option<&'static str> {
         |profile: Option<&AppArmorProfile>| profile.is_some_and(|profile| profile.r#type != "Unconfined");
     let spec = pod.spec.as_ref()?;
     let of_pod = spec.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
-    let mut of_containers = spec.all_containers().map(|container| requested_profile(pod, container));
+    // The profile of a helper fails only that helper's start.
+    let own = spec.all_containers().filter(|container| spec.helper_run_as(&container.name).is_none());
+    let mut of_containers = own.map(|container| requested_profile(pod, container));
     (needs_apparmor(of_pod) || of_containers.any(needs_apparmor))
         .then_some("Cannot enforce AppArmor: AppArmor is not enabled on the host")
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use minipod_proto::quantity::Quantity;
 use minipod_proto::resources::{EPHEMERAL_STORAGE, amount_text};
-use minipod_proto::v1::{Pod, Volume};
+use minipod_proto::v1::{Pod, PodSpec, Volume};
 
 use crate::manifest::CRITICAL_PRIORITY;
+use crate::manifest::helpers::volumes_of;
 use crate::manifest::resources::pod_limit;
 
 /// A pod's disk use.
@@ -52,10 +53,19 @@ pub fn is_limited(pod: &Pod) -> bool {
         })
 }
 
-/// The reason to evict the pod, in the kubelet's words. `None` if it is within its limits.
+/// The reason to evict the pod, in the kubelet's words. `None` if it is within its limits. Neither the limits nor
+/// the files of helpers count, because another team's helper must not end the app.
 #[must_use]
 pub fn judge(pod: &Pod, usage: &DiskUse) -> Option<String> {
-    let spec = pod.spec();
+    let mut own = PodSpec { volumes: volumes_of(pod.spec(), None).cloned().collect(), ..pod.spec().clone() };
+    own.init_containers.retain(|container| pod.spec().helper_run_as(&container.name).is_none());
+    let mut usage = usage.clone();
+    usage.containers.retain(|name, _| own.container(name).is_some());
+    usage.volumes.retain(|name, _| own.volumes.iter().any(|volume| volume.name == *name));
+    exceeded_limit(&own, &usage)
+}
+
+fn exceeded_limit(spec: &PodSpec, usage: &DiskUse) -> Option<String> {
     let over = |used: u64, limit: &Quantity| i128::from(used) > i128::from(limit.value_ceil());
     for volume in spec.volumes.iter().filter(|volume| is_disk(volume)) {
         let limit = volume.empty_dir.as_ref().and_then(|source| source.size_limit.parse::<Quantity>().ok());
@@ -84,7 +94,7 @@ pub fn judge(pod: &Pod, usage: &DiskUse) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minipod_proto::v1::{Container, EmptyDirVolumeSource, PodSpec, ResourceRequirements};
+    use minipod_proto::v1::{Container, EmptyDirVolumeSource, PodHelper, ResourceRequirements};
 
     fn pod(containers: &[(&str, &str)], volumes: &[(&str, &str, &str)]) -> Pod {
         let container = |(name, limit): &(&str, &str)| {
@@ -109,6 +119,20 @@ mod tests {
     fn usage(containers: &[(&str, u64)], volumes: &[(&str, u64)]) -> DiskUse {
         let map = |pairs: &[(&str, u64)]| pairs.iter().map(|(name, used)| ((*name).to_owned(), *used)).collect();
         DiskUse { containers: map(containers), volumes: map(volumes), inodes: 0 }
+    }
+
+    #[test]
+    fn a_helper_evicts_no_app() {
+        for app_limit in ["", "1Ki"] {
+            let mut pod = pod(&[("app", app_limit), ("helper", "1")], &[("buffer", "", "1")]);
+            let used = usage(&[("app", 1000), ("helper", 2000)], &[("buffer", 2000)]);
+            assert!(judge(&pod, &used).is_some(), "as the pod's own container");
+            let spec = pod.spec_mut();
+            spec.init_containers.extend(spec.containers.pop());
+            let volumes = spec.volumes.clone();
+            spec.helpers.push(PodHelper { run_name: "helper".into(), volumes, ..PodHelper::default() });
+            assert_eq!(judge(&pod, &used), None);
+        }
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub fn oom_score_adj(spec: &PodSpec, stored_class: &str, container: &Container, 
     // A pod keeps the class in its status when its helpers change.
     let classes = [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort];
     let stored = classes.into_iter().find(|class| class.as_str() == stored_class);
+    // A helper without limits must not get the protection of a Guaranteed app.
+    let stored = stored.filter(|_| spec.helper_run_as(&container.name).is_none());
     match stored.or_else(|| pod_resources::qos_class(spec).ok()).unwrap_or(QosClass::BestEffort) {
         QosClass::Guaranteed => GUARANTEED_OOM_SCORE_ADJ,
         QosClass::BestEffort => 1000,

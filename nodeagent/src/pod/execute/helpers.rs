@@ -41,7 +41,10 @@ pub(super) async fn prepare(job: &Job, helper: &PodHelper) -> Result<StepOutput,
     if !helper.volumes.is_empty() {
         volume_images = prepare_volumes(job.clone(), &name).await.map_err(|error| match error {
             // The status of the container shows this kind of error.
-            StepError::Volume(_) | StepError::Token(_) => StepError::Config(chain(&error)),
+            StepError::Volume(_) | StepError::Token(_) => {
+                let names = helper.volume_run_names.iter();
+                StepError::Config(names.fold(chain(&error), |text, (name, run_name)| text.replace(run_name, name)))
+            }
             error => error,
         })?;
     }
@@ -93,7 +96,7 @@ fn write_files(job: &Job, helper: &PodHelper) -> Result<(), StepError> {
         std::fs::create_dir_all(&dir)
             .and_then(|()| std::fs::write(&file, content))
             .map_err(file_error("write", &file))?;
-        set_mode(&file, 0o644)?;
+        set_mode(&file, if content.starts_with("#!") { 0o755 } else { 0o644 })?;
     }
     Ok(())
 }

@@ -67,10 +67,13 @@ impl<'a> Version<'a> {
     /// Whether the predecessor may be the one that answers this version's probes.
     #[must_use]
     pub fn awaits_listener(self) -> bool {
+        // A version to which the pod returns may have served all the time.
+        let started_ms = |version: Self| version.state().run.as_ref().map_or(u64::MAX, |run| run.started_wall_ms);
+        let came_later = |other: Self| other.is_rolled_back() && started_ms(other) > started_ms(self);
         self.helper.role == Role::Current
             && !self.state().health.listens
             && self.overlaps()
-            && self.sibling(Role::Predecessor).is_some_and(Self::is_serving)
+            && self.sibling(Role::Predecessor).is_some_and(|other| other.is_serving() && !came_later(other))
     }
 
     /// Whether the version is known to work.
@@ -80,7 +83,7 @@ impl<'a> Version<'a> {
     }
 
     /// Whether the pod's cgroup has to grow for this version. Otherwise the version could take the app's memory.
-    fn awaits_room(self) -> bool {
+    pub(super) fn awaits_room(self) -> bool {
         let Some(applied) = self.observed.pod_applied.filter(|_| self.state().run.is_none()) else { return false };
         let grows = |now: Option<u64>, wanted: Option<u64>| now.is_some_and(|now| wanted.is_none_or(|it| it > now));
         grows(applied.memory_limit_bytes, self.spec.resources.memory_limit_bytes)
@@ -100,7 +103,10 @@ impl<'a> Version<'a> {
     /// Whether this version, the current one, is so far that its predecessor can end.
     fn takes_over(self) -> bool {
         if self.overlaps() {
-            return self.is_ready();
+            // The version to which the pod returns may be unable to share its port.
+            let has_crashed = self.state().run.is_some() && !self.is_live() && !self.was_replaced();
+            return self.is_ready()
+                || (has_crashed && self.sibling(Role::Predecessor).is_some_and(Self::is_rolled_back));
         }
         self.is_live() || (self.state().image == Image::Ready && !self.awaits_room())
     }

@@ -32,7 +32,9 @@ const CASES: &str = "
     predecessor runs ending    | current overlap runs listens         | KillContainer v1, shows v2
     predecessor runs           | current overlap crashed              | PrepareImage v2, shows v1
     current runs               | predecessor no-image                 | gone v2, shows v1
-    current overlap runs listens | predecessor runs probe             | end v2 2, shows v1
+    current overlap runs       | predecessor runs probe later         | end v2 2, shows v1
+    current overlap runs later | predecessor runs                     | AwaitListener v1, shows v1
+    current overlap crashed    | predecessor runs                     | end v2 30, PrepareImage v1, shows v2
     current replaced image     | predecessor crashed image            | StartContainer v1, gone v2, shows v1, unready
     leaving runs               | current overlap image                | end v1 30, shows v2
     leaving runs               | leaving image                        | end v1 30, gone v2
@@ -45,7 +47,7 @@ fn observed_of(words: &[&str]) -> ObservedContainer {
     let states = [("runs", RunState::Running), ("crashed", ended("Error")), ("replaced", ended(REPLACED))];
     let state = states.into_iter().find(|(word, _)| has(word));
     let mut observed = ObservedContainer {
-        run: state.map(|(_, state)| Run { attempt: 0, sandbox: 1, started_wall_ms: 1, state }),
+        run: state.map(|(_, state)| Run { attempt: 0, sandbox: 1, started_wall_ms: has("later").into(), state }),
         pending_kill: has("ending").then(|| PendingKill { why: REPLACED.to_owned(), deadline_ms: 30_000 }),
         ..ObservedContainer::default()
     };

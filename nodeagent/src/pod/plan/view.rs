@@ -3,7 +3,7 @@
 //! The "init list" is `initContainers`, with init containers and sidecars, and the "apps" are `containers`. A "run" is
 //! one start of a container. The "sandbox" is the set of namespaces that the containers share.
 
-use minipod_proto::helpers::POD_INITIALIZING;
+use minipod_proto::helpers::{CREATING, HANDING_OVER, POD_INITIALIZING};
 use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::v1::PodHelperStatus;
 
@@ -112,7 +112,7 @@ pub struct PodView {
     /// The containers, in the same order as in [`PodSpecView`]: init list, apps, debug containers. Each helper is
     /// there with one version.
     pub containers: Vec<ContainerView>,
-    /// The status of each version of a helper, without its image.
+    /// The status of each version of a helper, without its image and its time.
     pub helpers: Vec<PodHelperStatus>,
 }
 
@@ -148,7 +148,8 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     let version_of = |view: &ContainerView| Version::of(spec.container(&view.name)?, spec, observed);
     let mut helpers = Vec::new();
     if Version::all(spec, observed).next().is_some() {
-        helpers.extend(containers.iter().filter_map(|view| Some(helper_status(version_of(view)?, view, observed))));
+        helpers
+            .extend(containers.iter().filter_map(|view| Some(helper_status(version_of(view)?, view, spec, observed))));
         containers.retain(|view| version_of(view).is_none_or(Version::is_shown));
     }
     let mut conditions = conditions(spec, observed, phase, &containers);
@@ -166,10 +167,15 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     PodView { phase, reason, message, conditions, containers, helpers }
 }
 
-fn helper_status(version: Version<'_>, view: &ContainerView, observed: &ObservedPod) -> PodHelperStatus {
+fn helper_status(
+    version: Version<'_>,
+    view: &ContainerView,
+    spec: &PodSpecView,
+    observed: &ObservedPod,
+) -> PodHelperStatus {
     let state = observed.container(&view.name);
     let facts = state.helper.clone().unwrap_or_default();
-    let creating = |message| ("ContainerCreating", message);
+    let awaits_turn = !observed.volumes || waits_for_init_list(spec, version.container, observed);
     let (reason, message) = match &view.state {
         _ if version.is_ready() || version.is_gone() => ("", ""),
         StateView::Running { .. } if state.pending_kill.is_some() => ("Terminating", "it is being ended"),
@@ -182,11 +188,14 @@ fn helper_status(version: Version<'_>, view: &ContainerView, observed: &Observed
         StateView::Running { .. } => ("NotReady", facts.probe_failure.as_str()),
         StateView::Terminated(ended) if ended.reason != REPLACED => (ended.reason.as_str(), facts.crash.as_str()),
         StateView::Waiting { reason, message } if !message.is_empty() => (reason.as_str(), message.as_str()),
-        _ if state.image == Image::Ready && version.awaits_an_end() => creating("the old version has not ended yet"),
-        StateView::Waiting { reason, .. } if reason == POD_INITIALIZING && !version.awaits_an_end() => {
-            (POD_INITIALIZING, "")
-        }
-        _ => creating("the node prepares its image and its volumes"),
+        _ => match &state.image {
+            Image::Failed { reason, message, .. } => (reason.as_str(), message.as_str()),
+            Image::Unknown => (CREATING, "the node prepares its image and its volumes"),
+            Image::Ready if version.awaits_room() => (CREATING, "the pod's cgroup has not grown yet"),
+            Image::Ready if version.awaits_an_end() => (HANDING_OVER, "the old version has not ended yet"),
+            Image::Ready if awaits_turn && !apps_ran(spec, observed) => (POD_INITIALIZING, ""),
+            Image::Ready => (CREATING, "the node starts it"),
+        },
     };
     let number = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
     PodHelperStatus {
@@ -198,7 +207,7 @@ fn helper_status(version: Version<'_>, view: &ContainerView, observed: &Observed
         reason: reason.to_owned(),
         message: message.to_owned(),
         crash: facts.crash.clone(),
-        image: None,
+        ..PodHelperStatus::default()
     }
 }
 

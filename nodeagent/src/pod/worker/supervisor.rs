@@ -43,6 +43,8 @@ impl Supervisor {
 impl Worker {
     pub(super) fn handle_shim_event(&mut self, event: ShimEvent) {
         match event.kind {
+            // After a restart of the agent, the supervisor may repeat the events of a helper's version that is removed.
+            ShimEventKind::Started { name, .. } | ShimEventKind::Ended { name, .. } if !self.knows(&name) => {}
             ShimEventKind::Started { name, attempt, sandbox, wall_ms } => {
                 self.record_run_start(&name, attempt, sandbox, wall_ms);
             }
@@ -57,6 +59,10 @@ impl Worker {
         if let (Some(shim), Some(sequence)) = (&self.supervisor.shim, event.sequence) {
             shim.acknowledge(sequence);
         }
+    }
+
+    fn knows(&self, container: &str) -> bool {
+        self.spec.container(container).is_some() || self.observed.containers.contains_key(container)
     }
 
     /// Notes that a sandbox has ended. This event can arrive even before the step that creates the sandbox is done.
@@ -136,8 +142,7 @@ impl Worker {
                 self.observed.sandbox_attempt = self.observed.sandbox_attempt.max(state.sandbox_attempt);
                 for (name, run) in state.runs {
                     // An older supervisor still lists the versions of helpers that were removed.
-                    let is_known = self.spec.container(&name).is_some() || self.observed.containers.contains_key(&name);
-                    if !is_known && !run.is_running() {
+                    if !self.knows(&name) && !run.is_running() {
                         continue;
                     }
                     self.record_run_start(&name, run.attempt, run.sandbox, run.started_wall_ms);
