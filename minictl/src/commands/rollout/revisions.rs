@@ -95,7 +95,8 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
     };
     let found = found.ok_or_else(|| {
         let what = wanted.map_or("earlier revision".to_owned(), |number| format!("revision {number}"));
-        CliError::usage(format!("{name} has no {what}"), format!("see: minictl rollout history {name}"))
+        let argument = view::sidecar::in_namespace(&name, &object.meta().namespace);
+        CliError::usage(format!("{name} has no {what}"), format!("see: minictl rollout history {argument}"))
     })?;
     for attempt in 1.. {
         let mut json = objects::json(&object);

@@ -62,15 +62,16 @@ pub fn counts(status: &Status) -> String {
     text
 }
 
-/// A note for a complete release that has reached no pod, or has left pods out.
+/// A note for a complete release that has reached no pod, has left pods out, or has unready helpers.
 #[must_use]
 pub fn shortfall(sidecar: &Sidecar) -> Option<String> {
-    let Status { selected_pods, updated_pods, .. } = sidecar.status;
+    let Status { selected_pods, updated_pods, ready_pods, .. } = sidecar.status;
     let fact = match selected_pods {
         0 => "no pod is selected".to_owned(),
         _ if updated_pods < selected_pods => {
             format!("{updated_pods} of {selected_pods} selected pods have this revision")
         }
+        _ if ready_pods < updated_pods => format!("{ready_pods} of {updated_pods} helpers are ready"),
         _ => return None,
     };
     Some(format!("{fact}; see: minictl why {}", argument(sidecar)))

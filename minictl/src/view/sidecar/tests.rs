@@ -59,7 +59,9 @@ fn only_the_end_of_the_newest_release_ends_the_wait() {
 
 #[test]
 fn a_release_that_leaves_pods_out_has_a_note() {
-    assert_eq!(shortfall(&sidecar(|s| s.status.updated_pods = 9)), None);
+    assert_eq!(shortfall(&sidecar(|s| (s.status.updated_pods, s.status.ready_pods) = (9, 9))), None);
+    let unready = shortfall(&sidecar(|s| (s.status.updated_pods, s.status.ready_pods) = (9, 1)));
+    assert!(unready.is_some_and(|note| note.starts_with("1 of 9 helpers are ready")));
     let note = "3 of 9 selected pods have this revision; see: minictl why sidecar/logs -n shop";
     assert_eq!(shortfall(&sidecar(|_| {})).as_deref(), Some(note));
 }
@@ -78,7 +80,7 @@ fn why_names_the_cause_and_the_next_step() {
             |s| (s.status.selected_pods, s.spec.selector, s.metadata.namespace) = (0, None, String::new()),
             "no pod runs outside of kube-system",
         ),
-        (|s| s.status.selected_pods = 11, "2 of 11 selected pods were created without the helper"),
+        (|s| s.status.selected_pods = 11, "2 of 11 selected pods are older than the Sidecar"),
         (|s| s.status.phase = Phase::Paused, "next: minictl rollout resume sidecar/logs -n shop"),
         (|s| s.metadata.generation = 6, "has not seen the last change"),
         (|s| s.status.phase = Phase::Failed, "write revision 4 into the spec: minictl rollout undo"),

@@ -36,9 +36,17 @@ pub fn lines(sidecar: &Sidecar) -> Vec<String> {
         format!("  {}", status.message),
     ];
     lines.extend(unreached(sidecar).map(|text| format!("  {text}")));
+    lines.extend(log_hint(status));
     lines.extend(problems(status));
     lines.extend(next_steps(sidecar));
     lines
+}
+
+/// Says where the output of a failed revision is. The node keeps it as that of the previous run.
+fn log_hint(status: &Status) -> Option<String> {
+    let stable = status.find(status.stable_revision).filter(|_| status.phase == Phase::RolledBack)?;
+    status.find(status.revision)?.image.as_ref()?;
+    Some(format!("  its output, if it has run: minictl logs POD -c {} --previous", stable.template.container.name))
 }
 
 /// Explains why pods have no helper although nothing has failed.
@@ -56,7 +64,7 @@ fn unreached(sidecar: &Sidecar) -> Option<String> {
     let without = status.selected_pods.saturating_sub(status.pods + status.skipped_pods);
     (without > 0 && spec.attach == Attach::NewPods).then(|| {
         format!(
-            "{without} of {} selected pods were created without the helper: replace them, or set attach: Running",
+            "{without} of {} selected pods are older than the Sidecar: replace them, or set attach: Running",
             status.selected_pods
         )
     })

@@ -67,6 +67,8 @@ async fn obtain_pinned_image(job: &Job, helper: &PodHelper) -> Result<(ImageReco
     // A webhook may have given this pod another image than the others.
     let pin = helper.pinned_image.clone().filter(|pin| pin.name == *tag);
     let pin = pin.or_else(|| job.record.containers.get(&helper.run_name)?.helper_image());
+    // A digest in the spec counts more than the report of another node.
+    let pin = pin.filter(|_| !tag.contains("sha256:"));
     let (reference, policy) = match (&pin, Reference::parse(tag)) {
         (Some(pin), _) if policy != "Always" && store.get(tag).is_some_and(|it| it.id.as_str() == pin.id) => {
             (tag.clone(), policy)
@@ -158,8 +160,12 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
             |log: &String| spec.helpers.iter().any(|it| it.run_name == *log || it.previous_run_name == *log);
         let logs = facts.earlier_logs.iter().chain([&name]).filter(|log| !is_needed(log));
         let logs = logs.map(|log| job.host.paths.log_dir(&job.pod, &job.uid, log));
-        for dir in volumes.map(|volume| paths.volume(volume)).chain(logs).chain([paths.attempts(&name)]) {
-            remove_tree(&dir)?;
+        for volume in volumes {
+            remove_tree(&paths.volume(volume))?;
+        }
+        // These directories have no mounts, and the list of mounts is slow to read on a node with many pods.
+        for dir in logs.chain([paths.attempts(&name)]).filter(|dir| dir.exists()) {
+            crate::remove::tree(&dir).map_err(file_error("remove", &dir))?;
         }
         forward_ports(&job)
     })
