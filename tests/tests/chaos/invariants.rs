@@ -2,7 +2,7 @@
 //! only a test can know: the promises of the past, the processes before the round, and this machine's kernel without
 //! an agent in between.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use minipod_client::Query;
@@ -10,8 +10,9 @@ use minipod_proto::v1::{Node, Pod};
 use minipod_proto::{Resource, node_loss};
 use minipod_tests::{kernel, wait};
 
+use crate::helpers::{self, OwnContainers};
 use crate::journal::lock;
-use crate::load::counter;
+use crate::load::{counter, releases};
 use crate::pods::{self, GANG_SIZE, ONE_START};
 use crate::run::Run;
 
@@ -25,14 +26,11 @@ const MAX_OPEN_FILES: usize = 200;
 /// Upper bound for all files of a cluster.
 const MAX_DISK_KB: u64 = 1 << 20;
 
-/// The main process of each container of a pod, as its process id and start time, by cgroup.
-type Containers = BTreeMap<String, (u32, u64)>;
-
 /// The running pods at the beginning of a round, and the pods that the round's strikes may disturb.
 #[derive(Default)]
 pub struct Baseline {
     /// Each pod with its containers, and the marks of its init containers.
-    pods: Vec<(Pod, Containers, Vec<String>)>,
+    pods: Vec<(Pod, OwnContainers, Vec<String>)>,
     /// Names of pods, and of nodes with all their pods.
     pub disturbed: BTreeSet<String>,
     /// Names of nodes that may lose their lease. Their movers may then restart or move.
@@ -43,7 +41,7 @@ impl Baseline {
     pub fn of(run: &Run, pods: &[Pod]) -> Baseline {
         let processes = processes(run);
         let running = pods.iter().filter(|pod| pod.condition_true("Ready") && !pod.name().starts_with("job-"));
-        let pods = running.map(|pod| (pod.clone(), containers(&processes, pod), init_marks(run, pod))).collect();
+        let pods = running.map(|pod| (pod.clone(), OwnContainers::of(pod, &processes), init_marks(run, pod))).collect();
         Baseline { pods, ..Baseline::default() }
     }
 
@@ -68,11 +66,6 @@ impl Baseline {
 
 fn processes(run: &Run) -> Vec<kernel::Process> {
     kernel::processes_in_cgroup(&format!("/{}", run.slot().cgroup_prefix()))
-}
-
-fn containers(processes: &[kernel::Process], pod: &Pod) -> Containers {
-    let main = processes.iter().filter(|process| process.inner_pid == 1 && process.cgroup.contains(pod.uid()));
-    main.map(|process| (process.cgroup.clone(), (process.pid, process.start_ticks))).collect()
 }
 
 fn init_marks(run: &Run, pod: &Pod) -> Vec<String> {
@@ -117,7 +110,8 @@ async fn until_clean(run: &mut Run) -> Vec<Pod> {
     }
 }
 
-/// C: waits until all nodes are ready, all pods run or have ended, and the watchers have caught up. Returns the pods.
+/// C and H: waits until all nodes are ready, all pods run with the right helpers or have ended, and the watchers have
+/// caught up. Returns the pods.
 pub async fn converged(run: &mut Run) -> Vec<Pod> {
     let deadline = Instant::now() + wait::PATIENCE;
     loop {
@@ -143,12 +137,13 @@ async fn convergence(run: &Run) -> Result<Vec<Pod>, String> {
         let waits_for_gang =
             pod.node_name().is_none() && pods::gang_of(pod).is_some_and(|gang| members(gang) < GANG_SIZE);
         // After a fault the status may still be the old one, so the kernel must agree.
-        let has_app = containers(&processes, pod).keys().any(|cgroup| cgroup.contains("/app."));
+        let has_app = OwnContainers::of(pod, &processes).has_app();
         if pod.is_terminating() || !(pod.is_terminal() || waits_for_gang || (pod.condition_true("Ready") && has_app)) {
             let (name, node, ends) = (pod.name(), pod.node_name(), pod.is_terminating());
             return Err(format!("the pod {name} on {node:?} (deleted: {ends}, app: {has_app}): {:#?}", pod.status()));
         }
     }
+    helpers::converged(&releases::read(run.client()).await?, &pods, &processes)?;
     if !lock(&run.load.counter).is_watched() {
         return Err("a watcher has not seen the last write".to_owned());
     }
@@ -195,6 +190,7 @@ fn bounded(run: &mut Run) -> Vec<String> {
 }
 
 /// A: pods that no strike concerned have the same processes as before, and their init containers did not run again.
+/// A release may change only their helpers.
 fn untouched(run: &Run, pods: &[Pod]) -> Vec<String> {
     let (processes, mut broken) = (processes(run), Vec::new());
     for (before, old_containers, old_marks) in
@@ -208,9 +204,9 @@ fn untouched(run: &Run, pods: &[Pod]) -> Vec<String> {
             }
             continue;
         };
-        let now = containers(&processes, pod);
-        if now != *old_containers {
-            broken.push(format!("A: the pod {name} had the processes {old_containers:?}, and has {now:?}"));
+        let now = OwnContainers::of(pod, &processes);
+        if !now.is_unchanged_since(old_containers) {
+            broken.push(format!("A: the pod {name} had {old_containers:?}, and has {now:?}"));
         }
         if init_marks(run, pod) != *old_marks {
             broken.push(format!("I: the init containers of {name} ran again: {:?}", run.marks(pod)));

@@ -11,10 +11,11 @@
 //! | `workloads.rs` | the same strikes, during updates of workloads |
 //! | `planted.rs` | deliberate bugs that these tests must find |
 //! | `load/` | clients that work all the time, and judge the answers that they get |
-//! | `invariants.rs` | the checks after each round |
+//! | `invariants.rs` | the checks after each round, with `helpers.rs` |
 
 mod case;
 mod faults;
+mod helpers;
 mod invariants;
 mod journal;
 mod load;

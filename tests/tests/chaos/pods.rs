@@ -4,6 +4,7 @@
 //! - A *keeper* stays on its node, and has a sidecar.
 //! - A *mover* asks to be moved when its node is lost. It writes its uid into its *beats* five times a second. All
 //!   nodes share this file, because they share a machine.
+//! - Keepers and movers are the *residents*. They get a helper from the load's Sidecar.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,6 +17,10 @@ use minipod_tests::cluster::pod;
 pub const GANG: &str = "minipod.dev/pod-group";
 /// The number of pods in a gang.
 pub const GANG_SIZE: usize = 3;
+/// The label that says whether a pod is a resident.
+pub const RESIDENT: &str = "resident";
+/// The name of the load's Sidecar, and of its container.
+pub const HELPER: &str = "helper";
 /// The marks of the init containers of a pod that has started once.
 pub const ONE_START: [&str; 2] = ["first", "second"];
 
@@ -29,6 +34,7 @@ pub struct Template {
     /// The script of `second`, before it writes its mark.
     pub second: String,
     pub has_sidecar: bool,
+    pub is_resident: bool,
     pub image: String,
     /// The script of `app`, after it has written its mark.
     pub app: String,
@@ -48,6 +54,7 @@ impl Template {
             spec: Vec::new(),
             second: "true".to_owned(),
             has_sidecar: false,
+            is_resident: false,
             image: "minipod.local/busybox".to_owned(),
             app: "exec sleep infinity".to_owned(),
             app_field: String::new(),
@@ -73,7 +80,7 @@ impl Template {
     }
 
     pub fn manifest(&self) -> String {
-        let Template { name, annotations, second, image, app, app_field, resources, grace_s, .. } = self;
+        let Template { name, annotations, second, image, app, app_field, resources, grace_s, is_resident, .. } = self;
         let spec: String = self.spec.iter().map(|line| format!("  {line}\n")).collect();
         let busybox = "image: minipod.local/busybox, imagePullPolicy: Never";
         let policy = if image.starts_with("minipod.local/") { "Never" } else { "IfNotPresent" };
@@ -86,7 +93,7 @@ impl Template {
         format!(
             "apiVersion: v1
 kind: Pod
-metadata: {{name: {name}, annotations: {{{annotations}}}}}
+metadata: {{name: {name}, labels: {{{RESIDENT}: '{is_resident}'}}, annotations: {{{annotations}}}}}
 spec:
   terminationGracePeriodSeconds: {grace_s}
 {spec}  volumes: [{{name: marks, emptyDir: {{}}}}{volume}]
@@ -117,7 +124,7 @@ pub fn keeper_of(node: &str) -> String {
 }
 
 pub fn keeper(node: &str) -> Template {
-    Template { has_sidecar: true, ..Template::new(&keeper_of(node)) }.on(node)
+    Template { has_sidecar: true, is_resident: true, ..Template::new(&keeper_of(node)) }.on(node)
 }
 
 /// A mover that begins on `node`. Its program ignores SIGTERM, so it runs until its deadline.
@@ -126,6 +133,7 @@ pub fn mover(name: &str, node: &str, beats: &Path) -> Template {
         annotations: format!("{}: {}", node_loss::ANNOTATION, node_loss::MOVE),
         app: format!("while :; do echo $POD_UID >> /beats/{name}; sleep 0.2; done"),
         beats: Some(beats.display().to_string()),
+        is_resident: true,
         ..Template::new(name)
     }
     .bound_to(node)

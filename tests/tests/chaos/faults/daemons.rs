@@ -8,6 +8,7 @@ use minipod_tests::{kernel, wait};
 use tokio::task::JoinSet;
 
 use crate::journal::lock;
+use crate::load::releases;
 use crate::pods::{ONE_START, Template};
 use crate::run::Run;
 use crate::strikes::Strike;
@@ -31,7 +32,7 @@ pub async fn stop_api_server(run: &mut Run) {
     }
 }
 
-/// New pods wait, and nothing else happens.
+/// New pods wait, and nothing else happens. Releases need no scheduler, so this fault is no reason for a rollback.
 pub async fn kill_scheduler(run: &mut Run) {
     run.schedulers.clone().into_iter().for_each(|scheduler| run.strike(&Strike::Kill(scheduler)));
     run.create(&Template::new("waiting")).await;
@@ -39,6 +40,13 @@ pub async fn kill_scheduler(run: &mut Run) {
     run.launch(&Template::new("bound").bound_to(&node)).await;
     wait::stays("the wait of the pod", Duration::from_secs(2), || async {
         run.pod("waiting").await.node_name().map_or(Ok(()), |node| Err(format!("it is bound to {node}")))
+    })
+    .await;
+    wait::until("H: a release with each kind of hand-over to be complete", || async {
+        let status = releases::read(run.client()).await?.status;
+        let released =
+            |parity| status.revisions.iter().any(|one| one.released && one.number > 1 && one.number % 2 == parity);
+        if released(0) && released(1) { Ok(()) } else { Err(status.message) }
     })
     .await;
     run.heal();

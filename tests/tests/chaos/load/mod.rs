@@ -5,10 +5,12 @@
 //! | `counter.rs` | a writer, a reader and watchers of one ConfigMap | lost or doubled writes, stale reads, gaps |
 //! | `churn.rs` | creates, resizes and deletes pods and gangs | nothing itself: it records what was acknowledged |
 //! | `history.rs` | watchers of pods and nodes | wrong bindings, pods that are replaced while they run |
+//! | `releases.rs` | changes a Sidecar | nothing itself: the checks after each round judge the pods |
 
 pub mod churn;
 pub mod counter;
 pub mod history;
+pub mod releases;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -61,6 +63,7 @@ impl Load {
             slowness,
         });
         counter::create(client).await;
+        releases::create(client).await;
         load.spawn(counter::write(Arc::clone(&load), rng.fork()));
         load.spawn(counter::read(Arc::clone(&load), rng.fork()));
         for index in 0..WATCHERS {
@@ -69,6 +72,8 @@ impl Load {
         load.spawn(churn::run(Arc::clone(&load), rng.fork()));
         load.spawn(history::watch_pods(Arc::clone(&load), rng.fork()));
         load.spawn(history::watch_nodes(Arc::clone(&load), rng.fork()));
+        // This client takes no number from `rng`, so the strikes of a seed do not depend on it.
+        load.spawn(releases::run(Arc::clone(&load), Rng::with_seed(!rng.get_seed())));
         load
     }
 

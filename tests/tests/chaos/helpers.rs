@@ -1,0 +1,118 @@
+//! Judges the releases of the load's Sidecar: they change no app (A), and the helpers converge (H).
+
+use std::collections::BTreeMap;
+
+use minipod_proto::Resource;
+use minipod_proto::sidecars::{Phase, Sidecar};
+use minipod_proto::v1::Pod;
+use minipod_tests::kernel::Process;
+
+use crate::pods::{HELPER, RESIDENT};
+
+/// The main processes of a pod's containers, each with the last part of its cgroup: `NAME.ATTEMPT`.
+fn main_processes<'a>(pod: &'a Pod, processes: &'a [Process]) -> impl Iterator<Item = (&'a str, &'a Process)> {
+    let main = processes.iter().filter(|process| process.inner_pid == 1 && process.cgroup.contains(pod.uid()));
+    main.filter_map(|process| Some((process.cgroup.rsplit_once('/')?.1, process)))
+}
+
+/// The containers of a pod without its helpers.
+#[derive(Debug)]
+pub struct OwnContainers {
+    /// The process id and the start time, by `NAME.ATTEMPT`.
+    processes: BTreeMap<String, (u32, u64)>,
+    /// The app's restart count. `None` if the status is about another run than the kernel has, as just after a fault.
+    restarts: Option<i32>,
+}
+
+impl OwnContainers {
+    pub fn of(pod: &Pod, processes: &[Process]) -> OwnContainers {
+        let own = main_processes(pod, processes).filter(|(run, _)| !run.starts_with(HELPER));
+        let processes: BTreeMap<_, _> = own.map(|(run, one)| (run.to_owned(), (one.pid, one.start_ticks))).collect();
+        let is_running = |id: &str| processes.keys().any(|run| id.ends_with(&run.replace('.', "/")));
+        let app = pod.status().container_statuses.first().filter(|app| is_running(&app.container_id));
+        OwnContainers { restarts: app.map(|app| app.restart_count), processes }
+    }
+
+    pub fn has_app(&self) -> bool {
+        self.processes.keys().any(|run| run.starts_with("app."))
+    }
+
+    pub fn is_unchanged_since(&self, before: &OwnContainers) -> bool {
+        self.processes == before.processes && (before.restarts.is_none() || self.restarts == before.restarts)
+    }
+}
+
+/// H: the last release has ended, and each selected pod runs one helper, of the right version. A fault may make a
+/// release fail. Then the right version is the stable one.
+pub fn converged(sidecar: &Sidecar, pods: &[Pod], processes: &[Process]) -> Result<(), String> {
+    let status = &sidecar.status;
+    let wanted = match status.phase {
+        Phase::Complete => Some(&sidecar.spec.template),
+        Phase::RolledBack => status.find(status.stable_revision).map(|stable| &stable.template),
+        _ => None,
+    };
+    let state = format!("the release is {:?}: {} {:?}", status.phase, status.message, status.problems);
+    let is_selected = |pod: &&Pod| pod.meta().labels.get(RESIDENT).is_some_and(|value| value == "true");
+    for pod in pods.iter().filter(is_selected).filter(|pod| !pod.is_terminal()) {
+        let helpers = main_processes(pod, processes).filter(|(run, _)| run.starts_with(HELPER));
+        let versions: Vec<&str> = helpers.filter_map(|(_, one)| one.command.split_whitespace().next_back()).collect();
+        if wanted.is_none_or(|wanted| wanted.container.args != versions) {
+            return Err(format!("H: the pod {} runs the helpers {versions:?}, and {state}", pod.name()));
+        }
+    }
+    Ok(())
+}
+
+mod tests {
+    use minipod_proto::sidecars::Revision;
+    use minipod_proto::v1::ContainerStatus;
+
+    use super::*;
+
+    fn keeper(restart_count: i32) -> Pod {
+        let mut pod = crate::pods::keeper("a").pod();
+        pod.meta_mut().uid = "uid".to_owned();
+        let container_id = "minipod://uid/app/0".to_owned();
+        pod.status_mut().container_statuses.push(ContainerStatus { container_id, restart_count, ..Default::default() });
+        pod
+    }
+
+    fn process(run: &str, pid: u32, start_ticks: u64) -> Process {
+        let (cgroup, command) = (format!("/node/uid/{run}"), format!("sh version-{pid}"));
+        Process { pid, inner_pid: 1, start_ticks, command, namespaces: BTreeMap::new(), cgroup }
+    }
+
+    #[test]
+    fn a_release_that_changes_an_app_is_found() {
+        let before = OwnContainers::of(&keeper(0), &[process("app.0", 7, 70), process("helper.0", 1, 10)]);
+        for (pid, start_ticks, restarts, is_unchanged) in
+            [(7, 70, 0, true), (8, 70, 0, false), (7, 71, 0, false), (7, 70, 1, false)]
+        {
+            let processes = [process("app.0", pid, start_ticks), process("helper-abcdef.0", 2, 20)];
+            let now = OwnContainers::of(&keeper(restarts), &processes);
+            assert_eq!(now.is_unchanged_since(&before), is_unchanged, "{now:?}");
+        }
+    }
+
+    #[test]
+    fn helpers_that_do_not_converge_are_found() {
+        let (mut sidecar, mut stable) = (Sidecar::default(), Revision { number: 1, ..Revision::default() });
+        stable.template.container.args = vec!["version-1".to_owned()];
+        sidecar.spec.template.container.args = vec!["version-2".to_owned()];
+        (sidecar.status.stable_revision, sidecar.status.revisions) = (1, vec![stable]);
+        for (phase, versions, is_good) in [
+            (Phase::Complete, &[2][..], true),
+            (Phase::RolledBack, &[1], true),
+            (Phase::Complete, &[1], false),
+            (Phase::Complete, &[1, 2], false),
+            (Phase::Complete, &[2, 2], false),
+            (Phase::Complete, &[], false),
+            (Phase::RolledBack, &[2], false),
+            (Phase::Progressing, &[2], false),
+        ] {
+            sidecar.status.phase = phase;
+            let processes: Vec<Process> = versions.iter().map(|&version| process("helper.0", version, 0)).collect();
+            assert_eq!(converged(&sidecar, &[keeper(0)], &processes).is_ok(), is_good, "{phase:?} {versions:?}");
+        }
+    }
+}
