@@ -2,7 +2,8 @@
 # platform team. The manifests of the apps do not mention it. A visitor sends requests all the time, and prints the
 # number of failed requests and of the app's restarts.
 #
-#   minictl apply -f deploy/examples/release-collector.yaml
+#   minictl create namespace blog
+#   minictl -n blog apply -f deploy/examples/release-collector.yaml
 #   minictl -n blog rollout status deployment/blog
 #   minictl -n blog wait pod/visitor --for=condition=Ready
 #   minictl -n blog patch sidecar logs -p '{"spec":{"files":{"/etc/version":"2"}}}'
@@ -10,13 +11,9 @@
 #   minictl -n blog logs visitor -c app --tail=3
 #
 # release-proxy.yaml goes on from here. `minictl delete namespace blog` removes both examples.
-apiVersion: v1
-kind: Namespace
-metadata: {name: blog}
----
 apiVersion: minipod.dev/v1
 kind: Sidecar
-metadata: {name: logs, namespace: blog}
+metadata: {name: logs}
 spec:
   selector: {}
   rollout: {steps: [1, 100%], pauseSeconds: 1}
@@ -46,7 +43,7 @@ spec:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: blog, namespace: blog}
+metadata: {name: blog}
 spec:
   replicas: 2
   selector:
@@ -76,14 +73,14 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: blog, namespace: blog}
+metadata: {name: blog}
 spec:
   selector: {app: blog}
   ports: [{port: 80, targetPort: 8080}]
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: visitor, namespace: blog}
+metadata: {name: visitor}
 spec:
   volumes: [{name: log, emptyDir: {}}]
   containers:

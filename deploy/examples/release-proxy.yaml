@@ -2,7 +2,7 @@
 # no failed request and no restart. `cargo xtask images` builds the image from Debian's nginx.
 #
 #   minictl image load target/images/nginx.oci.tar
-#   minictl apply -f deploy/examples/release-proxy.yaml
+#   minictl -n blog apply -f deploy/examples/release-proxy.yaml
 #   minictl -n blog rollout status sidecar/proxy
 #   minictl -n blog patch service blog -p '{"spec":{"ports":[{"port":80,"targetPort":8000}]}}'
 #   minictl -n blog patch sidecar proxy -p '{"spec":{"files":{"/etc/nginx/version.conf":"set $version 2;"}}}'
@@ -10,7 +10,7 @@
 #   minictl -n blog logs visitor -c app --tail=3
 apiVersion: minipod.dev/v1
 kind: Sidecar
-metadata: {name: proxy, namespace: blog}
+metadata: {name: proxy}
 spec:
   selector:
     matchLabels: {app: blog}

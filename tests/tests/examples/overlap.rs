@@ -75,9 +75,9 @@ async fn overlap_loses_none_of_100_000_requests() {
         "set -e
          minictl image load target/images/nginx.oci.tar
          minictl create namespace blog
-         minictl apply -f app.yaml
+         minictl -n blog apply -f app.yaml
          minictl -n blog wait pod/blog --for=condition=Ready --timeout=1m
-         minictl apply -f deploy/examples/release-proxy.yaml
+         minictl -n blog apply -f deploy/examples/release-proxy.yaml
          minictl -n blog rollout status sidecar/proxy",
     );
     let pod = cluster.client().get::<Pod>("blog", "blog").await.expect("the pod");
@@ -101,7 +101,7 @@ async fn overlap_loses_none_of_100_000_requests() {
     while version <= MIN_RELEASES || so_far().values().sum::<usize>() < MIN_REQUESTS {
         version += 1;
         shell.output_of(&format!(
-            "sed 's/$version 1/$version {version}/' deploy/examples/release-proxy.yaml | minictl apply -f - &&
+            "sed 's/$version 1/$version {version}/' deploy/examples/release-proxy.yaml | minictl -n blog apply -f - &&
              minictl -n blog rollout status sidecar/proxy"
         ));
         until_it_serves_alone(version);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minipod_client::{DeleteOptions, Query};
 use minipod_proto::sidecars::{Phase, Sidecar};
-use minipod_proto::v1::Pod;
+use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource};
 
 use super::processes::{self, Process};
@@ -23,6 +23,12 @@ pub async fn run(stage: &Stage, images: &[String]) -> Result<(), CliError> {
     let claim = "A Sidecar gives a log collector to all pods of a namespace.\n\
                  Helpers get new versions while a visitor asks. No app restarts, and no request fails.";
     stage.chapter("release: new sidecars in running pods", claim).await;
+    stage.say(&format!("minictl create namespace {NAMESPACE}"));
+    let mut namespace = Object::empty(Kind::Namespace);
+    if let Some(meta) = namespace.meta_mut() {
+        NAMESPACE.clone_into(&mut meta.name);
+    }
+    stage.client.create_object(namespace, false).await?;
     stage.apply("release-collector.yaml").await?;
     let before = ready_apps(stage).await?;
     stage.patch(Kind::Sidecar, "logs", r#"{"spec":{"files":{"/etc/version":"2"}}}"#).await?;
@@ -38,7 +44,7 @@ pub async fn run(stage: &Stage, images: &[String]) -> Result<(), CliError> {
 
     let log = stage.logs("visitor", "app").await?;
     let counts = log.lines().last().unwrap_or_default();
-    stage.say(&format!("minictl -n {NAMESPACE} logs visitor -c app --tail=1"));
+    stage.show_command("logs visitor -c app --tail=1");
     stage.quote(counts);
     stage.prove("no request has failed", counts.contains(", 0 failed,"), &log)?;
     let after = ready_apps(stage).await?;
@@ -78,7 +84,7 @@ async fn ready_apps(stage: &Stage) -> Result<BTreeMap<String, (Process, i32)>, C
 }
 
 async fn until_released(stage: &Stage, name: &str) -> Result<(), CliError> {
-    stage.say(&format!("minictl -n {NAMESPACE} rollout status sidecar/{name}"));
+    stage.show_command(&format!("rollout status sidecar/{name}"));
     let look = async || {
         let object = stage.client.get_object(Kind::Sidecar, NAMESPACE, name).await?;
         let Sidecar { metadata, status, .. } = object.as_document().and_then(Sidecar::read).unwrap_or_default();

@@ -55,6 +55,12 @@ impl Stage {
         print_progress!("    {}", text::line(line));
     }
 
+    /// Prints a command of minictl for the stage's namespace.
+    pub fn show_command(&self, arguments: &str) {
+        let flag = if self.namespace == NAMESPACE { String::new() } else { format!(" -n {}", self.namespace) };
+        self.say(&format!("minictl{flag} {arguments}"));
+    }
+
     /// Prints text that comes from the cluster.
     pub fn quote(&self, block: &str) {
         for line in block.lines() {
@@ -97,7 +103,7 @@ impl Stage {
     /// Shows the command that applies an example, and returns the example's objects.
     pub fn read(&self, file: &str) -> Result<Vec<Object>, CliError> {
         let path = self.examples.join(file).display().to_string();
-        self.say(&format!("minictl apply -f {path}"));
+        self.show_command(&format!("apply -f {path}"));
         manifests::read_in_namespace(&[path], false, self.namespace, false)
     }
 
@@ -118,8 +124,7 @@ impl Stage {
 
     /// Changes an object with a merge patch, and shows the command for that.
     pub async fn patch(&self, kind: Kind, name: &str, patch: &str) -> Result<(), CliError> {
-        let flag = if self.namespace == NAMESPACE { String::new() } else { format!(" -n {}", self.namespace) };
-        self.say(&format!("minictl{flag} patch {} {name} -p '{patch}'", kind.name().to_lowercase()));
+        self.show_command(&format!("patch {} {name} -p '{patch}'", kind.name().to_lowercase()));
         self.client.patch_object(kind, self.namespace, name, patch).await?;
         Ok(())
     }
