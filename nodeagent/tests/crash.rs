@@ -82,7 +82,7 @@ pub async fn wait_until_it_dies_or(node: &mut Node, done: impl Fn(&Node) -> bool
 
 /// The failpoints of a pod's removal if `deletion` is set, else those of its creation.
 ///
-/// Some have tests of their own and are left out: hooks, resizes, helpers, `clean-up-shim` (reached only after the pod's
+/// Some have tests of their own and are left out: hooks, resizes, helpers, `clean-up-shim` (reached only after the
 /// supervisor process has died), and those before and after `remove-pod-data` (reached only if a pod ends by itself).
 /// The failpoint inside `remove-pod-data` is included, because every removal reaches it.
 fn names(deletion: bool) -> Vec<&'static str> {

@@ -276,7 +276,7 @@ impl<'a> Release<'a> {
         let is_looking = is_under_way && self.trying().any(was_ready);
         others.truncate(if needs_image { budget.min(usize::from(!is_looking)) } else { budget });
         chosen.append(&mut others);
-        // Each namespace has rules of its own. If one of them refuses the revision, the release ends before its first pod.
+        // Each namespace has its own rules. If one refuses the revision, the release ends before its first pod.
         if !chosen.is_empty() && self.sidecar.metadata.namespace.is_empty() && self.trying().next().is_none() {
             let mut samples: Vec<_> = self.members.iter().filter(|it| matches!(it.state, State::Outdated)).collect();
             samples.dedup_by_key(|member| member.pod.namespace());

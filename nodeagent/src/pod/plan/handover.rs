@@ -166,7 +166,7 @@ impl<'a> Version<'a> {
         self.sibling(Role::Predecessor).filter(still_works).unwrap_or(current).container.name == self.container.name
     }
 
-    /// Whether the helper keeps its pod from being ready. A helper that is joining does not. Nor does one without probes
+    /// Whether the helper keeps its pod from being ready. A joining helper does not. Nor does one without probes
     /// in the moment between two versions: otherwise a large step would take all pods out of their Services at once.
     pub(super) fn holds_back_readiness(self) -> bool {
         let Some(current) = self.sibling(Role::Current) else { return false };

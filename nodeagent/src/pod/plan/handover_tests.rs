@@ -11,7 +11,7 @@ use super::plan;
 use crate::manifest::helpers::use_run_names;
 use crate::pod::spec_view::pod_spec_view;
 
-/// Each row has the words for the versions `v1` and `v2`, and the result. The result has the versions to end, the steps,
+/// Each row has the words for the versions `v1` and `v2`, and the result. That has the versions to end, the steps,
 /// the versions that are gone, the version in the container's status, and whether the pod is unready.
 const CASES: &str = "
     predecessor runs           | current                              | PrepareImage v2, shows v1
