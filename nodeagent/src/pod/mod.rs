@@ -12,6 +12,8 @@
 pub mod container;
 pub mod execute;
 pub mod failpoints;
+#[cfg(test)]
+mod handover_tests;
 pub mod host;
 pub mod images;
 pub mod plan;

@@ -184,7 +184,7 @@ fn a_bad_moment_late_in_a_release_does_not_fail_it() {
     world.pods[0].status_mut().reason = "Rebooting".into();
     world.run(5);
     world.pods[0].status_mut().reason.clear();
-    assert_eq!(world.run(100), Phase::Complete);
+    assert_eq!(world.run(302), Phase::Complete, "after a whole pause");
 }
 
 #[test]

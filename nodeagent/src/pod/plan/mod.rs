@@ -14,8 +14,6 @@
 
 pub mod backoff;
 pub mod handover;
-#[cfg(test)]
-mod handover_tests;
 pub mod model;
 #[cfg(test)]
 mod random_tests;

@@ -3,11 +3,11 @@
 use minipod_proto::helpers::Role;
 use minipod_proto::v1::{Container, Pod, PodHelper};
 
-use super::handover::Version;
-use super::model::{
+use super::plan::handover::Version;
+use super::plan::model::{
     Ended, Image, ObservedContainer, ObservedPod, PendingKill, REPLACED, Run, RunState, SandboxState, Shim,
 };
-use super::plan;
+use super::plan::plan;
 use crate::manifest::helpers::use_run_names;
 use crate::pod::spec_view::pod_spec_view;
 
