@@ -70,6 +70,15 @@ impl Strategy for PodStrategy {
     }
 }
 
+/// A pod without the fields that it has got since its creation.
+pub fn as_new(pod: &Pod) -> Pod {
+    let mut new = Pod { status: None, ..pod.clone() };
+    new.meta_mut().resource_version.clear();
+    new.spec_mut().node_name.clear();
+    new.spec_mut().ephemeral_containers.clear();
+    new
+}
+
 /// Merges a node's report into the status of a pod. It works like [`merge_status`], but takes only those conditions
 /// that the node owns. The node's copies of the other conditions, such as readiness gates, may be outdated.
 pub fn merge_report(pod: &Pod, mut reported: PodStatus) -> PodStatus {

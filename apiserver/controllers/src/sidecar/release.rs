@@ -226,10 +226,11 @@ impl<'a> Release<'a> {
         }
         // A revision must not become stable only because the nodes of its pods are silent.
         let awaits_proof = !has_proof && self.members.iter().any(Member::could_try);
-        if !is_filled || awaits_proof || (is_under_way && self.status.step_done_at.is_none()) {
-            if awaits_proof {
-                self.plan.wake_at(self.now.plus_seconds(super::RECHECK_S));
-            }
+        if awaits_proof {
+            self.plan.wake_at(self.now.plus_seconds(super::RECHECK_S));
+            return Phase::Progressing;
+        }
+        if !is_filled || (is_under_way && self.status.step_done_at.is_none()) {
             return Phase::Progressing;
         }
         // New pods get the revision from now on. The release is judged when they have tried it.
@@ -241,10 +242,11 @@ impl<'a> Release<'a> {
         let done_at = *self.status.step_done_at.get_or_insert(self.now.into());
         let watch_s = if is_last { MIN_WATCH_S } else { rollout.pause_seconds.max(MIN_WATCH_S) };
         let watched_at = Time::from_unix(done_at.seconds, done_at.nanos).plus_seconds(watch_s);
-        if is_under_way || (has_proof && self.now.unix_ms() < watched_at.unix_ms()) {
-            if !is_under_way {
-                self.plan.wake_at(watched_at);
-            }
+        if is_under_way {
+            return Phase::Progressing;
+        }
+        if has_proof && self.now.unix_ms() < watched_at.unix_ms() {
+            self.plan.wake_at(watched_at);
             return Phase::Progressing;
         }
         if is_last {

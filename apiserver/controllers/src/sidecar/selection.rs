@@ -1,7 +1,5 @@
 //! Finds the pods of a Sidecar, and gives a new pod its helpers.
 
-use std::collections::BTreeMap;
-
 use minipod_proto::{
     Kind, Resource,
     selector::{LabelSelector, Operator},
@@ -46,9 +44,8 @@ impl Selection {
         }
         let Some(selector) = &self.namespaces else { return false };
         let lists_names = selector.requirements().iter().any(|it| it.key == NAME_LABEL && it.operator == Operator::In);
-        let matches = |labels: &BTreeMap<String, String>| selector.matches(labels);
         (name != SYSTEM_NAMESPACE || lists_names)
-            && view.get(Kind::Namespace, name).is_some_and(|namespace| matches(&namespace.meta().labels))
+            && view.get(Kind::Namespace, name).is_some_and(|namespace| selector.matches(&namespace.meta().labels))
     }
 
     pub fn pods(&self, view: &dyn View) -> Vec<SharedObject> {

@@ -116,7 +116,7 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
     Ok(())
 }
 
-/// Gives the new state of a pod the stored helpers. A sender that has changed one is told so.
+/// Gives the new state of a pod the stored helpers. Warns a sender that has changed one.
 ///
 /// # Errors
 /// As [`set`], and for the resize of a helper.

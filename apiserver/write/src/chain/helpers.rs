@@ -3,6 +3,7 @@
 //! Many policies look only at the creation of pods. So a new version passes the steps as the dry run of a new pod, the
 //! *trial*. A change that ends a version or returns to one needs no trial, so that no broken webhook can prevent it.
 
+use minipod_apiserver_kinds::pod::as_new;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_controllers::{
     ObjectRef,
@@ -105,15 +106,6 @@ impl WriteChain {
         self.registry.check_room(&old, &new).await.map_err(|error| obstacle_of(&error))?;
         quota::charge(&self.registry, quotas, Some(&old), &new, dry_run).await.map_err(|error| obstacle_of(&error))
     }
-}
-
-/// A pod without the fields that it has got since its creation.
-fn as_new(pod: &Pod) -> Pod {
-    let mut new = Pod { status: None, ..pod.clone() };
-    new.meta_mut().resource_version.clear();
-    new.spec_mut().node_name.clear();
-    new.spec_mut().ephemeral_containers.clear();
-    new
 }
 
 fn obstacle_of(error: &ApiError) -> Obstacle {

@@ -62,11 +62,8 @@ impl Registry {
 pub fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
     let span = Span::first("move pod", "");
     span.link(&old.meta().traceparent);
-    let mut pod = old.clone();
+    let mut pod = kinds::pod::as_new(old);
     pod.meta_mut().traceparent = span.traceparent();
-    pod.meta_mut().resource_version.clear();
-    pod.spec_mut().node_name.clear();
-    pod.spec_mut().ephemeral_containers.clear();
     // The pod keeps the helpers that admission has seen. Their controller brings them up to date.
     pod.spec_mut().helpers.retain(|helper| helper.role() == Role::Current);
     for helper in &mut pod.spec_mut().helpers {
