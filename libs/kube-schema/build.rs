@@ -1,6 +1,9 @@
 //! Turns the .proto files of Kubernetes into the two files that `src/table.rs` reads. `table.txt` has a line for each
 //! message, and one for each of its fields. `texts.txt` has the description of each of these lines, as a JSON string.
 
+#[path = "../../proto/src/api_level.rs"]
+mod api_level;
+
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,14 +14,13 @@ use prost::Message;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
-/// The *carrier* is the crate that contains the .proto files. These are its name, its version as in Cargo.toml, and its
-/// directory for the Kubernetes version that minipod follows.
-const CARRIER: (&str, &str, &str) = ("k8s-rs-pb", "=0.5.0", "src/v1_33");
+/// The *carrier* is the crate that contains the .proto files. These are its name, and its version as in Cargo.toml.
+const CARRIER: (&str, &str) = ("k8s-rs-pb", "=0.5.0");
 /// The directories of the API groups that minipod serves.
 const GROUPS: &str = "api/admissionregistration/v1 api/apps/v1 api/authentication/v1 api/authorization/v1 \
     api/autoscaling/v1 api/autoscaling/v2 api/batch/v1 api/certificates/v1 api/coordination/v1 api/core/v1 \
     api/discovery/v1 api/events/v1 api/flowcontrol/v1 api/networking/v1 api/node/v1 api/policy/v1 api/rbac/v1 \
-    api/scheduling/v1 api/storage/v1 apiextensions_apiserver/pkg/apis/apiextensions/v1 \
+    api/resource/v1 api/scheduling/v1 api/storage/v1 apiextensions_apiserver/pkg/apis/apiextensions/v1 \
     kube_aggregator/pkg/apis/apiregistration/v1";
 
 type Failure = Box<dyn std::error::Error>;
@@ -51,7 +53,7 @@ fn run(command: &mut Command) -> Result<Vec<u8>, Failure> {
 /// Finds the directory of the carrier's .proto files with `cargo metadata`. The command runs on a dummy package that
 /// depends only on the carrier. On the workspace, it would need crates that a plain build does not download.
 fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
-    let ((name, version, directory), package) = (CARRIER, out.join("question"));
+    let ((name, version), package) = (CARRIER, out.join("question"));
     fs::create_dir_all(package.join("src"))?;
     fs::write(package.join("src/lib.rs"), "")?;
     let dependency = format!("{name} = {{ version = '{version}', default-features = false }}");
@@ -67,7 +69,7 @@ fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
     let carrier = answer["packages"].as_array().into_iter().flatten().find(|package| package["name"] == name);
     let manifest =
         carrier.and_then(|package| package["manifest_path"].as_str()).ok_or("cargo does not know the carrier")?;
-    Ok(Path::new(manifest).with_file_name(directory))
+    Ok(Path::new(manifest).with_file_name(format!("src/v1_{}", api_level::MINOR)))
 }
 
 fn write_file(file: &FileDescriptorProto, table: &mut String, texts: &mut String) -> Result<(), Failure> {

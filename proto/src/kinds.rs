@@ -92,7 +92,7 @@ const CUSTOM: Row = Row {
 };
 
 kinds! {
-    54 kinds;
+    59 kinds;
     Pod "pods" "po" "v1" Namespaced Typed All;
     Node "nodes" "no" "v1" Cluster Typed;
     Namespace "namespaces" "ns" "v1" Cluster Typed;
@@ -147,6 +147,11 @@ kinds! {
     ValidatingAdmissionPolicyBinding "validatingadmissionpolicybindings" "" "admissionregistration.k8s.io/v1" Cluster Json;
     Sidecar "sidecars" "" "minipod.dev/v1" Namespaced Json Status;
     ClusterSidecar "clustersidecars" "" "minipod.dev/v1" Cluster Json Status;
+    VolumeAttributesClass "volumeattributesclasses" "vac" "storage.k8s.io/v1" Cluster Json Idle;
+    DeviceClass "deviceclasses" "" "resource.k8s.io/v1" Cluster Json Idle;
+    ResourceClaim "resourceclaims" "" "resource.k8s.io/v1" Namespaced Json Status Idle;
+    ResourceClaimTemplate "resourceclaimtemplates" "" "resource.k8s.io/v1" Namespaced Json Idle;
+    ResourceSlice "resourceslices" "" "resource.k8s.io/v1" Cluster Json Idle;
 }
 
 impl Kind {

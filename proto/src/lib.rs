@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 pub mod accounts;
+pub mod api_level;
 pub mod apparmor;
 pub mod base64;
 pub mod claim_class;

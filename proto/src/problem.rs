@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde::Serialize;
+
 /// One problem: where it is, and what would be valid there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
@@ -22,6 +24,122 @@ impl Problem {
     /// A problem with a value. `wanted` describes a valid value. A long value is truncated.
     pub fn found(path: impl Into<String>, value: impl AsRef<str>, wanted: impl fmt::Display) -> Problem {
         Problem::new(path, format!("found {}: {wanted}", quoted(value.as_ref())))
+    }
+
+    /// A problem in Kubernetes' form: the phrase of the reason, then the details, if there are any.
+    pub fn with_reason(path: impl Into<String>, reason: Reason, details: impl fmt::Display) -> Problem {
+        let details = details.to_string();
+        let separator = if details.is_empty() { "" } else { ": " };
+        Problem::new(path, format!("{}{separator}{details}", reason.phrase()))
+    }
+
+    /// A field is missing. `advice` may be empty.
+    pub fn required(path: impl Into<String>, advice: impl fmt::Display) -> Problem {
+        Problem::with_reason(path, Reason::Required, advice)
+    }
+
+    /// A field has a wrong value. `rule` begins with Kubernetes' words for the rule, if programs may look for them.
+    pub fn invalid(path: impl Into<String>, value: impl Serialize, rule: impl fmt::Display) -> Problem {
+        Problem::with_reason(path, Reason::Invalid, format!("{}: {rule}", shown(value)))
+    }
+
+    /// A field has none of its few allowed values.
+    pub fn not_supported(path: impl Into<String>, value: impl Serialize, allowed: &[&str]) -> Problem {
+        let allowed: Vec<String> = allowed.iter().map(|value| quoted(value)).collect();
+        let details = format!("{}: supported values: {}", shown(value), allowed.join(", "));
+        Problem::with_reason(path, Reason::NotSupported, details)
+    }
+
+    /// A value that must be unique is there twice.
+    pub fn duplicate(path: impl Into<String>, value: impl Serialize) -> Problem {
+        Problem::with_reason(path, Reason::Duplicate, shown(value))
+    }
+
+    /// A field must not be set, or must not change, in this situation.
+    pub fn forbidden(path: impl Into<String>, rule: impl fmt::Display) -> Problem {
+        Problem::with_reason(path, Reason::Forbidden, rule)
+    }
+
+    /// An update changes a field that never changes. `value` is the new value.
+    pub fn immutable(path: impl Into<String>, value: impl Serialize) -> Problem {
+        Problem::invalid(path, value, "field is immutable: keep the value, or delete the object and create it again")
+    }
+}
+
+/// The kinds of problems that Kubernetes tells apart. The message of a [`Problem`] begins with the reason's phrase.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reason {
+    /// The field is missing.
+    Required,
+    /// The value is wrong.
+    Invalid,
+    /// The value is none of a few allowed ones.
+    NotSupported,
+    /// The value is there twice.
+    Duplicate,
+    /// The field must not be set or changed in this situation.
+    Forbidden,
+    /// The value names something that does not exist.
+    NotFound,
+    /// The text is too long.
+    TooLong,
+    /// The list has too many elements.
+    TooMany,
+}
+
+impl Reason {
+    const ALL: [Reason; 8] = [
+        Reason::Required,
+        Reason::Invalid,
+        Reason::NotSupported,
+        Reason::Duplicate,
+        Reason::Forbidden,
+        Reason::NotFound,
+        Reason::TooLong,
+        Reason::TooMany,
+    ];
+
+    /// The words with which Kubernetes begins the message.
+    pub fn phrase(self) -> &'static str {
+        self.words().0
+    }
+
+    /// The value of `details.causes[].reason` in Kubernetes' `Status`.
+    pub fn cause(self) -> &'static str {
+        self.words().1
+    }
+
+    /// The reason with whose phrase a message begins.
+    pub fn of_message(message: &str) -> Option<Reason> {
+        let phrase = message.split_once(": ").map_or(message, |(phrase, _)| phrase);
+        Reason::ALL.into_iter().find(|reason| reason.phrase() == phrase)
+    }
+
+    fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Reason::Required => ("Required value", "FieldValueRequired"),
+            Reason::Invalid => ("Invalid value", "FieldValueInvalid"),
+            Reason::NotSupported => ("Unsupported value", "FieldValueNotSupported"),
+            Reason::Duplicate => ("Duplicate value", "FieldValueDuplicate"),
+            Reason::Forbidden => ("Forbidden", "FieldValueForbidden"),
+            Reason::NotFound => ("Not found", "FieldValueNotFound"),
+            Reason::TooLong => ("Too long", "FieldValueTooLong"),
+            Reason::TooMany => ("Too many", "FieldValueTooMany"),
+        }
+    }
+}
+
+/// A value as JSON. A long value is truncated.
+fn shown(value: impl Serialize) -> String {
+    const MAX_CHARS: usize = 100;
+    match serde_json::to_value(value).unwrap_or_default() {
+        serde_json::Value::String(text) => quoted(&text),
+        other => {
+            let text = other.to_string();
+            let end = text.char_indices().nth(MAX_CHARS).map(|(end, _)| end);
+            end.and_then(|end| text.get(..end)).map_or_else(|| text.clone(), |start| format!("{start}…"))
+        }
     }
 }
 
@@ -189,6 +307,23 @@ mod tests {
         }
         assert_eq!(distance("abcd", "acbd"), 1);
         assert_eq!(distance("", "abc"), 3);
+    }
+
+    #[test]
+    fn messages_begin_with_the_phrase_of_their_reason() {
+        let unsupported = r#"a: Unsupported value: "X": supported values: "Y", "Z""#;
+        for (problem, text, cause) in [
+            (Problem::required("a", ""), "a: Required value", "FieldValueRequired"),
+            (Problem::invalid("a", -1, "want 0"), "a: Invalid value: -1: want 0", "FieldValueInvalid"),
+            (Problem::not_supported("a", "X", &["Y", "Z"]), unsupported, "FieldValueNotSupported"),
+            (Problem::duplicate("a", ["x"]), r#"a: Duplicate value: ["x"]"#, "FieldValueDuplicate"),
+            (Problem::forbidden("a", "remove it"), "a: Forbidden: remove it", "FieldValueForbidden"),
+        ] {
+            assert_eq!(problem.to_string(), text);
+            assert_eq!(Reason::of_message(&problem.message).map(Reason::cause), Some(cause));
+        }
+        assert_eq!(Reason::of_message("Forbidden fruit"), None);
+        assert_eq!(shown(vec!["é"; 100]).chars().count(), 101);
     }
 
     #[test]

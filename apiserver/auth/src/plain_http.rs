@@ -3,6 +3,7 @@
 use minipod_apiserver_http::{Answer, answer};
 use minipod_component_base::version;
 use minipod_identity::token::{API, TokenKey};
+use minipod_proto::api_level::MINOR;
 use serde_json::json;
 
 /// The path of the document that describes the issuer of service account tokens (OpenID Connect Discovery).
@@ -53,8 +54,8 @@ pub fn without_final_slash(path: &str) -> &str {
     path.strip_suffix('/').unwrap_or(path)
 }
 
-/// The server's version in the form that Kubernetes' clients read. minipod follows the API of Kubernetes 1.33. The
-/// schema requires all these fields, also those that minipod has no value for.
+/// The server's version in the form that Kubernetes' clients read. The schema requires all these fields, also those
+/// that minipod has no value for.
 fn version() -> serde_json::Value {
     let commit = version::full().split_once('+').map_or("unknown", |(_, commit)| commit);
     let architecture = match std::env::consts::ARCH {
@@ -64,8 +65,8 @@ fn version() -> serde_json::Value {
     };
     json!({
         "major": "1",
-        "minor": "33",
-        "gitVersion": format!("v1.33.0+minipod.{}", version::VERSION),
+        "minor": MINOR.to_string(),
+        "gitVersion": format!("v1.{MINOR}.0+minipod.{}", version::VERSION),
         "gitCommit": commit,
         "gitTreeState": "unknown",
         // A build records no date. Kubernetes has the same value for such builds.

@@ -1,4 +1,4 @@
-//! The schema of the objects of Kubernetes 1.33, and the functions that need it. All functions are pure.
+//! The schema of the objects of Kubernetes, and the functions that need it. All functions are pure.
 //!
 //! `build.rs` makes a table of all fields from the official .proto files, which the Kubernetes authors publish under
 //! the Apache License 2.0. The table has every field of Kubernetes, including those that minipod refuses. `facts.txt`

@@ -3,6 +3,7 @@
 //!
 //! The body begins with `k8s\0`. An envelope follows, with apiVersion and kind in field 1, and the object in field 2.
 
+use minipod_proto::api_level::MINOR;
 use minipod_proto::base64;
 use minipod_proto::v1::{MicroTime, Time};
 use prost::encoding::decode_varint;
@@ -27,7 +28,7 @@ enum Wire<'a> {
 /// The JSON form of an encoded object, with apiVersion and kind.
 ///
 /// # Errors
-/// When the bytes are broken, or have a kind or a field that Kubernetes 1.33 does not know.
+/// When the bytes are broken, or have a kind or a field that our release of Kubernetes does not know.
 pub fn to_json(body: &[u8]) -> Result<Json, String> {
     let envelope = body.strip_prefix(MAGIC).ok_or("it does not begin with k8s\\0")?;
     let names = bytes_at(envelope, 1)?;
@@ -51,10 +52,10 @@ impl Decoder {
         while let Some((number, wire)) = next_field(&mut bytes)? {
             match message.fields.iter().find(|field| field.number == number) {
                 Some(field) => self.add(object, field, wire).map_err(|why| format!("{}: {why}", field.name))?,
-                // A newer client sends zero values for fields that Kubernetes 1.33 does not know. They carry no
+                // A newer client sends zero values for fields that our release does not know. They carry no
                 // information.
                 None if matches!(wire, Wire::Number(0) | Wire::Bytes([])) => {}
-                None => return Err(format!("Kubernetes 1.33 has no field {number} in {}", message.name)),
+                None => return Err(format!("Kubernetes 1.{MINOR} has no field {number} in {}", message.name)),
             }
         }
         Ok(())
@@ -265,7 +266,7 @@ mod tests {
         for (body, why) in [
             (b"{}".to_vec(), "does not begin"),
             (body("Pot", &[]), "not known"),
-            (body("Pod", &[&bytes(2, &[&number(200, 1)])]), "spec: Kubernetes 1.33 has no field 200"),
+            (body("Pod", &[&bytes(2, &[&number(200, 1)])]), "spec: Kubernetes 1.35 has no field 200"),
             (body("Pod", &[&number(1, 1)]), "metadata: found a number"),
             (body("Pod", &[&bytes(1, &[&bytes(8, &[&number(1, i64::MAX)])])]), "years"),
             (body("Pod", &[&[0x0a, 9, 1]]), "longer"),

@@ -318,10 +318,7 @@ mod tests {
         }
         missing.sort();
         missing.dedup();
-        // These fields came after Kubernetes 1.33.
-        let newer = "Container.restartPolicyRules EnvVarSource.fileKeyRef EphemeralContainer.restartPolicyRules \
-            NodeStatus.declaredFeatures PodSpec.hostnameOverride PodStatus.allocatedResources PodStatus.resources";
-        assert_eq!(missing.join(" "), newer);
+        assert_eq!(missing.join(" "), "");
         assert_eq!(descriptions().len(), TABLE.lines().count());
     }
 

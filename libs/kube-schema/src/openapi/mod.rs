@@ -59,7 +59,7 @@ pub fn document<'a>(kinds: impl IntoIterator<Item = Described<'a>>) -> Json {
     }
     json!({
         "openapi": "3.0.0",
-        "info": {"title": "Kubernetes", "version": "v1.33.0", "license": {"name": "Apache-2.0"}},
+        "info": {"title": "Kubernetes", "version": format!("v1.{}.0", minipod_proto::api_level::MINOR), "license": {"name": "Apache-2.0"}},
         "paths": paths,
         "components": {"schemas": schemas.by_name},
     })
