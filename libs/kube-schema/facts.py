@@ -28,6 +28,8 @@ FIRST = ["podtemplates", "cronjobs"]
 # These defaults depend on other fields. `src/defaults.rs` computes them.
 COMPUTED = """imagePullPolicy pullPolicy emptyDir rollingUpdate internalTrafficPolicy ipFamilyPolicy targetPort
     policyTypes metrics policies conditions""".split()
+# These get no constant default either. With one for `optional`, stored templates would get another hash.
+LEFT_OUT = "ExactDeviceRequest.count DeviceSubRequest.count DeviceTaint.timeAdded FileKeySelector.optional".split()
 # The server ends if the name of an APIService has no dot.
 NAME = "v1.probe"
 # The server is the caller's own, and has made its certificate itself.
@@ -44,7 +46,7 @@ def call(url, body=None):
 
 def message_of(field):
     """The name of the message that a field holds; None for plain values."""
-    inner = field.get("items", field)
+    inner = field.get("items", field.get("additionalProperties", field))
     name = inner.get("allOf", [inner])[0].get("$ref", "").split("/")[-1]
     return name if "properties" in schemas.get(name, {}) and not name.endswith("JSONSchemaProps") else None
 
@@ -78,12 +80,14 @@ def probe(resource, name, path):
             words.append("required")
         if key in zeros and zeroed.get(key) == zeros[key]:
             words.append("zero")
-        if empty.get(key) is not None and key not in COMPUTED + ["metadata"] * (not path) + ["resourceVersion", "labels"]:
+        is_constant = key not in COMPUTED + ["metadata"] * (not path) + ["resourceVersion", "labels"]
+        if empty.get(key) is not None and is_constant and name.split(".")[-1] + "." + key not in LEFT_OUT:
             words.append("default=" + json.dumps({} if message_of(field) else empty[key], separators=(",", ":")))
         if "enum" in field.get("items", field):
             words.append("enum=" + ",".join(field.get("items", field)["enum"]))
         if message_of(field):
-            probe(resource, message_of(field), path + [key] + [0] * ("items" in field))
+            step = [0] if "items" in field else ["a"] if "additionalProperties" in field else []
+            probe(resource, message_of(field), path + [key] + step)
 
 
 schemas, resources, facts = {}, [], {}

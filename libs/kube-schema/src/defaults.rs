@@ -125,6 +125,7 @@ fn computed(message: &str, fields: &mut Fields) {
             json!({"metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": target}}]})
         }
         "HorizontalPodAutoscalerBehavior" => return behavior(fields),
+        "ExactDeviceRequest" | "DeviceSubRequest" if get("allocationMode") != "All" => json!({"count": 1}),
         "CustomResourceConversion" => json!({"strategy": "None"}),
         "CustomResourceDefinitionNames" if !text(get("kind")).is_empty() => {
             let kind = text(get("kind"));

@@ -13,7 +13,8 @@ static MESSAGES: LazyLock<HashMap<&str, Message>> = LazyLock::new(read);
 
 /// Fields that JSON flattens: the fields of their message appear directly in the parent object. The .proto files do not
 /// mark them.
-const INLINE: [&str; 9] = [
+const INLINE: [&str; 10] = [
+    "deviceConfiguration",
     "ephemeralContainerCommon",
     "handler",
     "ingressRuleValue",
