@@ -94,6 +94,13 @@ ValidatingAdmissionPolicy:
   change: {spec: {failurePolicy: Ignore}}
   status: {observedGeneration: 1}
 ValidatingAdmissionPolicyBinding: {object: {spec: {policyName: b, validationActions: [Deny]}}, change: {spec: {policyName: c}}}
+VolumeAttributesClass: {object: {driverName: example.com, parameters: {a: b}}}
+DeviceClass: {object: {spec: {}}, change: {spec: {selectors: [{cel: {expression: 'true'}}]}}}
+ResourceClaim: {object: &devices {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: a}}]}}}}
+ResourceClaimTemplate: {object: {spec: *devices}}
+ResourceSlice:
+  object: {spec: {driver: example.com, nodeName: a, pool: {name: a, generation: 1, resourceSliceCount: 1}}}
+  change: {spec: {devices: [{name: a}]}}
 Sidecar: &sidecar
   object: {spec: {selector: {matchLabels: {app: a}}, container: {name: helper, image: a}}}
   change: {spec: {container: {image: b}}}
