@@ -335,7 +335,8 @@ impl Drop for NamedClusters {
 async fn a_cluster_that_stays_is_ended_by_its_name_or_number() {
     let names = NamedClusters(["a", "b"].map(|name| format!("test-{}-{name}", std::process::id())));
     let [first, second] = &names.0;
-    let up = |name: &str| minictl("", &["up", "--name", name, "--node=a", "--isolated"]);
+    let (label, instead) = ("--agent-option=--label=disk=ssd", "--agent-option=--eviction-hard=");
+    let up = |name: &str| minictl("", &["up", "--name", name, "--node=a", "--isolated", label, instead]);
     let servers = [first, second].map(|name| {
         let up = up(name);
         let shown = text(&up.stdout);
@@ -352,7 +353,7 @@ async fn a_cluster_that_stays_is_ended_by_its_name_or_number() {
         unknown.status.code() == Some(2) && error_text.contains("\"nobody\"") && error_text.contains(second),
         "{error_text}"
     );
-    let nodes = |server: &str| text(&minictl(server, &["get", "nodes", "-o", "name"]).stdout);
+    let nodes = |server: &str| text(&minictl(server, &["get", "nodes", "-l", "disk=ssd", "-o", "name"]).stdout);
     assert_eq!(servers.each_ref().map(|server| nodes(server)), ["node/a\n", "node/a\n"], "nothing was ended");
 
     let down = minictl("", &["down", first]);

@@ -14,6 +14,9 @@ use crate::local::{self, LocalCluster, NodeOptions, Options, Store};
 
 /// The resources of a node if the user names none.
 const RESOURCES: &str = "cpu=4,memory=2Gi";
+/// The options that keep the nodes of one machine apart, and by which `minictl down` finds what a node has made.
+const OWN_AGENT_OPTIONS: [&str; 9] =
+    ["server", "kubeconfig", "name", "run-dir", "data-dir", "cgroup-root", "bridge", "node-ip", "pod-user-ids"];
 
 #[derive(Debug, Args)]
 pub struct UpArgs {
@@ -46,6 +49,22 @@ pub struct UpArgs {
     /// Let the nodes reach only this machine, and leave its packet rules and its forwarding alone.
     #[arg(long)]
     pub isolated: bool,
+    /// An option for the agent of every node, such as --agent-option=--label=disk=ssd; may be given several times. It
+    /// replaces the value that this command would give the option.
+    #[arg(long = "agent-option", value_name = "--NAME=VALUE", allow_hyphen_values = true, value_parser = agent_option)]
+    pub agent_options: Vec<String>,
+}
+
+/// Checks the form of an agent's option. The agent itself checks the name and the value when it starts.
+fn agent_option(text: &str) -> Result<String, String> {
+    let name = text.strip_prefix("--").and_then(|rest| rest.split_once('=')).map(|(name, _)| name);
+    match name {
+        None | Some("") => Err("want --NAME=VALUE, such as --label=disk=ssd".to_owned()),
+        Some(name) if OWN_AGENT_OPTIONS.contains(&name) => {
+            Err(format!("`minictl up` chooses --{name} for each node: leave it out"))
+        }
+        Some(_) => Ok(text.to_owned()),
+    }
 }
 
 /// Parses the name of a cluster. The name must begin with a letter, because `minictl down` also accepts the numbers of
@@ -84,7 +103,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         store,
         ..Options::new(
             bin_dir(options.bin_dir.as_deref())?,
-            nodes.iter().map(|text| node(text)).collect::<Result<_, _>>()?,
+            nodes.iter().map(|text| node(text, &options.agent_options)).collect::<Result<_, _>>()?,
         )
     };
     print_stderr!(
@@ -143,7 +162,7 @@ pub fn bin_dir(flag: Option<&Path>) -> Result<PathBuf, CliError> {
     Ok(own.parent().map(Path::to_owned).unwrap_or_default())
 }
 
-fn node(text: &str) -> Result<NodeOptions, CliError> {
+fn node(text: &str, flags: &[String]) -> Result<NodeOptions, CliError> {
     let (name, allocatable) = text.split_once('=').unwrap_or((text, RESOURCES));
     if name.is_empty() || allocatable.is_empty() {
         return Err(CliError::usage(
@@ -151,7 +170,12 @@ fn node(text: &str) -> Result<NodeOptions, CliError> {
             "want NAME or NAME=cpu=2,memory=2Gi",
         ));
     }
-    Ok(NodeOptions { name: name.to_owned(), allocatable: allocatable.to_owned(), ..NodeOptions::default() })
+    Ok(NodeOptions {
+        name: name.to_owned(),
+        allocatable: allocatable.to_owned(),
+        flags: flags.to_vec(),
+        ..NodeOptions::default()
+    })
 }
 
 /// The image archives (`*.tar`) in a directory. Fails if there are none.
@@ -206,10 +230,23 @@ mod tests {
 
     #[test]
     fn nodes_by_word() {
-        let shown = |text: &str| node(text).map(|node| format!("{} {}", node.name, node.allocatable)).ok();
+        let shown = |text: &str| node(text, &[]).map(|node| format!("{} {}", node.name, node.allocatable)).ok();
         assert_eq!(shown("a").as_deref(), Some("a cpu=4,memory=2Gi"));
         assert_eq!(shown("a=cpu=1,memory=1Gi").as_deref(), Some("a cpu=1,memory=1Gi"));
         assert_eq!(shown("=cpu=1"), None);
         assert_eq!(shown("a="), None);
+    }
+
+    #[test]
+    fn options_of_agents_have_a_name_and_a_value() {
+        assert_eq!(agent_option("--eviction-hard=").as_deref(), Ok("--eviction-hard="));
+        for (text, advice) in [
+            ("label=a=b", "want --NAME=VALUE"),
+            ("--label", "want --NAME=VALUE"),
+            ("--=a", "want --NAME=VALUE"),
+            ("--data-dir=/", "chooses --data-dir"),
+        ] {
+            assert!(agent_option(text).is_err_and(|error| error.contains(advice)), "{text}");
+        }
     }
 }

@@ -161,15 +161,17 @@ impl LocalCluster {
         if !node.allocatable.is_empty() {
             arguments.push(format!("--allocatable={}", node.allocatable));
         }
-        if let Some(port) = self.options.registry_port {
-            let registry = format!("{}:{port}", slot.gateway());
-            arguments.push(format!("--registry-http={registry}"));
-            arguments.push(format!("--registry-mirror=minipod.local={registry}"));
-        }
         if let Some(text) = self.nameservers.as_ref().and_then(Nameservers::for_pods) {
             let file = slot.run().join(format!("resolv-{index}.conf"));
             std::fs::write(&file, text).map_err(LocalError::file("write", &file))?;
             arguments.push(format!("--resolv-conf={}", file.display()));
+        }
+        // The agent refuses these options if it gets them twice.
+        arguments.retain(|own| !node.flags.iter().any(|flag| option_name(flag) == option_name(own)));
+        if let Some(port) = self.options.registry_port {
+            let registry = format!("{}:{port}", slot.gateway());
+            arguments.push(format!("--registry-http={registry}"));
+            arguments.push(format!("--registry-mirror=minipod.local={registry}"));
         }
         arguments.extend(node.flags.iter().cloned());
         self.spawn(&node.name, "minipod-nodeagent", &arguments, Some(index))
@@ -361,6 +363,11 @@ impl LocalCluster {
         self.daemons.values_mut().for_each(Daemon::reap);
         removed
     }
+}
+
+/// The `--NAME` of `--NAME=VALUE`.
+fn option_name(option: &str) -> &str {
+    option.split_once('=').map_or(option, |(name, _)| name)
 }
 
 fn connect(servers: &str, credentials: Option<Credentials>) -> Result<Client, LocalError> {

@@ -9,7 +9,7 @@ pub struct NodeOptions {
     pub name: String,
     /// Resources for pods, as the agent's `--allocatable`: `cpu=2,memory=1.25Gi`.
     pub allocatable: String,
-    /// Additional flags for the agent, such as `--label`.
+    /// Additional flags for the agent, such as `--label`. Each replaces the cluster's own value of that flag.
     pub flags: Vec<String>,
     /// Environment variables of the agent, such as `FAILPOINTS`.
     pub environment: Vec<(String, String)>,
