@@ -4,6 +4,7 @@
 mod bench;
 mod chaos;
 mod compose;
+mod conformance;
 mod debian_root;
 mod dist;
 mod docker;
@@ -38,6 +39,8 @@ usage: cargo xtask COMMAND
                          (--programs DIR: pack these programs instead, for tests)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
   judge                   run kubectl 1.33, helm and Kubernetes' controllers against a cluster, and compare with a real API server
+  conformance --programs DIR [--focus REGEX] [--procs N] [--bin-dir DIR]
+                         run Kubernetes' conformance suite from DIR against two new clusters (docs/conformance.md)
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
   bench NAME              run a benchmark on release binaries; without a right NAME it says which there are
@@ -59,6 +62,7 @@ fn main() -> ExitCode {
         ["dist", arguments @ ..] => dist::run(arguments),
         ["install-test"] => install_test::run(),
         ["judge"] => judge::run(),
+        ["conformance", arguments @ ..] => conformance::run(arguments),
         ["setup"] => setup::install(setup::BASE).and_then(|()| setup::install(setup::CHAOS)),
         ["images"] => setup::install(setup::BASE).and_then(|()| images::build_all()),
         ["bench", name, rest @ ..] => bench::run(name, rest),

@@ -1,0 +1,63 @@
+//! A cluster with two nodes for one part of the suite, made with `minictl up`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::{images, run};
+
+const NODES: [&str; 2] = ["--node=node-a=cpu=8,memory=8Gi", "--node=node-b=cpu=8,memory=8Gi"];
+
+/// A running cluster. Dropping this value saves the logs of its daemons and ends it.
+pub struct Cluster {
+    name: String,
+    minictl: PathBuf,
+    kubeconfig: PathBuf,
+    logs: PathBuf,
+}
+
+impl Cluster {
+    /// Starts the cluster `conformance-PART`. Its logs go to `reports/PART`.
+    pub fn start(part: &str, bin_dir: &Path, agent_options: &[String], reports: &Path) -> Result<Cluster, String> {
+        let name = format!("conformance-{part}");
+        let minictl = bin_dir.join("minictl");
+        // Pods must not ask this machine's nameserver: nothing answers there, and each question would take seconds.
+        let resolv_conf = reports.join("resolv.conf");
+        images::write(&resolv_conf, "")?;
+
+        let mut up = Command::new(&minictl);
+        up.args(["up", "--isolated", "--name", &name]).args(NODES);
+        up.arg(format!("--agent-option=--resolv-conf={}", resolv_conf.display()));
+        up.args(agent_options.iter().map(|option| format!("--agent-option={option}")));
+        let usage = run::output(&mut up)?;
+        let mut cluster = Cluster { name, minictl, kubeconfig: PathBuf::new(), logs: reports.join(part) };
+        let mut words = usage.split_whitespace().skip_while(|word| *word != "--kubeconfig");
+        cluster.kubeconfig = words.nth(1).ok_or(format!("minictl up names no kubeconfig:\n{usage}"))?.into();
+        Ok(cluster)
+    }
+
+    /// The file with an administrator's login.
+    pub fn kubeconfig(&self) -> &Path {
+        &self.kubeconfig
+    }
+
+    /// Copies the daemons' logs, which lie beside the kubeconfig.
+    fn save_logs(&self) -> Result<(), String> {
+        let Some(data) = self.kubeconfig.parent() else { return Ok(()) };
+        for file in run::entries(data)? {
+            if let Some(name) = file.file_name().filter(|name| name.to_string_lossy().ends_with(".log")) {
+                images::copy(&file, &self.logs.join(name))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let saved = self.save_logs();
+        let ended = run::output(Command::new(&self.minictl).args(["down", &self.name]));
+        for error in saved.err().into_iter().chain(ended.err()) {
+            eprintln!("xtask: {error}");
+        }
+    }
+}

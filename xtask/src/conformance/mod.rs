@@ -1,0 +1,115 @@
+//! `cargo xtask conformance`: runs Kubernetes' own test suite against clusters of minipod. The user brings the suite and
+//! its images; `docs/conformance.md` describes them.
+//!
+//! Everything runs in a new network namespace without a route, so that no spec and no pod reaches another machine.
+
+mod cluster;
+mod options;
+mod registry;
+mod suite;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::{dist, images, run, setup};
+use cluster::Cluster;
+use options::Options;
+use registry::Registry;
+use suite::{Counts, Part};
+
+/// xtask sets this variable for the copy of itself that runs inside the new namespaces.
+const INSIDE: &str = "MINIPOD_CONFORMANCE_INSIDE";
+
+/// Runs the suite, and prints how many specs have passed.
+///
+/// # Errors
+/// When the arguments are wrong, a cluster does not start, or a spec fails.
+pub fn run(arguments: &[&str]) -> Result<(), String> {
+    let options = Options::parse(arguments)?;
+    options.check_programs()?;
+    if std::env::var_os(INSIDE).is_some() {
+        return run_inside(&options);
+    }
+    setup::install(setup::BASE)?;
+    if options.bin_dir.is_none() {
+        dist::build_release(&[])?;
+        dist::install_programs(&installation())?;
+    }
+    let own = std::env::current_exe().map_err(|e| format!("find xtask: {e}"))?;
+    let mut unshare = Command::new("unshare");
+    unshare.args(["--net", "--mount"]).arg(own).arg("conformance").args(arguments);
+    let status = unshare.env(INSIDE, "1").status().map_err(|e| format!("start unshare: {e}"))?;
+    if status.success() { Ok(()) } else { Err("the suite has not passed".to_owned()) }
+}
+
+/// The place of the release build that the suite tests if the user names no other programs.
+fn installation() -> PathBuf {
+    run::target().join("conformance-release")
+}
+
+fn run_inside(options: &Options) -> Result<(), String> {
+    let bin_dir = options.bin_dir.clone().unwrap_or_else(|| installation().join("bin"));
+    let reports = run::target().join("conformance");
+    if reports.exists() {
+        std::fs::remove_dir_all(&reports).map_err(|e| format!("remove {}: {e}", reports.display()))?;
+    }
+    images::make_dir(&reports)?;
+    isolate(&[&options.programs, &bin_dir, &reports])?;
+
+    run::step("fill a registry with the images");
+    let registry = Registry::start(&options.programs.join("images"), &reports)?;
+    run::step("start two clusters");
+    let start = |part: Part| Cluster::start(part.name(), &bin_dir, &registry.agent_options(), &reports);
+    let (first, second) = (start(Part::Parallel)?, start(Part::Serial)?);
+    run::step(&format!("run the specs; their output is in {}/*.log", reports.display()));
+    let (parallel, serial) = std::thread::scope(|scope| {
+        let serial = scope.spawn(|| suite::run(Part::Serial, options, second.kubeconfig(), &reports));
+        let parallel = suite::run(Part::Parallel, options, first.kubeconfig(), &reports);
+        (parallel, serial.join().unwrap_or_else(|_| Err("the thread of the serial specs has panicked".to_owned())))
+    });
+    let counts = parallel?.plus(serial?);
+    counts.failures.iter().for_each(|failure| println!("{failure}"));
+    println!("{} of {} specs passed; {} skipped themselves", counts.passed, counts.chosen, counts.skipped());
+    verdict(&counts, options.focus.is_none())
+}
+
+/// A conformance spec must not skip itself. Other specs do that when the cluster lacks a feature.
+fn verdict(counts: &Counts, is_conformance: bool) -> Result<(), String> {
+    match counts {
+        Counts { chosen: 0, .. } => Err("no spec was chosen: check --focus".to_owned()),
+        Counts { failed: 1.., .. } => Err(format!("{} specs failed", counts.failed)),
+        _ if is_conformance && counts.skipped() > 0 => Err(format!("{} specs did not run", counts.skipped())),
+        _ => Ok(()),
+    }
+}
+
+/// Prepares the new namespaces. `needed` are the directories that must stay visible.
+fn isolate(needed: &[&Path]) -> Result<(), String> {
+    let ip = run::find("ip").ok_or("ip is not installed: run `apt-get install iproute2`")?;
+    run::output(Command::new(&ip).args(["link", "set", "lo", "up"]))?;
+    run::output(Command::new(&ip).args(["address", "add", registry::HOST, "dev", "lo"]))?;
+    // The nodes share this machine's files, and specs with hostPath volumes write into /tmp.
+    if !needed.iter().any(|dir| dir.starts_with("/tmp")) {
+        run::output(Command::new("mount").args(["-t", "tmpfs", "tmpfs", "/tmp"]))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_passes_only_if_its_specs_ran_and_passed() {
+        for (chosen, passed, failed, is_conformance, is_good) in [
+            (3, 3, 0, true, true),
+            (3, 2, 1, false, false),
+            (3, 2, 0, true, false),
+            (3, 2, 0, false, true),
+            (0, 0, 0, false, false),
+        ] {
+            let counts = Counts { chosen, passed, failed, failures: Vec::new() };
+            assert_eq!(verdict(&counts, is_conformance).is_ok(), is_good, "{counts:?}");
+        }
+    }
+}
