@@ -10,6 +10,7 @@ use kube_cel::cel::{
 use crate::{
     AccessRequest, Run, Variable,
     budget::ELEMENT_BYTES,
+    expression::identifier,
     functions,
     json::{reserved_word, to_cel},
     value::{
@@ -19,10 +20,11 @@ use crate::{
 
 /// Maximum nesting of an expression together with the named expressions that it reads.
 const MAX_DEPTH: usize = 1000;
-const TYPES: [&str; 11] =
+pub(crate) const TYPES: [&str; 11] =
     ["bool", "bytes", "double", "int", "list", "map", "null_type", "optional_type", "string", "type", "uint"];
 /// The prefixes of functions such as `sets.contains`.
-const NAMESPACES: [&str; 9] = ["base64", "format", "ip", "jsonpatch", "lists", "math", "optional", "sets", "strings"];
+pub(crate) const NAMESPACES: [&str; 9] =
+    ["base64", "format", "ip", "jsonpatch", "lists", "math", "optional", "sets", "strings"];
 /// The parser's name for the accumulator of a loop.
 const ACCUMULATOR: &str = "@result";
 
@@ -112,6 +114,11 @@ impl<'a> Evaluator<'a> {
 
     fn select(&mut self, select: &'a SelectExpr) -> Outcome {
         let field = select.field.as_str();
+        if let Expr::Select(package) = &select.operand.expr
+            && self.global_name(&package.operand) == Some("google")
+        {
+            return Ok(Extra::Type(format!("google.{}.{field}", package.field)).into());
+        }
         let access = if select.test { Access::Presence } else { Access::Required };
         self.access(&select.operand, &reserved_word(field).unwrap_or(field).to_owned().into(), access)
     }
@@ -201,7 +208,11 @@ impl<'a> Evaluator<'a> {
 
     fn function(&mut self, call: &'a CallExpr) -> Outcome {
         let target = call.target.as_deref();
-        let namespace = target.and_then(|target| self.global_name(target)).filter(|name| NAMESPACES.contains(name));
+        let namespace = match target.and_then(identifier) {
+            // This is the function even within a loop whose variable is named `ip`.
+            Some("ip") if call.func_name == "isCanonical" => Some("ip"),
+            _ => target.and_then(|target| self.global_name(target)).filter(|name| NAMESPACES.contains(name)),
+        };
         let target = target.filter(|_| namespace.is_none());
         let mut arguments = Vec::new();
         for argument in target.into_iter().chain(&call.args) {

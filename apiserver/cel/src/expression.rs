@@ -61,14 +61,22 @@ impl Expression {
 
 /// Collects the names of the variables. Refuses too deep nesting, and messages.
 fn inspect(node: &IdedExpr, depth: usize, variables: &mut HashSet<String>) -> Result<(), String> {
-    let children: Vec<&IdedExpr> = match &node.expr {
+    match &node.expr {
         _ if depth > MAX_DEPTH => return Err(format!("it is nested more than {MAX_DEPTH} deep")),
         Expr::Struct(_) | Expr::Unspecified => return Err("it constructs a message: want a map".into()),
-        Expr::Literal(_) => Vec::new(),
-        Expr::Ident(name) => {
-            variables.insert(name.clone());
-            Vec::new()
-        }
+        _ => variables.extend(identifier(node).map(str::to_owned)),
+    }
+    children(node).into_iter().try_for_each(|child| inspect(child, depth + 1, variables))
+}
+
+pub(crate) fn identifier(node: &IdedExpr) -> Option<&str> {
+    let Expr::Ident(name) = &node.expr else { return None };
+    Some(name)
+}
+
+pub(crate) fn children(node: &IdedExpr) -> Vec<&IdedExpr> {
+    match &node.expr {
+        Expr::Literal(_) | Expr::Ident(_) | Expr::Struct(_) | Expr::Unspecified => Vec::new(),
         Expr::Select(select) => vec![&select.operand],
         Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).collect(),
         Expr::List(list) => list.elements.iter().collect(),
@@ -80,6 +88,5 @@ fn inspect(node: &IdedExpr, depth: usize, variables: &mut HashSet<String>) -> Re
             entries.collect()
         }
         Expr::Comprehension(all) => vec![&all.iter_range, &all.accu_init, &all.loop_cond, &all.loop_step, &all.result],
-    };
-    children.into_iter().try_for_each(|child| inspect(child, depth + 1, variables))
+    }
 }

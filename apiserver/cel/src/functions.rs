@@ -13,6 +13,7 @@ use crate::{
     Run,
     budget::ELEMENT_BYTES,
     pattern, quantity,
+    url::{Url, is_url},
     value::{
         Extra, Outcome, as_extra, as_key, as_list, as_optional, concatenate, contains, content, equal, for_library,
         list, optional, type_name,
@@ -89,8 +90,10 @@ pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Va
             library(run, name, is_method, &arguments)?
         }
         ("quantity" | "isQuantity", ..) => quantity::from_text(name, &arguments)?,
+        ("isURL", [Value::String(text)], _) => Value::Bool(is_url(text)),
         ("url", [Value::String(text)], _) => {
-            Extra::Url { parsed: library(run, name, is_method, &arguments)?, port: port(text).into() }.into()
+            run.budget.spend(3 * text.len())?;
+            Extra::Url(Url::parse(text).ok_or("URL parse error: want an absolute URL or an absolute path")?).into()
         }
         (_, [Value::Duration(duration)], _) if name.starts_with("get") => duration_in_unit(name, *duration)?,
         (_, [Value::Timestamp(time)], _) if name.starts_with("get") => {
@@ -109,7 +112,7 @@ fn method_of_extra(run: &Run, name: &str, arguments: &[Value]) -> Option<Value> 
     match as_extra(target)? {
         Extra::Access(request) => run.authorizer.as_ref()?.call(request, name, rest),
         Extra::Decision(decision) => decision.call(name),
-        Extra::Url { port, .. } if name == "getPort" => Some(port.clone().into()),
+        Extra::Url(url) => url.call(name),
         _ => None,
     }
 }
@@ -139,7 +142,7 @@ fn add(left: &Value, right: &Value) -> Outcome {
     sum.ok_or_else(|| "integer overflow".into())
 }
 
-fn has_total_order(items: &[Value]) -> bool {
+pub(crate) fn has_total_order(items: &[Value]) -> bool {
     items
         .iter()
         .zip(items.iter().skip(1))
@@ -159,14 +162,6 @@ fn is_match(run: &Run, source: &str, text: &str) -> Result<bool, String> {
         patterns.insert(source.to_owned(), pattern::compile(source)?);
     }
     Ok(patterns[source].is_match(text))
-}
-
-/// The port as the URL spells it; empty if there is none.
-fn port(url: &str) -> &str {
-    let Some((_, rest)) = url.split_once("://").filter(|(scheme, _)| !scheme.contains('/')) else { return "" };
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let port = authority.rsplit_once(':').map_or("", |(_, port)| port);
-    if port.bytes().all(|byte| byte.is_ascii_digit()) { port } else { "" }
 }
 
 fn duration_in_unit(getter: &str, duration: TimeDelta) -> Outcome {

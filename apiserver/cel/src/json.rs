@@ -33,7 +33,7 @@ pub(crate) fn to_cel(schema: &Json, value: &Json) -> Value {
             let parsed = match schema["format"].as_str() {
                 Some("date-time") => timestamp(text),
                 Some("date") => timestamp(&format!("{text}T00:00:00Z")),
-                Some("duration") => duration_with_days(text).or_else(|| time::duration(Arc::new(text.clone())).ok()),
+                Some("duration") => duration(text),
                 Some("byte") => base64::decode(text).map(|bytes| Value::Bytes(Arc::new(bytes))),
                 _ => None,
             };
@@ -66,33 +66,62 @@ fn escape(field: &str) -> String {
     escapes.into_iter().fold(field.to_owned(), |name, (from, to)| name.replace(from, to))
 }
 
+/// The schema of the field that an expression reads as `name`.
+pub(crate) fn field_schema<'a>(schema: &'a Json, name: &str) -> Option<&'a Json> {
+    let name = reserved_word(name).unwrap_or(name);
+    let fields = schema["properties"].as_object()?;
+    fields.get(name).or_else(|| Some(fields.iter().find(|(field, _)| escape(field) == name)?.1))
+}
+
 /// The reserved word for which a field name such as `__namespace__` stands.
 pub(crate) fn reserved_word(field: &str) -> Option<&str> {
     let word = field.strip_prefix("__")?.strip_suffix("__")?;
     RESERVED.split(' ').any(|reserved| reserved == word).then_some(word)
 }
 
-/// Reads a duration with days or weeks, such as `1d12h`. OpenAPI's format has these units, and CEL's has not.
-fn duration_with_days(text: &str) -> Option<Value> {
-    static PART: LazyLock<Regex> = LazyLock::new(|| Regex::new("([0-9]+) *([a-zµ]+)").expect("a valid pattern"));
-    let mut sum = TimeDelta::zero();
-    let mut has_days = false;
-    for part in PART.captures_iter(text) {
-        let unit = match &part[2] {
-            "ns" => TimeDelta::nanoseconds(1),
-            "us" | "µs" => TimeDelta::microseconds(1),
-            "ms" => TimeDelta::milliseconds(1),
-            "s" | "sec" | "second" | "seconds" => TimeDelta::seconds(1),
-            "m" | "min" | "minute" | "minutes" => TimeDelta::minutes(1),
-            "h" | "hr" | "hour" | "hours" => TimeDelta::hours(1),
-            "d" | "day" | "days" => TimeDelta::days(1),
-            "w" | "wk" | "week" | "weeks" => TimeDelta::weeks(1),
-            _ => return None,
-        };
-        has_days |= unit >= TimeDelta::days(1);
-        sum = sum.checked_add(&unit.checked_mul(part[1].parse().ok()?)?)?;
+/// Whether a text has OpenAPI's format `duration`.
+#[must_use]
+pub fn is_duration(text: &str) -> bool {
+    duration(text).is_some()
+}
+
+/// Reads a duration as Go writes it, such as `-1.5h`, or else one with more units, such as `1d12h` or `3 weeks`.
+fn duration(text: &str) -> Option<Value> {
+    static GO: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"^[-+]?(([0-9]+\.?[0-9]*|\.[0-9]+)(ns|us|µs|ms|s|m|h))+$").expect("a valid pattern")
+    });
+    static PART: LazyLock<Regex> = LazyLock::new(|| Regex::new("([0-9]+) *([A-Za-zµ]+)").expect("a valid pattern"));
+    if matches!(text, "0" | "+0" | "-0") {
+        return Some(Value::Duration(TimeDelta::zero()));
     }
-    has_days.then_some(Value::Duration(sum))
+    if GO.is_match(text)
+        && let Ok(duration) = time::duration(Arc::new(text.to_owned()))
+    {
+        return Some(duration);
+    }
+    let mut sum = None;
+    for part in PART.captures_iter(text) {
+        let Some(unit) = duration_unit(&part[2].to_lowercase()) else { continue };
+        let count: i64 = part[1].parse().ok()?;
+        let length = TimeDelta::nanoseconds(unit.num_nanoseconds()?.checked_mul(count)?);
+        sum = Some(length.checked_add(&sum.unwrap_or_default())?);
+    }
+    sum.map(Value::Duration)
+}
+
+fn duration_unit(word: &str) -> Option<TimeDelta> {
+    let units = [
+        ("ns", "nano", TimeDelta::nanoseconds(1)),
+        ("us µs", "micro", TimeDelta::microseconds(1)),
+        ("ms", "milli", TimeDelta::milliseconds(1)),
+        ("s", "sec", TimeDelta::seconds(1)),
+        ("m", "min", TimeDelta::minutes(1)),
+        ("h hr", "hour", TimeDelta::hours(1)),
+        ("d", "day", TimeDelta::days(1)),
+        ("w wk", "week", TimeDelta::weeks(1)),
+    ];
+    let found = units.iter().find(|(short, stem, _)| short.split(' ').any(|it| it == word) || word.starts_with(stem));
+    found.map(|(.., length)| *length)
 }
 
 /// Converts a value that `for_library` has returned. An empty optional value becomes null.

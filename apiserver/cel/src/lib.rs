@@ -7,12 +7,15 @@
 //! - [`Expression`] is a compiled expression. A [`Run`] evaluates expressions within one budget.
 //! - `evaluate.rs` walks the tree, `macros.rs` has the loops, and `functions.rs` the functions.
 //! - `value.rs` has the values that the library lacks, and `json.rs` converts from and to JSON.
-//! - `quantity.rs` computes with quantities.
+//! - `quantity.rs` computes with quantities, and `url.rs` reads URLs.
+//! - `checker.rs` finds mistakes before a run, with `types.rs` and `signatures.rs`. `cost.rs` estimates the cost.
 //! - [`pattern`] compiles regular expressions in Go's syntax.
 #![forbid(unsafe_code)]
 
 mod authorizer;
 mod budget;
+mod checker;
+mod cost;
 mod evaluate;
 mod expression;
 mod functions;
@@ -21,11 +24,17 @@ mod macros;
 pub mod pattern;
 mod quantity;
 mod run;
+mod signatures;
 #[cfg(test)]
 mod tests;
+mod types;
+mod url;
 mod value;
 
 pub use authorizer::{AccessRequest, Decision};
 pub use budget::TIME_LIMIT;
+pub use checker::{Checked, Declaration};
 pub use expression::{Expression, on_large_stack};
+pub use json::is_duration;
 pub use run::{Run, Variable};
+pub use url::is_url;

@@ -1,16 +1,18 @@
 //! The macros: calls that declare variables. The parser turns the loops with one variable into comprehensions. The
 //! other macros arrive as calls.
 
-use std::collections::HashMap;
+use std::{cmp::Ordering, collections::HashMap};
 
 use kube_cel::cel::{
     IdedExpr, Value,
-    common::ast::{CallExpr, ComprehensionExpr, Expr},
+    common::ast::{CallExpr, ComprehensionExpr},
 };
 
 use crate::{
     budget::ELEMENT_BYTES,
     evaluate::Evaluator,
+    expression::identifier,
+    functions::has_total_order,
     value::{Outcome, as_bool, as_key, as_list, content, list, map, optional, wrong_type},
 };
 
@@ -66,6 +68,7 @@ impl<'a> Evaluator<'a> {
                 let value = self.evaluate(value);
                 self.with(first, value, body)
             }
+            ("sortBy", [body]) => self.sort_by(target, first, body),
             ("all" | "exists", [value, body]) => self.quantify(&two_variables(value, None, body)?, name == "exists"),
             ("existsOne" | "exists_one" | "transformList" | "transformMap" | "transformMapEntry", [value, body]) => {
                 self.transform(name, &two_variables(value, None, body)?)
@@ -82,6 +85,19 @@ impl<'a> Evaluator<'a> {
         let outcome = self.evaluate(body);
         self.locals.pop();
         outcome
+    }
+
+    fn sort_by(&mut self, range: &'a IdedExpr, name: &'a str, body: &'a IdedExpr) -> Outcome {
+        let range = self.evaluate(range)?;
+        let items = as_list(&range).ok_or_else(|| wrong_type(&range, "a list"))?;
+        self.run.budget.spend(items.len() * 2 * ELEMENT_BYTES)?;
+        let keys = items.iter().map(|item| self.with(name, Ok(item.clone()), body)).collect::<Result<Vec<_>, _>>()?;
+        if !has_total_order(&keys) {
+            return Err("cannot sort the list: want comparable keys of one type, and no NaN".into());
+        }
+        let mut pairs: Vec<_> = keys.iter().zip(items).collect();
+        pairs.sort_by(|(left, _), (right, _)| left.partial_cmp(right).unwrap_or(Ordering::Equal));
+        Ok(list(pairs.into_iter().map(|(_, item)| item.clone()).collect()))
     }
 
     fn with_entry(&mut self, each: &Loop<'a>, entry: &Entry, body: &'a IdedExpr) -> Outcome {
@@ -154,9 +170,4 @@ impl<'a> Evaluator<'a> {
             }
         }
     }
-}
-
-fn identifier(node: &IdedExpr) -> Option<&str> {
-    let Expr::Ident(name) = &node.expr else { return None };
-    Some(name)
 }

@@ -1,7 +1,7 @@
 //! Regular expressions in Go's syntax, which Kubernetes uses. Rust's syntax differs in details, so this module
 //! rewrites those.
 
-use std::sync::LazyLock;
+use std::{borrow::Cow, sync::LazyLock};
 
 use regex::{Regex, RegexBuilder};
 
@@ -11,13 +11,44 @@ static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(token).expect("a valid pattern")
 });
 
+/// Maximum size of a pattern that an expression compiles at each run.
+const RULE_LIMIT_BYTES: usize = 10 << 20;
+/// Maximum size of a pattern in a schema, which is compiled once. `\p{L}{0,1000}` needs about half of it.
+const SCHEMA_LIMIT_BYTES: usize = 128 << 20;
+
 /// Compiles a pattern.
 ///
 /// # Errors
-/// When the pattern is not valid.
+/// When the pattern is not valid, or too large.
 pub fn compile(source: &str) -> Result<Regex, String> {
-    let compiled = RegexBuilder::new(&translate(source)).octal(true).build();
-    compiled.map_err(|error| error.to_string().lines().last().unwrap_or_default().to_owned())
+    build(source, RULE_LIMIT_BYTES).map_err(|error| describe(&error))
+}
+
+/// As [`compile`], for the keyword `pattern` of a schema.
+///
+/// # Errors
+/// As [`compile`].
+pub fn compile_for_schema(source: &str) -> Result<Regex, String> {
+    build(source, SCHEMA_LIMIT_BYTES).map_err(|error| describe(&error))
+}
+
+/// Checks the syntax of a pattern. This is much faster than [`compile`].
+///
+/// # Errors
+/// When the pattern is not valid.
+pub fn check(source: &str) -> Result<(), String> {
+    match build(source, 0) {
+        Ok(_) | Err(regex::Error::CompiledTooBig(_)) => Ok(()),
+        Err(error) => Err(describe(&error)),
+    }
+}
+
+fn build(source: &str, limit_bytes: usize) -> Result<Regex, regex::Error> {
+    RegexBuilder::new(&translate(source)).octal(true).size_limit(limit_bytes).build()
+}
+
+fn describe(error: &regex::Error) -> String {
+    error.to_string().lines().last().unwrap_or_default().to_owned()
 }
 
 /// Rewrites a pattern from Go's syntax into Rust's.
@@ -35,7 +66,7 @@ pub(crate) fn translate(source: &str) -> String {
             r"\b" | r"\B" => result.extend(["(?-u:", token, ")"]),
             _ => match token.strip_prefix(r"\Q") {
                 Some(quoted) => result.push_str(&regex::escape(quoted.strip_suffix(r"\E").unwrap_or(quoted))),
-                None => result.push_str(translate_escape(token)),
+                None => result.push_str(&translate_escape(token)),
             },
         }
     }
@@ -63,16 +94,20 @@ fn translate_class<'a>(tokens: &mut std::iter::Peekable<impl Iterator<Item = &'a
         if matches!(token, "[" | "]" | "&" | "~" | "-" | "^") {
             result.push('\\');
         }
-        result.push_str(translated);
-        let is_class = translated.len() > 1 && translated.starts_with('[') || token.starts_with(r"\p");
+        result.push_str(&translated);
+        let is_class =
+            translated.len() > 1 && translated.starts_with('[') || token.starts_with(r"\p") || token.starts_with(r"\P");
         can_begin_range = !is_class && !is_in_range;
         is_in_range = false;
     }
 }
 
 /// Go's short classes have only ASCII characters, and `\<` is no word boundary.
-fn translate_escape(token: &str) -> &str {
-    match token {
+fn translate_escape(token: &str) -> Cow<'_, str> {
+    if let Some(name) = token.strip_prefix(r"\p{^") {
+        return format!(r"\P{{{name}").into();
+    }
+    Cow::Borrowed(match token {
         r"\d" => "[0-9]",
         r"\D" => "[^0-9]",
         r"\w" => "[0-9A-Za-z_]",
@@ -82,5 +117,5 @@ fn translate_escape(token: &str) -> &str {
         r"\<" => "<",
         r"\>" => ">",
         _ => token,
-    }
+    })
 }

@@ -5,11 +5,12 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
+use kube_cel::cel::Value;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    AccessRequest, Decision, Expression, Run, Variable, budget::Budget, evaluate::Evaluator, functions, on_large_stack,
-    pattern,
+    AccessRequest, Decision, Declaration, Expression, Run, Variable, budget::Budget, evaluate::Evaluator, functions,
+    on_large_stack, pattern, url::Url,
 };
 
 fn compile(source: &str) -> Expression {
@@ -36,6 +37,60 @@ fn expressions_mean_what_they_mean_in_kubernetes() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+fn check(source: &str) -> Result<Option<&'static str>, String> {
+    let object: Json = serde_json::from_str(include_str!("../testdata/object.json")).expect("JSON");
+    let own = Declaration { schema: &object["schema"], is_resource: true, ..Declaration::any("self") };
+    let checked = on_large_stack(|| Expression::compile(source)?.check(&[own, Declaration::any("authorizer")]));
+    Ok(checked.expect("no crash")?.result)
+}
+
+#[test]
+fn the_checker_accepts_the_expressions_that_kubernetes_runs() {
+    let (recorded, _) = include_str!("../testdata/expressions.txt").split_once("# These follow").expect("two parts");
+    for source in recorded.lines().filter(|line| !line.starts_with('#') && !line.contains(" => ")) {
+        assert_eq!(check(source), Ok(Some("bool")), "{source}");
+    }
+}
+
+#[test]
+fn the_checker_names_mistakes() {
+    for line in include_str!("../testdata/checks.txt").lines().filter(|line| !line.starts_with('#')) {
+        let (source, wanted) = line.split_once(" => ").expect("two parts");
+        let found = check(source).map_or_else(|why| why, |result| result.unwrap_or("dyn").to_owned());
+        assert!(found.starts_with(wanted), "{line}: {found}");
+    }
+}
+
+#[test]
+fn the_cost_of_loops_grows_with_the_limits_of_the_schema() {
+    let bounded = json!({"type": "array", "maxItems": 10, "items": {"type": "string"}});
+    let unbounded = json!({"type": "array", "items": {"type": "string"}});
+    for (source, schema, count, cost) in [
+        ("size(self) > 1", &unbounded, None, 0),
+        ("self.all(a, self.all(b, a == b))", &bounded, Some(3), 3 * 10 * (2 + 10 * 2)),
+        ("self.all(a, true)", &unbounded, Some(1), 2 * 1_048_575),
+        ("self.all(a, true)", &bounded, None, 20 * 1_048_576),
+    ] {
+        assert_eq!(on_large_stack(|| compile(source).least_cost(schema, count)), Ok(cost), "{source}");
+    }
+}
+
+#[test]
+fn a_url_keeps_its_parts_when_it_is_written_again() {
+    let pieces = ["a", "://", "/", ":", "8", "@", "[", "]", "%", "%2F", "?", "#", "&", "=", " ", "ä"];
+    let mut random = fastrand::Rng::with_seed(7);
+    let mut valid = 0;
+    for _ in 0..5_000 {
+        let tail: String = (0..random.usize(..7)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+        let Some(url) = Url::parse(&format!("s://{tail}")) else { continue };
+        let Some(Value::String(path)) = url.call("getEscapedPath") else { panic!("{tail}") };
+        let again = Url::parse(&format!("s://host{path}")).and_then(|url| url.call("getEscapedPath"));
+        assert!(again == Some(Value::String(path)) && url.call("getQuery").is_some(), "{tail}");
+        valid += 1;
+    }
+    assert!(valid > 500);
 }
 
 #[test]
@@ -132,13 +187,13 @@ fn no_damaged_expression_crashes() {
     let characters: Vec<char> = r#"()[]{}.,?:!-'"\`0uxeb ä"#.chars().collect();
     let mut random = fastrand::Rng::with_seed(7);
     let mut crashes = Vec::new();
-    for _ in 0..1_500 {
+    for _ in 0..1_000 {
         let mut source: Vec<char> = sources[random.usize(..sources.len())].chars().collect();
         let start = random.usize(..=source.len());
         let end = source.len().min(start + random.usize(..4));
         source.splice(start..end, [characters[random.usize(..characters.len())]]);
         let source = String::from_iter(source);
-        if catch_unwind(|| evaluate(&source)).is_err() {
+        if catch_unwind(|| (evaluate(&source), check(&source))).is_err() {
             crashes.push(source);
         }
     }

@@ -11,6 +11,7 @@ use crate::{
     AccessRequest, Decision,
     budget::{Budget, ELEMENT_BYTES},
     quantity::Quantity,
+    url::Url,
 };
 
 /// A value, or the error that takes its place.
@@ -25,11 +26,7 @@ pub(crate) enum Extra {
         items: Vec<Value>,
         keys: Vec<String>,
     },
-    /// The library's URL forgets a port that is the default of its scheme.
-    Url {
-        parsed: Value,
-        port: String,
-    },
+    Url(Url),
     Quantity(Quantity),
     Access(AccessRequest),
     Decision(Decision),
@@ -42,7 +39,7 @@ impl Opaque for Extra {
         match self {
             Extra::Type(_) => "type",
             Extra::Unordered { .. } => "list",
-            Extra::Url { .. } => "kubernetes.URL",
+            Extra::Url(_) => "kubernetes.URL",
             Extra::Quantity(_) => "kubernetes.Quantity",
             Extra::Access(_) => "kubernetes.authorization.Authorizer",
             Extra::Decision(_) => "kubernetes.authorization.Decision",
@@ -212,12 +209,7 @@ pub(crate) fn for_library(budget: &Budget, value: &Value) -> Outcome {
     if let Some(wrapped) = as_optional(value) {
         return Ok(optional(wrapped.value().map(|inner| for_library(budget, inner)).transpose()?));
     }
-    match (value, as_extra(value)) {
-        (Value::Map(entries), _) => {
-            let entries = entries.map.iter().map(|(key, value)| Ok((key.clone(), for_library(budget, value)?)));
-            Ok(map(entries.collect::<Result<_, String>>()?))
-        }
-        (_, Some(Extra::Url { parsed, .. })) => Ok(parsed.clone()),
-        _ => Ok(value.clone()),
-    }
+    let Value::Map(entries) = value else { return Ok(value.clone()) };
+    let entries = entries.map.iter().map(|(key, value)| Ok((key.clone(), for_library(budget, value)?)));
+    Ok(map(entries.collect::<Result<_, String>>()?))
 }

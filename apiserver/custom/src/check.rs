@@ -1,241 +1,245 @@
-//! Compares a custom resource with its OpenAPI schema, and runs the schema's CEL rules.
+//! Compares a custom resource with its OpenAPI schema. The messages have Kubernetes' phrases, because the tests of
+//! operators look for them.
 
-use std::{
-    cell::OnceCell,
-    collections::{HashMap, HashSet},
-    net::{Ipv4Addr, Ipv6Addr},
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{cmp::Ordering, fmt::Display};
 
-use minipod_kube_schema::{Trail, elements, text};
-use minipod_proto::{base64, v1::Time};
-use regex::Regex;
-use serde_json::Value as Json;
+use minipod_kube_schema::{elements, text};
+use minipod_proto::problem::{MAX_PROBLEMS, Problem, Reason};
+use serde_json::{Map, Value as Json};
 
 use crate::{
-    cel::{Expression, Run, Variable, pattern},
-    shape::{as_integer, member},
+    compiled::Compiled,
+    embedded::{self, EMBEDDED},
+    formats::has_format,
+    lists,
+    path::Path,
+    rules::{Node, Rules},
+    shape::{as_integer, member, normalize_numbers},
 };
 
-/// The keyword under which a schema lists its CEL rules.
-pub const RULES: &str = "x-kubernetes-validations";
-
-/// A cache of the compiled patterns and CEL rules of a schema, by their source text. Each is compiled at its first use.
-#[derive(Debug, Default)]
-pub struct Compiled {
-    patterns: Memo<Regex>,
-    rules: Memo<Expression>,
+/// Finds the problems of a value. A part that has not changed is not checked again, so that an object stays writable
+/// when its schema becomes stricter. Call it on CEL's large stack if the schema has rules.
+pub fn problems(compiled: &Compiled, at: Path, node: Node) -> Vec<Problem> {
+    let rules = Rules::new(compiled);
+    let mut checker = Checker::new(compiled, &rules);
+    checker.value(at, node);
+    let Checker { mut problems, has_wrong_shape, .. } = checker;
+    let duplicates = |value| {
+        let mut found = Vec::new();
+        lists::find_duplicates(&mut found, at, node.schema, value);
+        found
+    };
+    let found = duplicates(node.value);
+    if !found.is_empty() && node.old.is_none_or(|old| duplicates(old).is_empty()) {
+        problems.extend(found);
+    }
+    // The rules rely on right types, on required fields and on the limits of sizes.
+    if !has_wrong_shape {
+        rules.check(&mut problems, at, node, false);
+    }
+    problems
 }
 
-type Memo<T> = Mutex<HashMap<String, Result<Arc<T>, String>>>;
-
-fn remembered<T>(memo: &Memo<T>, source: &str, compile: impl Fn(&str) -> Result<T, String>) -> Result<Arc<T>, String> {
-    let mut known = memo.lock().unwrap_or_else(PoisonError::into_inner);
-    known.entry(source.to_owned()).or_insert_with(|| compile(source).map(Arc::new)).clone()
-}
-
-/// The state for checking one object against its schema.
-pub struct Checker<'a> {
+struct Checker<'a> {
     compiled: &'a Compiled,
-    /// All rules of the object share one time limit.
-    run: OnceCell<Run<'static>>,
+    rules: &'a Rules<'a>,
+    problems: Vec<Problem>,
+    has_wrong_shape: bool,
 }
 
 impl<'a> Checker<'a> {
-    pub fn new(compiled: &'a Compiled) -> Checker<'a> {
-        Checker { compiled, run: OnceCell::new() }
+    fn new(compiled: &'a Compiled, rules: &'a Rules<'a>) -> Checker<'a> {
+        Checker { compiled, rules, problems: Vec::new(), has_wrong_shape: false }
     }
 
-    /// Checks a value. `old` is the value at the same path in the stored object. An unchanged value is not checked
-    /// again.
-    pub fn value(&self, trail: &mut Trail, schema: &Json, old: Option<&Json>, value: &Json) {
-        if old == Some(value) || !schema.is_object() || (value.is_null() && schema["nullable"] == true) {
+    fn invalid(&mut self, at: Path, value: &Json, rule: impl Display) {
+        self.problems.push(Problem::invalid(at, value, format_args!("{at} in body {rule}")));
+    }
+
+    fn wrong_shape(&mut self, problem: Problem) {
+        self.has_wrong_shape = true;
+        self.problems.push(problem);
+    }
+
+    fn wrong_type(&mut self, at: Path, found: &str, wanted: &str) {
+        self.wrong_shape(Problem::invalid(at, found, format_args!("{at} in body must be of type {wanted}: {found:?}")));
+    }
+
+    fn value(&mut self, at: Path, node: Node) {
+        let Node { schema, value, old } = node;
+        if old == Some(value) || !schema.is_object() || self.problems.len() >= MAX_PROBLEMS {
             return;
         }
-        if let Err(wanted) = has_type(schema, value) {
-            return trail.found(value, wanted);
+        if let Some(wanted) = missed_type(schema, value) {
+            return self.wrong_type(at, type_name(value), wanted);
         }
-        let problems_before = trail.problems.len();
+        self.allowed_values(at, elements(&schema["enum"]), value);
+        match value {
+            Json::Null => return,
+            Json::Bool(_) => {}
+            Json::Number(_) => self.number(at, schema, value),
+            Json::String(string) => self.string(at, node, string),
+            Json::Array(list) => {
+                self.count(at, schema, "Items", list.len());
+                for (index, (value, old)) in list.iter().zip(lists::predecessors(schema, old, list)).enumerate() {
+                    self.value(at.index(index), Node { schema: &schema["items"], value, old });
+                }
+            }
+            Json::Object(members) => self.object(at, node, members),
+        }
+        self.combinations(at, schema, value);
+    }
+
+    fn allowed_values(&mut self, at: Path, allowed: &[Json], value: &Json) {
+        // The value has its whole numbers as integers, and the schema may have them as `1.0`.
         let is_value = |allowed: &Json| {
-            // The value has its whole numbers as integers, and the schema may have them as `1.0`.
             let mut normal = allowed.clone();
-            crate::shape::set_defaults(&Json::Null, &mut normal);
+            normalize_numbers(&mut normal);
             normal == *value
         };
-        let lacks_value = |allowed: &&Vec<Json>| !allowed.contains(value) && !allowed.iter().any(is_value);
-        if let Some(allowed) = schema["enum"].as_array().filter(lacks_value) {
-            trail.found(value, format_args!("one of {:.200}", Json::from(allowed.clone()).to_string()));
+        if !allowed.is_empty() && !allowed.contains(value) && !allowed.iter().any(is_value) {
+            let shown = |one: &Json| one.as_str().map_or_else(|| one.to_string(), str::to_owned);
+            let allowed: Vec<String> = allowed.iter().take(MAX_PROBLEMS).map(shown).collect();
+            let allowed: Vec<&str> = allowed.iter().map(String::as_str).collect();
+            self.wrong_shape(Problem::not_supported(at, value, &allowed));
         }
-        match value {
-            Json::Number(number) => check_number(trail, schema, value, number.as_f64().unwrap_or_default()),
-            Json::String(string) => self.string(trail, schema, value, string),
-            Json::Array(list) => self.list(trail, schema, old, value, list),
-            Json::Object(members) => {
-                check_size(trail, schema, value, ("Properties", members.len(), "fields"));
-                for name in elements(&schema["required"]).iter().map(text).filter(|name| !members.contains_key(*name)) {
-                    trail.field(name, |trail| trail.problem("missing: the field is required"));
+    }
+
+    fn object(&mut self, at: Path, node: Node, members: &Map<String, Json>) {
+        let Node { schema, value, old } = node;
+        self.count(at, schema, "Properties", members.len());
+        for name in elements(&schema["required"]).iter().map(text).filter(|name| !members.contains_key(*name)) {
+            self.wrong_shape(Problem::required(at.field(name), ""));
+        }
+        if schema[EMBEDDED] == true && !matches!(at, Path::Root) {
+            let stored = old.map(|old| embedded::problems(at, old)).unwrap_or_default();
+            self.problems.extend(embedded::problems(at, value).into_iter().filter(|found| !stored.contains(found)));
+        }
+        for (name, value) in members {
+            match member(schema, name) {
+                Some(schema) => {
+                    self.value(at.field(name), Node { schema, value, old: old.and_then(|old| old.get(name)) })
                 }
-                for (name, inner, value) in
-                    members.iter().filter_map(|(name, value)| Some((name, member(schema, name)?, value)))
-                {
-                    trail.field(name, |trail| self.value(trail, inner, old.and_then(|old| old.get(name)), value));
+                None if schema["additionalProperties"] == false && !matches!(at, Path::Root) => {
+                    let rule = format!("{} in body is a forbidden property", at.field(name));
+                    self.problems.push(Problem::invalid(at, name, rule));
                 }
+                None => {}
             }
-            Json::Null | Json::Bool(_) => {}
-        }
-        self.combinations(trail, schema, value);
-        // The CEL rules run only if the value has no other problem, because they rely on right types and required
-        // fields.
-        if trail.problems.len() == problems_before {
-            elements(&schema[RULES]).iter().for_each(|rule| self.rule(trail, schema, rule, old, value));
         }
     }
 
-    fn string(&self, trail: &mut Trail, schema: &Json, value: &Json, string: &str) {
-        check_size(trail, schema, value, ("Length", string.chars().count(), "characters"));
-        if let Some(source) = schema["pattern"].as_str()
-            && !remembered(&self.compiled.patterns, source, pattern::compile)
-                .is_ok_and(|pattern| pattern.is_match(string))
-        {
-            trail.found(value, format_args!("text that matches {source:.200}"));
+    fn string(&mut self, at: Path, node: Node, string: &str) {
+        let Node { schema, value, .. } = node;
+        let length = string.chars().count() as u64;
+        if let Some(most) = schema["maxLength"].as_u64().filter(|most| length > *most) {
+            self.wrong_shape(Problem::with_reason(at, Reason::TooLong, format!("may not be more than {most} bytes")));
         }
-        let format = text(&schema["format"]);
-        let has_format = match format {
-            "date-time" => string.parse::<Time>().is_ok(),
-            "date" => format!("{string}T00:00:00Z").parse::<Time>().is_ok(),
-            "byte" => base64::decode(string).is_some(),
-            "ipv4" => string.parse::<Ipv4Addr>().is_ok(),
-            "ipv6" => string.parse::<Ipv6Addr>().is_ok(),
-            _ => true,
-        };
-        if !has_format {
-            trail.found(value, format_args!("text in the format {format}"));
+        if let Some(least) = schema["minLength"].as_u64().filter(|least| length < *least) {
+            self.invalid(at, value, format_args!("should be at least {least} chars long"));
         }
-    }
-
-    fn list(&self, trail: &mut Trail, schema: &Json, old: Option<&Json>, value: &Json, list: &[Json]) {
-        check_size(trail, schema, value, ("Items", list.len(), "elements"));
-        let keys = elements(&schema["x-kubernetes-list-map-keys"]);
-        let identity = |element| match text(&schema["x-kubernetes-list-type"]) {
-            "set" => Some(vec![element]),
-            "map" => Some(keys.iter().map(|key| Json::get(element, text(key)).unwrap_or(&Json::Null)).collect()),
-            _ => None,
-        };
-        let old: HashMap<Vec<&Json>, &Json> =
-            old.map_or(&[][..], elements).iter().filter_map(|old| Some((identity(old)?, old))).collect();
-        let mut seen = HashSet::new();
-        for (index, element) in list.iter().enumerate() {
-            trail.element(index, |trail| {
-                let identity = identity(element);
-                self.value(
-                    trail,
-                    &schema["items"],
-                    identity.as_ref().and_then(|identity| old.get(identity).copied()),
-                    element,
-                );
-                if identity.is_some_and(|identity| !seen.insert(identity)) {
-                    trail.problem("is in the list twice: want each element once");
-                }
-            });
-        }
-    }
-
-    fn combinations(&self, trail: &mut Trail, schema: &Json, value: &Json) {
-        let fits = |schema: &&Json| {
-            let mut trail = Trail::default();
-            self.value(&mut trail, schema, None, value);
-            trail.problems.is_empty()
-        };
-        elements(&schema["allOf"]).iter().for_each(|one| self.value(trail, one, None, value));
-        let count = |name: &str| schema[name].as_array().map(|choices| choices.iter().filter(fits).count());
-        if count("anyOf") == Some(0) {
-            trail.found(value, "a value that fits a schema of anyOf");
-        }
-        if count("oneOf").is_some_and(|count| count != 1) {
-            trail.found(value, "a value that fits exactly one schema of oneOf");
-        }
-        if schema.get("not").is_some_and(|not| fits(&not)) {
-            trail.found(value, "a value that does not fit the schema of not");
-        }
-    }
-
-    fn rule(&self, trail: &mut Trail, schema: &Json, rule: &Json, old: Option<&Json>, value: &Json) {
-        let (source, is_old_optional) = (text(&rule["rule"]), rule["optionalOldSelf"] == true);
-        let compile = |source: &str| remembered(&self.compiled.rules, source, Expression::compile);
-        let run = self.run.get_or_init(Run::new);
-        let variables = |expression: &Expression| {
-            let old = Variable { name: "oldSelf", schema, value: old, is_optional: is_old_optional };
-            let new = Variable { name: "self", schema, value: Some(value), is_optional: false };
-            [new, old].into_iter().filter(|variable| expression.uses(variable.name)).collect::<Vec<_>>()
-        };
-        let holds = compile(source).and_then(|expression| {
-            match expression.uses("oldSelf") && old.is_none() && !is_old_optional {
-                // A rule that uses `oldSelf` checks a change, so it does not apply if there is no old value.
-                true => Ok(true),
-                false => run.is_true(&expression, &variables(&expression)),
+        if let Some(source) = schema["pattern"].as_str() {
+            match self.compiled.pattern(source) {
+                Ok(pattern) if pattern.is_match(string) => {}
+                Ok(_) => self.invalid(at, value, format_args!("should match '{source:.1000}'")),
+                Err(why) => self.invalid(at, value, format_args!("cannot be compared with its pattern: {why}")),
             }
-        });
-        let message = match holds {
-            Ok(true) => return,
-            Ok(false) => {
-                let computed = rule["messageExpression"].as_str().and_then(|source| compile(source).ok());
-                let computed = computed.and_then(|expression| run.text(&expression, &variables(&expression)));
-                computed
-                    .or(rule["message"].as_str().map(str::to_owned))
-                    .unwrap_or_else(|| format!("failed rule: {source}"))
-            }
-            Err(why) => format!("the rule {source:.200} cannot be evaluated: {why}"),
-        };
-        match text(&rule["fieldPath"]).trim_start_matches('.') {
-            "" => trail.problem(message),
-            path => trail.field(path, |trail| trail.problem(message)),
         }
+        if let Some(format) = schema["format"].as_str().filter(|format| !has_format(format, string)) {
+            self.wrong_type(at, &format!("{string:.60}"), format);
+        }
+    }
+
+    fn number(&mut self, at: Path, schema: &Json, value: &Json) {
+        let bounds = [
+            ("minimum", "exclusiveMinimum", Ordering::Less, "greater"),
+            ("maximum", "exclusiveMaximum", Ordering::Greater, "less"),
+        ];
+        for (name, exclusive, beyond, word) in bounds {
+            let bound = &schema[name];
+            let order = match (value.as_i64(), as_integer(bound)) {
+                (Some(number), Some(bound)) => Some(number.cmp(&bound)),
+                _ => value.as_f64().zip(bound.as_f64()).and_then(|(number, bound)| number.partial_cmp(&bound)),
+            };
+            let is_exclusive = schema[exclusive] == true;
+            if order == Some(beyond) || is_exclusive && order == Some(Ordering::Equal) {
+                let or_equal = if is_exclusive { "" } else { " or equal to" };
+                let bound = as_integer(bound).map_or_else(|| bound.clone(), Json::from);
+                self.invalid(at, value, format_args!("should be {word} than{or_equal} {bound}"));
+            }
+        }
+        let times = value.as_f64().zip(schema["multipleOf"].as_f64()).map(|(number, factor)| number / factor);
+        if times.is_some_and(|times| (times - times.round()).abs() > 1e-9) {
+            self.invalid(at, value, format_args!("should be a multiple of {}", schema["multipleOf"]));
+        }
+    }
+
+    /// Checks a size against keywords such as `minItems` and `maxItems`. `keyword` is the part after `min` or `max`.
+    fn count(&mut self, at: Path, schema: &Json, keyword: &str, size: usize) {
+        let limit = |side: &str| schema[format!("{side}{keyword}")].as_u64();
+        if let Some(least) = limit("min").filter(|least| (size as u64) < *least) {
+            self.invalid(at, &size.into(), format_args!("should have at least {least} {}", keyword.to_lowercase()));
+        }
+        if let Some(most) = limit("max").filter(|most| size as u64 > *most) {
+            let plural = if most == 1 { "" } else { "s" };
+            let details = format!("{size}: must have at most {most} item{plural}");
+            self.wrong_shape(Problem::with_reason(at, Reason::TooMany, details));
+        }
+    }
+
+    fn combinations(&mut self, at: Path, schema: &Json, value: &Json) {
+        // Only stored definitions have rules within these keywords.
+        let problems_with = |schema| {
+            let node = Node { schema, value, old: None };
+            let mut inner = Checker::new(self.compiled, self.rules);
+            inner.value(at, node);
+            if inner.problems.is_empty() {
+                self.rules.check(&mut inner.problems, at, node, false);
+            }
+            inner.problems
+        };
+        let mut problems: Vec<Problem> = elements(&schema["allOf"]).iter().flat_map(problems_with).collect();
+        let mut refuse = |rule: String| {
+            problems.push(Problem::with_reason(at, Reason::Invalid, format!("{:?} {rule}", at.to_string())));
+        };
+        for (name, words) in [("anyOf", "at least one schema"), ("oneOf", "one and only one schema")] {
+            let choices: Vec<_> = elements(&schema[name]).iter().map(problems_with).collect();
+            let count = choices.iter().filter(|problems| problems.is_empty()).count();
+            if let Some(first) = choices.first().and_then(|problems| problems.first()).filter(|_| count == 0) {
+                refuse(format!("must validate {words} ({name}). Found none valid; the first says: {first}"));
+            } else if count > 1 && name == "oneOf" {
+                refuse(format!("must validate {words} ({name}). Found {count} valid alternatives"));
+            }
+        }
+        if schema["not"].is_object() && problems_with(&schema["not"]).is_empty() {
+            refuse("must not validate the schema (not)".into());
+        }
+        self.problems.append(&mut problems);
     }
 }
 
-/// Checks the type of a value. The error describes the expected type.
-fn has_type(schema: &Json, value: &Json) -> Result<(), &'static str> {
-    let is_integer = as_integer(value).is_some();
-    let (is_right, wanted) = match text(&schema["type"]) {
-        _ if schema["x-kubernetes-int-or-string"] == true => (is_integer || value.is_string(), "an integer or text"),
-        "object" => (value.is_object(), "a map"),
-        "array" => (value.is_array(), "a list"),
-        "string" => (value.is_string(), "text"),
-        "boolean" => (value.is_boolean(), "true or false"),
-        "integer" => (is_integer, "an integer"),
-        "number" => (value.is_number(), "a number"),
-        _ => return Ok(()),
-    };
-    is_right.then_some(()).ok_or(wanted)
-}
-
-fn check_number(trail: &mut Trail, schema: &Json, value: &Json, number: f64) {
-    let bounds = [
-        ("minimum", "exclusiveMinimum", 1.0, "at least", "more than"),
-        ("maximum", "exclusiveMaximum", -1.0, "at most", "less than"),
-    ];
-    for (name, exclusive, sign, inclusive_words, exclusive_words) in bounds {
-        let Some(distance) = schema[name].as_f64().map(|bound| (number - bound) * sign) else { continue };
-        match schema[exclusive] == true {
-            true if distance <= 0.0 => trail.found(value, format_args!("{exclusive_words} {}", schema[name])),
-            false if distance < 0.0 => trail.found(value, format_args!("{inclusive_words} {}", schema[name])),
-            _ => {}
+/// The type of the schema, if the value has another one.
+fn missed_type<'a>(schema: &'a Json, value: &Json) -> Option<&'a str> {
+    let found = type_name(value);
+    match text(&schema["type"]) {
+        _ if value.is_null() && schema["nullable"] == true => None,
+        _ if schema["x-kubernetes-int-or-string"] == true => {
+            (!matches!(found, "integer" | "string")).then_some("integer,string")
         }
-    }
-    let times = schema["multipleOf"].as_f64().map(|factor| number / factor);
-    if times.is_some_and(|times| (times - times.round()).abs() > 1e-9) {
-        trail.found(value, format_args!("a multiple of {}", schema["multipleOf"]));
+        "" => None,
+        "number" if found == "integer" => None,
+        wanted => (wanted != found).then_some(wanted),
     }
 }
 
-/// Checks a size against keywords such as `minItems` and `maxItems`. `keyword` is the part after `min` or `max`, such
-/// as `Items`.
-fn check_size(trail: &mut Trail, schema: &Json, value: &Json, (keyword, size, unit): (&str, usize, &str)) {
-    let limit = |side: &str| schema[format!("{side}{keyword}")].as_u64();
-    if let Some(least) = limit("min").filter(|least| (size as u64) < *least) {
-        trail.found(value, format_args!("at least {least} {unit}"));
-    }
-    if let Some(most) = limit("max").filter(|most| size as u64 > *most) {
-        trail.found(value, format_args!("at most {most} {unit}"));
+fn type_name(value: &Json) -> &'static str {
+    match value {
+        Json::Null => "null",
+        Json::Bool(_) => "boolean",
+        Json::Number(_) if as_integer(value).is_some() => "integer",
+        Json::Number(_) => "number",
+        Json::String(_) => "string",
+        Json::Array(_) => "array",
+        Json::Object(_) => "object",
     }
 }

@@ -5,15 +5,23 @@ use minipod_kube_schema::{Trail, elements, review, text};
 use minipod_proto::{problem::Problem, v1::Time};
 use serde_json::{Value as Json, json};
 
-use crate::{cel, check::Checker, check::Compiled, definition, shape};
+use crate::{
+    cel, check,
+    compiled::Compiled,
+    definition, embedded, path,
+    rules::{Node, RULES},
+    shape,
+};
 
 /// A kind that a user has defined.
 #[derive(Debug)]
 pub struct Definition {
     /// The API group.
     pub group: String,
-    /// `spec.names`, with `plural`, `kind` and others.
+    /// The accepted names, with `plural`, `kind` and others. If the kind is not established, the names that it wants.
     pub names: Json,
+    /// False while another definition has one of the names that this one was created with.
+    pub is_established: bool,
     /// Whether its objects belong to a namespace.
     pub is_namespaced: bool,
     /// All versions, also those that are not served. There is at least one.
@@ -81,14 +89,24 @@ impl Definition {
     pub fn read(json: &Json) -> Option<Definition> {
         let (spec, conversion) = (&json["spec"], &json["spec"]["conversion"]);
         let (group, versions) = (text(&spec["group"]), elements(&spec["versions"]));
+        let is_established = definition::is_established(json);
+        let accepted =
+            Some(&json["status"]["acceptedNames"]).filter(|_| is_established && definition::waits_for_names(json));
+        // The kind and the plural name never change.
+        let mut names = accepted.filter(|names| names.is_object()).unwrap_or(&spec["names"]).clone();
+        for fixed in ["kind", "plural"] {
+            names[fixed] = spec["names"][fixed].clone();
+        }
+        let read = |version| {
+            let version = Version::read(group, text(&spec["names"]["kind"]), version);
+            Version { is_served: version.is_served && is_established, ..version }
+        };
         Some(Definition {
             stored: versions.iter().position(|version| version["storage"] == true)?,
-            versions: versions
-                .iter()
-                .map(|version| Version::read(group, text(&spec["names"]["kind"]), version))
-                .collect(),
+            versions: versions.iter().map(read).collect(),
+            is_established,
             group: group.to_owned(),
-            names: spec["names"].clone(),
+            names,
             is_namespaced: spec["scope"] == "Namespaced",
             converter: (conversion["strategy"] == "Webhook").then(|| Converter {
                 client_config: conversion["webhook"]["clientConfig"].clone(),
@@ -120,9 +138,9 @@ impl Version {
     fn read(group: &str, kind: &str, version: &Json) -> Version {
         let api_version = format!("{group}/{}", text(&version["name"]));
         let (mut schema, mut has_rules) = (version["schema"]["openAPIV3Schema"].clone(), false);
-        definition::each_schema(&mut Trail::default(), &mut schema, true, &mut |_, schema, _| {
+        definition::each_schema(&mut Trail::default(), &mut schema, &mut |_, schema| {
             schema.as_object_mut().map(|schema| schema.swap_remove("description"));
-            has_rules |= !schema[crate::check::RULES].is_null();
+            has_rules |= !schema[RULES].is_null();
         });
         let path = |json: &Json| text(json).trim_start_matches('.').to_owned();
         let scale = version["subresources"].get("scale").map(|scale| Scale {
@@ -153,10 +171,17 @@ impl Version {
         shape::remove_unknown(trail, &self.schema, object, true);
     }
 
-    /// Removes the fields that the schema lacks, and sets the defaults.
+    /// Removes the fields that the schema lacks, and gives numbers their normal form.
+    pub fn prune(&self, object: &mut Json) {
+        self.remove_unknown(&mut Trail::default(), object);
+        shape::normalize_numbers(object);
+    }
+
+    /// As [`Version::prune`], and sets the defaults.
     pub fn complete(&self, object: &mut Json) {
         self.remove_unknown(&mut Trail::default(), object);
         shape::set_defaults(&self.schema, object);
+        shape::normalize_numbers(object);
     }
 
     /// Finds the problems of an object to which `complete` has been applied. A value that is unchanged from `old` is
@@ -165,9 +190,10 @@ impl Version {
     #[must_use]
     pub fn problems(&self, old: Option<&Json>, new: &Json) -> Vec<Problem> {
         let check = || {
-            let mut trail = Trail::default();
-            Checker::new(&self.compiled).value(&mut trail, &self.schema, old, new);
-            trail.problems
+            let node = Node { schema: &self.schema, value: new, old };
+            let mut problems = check::problems(&self.compiled, path::Path::Root, node);
+            problems.extend(self.scale.iter().flat_map(|scale| scale.problems(old, new)));
+            problems
         };
         if self.has_rules {
             cel::on_large_stack(check).unwrap_or_else(|why| vec![Problem::new("", why)])
@@ -175,6 +201,37 @@ impl Version {
             check()
         }
     }
+}
+
+/// The problems of the metadata that a conversion webhook returns.
+#[must_use]
+pub fn metadata_problems(metadata: &Json) -> Vec<Problem> {
+    embedded::metadata_problems(path::Path::Root.field("metadata"), metadata)
+}
+
+impl Scale {
+    /// The changed fields whose values a `Scale` cannot hold.
+    fn problems(&self, old: Option<&Json>, new: &Json) -> Vec<Problem> {
+        let changed = |path: &str| {
+            let value = at(new, path);
+            (!path.is_empty() && !value.is_null() && old.is_none_or(|old| at(old, path) != value)).then_some(value)
+        };
+        let is_count = |value: &Json| value.as_u64().is_some_and(|count| i32::try_from(count).is_ok());
+        let mut problems = Vec::new();
+        for path in [&self.wanted, &self.present] {
+            if let Some(value) = changed(path).filter(|value| !is_count(value)) {
+                problems.push(Problem::invalid(path, value, "should be a non-negative integer of at most 2147483647"));
+            }
+        }
+        if let Some(value) = changed(&self.selector).filter(|value| !value.is_string()) {
+            problems.push(Problem::invalid(&self.selector, value, "want a label selector as text"));
+        }
+        problems
+    }
+}
+
+fn at<'a>(object: &'a Json, path: &str) -> &'a Json {
+    path.split('.').fold(object, |value, name| &value[name])
 }
 
 impl Column {

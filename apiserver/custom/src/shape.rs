@@ -3,6 +3,11 @@
 use minipod_kube_schema::{Trail, check::remove_unknown_metadata};
 use serde_json::Value as Json;
 
+use crate::embedded::EMBEDDED;
+
+/// The keyword that keeps the fields that a schema does not list.
+pub const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
+
 /// The schema of a member of an object; `None` if the object's schema does not know the member.
 pub fn member<'a>(schema: &'a Json, name: &str) -> Option<&'a Json> {
     schema["properties"].get(name).or(Some(&schema["additionalProperties"]).filter(|others| others.is_object()))
@@ -16,9 +21,11 @@ pub fn remove_unknown(trail: &mut Trail, schema: &Json, value: &mut Json, is_res
 
 /// `is_preserved` is true for the elements of a list that preserves unknown fields.
 fn prune(trail: &mut Trail, schema: &Json, value: &mut Json, is_resource: bool, is_preserved: bool) {
-    let is_preserved = is_preserved || schema["x-kubernetes-preserve-unknown-fields"] == true;
-    let keeps_all = is_preserved || schema["additionalProperties"] == true;
-    let is_resource = is_resource || schema["x-kubernetes-embedded-resource"] == true;
+    let is_preserved = is_preserved || schema[PRESERVE] == true;
+    // With `false`, the check against the schema refuses all fields.
+    let refuses_all = schema["additionalProperties"] == false && schema["properties"].is_null() && !is_resource;
+    let keeps_all = is_preserved || refuses_all || schema["additionalProperties"] == true;
+    let is_resource = is_resource || schema[EMBEDDED] == true;
     match value {
         Json::Object(members) => members.retain(|name, value| {
             trail.field(name, |trail| {
@@ -56,29 +63,43 @@ pub fn as_integer(value: &Json) -> Option<i64> {
     value.as_i64().or_else(|| format!("{:.0}", whole()?).parse().ok())
 }
 
-/// Sets the defaults. A field whose value is null counts as absent, unless its schema is `nullable`. `1.0` becomes
-/// `1`, as Go writes it: Go clients read only that into an integer, and their updates must not count as changes.
-pub fn set_defaults(schema: &Json, value: &mut Json) {
+/// Turns `1.0` into `1`, as Go writes it: Go clients read only that into an integer, and their updates must not count
+/// as changes.
+pub fn normalize_numbers(value: &mut Json) {
     match value {
-        Json::Object(members) => {
-            members.retain(|name, value| {
-                !value.is_null() || member(schema, name).is_none_or(|inner| inner["nullable"] == true)
-            });
-            for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
-                if !inner["default"].is_null() && !members.contains_key(name) {
-                    members.insert(name.clone(), inner["default"].clone());
-                }
-            }
-            for (name, value) in members {
-                set_defaults(member(schema, name).unwrap_or(&Json::Null), value);
-            }
-        }
-        Json::Array(list) => list.iter_mut().for_each(|value| set_defaults(&schema["items"], value)),
+        Json::Object(members) => members.values_mut().for_each(normalize_numbers),
+        Json::Array(list) => list.iter_mut().for_each(normalize_numbers),
         Json::Number(number) if number.is_f64() => {
             if let Some(integer) = as_integer(value) {
                 *value = integer.into();
             }
         }
+        _ => {}
+    }
+}
+
+/// Sets the defaults. Null counts as an absent value, unless its schema is `nullable`.
+pub fn set_defaults(schema: &Json, value: &mut Json) {
+    if value.is_null() && schema["nullable"] != true {
+        value.clone_from(&schema["default"]);
+    }
+    match value {
+        Json::Object(members) => {
+            for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
+                if !inner["default"].is_null() && !members.contains_key(name) {
+                    members.insert(name.clone(), inner["default"].clone());
+                }
+            }
+            members.retain(|name, value| {
+                let Some(inner) = member(schema, name) else { return true };
+                set_defaults(inner, value);
+                !value.is_null() || inner["nullable"] == true
+            });
+            if let Some(Json::Object(metadata)) = members.get_mut("metadata").filter(|_| schema[EMBEDDED] == true) {
+                metadata.retain(|_, value| !value.is_null());
+            }
+        }
+        Json::Array(list) => list.iter_mut().for_each(|value| set_defaults(&schema["items"], value)),
         _ => {}
     }
 }

@@ -3,7 +3,7 @@
 use minipod_apiserver_custom::definition;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::defaults;
-use minipod_proto::{problem::Problem, v1::Document, validate};
+use minipod_proto::{problem::Problem, v1::Document};
 
 use crate::{Subresource, WriteContext, strategy::Strategy};
 
@@ -26,12 +26,7 @@ impl Strategy for DefinitionStrategy {
     }
 
     fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
-        let new = new.to_json();
-        let mut problems = definition::problems(&new);
-        if let Some(old) = old.filter(|_| !problems.is_empty()).map(Document::to_json) {
-            validate::ratchet(&mut problems, &definition::problems(&old), &old, &new);
-        }
-        problems
+        definition::problems(old.map(Document::to_json).as_ref(), &new.to_json())
     }
 
     /// The objects of the custom kind go first.

@@ -7,6 +7,7 @@
 //! | `scope.rs` | the resource of a call, and the checks of a body against the URL |
 //! | `discovery.rs` | tells clients about these resources, and about their fields |
 //! | `read.rs`, `watch.rs` | get, list and watch |
+//! | `converted_selector.rs` | field selectors for custom kinds with a conversion webhook |
 //! | `output.rs` | shows objects whole, as a table, or by their metadata |
 //! | `write.rs`, `delete.rs` | create, update, patch and delete |
 //! | `edit.rs` | makes the new object from a body or a patch |
@@ -18,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod actions;
+mod converted_selector;
 mod delete;
 mod discovery;
 mod edit;

@@ -77,7 +77,7 @@ impl KubernetesApi {
         // The revision 0 means that any state will do.
         let (limit, allow_stale) = (query.number("limit")?.unwrap_or(0), revision == Some(0));
         let request = ListRequest { limit, r#continue, allow_stale, ..ListRequest::default() };
-        Ok(self.objects.page_of(scope.resource.kind(), &scope.filter(call)?, &request, usize::MAX).await?)
+        Ok(self.page(scope, scope.filter(call)?, &request).await?)
     }
 
     /// The answer with a page of a list.

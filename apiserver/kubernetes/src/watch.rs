@@ -18,6 +18,7 @@ use serde_json::json;
 
 use crate::{
     KubernetesApi, Request,
+    converted_selector::ConvertedSelector,
     output::{OutputFormat, write},
     read::{objects, piece_length},
     scope::RequestScope,
@@ -44,7 +45,11 @@ impl KubernetesApi {
         } else {
             resumed - i64::from(resumed > 1)
         };
-        let filter = scope.filter(&call)?;
+        let mut filter = scope.filter(&call)?;
+        let mut selector = ConvertedSelector::take(&scope, &mut filter);
+        if let Some(selector) = &mut selector {
+            Box::pin(selector.begin_watch(&self, &scope, &filter, [from, resumed.max(from)])).await?;
+        }
         let mut subscription = self.objects.subscribe(scope.resource.kind(), filter.clone(), from).await;
         if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
             // The history may begin exactly at the client's revision, so that only the revision before it has expired.
@@ -73,6 +78,7 @@ impl KubernetesApi {
             scope,
             format,
             subscription,
+            selector,
             waiting: VecDeque::new(),
             known_revision: (resumed > 0).then_some(resumed),
             has_bookmarks: query.is_on("allowWatchBookmarks") && !matches!(format, OutputFormat::Table { .. }),
@@ -96,6 +102,7 @@ struct Watch {
     scope: RequestScope,
     format: OutputFormat,
     subscription: Subscription,
+    selector: Option<ConvertedSelector>,
     /// Events that have not been written yet.
     waiting: VecDeque<Delivery>,
     /// The revision at which the client resumes. The client already has the first event of this revision, so that event
@@ -143,14 +150,19 @@ impl Watch {
         let entries: Vec<_> = deliveries.iter().filter_map(|delivery| delivery.entry.clone()).collect();
         let mut objects = objects(&self.api.extensions, &self.scope, &entries).await?.into_iter();
         for delivery in deliveries {
-            match delivery.entry.and_then(|entry| Some((entry.revision, objects.next()?))) {
-                None => self.write_bookmark(out, delivery.revision),
-                Some((revision, _)) if self.known_revision.take() == Some(revision) => {}
-                Some((_, object)) => {
-                    out.extend(format!(r#"{{"type":"{}","object":"#, delivery.kind.as_str_name()).as_bytes());
-                    self.format.write_one(out, &self.scope, object, self.api.registry.now());
-                    out.extend(b"}\n");
-                }
+            let Some((revision, object)) = delivery.entry.and_then(|entry| Some((entry.revision, objects.next()?)))
+            else {
+                self.write_bookmark(out, delivery.revision);
+                continue;
+            };
+            let event = match &mut self.selector {
+                Some(selector) => selector.event(delivery.kind, object),
+                None => Some((delivery.kind, object)),
+            };
+            if let Some((kind, object)) = event.filter(|_| self.known_revision.take() != Some(revision)) {
+                out.extend(format!(r#"{{"type":"{}","object":"#, kind.as_str_name()).as_bytes());
+                self.format.write_one(out, &self.scope, object, self.api.registry.now());
+                out.extend(b"}\n");
             }
         }
         Ok(())

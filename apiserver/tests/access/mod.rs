@@ -2,6 +2,7 @@
 
 mod admission;
 mod audit;
+mod custom_resources;
 mod daemons;
 mod deletions;
 mod kubernetes;

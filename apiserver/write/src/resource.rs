@@ -140,6 +140,9 @@ impl ApiResource {
         } else if let Some(schema) = self.built_in_schema() {
             check::remove_unknown(&mut trail, schema, json);
         }
+        if self.kind() == Kind::CustomResourceDefinition {
+            minipod_apiserver_custom::definition::remove_unknown_keywords(&mut trail, json);
+        }
         trail.problems
     }
 

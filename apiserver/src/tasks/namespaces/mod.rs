@@ -5,6 +5,7 @@
 //! A definition goes only after the dependents of its objects, because the garbage collector needs it to find them.
 
 mod remains;
+mod waiting_definitions;
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -79,6 +80,9 @@ async fn empty_until_gone(chain: Arc<WriteChain>, kind: Kind, name: String) -> S
             }
         };
         tokio::time::sleep(pause).await;
+    }
+    if kind == Kind::CustomResourceDefinition {
+        waiting_definitions::retry(&chain, &name).await;
     }
     name
 }

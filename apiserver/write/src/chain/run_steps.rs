@@ -97,6 +97,8 @@ impl<'a> Admission<'a> {
                     kinds::validate(old, new, request.subresource)?;
                     if let Some(custom) = request.resource.custom() {
                         Box::pin(validate_custom(custom, old, new)).await?;
+                    } else if request.resource.kind() == Kind::CustomResourceDefinition {
+                        chain.extensions.accept_names(old, new);
                     }
                 }
                 // An update that changes nothing grants nothing, and takes no address.

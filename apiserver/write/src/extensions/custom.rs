@@ -1,11 +1,12 @@
 //! Finds the definitions of custom kinds, checks their objects, and converts objects between versions.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use minipod_apiserver_custom::{Converter, Definition};
+use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_custom::{Converter, Definition, definition, is_undecodable, metadata_problems};
 use minipod_apiserver_kinds::has_same_content;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_kube_schema::{elements, text};
+use minipod_kube_schema::{defaults, elements, text};
 use minipod_proto::{
     Kind,
     v1::{Document, Object},
@@ -21,7 +22,7 @@ const CONVERSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Checks a custom resource against the schema and the rules of its version. `old` is its stored state in that version.
 ///
 /// # Errors
-/// [`ApiError::Invalid`] with the problems.
+/// [`ApiError::Invalid`] with the problems, or a refusal if Go clients could not read the object.
 pub(crate) async fn validate_custom(
     custom: &CustomVersion,
     old: Option<&Object>,
@@ -34,7 +35,11 @@ pub(crate) async fn validate_custom(
     let old = old.map(Object::to_json);
     let new = new.to_json();
     let custom = custom.clone();
-    ApiError::unless_valid(run_blocking(move || custom.version().problems(old.as_ref(), &new)).await?)
+    let problems = run_blocking(move || custom.version().problems(old.as_ref(), &new)).await?;
+    match problems.iter().find(|problem| is_undecodable(problem)) {
+        Some(problem) => Err(ApiError::Refused { code: 400, message: problem.to_string() }),
+        None => ApiError::unless_valid(problems),
+    }
 }
 
 impl Extensions {
@@ -43,6 +48,32 @@ impl Extensions {
         let definitions =
             self.definitions.of_all(&self.registry.cache.all(Kind::CustomResourceDefinition), Definition::read);
         definitions.iter().flat_map(CustomVersion::all).collect()
+    }
+
+    /// The other definitions in the group of the definition `name`.
+    fn rivals(&self, name: &str) -> Vec<Arc<Entry>> {
+        let group = |name: &str| name.split_once('.').map(|(_, group)| group.to_owned());
+        let own_group = group(name);
+        let all = self.registry.cache.all(Kind::CustomResourceDefinition);
+        all.iter().filter(|entry| entry.key != name && group(&entry.key) == own_group).cloned().collect()
+    }
+
+    /// Records in the status of a definition which of its names no other definition has.
+    pub(crate) fn accept_names(&self, old: Option<&Object>, new: &mut Object) {
+        let Some(document) = new.as_document_mut() else { return };
+        let rivals = self.rivals(&document.meta().name);
+        let rivals: Vec<_> = rivals.iter().filter_map(|entry| self.definitions.of(entry, Definition::read)).collect();
+        let taken: Vec<&Json> = rivals.iter().filter(|rival| rival.is_established).map(|rival| &rival.names).collect();
+        let mut json = document.to_json();
+        definition::accept_names(&old.map(Object::to_json).unwrap_or_default(), &mut json, &taken);
+        document.set_content(json);
+        defaults::apply(document);
+    }
+
+    /// The names of the definitions in the group of the definition `name` that lack one of their names.
+    pub fn waiting_definitions(&self, name: &str) -> Vec<String> {
+        let waits = |entry: &Arc<Entry>| definition::waits_for_names(&entry.object.to_json());
+        self.rivals(name).into_iter().filter(waits).map(|entry| entry.key.clone()).collect()
     }
 
     /// The custom kind with this plural name in this group and version, if there is one.
@@ -88,7 +119,11 @@ impl Extensions {
     pub fn check_open(&self, served: &CustomVersion) -> Result<(), ApiError> {
         match self.registry.cache.get(Kind::CustomResourceDefinition, &served.name()) {
             Some(entry) if entry.object.meta().deletion_timestamp.is_none() => Ok(()),
-            _ => Err(ApiError::Forbidden(format!("the definition {} is being deleted", served.name()))),
+            _ => {
+                let name = served.name();
+                let message = format!("create not allowed while custom resource definition is terminating: {name}");
+                Err(ApiError::Refused { code: 405, message })
+            }
         }
     }
 
@@ -138,7 +173,12 @@ impl Extensions {
             }
         }
         for (document, mut json) in others {
-            to.version().complete(&mut json);
+            // As in Kubernetes, a reader of another version gets only the defaults of the stored one.
+            if definition.versions[definition.stored].api_version == *wanted {
+                to.version().complete(&mut json);
+            } else {
+                to.version().prune(&mut json);
+            }
             document.api_version.clone_from(wanted);
             document.set_content(json);
         }
@@ -160,10 +200,20 @@ impl Extensions {
         }
         let converted = elements(&response["convertedObjects"]);
         let is_same = |(old, new): (&&Json, &Json)| {
-            new["apiVersion"] == wanted && new["metadata"]["uid"] == old["metadata"]["uid"]
+            let keeps = |name: &&str| text(&new["metadata"][name]) == text(&old["metadata"][name]);
+            new["apiVersion"] == wanted && new["kind"] == old["kind"] && ["name", "namespace", "uid"].iter().all(keeps)
         };
         if converted.len() != objects.len() || !objects.iter().zip(converted).all(is_same) {
-            return Err(format!("want the same {} objects back, in the version {wanted}", objects.len()));
+            let count = objects.len();
+            return Err(format!(
+                "want the same {count} objects back, with their kinds and names, in the version {wanted}"
+            ));
+        }
+        for (old, new) in objects.iter().zip(converted) {
+            let problems = metadata_problems(&new["metadata"]);
+            if let Some(problem) = problems.iter().find(|it| !metadata_problems(&old["metadata"]).contains(it)) {
+                return Err(format!("it returned invalid metadata: {problem}"));
+            }
         }
         Ok(converted.to_vec())
     }

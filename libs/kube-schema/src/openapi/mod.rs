@@ -6,7 +6,7 @@ pub mod old;
 use minipod_proto::Kind;
 use serde_json::{Map, Value as Json, json};
 
-use crate::table::{Field, Message, OBJECT_META, Shape, Type, descriptions};
+use crate::table::{Field, Message, Shape, Type, descriptions};
 
 /// A kind that an OpenAPI document describes.
 pub struct Described<'a> {
@@ -47,10 +47,12 @@ pub fn document<'a>(kinds: impl IntoIterator<Item = Described<'a>>) -> Json {
             (None, None) => continue,
         };
         let names = json!({"group": group, "version": version, "kind": kind});
+        let type_fields = schemas.resource_fields(&["apiVersion", "kind"]);
         let schema = &mut schemas.by_name[&name];
         schema["x-kubernetes-group-version-kind"] = json!([names]);
-        schema["properties"]["apiVersion"] = json!({"type": "string", "description": "The API group and its version."});
-        schema["properties"]["kind"] = json!({"type": "string", "description": "The kind of the object."});
+        for (name, field) in type_fields {
+            schema["properties"][name] = field;
+        }
         let namespace = if is_namespaced { "/namespaces/{namespace}" } else { "" };
         let all = format!("{}{namespace}/{plural}", prefix(api_version));
         let operation = |action| operation(action, &names, &reference(&name), is_custom);
@@ -119,13 +121,39 @@ impl Schemas {
     /// Adds the schema of a custom resource. Returns the name of the schema.
     fn add_custom(&mut self, (group, version, kind): (&str, &str, &str), mut schema: Json) -> String {
         let name = group.rsplit('.').chain([version, kind]).collect::<Vec<_>>().join(".");
-        if !schema["properties"].is_object() {
-            schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {}});
+        if !schema.is_object() {
+            schema = json!({"type": "object"});
         }
-        let metadata = Message::named(OBJECT_META).map(|message| reference(&self.add(message)));
-        schema["properties"]["metadata"] = json!({"allOf": Vec::from_iter(metadata)});
+        self.add_resource_fields(&mut schema, true);
         self.by_name.insert(name.clone(), schema);
         name
+    }
+
+    /// Lists `apiVersion`, `kind` and `metadata` in the schema of a custom resource, and of the resources within it.
+    fn add_resource_fields(&mut self, schema: &mut Json, is_root: bool) {
+        for (keyword, value) in schema.as_object_mut().into_iter().flatten() {
+            match (keyword.as_str(), value) {
+                ("properties", Json::Object(fields)) => {
+                    fields.values_mut().for_each(|field| self.add_resource_fields(field, false));
+                }
+                ("items" | "additionalProperties", inner) => self.add_resource_fields(inner, false),
+                _ => {}
+            }
+        }
+        if is_root || schema["x-kubernetes-embedded-resource"] == true && schema["type"] == "object" {
+            let mut fields = schema["properties"].as_object().cloned().unwrap_or_default();
+            let added = self.resource_fields(&["apiVersion", "kind", "metadata"]);
+            fields.extend(added.into_iter().map(|(name, field)| (name.to_owned(), field)));
+            schema["properties"] = fields.into();
+        }
+    }
+
+    /// The schemas of those fields that all resources have.
+    fn resource_fields(&mut self, names: &[&str]) -> Vec<(&'static str, Json)> {
+        let messages =
+            ["TypeMeta", "PartialObjectMetadata"].into_iter().filter_map(|name| Message::of_kind("v1", name));
+        let fields = messages.flat_map(|message| message.members.iter()).filter(|field| names.contains(&field.name));
+        fields.map(|field| (field.name, self.of(field))).collect()
     }
 
     fn text(&self, line: usize) -> String {
@@ -202,7 +230,16 @@ mod tests {
         let types = ["port", "free", "size"].map(|name| old["properties"][name]["type"].as_str());
         assert_eq!((types, &old["required"]), ([None, None, Some("integer")], &json!(["port"])));
         let open = definition(json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}));
-        assert!(open["properties"].is_null() && open["x-kubernetes-group-version-kind"].is_array(), "{open}");
+        let names = json!([{"group": "a.b", "version": "v1", "kind": "C"}]);
+        assert_eq!(open, json!({"type": "object", "x-kubernetes-group-version-kind": names}));
+        let plain = json!({"color": {"type": "string", "enum": ["red"], "pattern": "^r"}, "any": {"type": "object"}});
+        let kept = &definition(json!({"type": "object", "properties": plain}))["properties"];
+        assert_eq!([&kept["color"], &kept["any"]], [&plain["color"], &plain["any"]]);
+        assert!(
+            kept["apiVersion"]["description"].as_str().is_some_and(|text| text.starts_with("APIVersion")),
+            "{kept}"
+        );
+        assert!(kept["metadata"]["description"].is_string() && kept["metadata"]["$ref"].is_string(), "{kept}");
     }
 
     #[test]

@@ -6,39 +6,49 @@ use serde_json::{Map, Value as Json, json};
 use super::Described;
 use crate::{elements, text};
 
+const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
+
 /// A custom kind without the parts of its schema that OpenAPI 2 cannot state. Old clients check objects against the
 /// result, so it must accept every object that the whole schema accepts.
 #[must_use]
 pub fn simplified(kind: Described<'_>) -> Described<'_> {
-    Described { schema: kind.schema.as_ref().map(simplified_schema), ..kind }
+    let simplified = |root: &Json| match root[PRESERVE] == true {
+        true => json!({"type": "object", PRESERVE: true}),
+        false => simplified_schema(root),
+    };
+    Described { schema: kind.schema.as_ref().map(simplified), ..kind }
 }
 
 fn simplified_schema(new: &Json) -> Json {
-    let is_set = |name: &str| new[name] == true;
-    let mut old = json!({"description": text(&new["description"])});
+    let is_kept = |name: &str| !matches!(name, "allOf" | "anyOf" | "default" | "not" | "nullable" | "oneOf");
+    let mut old: Map<String, Json> = members(new)
+        .filter(|(name, value)| is_kept(name) && !value.is_null())
+        .map(|(a, b)| (a.clone(), b.clone()))
+        .collect();
     // A schema without a type accepts any value.
-    let is_open =
-        ["x-kubernetes-preserve-unknown-fields", "x-kubernetes-embedded-resource", "nullable"].into_iter().any(is_set);
-    match text(&new["type"]) {
-        _ if is_open => {}
-        "object" if new["properties"].is_object() && new["additionalProperties"].is_null() => {
-            (old["type"], old["properties"]) = ("object".into(), map_values(&new["properties"], simplified_schema));
-            // The server fills in defaults before it looks for missing fields.
-            let is_needed = |name: &&Json| {
-                let field = &new["properties"][text(name)];
-                field.is_object() && field["default"].is_null() && field["nullable"] != true
-            };
-            old["required"] = elements(&new["required"]).iter().filter(is_needed).cloned().collect();
-        }
-        "object" => {
-            (old["type"], old["additionalProperties"]) =
-                ("object".into(), simplified_schema(&new["additionalProperties"]));
-        }
-        "array" => (old["type"], old["items"]) = ("array".into(), simplified_schema(&new["items"])),
-        "" => {}
-        plain => old["type"] = plain.into(),
+    if new["nullable"] == true || new[PRESERVE] == true || new["type"] == "array" && !new["items"].is_object() {
+        old.retain(|name, _| !matches!(name.as_str(), "type" | "properties" | "items" | "additionalProperties"));
     }
-    old
+    // Old clients refuse all fields that `properties` lacks.
+    if old.contains_key("additionalProperties") {
+        old.shift_remove("properties");
+    }
+    for (name, value) in &mut old {
+        match name.as_str() {
+            "properties" => *value = map_values(value, simplified_schema),
+            "items" | "additionalProperties" if value.is_object() => *value = simplified_schema(value),
+            // The server fills in defaults before it looks for missing fields.
+            "required" => {
+                let is_needed = |name: &&Json| {
+                    let field = &new["properties"][text(name)];
+                    field["default"].is_null() && field["nullable"] != true
+                };
+                *value = elements(value).iter().filter(is_needed).cloned().collect();
+            }
+            _ => {}
+        }
+    }
+    old.into()
 }
 
 /// Converts the OpenAPI 3 document `new` to OpenAPI 2.
@@ -77,12 +87,17 @@ fn schema(new: &Json) -> Json {
         // OpenAPI 2 has no `oneOf`. Old clients accept any scalar value where the type is `string`.
         "oneOf" => ("type".into(), "string".into()),
         "properties" => (name.clone(), map_values(value, schema)),
-        "items" | "additionalProperties" => (name.clone(), schema(value)),
+        "items" | "additionalProperties" if value.is_object() => (name.clone(), schema(value)),
         _ => (name.clone(), value.clone()),
     };
-    // Old clients refuse all fields that `properties` lacks.
-    let is_kept =
-        |(name, _): &(&String, &Json)| *name != "properties" || new["x-kubernetes-preserve-unknown-fields"] != true;
+    // Old clients refuse all fields that `properties` lacks. As in Kubernetes, a kind that takes any field is shown as
+    // a plain object.
+    let is_kind = new.get("x-kubernetes-group-version-kind").is_some();
+    let is_kept = |(name, _): &(&String, &Json)| match name.as_str() {
+        "properties" => new[PRESERVE] != true,
+        PRESERVE => !is_kind,
+        _ => true,
+    };
     members(new).filter(is_kept).map(member).collect::<Map<_, _>>().into()
 }
 

@@ -1,0 +1,58 @@
+//! Tests of custom kinds that need more than one definition or object.
+
+use super::kubernetes::User;
+use crate::identity::Secure;
+
+const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+
+fn versions(color: &str) -> String {
+    format!(
+        "versions: [{{name: v1, served: true, storage: true, selectableFields: [{{jsonPath: .color}}], \
+         schema: {{openAPIV3Schema: {{type: object, properties: {{color: {color}}}}}}}}}]"
+    )
+}
+
+async fn define(admin: &User<'_>, plural: &str, more: &str) {
+    let spec = format!("group: example.com, scope: Cluster, names: {{plural: {plural}, kind: Ball}}, {more}");
+    let definition = format!("{{metadata: {{name: {plural}.example.com}}, spec: {{{spec}}}}}");
+    admin.expect(&format!("POST {DEFINITIONS}"), &definition, 201).await;
+}
+
+#[tokio::test]
+async fn a_definition_waits_for_a_kind_that_another_one_has() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    define(&admin, "balls", &versions("{type: string}")).await;
+    define(&admin, "spheres", &versions("{type: string, readOnly: true}")).await;
+    admin.expect("GET /apis/example.com/v1/spheres", "{}", 404).await;
+    admin.expect(&format!("DELETE {DEFINITIONS}/balls.example.com"), "{}", 200).await;
+    admin.until_shown("/apis/example.com/v1/spheres", "BallList").await;
+    let own = "{status: {conditions: [{message: own}]}}";
+    let written = admin.expect(&format!("PATCH {DEFINITIONS}/spheres.example.com/status"), own, 200).await;
+    assert_eq!(written["status"]["conditions"][0]["message"], "own");
+}
+
+/// The kind has one version, so its webhook is never called. A new default makes the client's objects differ from the
+/// stored ones.
+#[tokio::test]
+async fn a_field_selector_sees_the_objects_as_the_client_gets_them() {
+    const BALLS: &str = "/apis/example.com/v1/balls";
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let webhook = "{conversionReviewVersions: [v1], clientConfig: {service: {namespace: default, name: none}}}";
+    let conversion = format!("conversion: {{strategy: Webhook, webhook: {webhook}}}");
+    define(&admin, "balls", &format!("{}, {conversion}", versions("{type: string}"))).await;
+    admin.expect(&format!("POST {BALLS}"), "{metadata: {name: a}}", 201).await;
+    admin.expect(&format!("POST {BALLS}"), "{metadata: {name: b}, color: blue}", 201).await;
+    let patch = format!("{{spec: {{{}}}}}", versions("{type: string, default: red}"));
+    admin.expect(&format!("PATCH {DEFINITIONS}/balls.example.com"), &patch, 200).await;
+
+    let red = format!("GET {BALLS}?fieldSelector=color%3Dred");
+    let list = admin.expect(&red, "{}", 200).await;
+    assert!(list["items"][0]["metadata"]["name"] == "a" && list["items"][1].is_null(), "{list}");
+    admin.expect(&format!("PATCH {BALLS}/a"), "{color: green}", 200).await;
+    admin.expect(&format!("PATCH {BALLS}/b"), "{color: green}", 200).await;
+    let since = list["metadata"]["resourceVersion"].as_str().expect("a version");
+    let last = admin.expect(&format!("{red}&watch=1&timeoutSeconds=1&resourceVersion={since}"), "{}", 200).await;
+    assert!(last["type"] == "DELETED" && last["object"]["color"] == "red", "{last}");
+}
