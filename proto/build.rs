@@ -26,10 +26,14 @@ const SCALARS: &[&str] = &["Time", "MicroTime", "IntOrString"];
 /// Fields whose names prost would turn into bad Rust names (`pod_i_ps`), and the names to use instead.
 const RUST_NAMES: &[(&str, &str)] = &[("podIPs", "pod_ips"), ("hostIPs", "host_ips"), ("podCIDRs", "pod_cidrs")];
 
+/// Protobuf cannot tell an empty `storageClassName` from an absent one. This field is printed in its place.
+const EMPTY_CLASS: &str = "PersistentVolumeClaimSpec.emptyStorageClassName";
+
 /// Fields that exist only in gRPC and in the store. JSON and manifests do not have them.
 const NOT_IN_JSON: &[&str] = &[
     "ObjectMeta.traceparent",
     "ObjectMeta.managedFieldsJson",
+    EMPTY_CLASS,
     "NodeStatus.refusedPorts",
     "PodSpec.helpers",
     "PodStatus.helpers",
@@ -46,6 +50,7 @@ const QUANTITIES: &[&str] = &[
     "ContainerStatus.allocatedResources",
     "NodeStatus.capacity",
     "PersistentVolumeClaimStatus.capacity",
+    "PersistentVolumeClaimStatus.allocatedResources",
     "NodeStatus.allocatable",
 ];
 
@@ -112,6 +117,8 @@ const ALWAYS: &[&str] = &[
     "OwnerReference.name",
     "OwnerReference.uid",
     "PersistentVolumeClaimVolumeSource.claimName",
+    "PersistentVolumeClaimCondition.type",
+    "PersistentVolumeClaimCondition.status",
     "PriorityClass.value",
     "PodDisruptionBudgetStatus.disruptionsAllowed",
     "PodDisruptionBudgetStatus.currentHealthy",
@@ -286,6 +293,10 @@ fn is_in_json(message: &DescriptorProto, field: &FieldDescriptorProto) -> bool {
 }
 
 fn serde_attribute(message: &DescriptorProto, field: &FieldDescriptorProto) -> String {
+    if format!("{}.{}", message.name(), field.name()) == EMPTY_CLASS {
+        let parts = r#"rename = "storageClassName", skip_deserializing, skip_serializing_if = "Option::is_none""#;
+        return format!("#[serde({parts})]");
+    }
     if !is_in_json(message, field) {
         return "#[serde(skip)]".to_owned();
     }

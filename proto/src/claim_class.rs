@@ -1,8 +1,9 @@
-//! Refuses new claims with `storageClassName: ""`. In Kubernetes such a claim gets no new volume: it waits for a
-//! PersistentVolume with existing data. minipod would give it an empty directory instead.
+//! Keeps `storageClassName: ""` apart from an absent class. A claim with an empty class gets no new volume: it waits for
+//! a PersistentVolume with existing data.
 //!
-//! In protobuf, an empty class and an absent one are the same. So the manifest parser gives such a claim the annotation
-//! [`ANNOTATION`], which has the same meaning in Kubernetes.
+//! In protobuf, an empty text and an absent one are the same. So the manifest parser sets the field
+//! `emptyStorageClassName`. It also gives the claim the annotation [`ANNOTATION`], which has the same meaning in
+//! Kubernetes, and which programs of earlier releases send and understand.
 
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -10,11 +11,15 @@ use serde_json::Value as Json;
 use crate::{
     Kind, claims,
     problem::Problem,
-    v1::{Object, ObjectMeta},
+    v1::{Object, ObjectMeta, object},
 };
 
 /// Kubernetes' older form of `spec.storageClassName`.
 pub const ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
+
+/// Annotation of a StatefulSet whose claims get the empty or annotated class of their templates. Earlier releases gave
+/// such claims a directory, and the StatefulSets of that time go on getting directories.
+const STATED_CLASS: &str = "minipod.dev/stated-storage-class";
 
 /// The parts of a StatefulSet that name storage classes.
 #[derive(Default, Deserialize)]
@@ -53,13 +58,40 @@ pub(crate) fn is_stated_empty(kind: Kind, json: &Json) -> bool {
     kind == Kind::PersistentVolumeClaim && json.pointer("/spec/storageClassName").and_then(Json::as_str) == Some("")
 }
 
-/// Records in a claim's metadata that its manifest states an empty class.
-pub(crate) fn mark_empty(meta: &mut ObjectMeta) {
-    meta.annotations.entry(ANNOTATION.to_owned()).or_default();
+/// Records in a claim that its manifest states an empty class.
+pub(crate) fn mark_empty(object: &mut Object) {
+    if let Some(object::Kind::PersistentVolumeClaim(claim)) = &mut object.kind {
+        claim.metadata.get_or_insert_default().annotations.entry(ANNOTATION.to_owned()).or_default();
+        claim.spec.get_or_insert_default().empty_storage_class_name = Some(String::new());
+    }
 }
 
-/// The empty classes of a new claim, or of the claim templates of a new StatefulSet. Do not call this for an update:
-/// stored objects go on working.
+/// Marks a StatefulSet for [`adjust_for_set`]. `stored` is `None` for a new one. An update keeps the stored mark.
+pub fn mark_set(stored: Option<&Object>, set: &mut Object) {
+    let has_annotated_class = || set.as_document().is_some_and(|document| document.content.contains(ANNOTATION));
+    let is_marked = match stored {
+        Some(stored) => stored.meta().annotations.contains_key(STATED_CLASS),
+        None => has_annotated_class() || !problems(set).is_empty(),
+    };
+    match set.meta_mut() {
+        Some(meta) if is_marked => drop(meta.annotations.insert(STATED_CLASS.to_owned(), "true".to_owned())),
+        Some(meta) => drop(meta.annotations.remove(STATED_CLASS)),
+        None => {}
+    }
+}
+
+/// Removes the empty or annotated class from a new claim, if its StatefulSet (`set`) is from an earlier release.
+pub fn adjust_for_set(set: &ObjectMeta, claim: &mut Object) {
+    if !set.annotations.contains_key(STATED_CLASS)
+        && let Some(object::Kind::PersistentVolumeClaim(claim)) = &mut claim.kind
+    {
+        claim.metadata.get_or_insert_default().annotations.remove(ANNOTATION);
+        claim.spec.get_or_insert_default().empty_storage_class_name = None;
+    }
+}
+
+/// The empty classes of a claim, or of the claim templates of a StatefulSet. They are valid, but pods cannot use such
+/// claims.
 pub fn problems(object: &Object) -> Vec<Problem> {
     let mut paths = Vec::new();
     if object.as_claim().is_some() && object.meta().annotations.get(ANNOTATION).is_some_and(String::is_empty) {
@@ -76,7 +108,7 @@ pub fn problems(object: &Object) -> Vec<Problem> {
         }
     }
     let wanted = format_args!(
-        "an empty class asks for an existing PersistentVolume, and minipod binds none. For a new, empty directory, \
+        "an empty class asks for an existing PersistentVolume, and minipod mounts none. For a new, empty directory, \
          leave the class out or write {}. For existing data, use a hostPath volume",
         claims::CLASS
     );
@@ -89,9 +121,26 @@ mod tests {
     use crate::manifest;
 
     #[test]
-    fn only_a_class_that_is_stated_as_empty_is_refused() {
+    fn only_a_new_set_passes_an_empty_class_to_its_claims() {
+        let parse = |text: &str| manifest::parse(text).unwrap_or_else(|problems| panic!("{problems}")).remove(0);
+        let spec = "spec: {storageClassName: ''}";
+        let earlier =
+            parse(&format!("{{apiVersion: apps/v1, kind: StatefulSet, spec: {{volumeClaimTemplates: [{{{spec}}}]}}}}"));
+        let mut new = earlier.clone();
+        mark_set(None, &mut new);
+        for (stored, class) in [(&earlier, claims::CLASS), (&new, "")] {
+            let mut updated = earlier.clone();
+            mark_set(Some(stored), &mut updated);
+            let mut claim = parse(&format!("{{apiVersion: v1, kind: PersistentVolumeClaim, {spec}}}"));
+            adjust_for_set(updated.meta(), &mut claim);
+            assert_eq!(claim.as_claim().expect("a claim").class(), class);
+        }
+    }
+
+    #[test]
+    fn only_a_class_that_is_stated_as_empty_is_named() {
         let empty_annotation = format!(", annotations: {{{ANNOTATION}: ''}}");
-        for (meta, spec, is_refused) in [
+        for (meta, spec, is_named) in [
             ("", "", false),
             ("", "storageClassName: null", false),
             ("", "storageClassName: local-path", false),
@@ -108,7 +157,7 @@ mod tests {
             {
                 let objects = manifest::parse(&text).unwrap_or_else(|problems| panic!("{problems}"));
                 let paths: Vec<String> = problems(&objects[0]).into_iter().map(|problem| problem.path).collect();
-                assert_eq!(paths.concat(), if is_refused { path } else { "" }, "{text}");
+                assert_eq!(paths.concat(), if is_named { path } else { "" }, "{text}");
             }
         }
     }

@@ -1,11 +1,11 @@
-//! PersistentVolumeClaims. A claim is a directory that outlives pods. The directory is on the node of the first pod
-//! that uses it.
+//! PersistentVolumeClaims. A claim of the built-in class is a directory that outlives pods. The directory is on the node
+//! of the first pod that uses it. Any other claim waits for a PersistentVolume, and no pod can use it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Resource,
-    v1::{PersistentVolumeClaim, PersistentVolumeClaimStatus, Pod},
+    Resource, claim_class,
+    v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, TypedLocalObjectReference, TypedObjectReference},
 };
 
 /// Annotation of a claim: the name of the node that has its directory. Only the API server writes it. Kubernetes uses
@@ -17,24 +17,31 @@ pub const DIRECTORY: &str = "minipod.dev/directory";
 /// Values of [`DIRECTORY`] that are no path.
 const NOT_MADE: &str = "not-made-yet";
 const MADE: &str = "made";
-/// The phase of a claim whose node is gone or lacks the claim's directory.
-const LOST: &str = "Lost";
+/// The phase of a claim that has no storage yet.
+pub const PENDING: &str = "Pending";
+/// The phase of a claim that has its node or its PersistentVolume.
+pub const BOUND: &str = "Bound";
+/// The phase of a claim whose directory, node or PersistentVolume is gone.
+pub const LOST: &str = "Lost";
 /// Maximum number of characters of the claim's name in the name of its directory. A file name has at most 255 bytes,
 /// and the claim's name alone may have 253.
 const NAME_CHARS: usize = 128;
 /// Linux's limit for a path.
 const MAX_PATH_BYTES: usize = 4096;
-/// A finalizer that Kubernetes puts on every claim and removes when no pod uses the claim. minipod does not need it:
-/// the deletion of a claim always waits until no pod uses the claim. `defaults::apply` removes this finalizer from
-/// claims.
+/// The finalizer of each new claim. The API server removes it from a deleted claim that no pod uses. The deletion of a
+/// claim without it waits for the pods too.
 pub const PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// Access mode: any number of pods may use the claim, all on one node.
 pub const ONE_NODE: &str = "ReadWriteOnce";
 /// Access mode: one pod of the whole cluster may use the claim. The next pod waits until that pod has ended.
 pub const ONE_POD: &str = "ReadWriteOncePod";
-/// The only storage class. k3s uses the same name for directories on a node.
+/// All access modes.
+pub const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", ONE_NODE, ONE_POD];
+/// The provisioner of the built-in class.
+pub const PROVISIONER: &str = "minipod.dev/local-path";
+/// The built-in storage class. k3s uses the same name for directories on a node.
 pub const CLASS: &str = "local-path";
-/// The only volume mode.
+/// The default volume mode, and the only one of a directory.
 pub const FILESYSTEM: &str = "Filesystem";
 /// Name of the resource that a claim requests: its size.
 pub const STORAGE: &str = "storage";
@@ -85,7 +92,87 @@ pub fn taken(claim: &str, pod: &str) -> String {
     format!("persistentvolumeclaim {claim:?} is used by pod {pod:?}, and its access mode {ONE_POD} allows one pod")
 }
 
+/// Fills in the defaults of a claim.
+pub(crate) fn set_defaults(claim: &mut PersistentVolumeClaim) {
+    let spec = claim.spec.get_or_insert_default();
+    if spec.volume_mode.is_empty() {
+        FILESYSTEM.clone_into(&mut spec.volume_mode);
+    }
+    let has_empty_class = spec.empty_storage_class_name.is_some() && spec.storage_class_name.is_empty();
+    spec.empty_storage_class_name = has_empty_class.then(String::new);
+    // dataSource is the older form of dataSourceRef, and cannot name another namespace.
+    match (spec.data_source.clone(), spec.data_source_ref.clone()) {
+        (Some(TypedLocalObjectReference { api_group, kind, name }), None) => {
+            spec.data_source_ref = Some(TypedObjectReference { api_group, kind, name, namespace: String::new() });
+        }
+        (None, Some(TypedObjectReference { api_group, kind, name, namespace })) if namespace.is_empty() => {
+            spec.data_source = Some(TypedLocalObjectReference { api_group, kind, name });
+        }
+        _ => {}
+    }
+}
+
+/// The first field of a claim's spec that a new, empty directory would not satisfy.
+fn foreign_field(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
+    let has_other_class = !matches!(spec.storage_class_name.as_str(), "" | CLASS);
+    let fields = [
+        ("storageClassName", has_other_class || spec.empty_storage_class_name.is_some()),
+        ("volumeName", !spec.volume_name.is_empty()),
+        ("selector", spec.selector.is_some()),
+        ("accessModes", spec.access_modes.iter().any(|mode| mode != ONE_NODE && mode != ONE_POD)),
+        ("volumeMode", !matches!(spec.volume_mode.as_str(), "" | FILESYSTEM)),
+        ("dataSource", spec.data_source.is_some() || spec.data_source_ref.is_some()),
+        ("volumeAttributesClassName", !spec.volume_attributes_class_name.is_empty()),
+    ];
+    fields.into_iter().find(|(_, is_foreign)| *is_foreign).map(|(name, _)| name)
+}
+
 impl PersistentVolumeClaim {
+    /// The storage class. It is empty if the claim asks for a volume without a class.
+    pub fn class(&self) -> &str {
+        match &self.spec {
+            Some(spec) if !spec.storage_class_name.is_empty() => &spec.storage_class_name,
+            Some(spec) if spec.empty_storage_class_name.is_some() => "",
+            _ => CLASS,
+        }
+    }
+
+    /// Gives a new claim the class of its annotation [`claim_class::ANNOTATION`], unless the spec has one. The annotation
+    /// of a stored claim has no effect, because earlier releases gave such claims a directory.
+    pub fn take_annotated_class(&mut self) {
+        let Some(class) = self.meta().annotations.get(claim_class::ANNOTATION).cloned() else { return };
+        let spec = self.spec.get_or_insert_default();
+        if spec.storage_class_name.is_empty() {
+            spec.empty_storage_class_name = class.is_empty().then(String::new);
+            spec.storage_class_name = class;
+        }
+    }
+
+    /// The name of the claim's PersistentVolume; empty if it has none.
+    pub fn volume_name(&self) -> &str {
+        self.spec.as_ref().map_or("", |spec| &spec.volume_name)
+    }
+
+    /// The name of the PersistentVolume that stands for the claim's directory.
+    pub fn own_volume_name(&self) -> String {
+        format!("pvc-{}", self.uid())
+    }
+
+    /// Whether the claim has a directory on a node, or gets one with its first pod.
+    pub fn is_directory(&self) -> bool {
+        self.node().is_some() || self.spec.as_ref().and_then(foreign_field).is_none()
+    }
+
+    /// Why no pod can use a claim that is no directory; `None` for a directory.
+    pub fn why_unusable(&self) -> Option<String> {
+        let field = self.spec.as_ref().and_then(foreign_field).filter(|_| self.node().is_none())?;
+        Some(format!(
+            "persistentvolumeclaim {:?} asks for a PersistentVolume by its spec.{field}, and minipod mounts only the \
+             directories that it makes for the class {CLASS}",
+            self.name()
+        ))
+    }
+
     /// Whether only one pod at a time may use the claim.
     pub fn is_for_one_pod(&self) -> bool {
         self.spec.as_ref().is_some_and(|spec| spec.access_modes.iter().any(|mode| mode == ONE_POD))
@@ -114,7 +201,7 @@ impl PersistentVolumeClaim {
 
     /// Whether the claim's node may make a new, empty directory for it.
     pub fn may_get_directory(&self) -> bool {
-        !self.is_lost() && matches!(self.directory(), Directory::Unknown | Directory::NotMade)
+        self.is_directory() && !self.is_lost() && matches!(self.directory(), Directory::Unknown | Directory::NotMade)
     }
 
     /// Records that a pod with this claim is bound to a node.
@@ -153,7 +240,7 @@ impl PersistentVolumeClaim {
             None => drop(annotations.remove(DIRECTORY)),
         }
         self.place(stored.node());
-        if stored.is_lost() {
+        if stored.is_lost() && stored.node().is_some() {
             self.mark_lost();
         }
     }
@@ -165,19 +252,13 @@ impl PersistentVolumeClaim {
             Some(node) => drop(annotations.insert(SELECTED_NODE.to_owned(), node.to_owned())),
             None => annotations.retain(|name, _| name != SELECTED_NODE && name != DIRECTORY),
         }
-        let status = match node {
-            Some(_) => PersistentVolumeClaimStatus {
-                phase: "Bound".to_owned(),
-                access_modes: self.spec.as_ref().map(|spec| spec.access_modes.clone()).unwrap_or_default(),
-                capacity: size(self)
-                    .map(|size| BTreeMap::from([(STORAGE.to_owned(), size.to_owned())]))
-                    .unwrap_or_default(),
-            },
-            None => {
-                PersistentVolumeClaimStatus { phase: "Pending".to_owned(), ..PersistentVolumeClaimStatus::default() }
-            }
-        };
-        self.status = Some(status);
+        let bound = self.spec.as_ref().filter(|_| node.is_some());
+        let access_modes = bound.map(|spec| spec.access_modes.clone()).unwrap_or_default();
+        let size = bound.and(size(self)).map(|size| (STORAGE.to_owned(), size.to_owned()));
+        let status = self.status.get_or_insert_default();
+        status.phase = if node.is_some() { BOUND } else { PENDING }.to_owned();
+        status.access_modes = access_modes;
+        status.capacity = BTreeMap::from_iter(size);
     }
 }
 
@@ -213,7 +294,7 @@ spec:
     }
 
     #[test]
-    fn what_a_directory_cannot_be_is_refused() {
+    fn wrong_claims_are_refused() {
         let problems = |text: &str| -> Vec<String> {
             let mut object = crate::v1::Object::from(claim(text));
             crate::defaults::apply(&mut object);
@@ -221,13 +302,14 @@ spec:
         };
         assert!(problems(GOOD).is_empty());
         for (from, to, path) in [
-            ("[ReadWriteOnce]", "[ReadWriteOnce, ReadWriteMany]", "spec.accessModes[1]"),
+            ("[ReadWriteOnce]", "[ReadWriteOnce, Write]", "spec.accessModes"),
             ("[ReadWriteOnce]", "[ReadWriteOnce, ReadWriteOncePod]", "spec.accessModes"),
             ("[ReadWriteOnce]", "[]", "spec.accessModes"),
-            ("{requests: {storage: 1Gi}}", "{}", "spec.resources.requests.storage"),
-            ("storage: 1Gi", "storage: 0", "spec.resources.requests.storage"),
-            ("spec:", "spec:\n  storageClassName: gp3", "spec.storageClassName"),
-            ("spec:", "spec:\n  volumeMode: Block", "spec.volumeMode"),
+            ("{requests: {storage: 1Gi}}", "{}", "spec.resources[storage]"),
+            ("storage: 1Gi", "storage: 0", "spec.resources[storage]"),
+            ("spec:", "spec:\n  storageClassName: GP3", "spec.storageClassName"),
+            ("spec:", "spec:\n  volumeMode: Raw", "spec.volumeMode"),
+            ("spec:", "spec:\n  dataSourceRef: {kind: Pod, name: a, namespace: b}", "spec.dataSourceRef"),
         ] {
             assert_eq!(problems(&GOOD.replace(from, to)), [path], "{to}");
         }
@@ -236,11 +318,25 @@ spec:
     }
 
     #[test]
-    fn a_claim_from_kubernetes_is_held_by_nobody_who_is_not_here() {
-        let text = GOOD.replace("{name: data}", "{name: data, finalizers: [kubernetes.io/pvc-protection, a.b/backup]}");
-        let mut object = crate::v1::Object::from(claim(&text));
-        crate::defaults::apply(&mut object);
-        assert_eq!(object.meta().finalizers, ["a.b/backup"]);
+    fn a_claim_that_asks_for_other_storage_gets_no_directory() {
+        for (from, to, field) in [
+            ("[ReadWriteOnce]", "[ReadWriteMany]", "accessModes"),
+            ("spec:", "spec:\n  storageClassName: gp3", "storageClassName"),
+            ("spec:", "spec:\n  storageClassName: ''", "storageClassName"),
+            ("data}", "data, annotations: {volume.beta.kubernetes.io/storage-class: nfs}}", "storageClassName"),
+            ("spec:", "spec:\n  volumeMode: Block", "volumeMode"),
+            ("spec:", "spec:\n  volumeName: nas", "volumeName"),
+            ("spec:", "spec:\n  selector: {}", "selector"),
+            ("spec:", "spec:\n  dataSource: {kind: PersistentVolumeClaim, name: a}", "dataSource"),
+        ] {
+            let mut claim = claim(&GOOD.replace(from, to));
+            claim.take_annotated_class();
+            assert!(!claim.may_get_directory(), "{to}");
+            assert!(claim.why_unusable().is_some_and(|why| why.contains(&format!("spec.{field},"))), "{to}");
+        }
+        assert!(claim(GOOD).may_get_directory() && claim(GOOD).why_unusable().is_none());
+        let empty = crate::v1::Object::from(claim(&GOOD.replace("spec:", "spec:\n  storageClassName: ''")));
+        assert_eq!(empty.to_json()["spec"]["storageClassName"], "");
     }
 
     #[test]
@@ -257,6 +353,8 @@ spec:
             ("[ReadWriteOnce]", "[ReadWriteOnce, ReadWriteOnce]", false),
             ("[ReadWriteOnce]", "[ReadWriteOncePod]", false),
             ("spec:", "spec:\n  storageClassName: local-path", true),
+            ("spec:", "spec:\n  storageClassName: gp3", false),
+            ("spec:", "spec:\n  volumeName: nas", true),
         ] {
             let problems = crate::validate::update(&old, &object(&GOOD.replace(from, to)));
             assert_eq!(problems.is_empty(), allowed, "{to}: {problems:?}");

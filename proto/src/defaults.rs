@@ -45,12 +45,7 @@ pub fn apply(object: &mut Object) {
         }
         Some(object::Kind::PriorityClass(class)) => set_if_empty(&mut class.preemption_policy, "PreemptLowerPriority"),
         Some(object::Kind::Event(event)) => apply_event(event),
-        Some(object::Kind::PersistentVolumeClaim(claim)) => {
-            set_if_empty(&mut claim.spec.get_or_insert_default().volume_mode, claims::FILESYSTEM);
-            if let Some(meta) = &mut claim.metadata {
-                meta.finalizers.retain(|finalizer| finalizer != claims::PROTECTION);
-            }
-        }
+        Some(object::Kind::PersistentVolumeClaim(claim)) => claims::set_defaults(claim),
         Some(object::Kind::ConfigMap(_) | object::Kind::PodDisruptionBudget(_) | object::Kind::Document(_)) | None => {}
     }
 }

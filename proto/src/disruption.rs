@@ -25,6 +25,8 @@ pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 pub const IF_HEALTHY_BUDGET: &str = "IfHealthyBudget";
 /// Policy for pods that run and are not ready: they may always be evicted.
 pub const ALWAYS_ALLOW: &str = "AlwaysAllow";
+/// Time for which a recount keeps an entry of `status.disruptedPods`, as in Kubernetes.
+const DISRUPTED_S: i64 = 120;
 
 /// A number of pods, or a percentage of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -209,10 +211,13 @@ impl Standing {
         self
     }
 
-    /// The budget's status with these numbers.
+    /// The budget's status with these numbers. The conditions and the disrupted pods that clients have written stay.
     pub fn status(&self, budget: &PodDisruptionBudget, now: Time) -> PodDisruptionBudgetStatus {
         let generation = crate::Resource::meta(budget).generation;
-        let old = budget.status.as_ref().and_then(|status| status.conditions.first());
+        let PodDisruptionBudgetStatus { mut conditions, mut disrupted_pods, .. } =
+            budget.status.clone().unwrap_or_default();
+        disrupted_pods.retain(|_, since| since.plus_seconds(DISRUPTED_S).unix_ms() > now.unix_ms());
+        let old = conditions.iter().find(|condition| condition.r#type == DISRUPTION_ALLOWED);
         let (status, reason) =
             if self.allowed > 0 { ("True", "SufficientPods") } else { ("False", "InsufficientPods") };
         let since = old.filter(|old| old.status == status).and_then(|old| old.last_transition_time);
@@ -224,14 +229,16 @@ impl Standing {
             reason: reason.to_owned(),
             message: String::new(),
         };
+        conditions.retain(|other| other.r#type != DISRUPTION_ALLOWED);
+        conditions.insert(0, condition);
         PodDisruptionBudgetStatus {
             observed_generation: generation,
-            disrupted_pods: Default::default(),
+            disrupted_pods,
             disruptions_allowed: self.allowed,
             current_healthy: self.healthy,
             desired_healthy: self.desired,
             expected_pods: self.expected,
-            conditions: vec![condition],
+            conditions,
         }
     }
 }

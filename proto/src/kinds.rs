@@ -132,7 +132,7 @@ kinds! {
     ServiceCIDR "servicecidrs" "" "networking.k8s.io/v1" Cluster Json Status Idle;
     LimitRange "limitranges" "limits" "v1" Namespaced Json;
     ResourceQuota "resourcequotas" "quota" "v1" Namespaced Json Status;
-    PersistentVolume "persistentvolumes" "pv" "v1" Cluster Json Status Idle;
+    PersistentVolume "persistentvolumes" "pv" "v1" Cluster Json Status;
     CSIDriver "csidrivers" "" "storage.k8s.io/v1" Cluster Json Idle;
     CSINode "csinodes" "" "storage.k8s.io/v1" Cluster Json Idle;
     CSIStorageCapacity "csistoragecapacities" "" "storage.k8s.io/v1" Namespaced Json Idle;

@@ -228,22 +228,6 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
         LEGACY_VOLUMES,
     ),
     ("Volume", &["ephemeral"], "use emptyDir, or a PersistentVolumeClaim of its own"),
-    (
-        "PersistentVolumeClaimSpec",
-        &["selector", "volumeName", "dataSource", "dataSourceRef", "volumeAttributesClassName"],
-        "a claim gets an empty directory of the node of its first pod",
-    ),
-    (
-        "PersistentVolumeClaimStatus",
-        &[
-            "conditions",
-            "allocatedResources",
-            "allocatedResourceStatuses",
-            "currentVolumeAttributesClassName",
-            "modifyVolumeStatus",
-        ],
-        STATUS_ONLY,
-    ),
     ("Volume", &["gitRepo"], "Kubernetes removed it too: clone in an init container"),
     ("VolumeProjection", &["clusterTrustBundle", "podCertificate"], "nobody issues certificates to pods: use a Secret"),
     ("PodSpec", &["resourceClaims"], NO_DEVICES),

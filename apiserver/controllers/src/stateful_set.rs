@@ -226,10 +226,9 @@ impl Set<'_> {
         let Some(meta) = claim.meta_mut() else { return };
         let given = std::mem::replace(meta, ObjectMeta { name, ..self.owner.child() });
         (meta.labels, meta.annotations) = (given.labels, given.annotations);
-        // Only StatefulSets of earlier versions can have a template with an empty storage class. They go on working.
-        meta.annotations.retain(|name, class| name != "volume.beta.kubernetes.io/storage-class" || !class.is_empty());
         meta.labels.extend(self.owner.spec.selector.match_labels.clone());
         meta.owner_references.retain(|_| self.retention().when_deleted == Retention::Delete);
+        minipod_proto::claim_class::adjust_for_set(self.owner.meta(), &mut claim);
         plan.writes.push(Write::Create(claim));
         // A claim without an owner triggers no new plan, so ask for one.
         plan.wake_at(self.context.now);

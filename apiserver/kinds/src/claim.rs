@@ -1,8 +1,9 @@
 //! The strategy of PersistentVolumeClaims.
 
-use minipod_proto::v1::PersistentVolumeClaim as Claim;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{Resource, claims, problem::Problem, v1::PersistentVolumeClaim as Claim};
 
-use crate::{WriteContext, strategy::Strategy};
+use crate::{Subresource, WriteContext, storage::protect, strategy::Strategy};
 
 pub struct ClaimStrategy;
 
@@ -10,12 +11,55 @@ impl Strategy for ClaimStrategy {
     type Resource = Claim;
 
     fn prepare_create(&self, claim: &mut Claim, _: &WriteContext) {
+        claim.status = None;
         claim.place(None);
+        claim.take_annotated_class();
+        protect(claim.meta_mut(), claims::PROTECTION);
     }
 
-    /// Keeps the annotations that say where the claim's data is. A manifest that a client sends again lacks them.
+    /// Keeps what a manifest lacks when a client sends it again: the volume, the place of the data, and the finalizer.
     fn prepare_update(&self, old: &Claim, new: &mut Claim, _: &WriteContext) {
+        if let (Some(old), Some(new)) = (&old.spec, &mut new.spec) {
+            if new.volume_name.is_empty() {
+                new.volume_name.clone_from(&old.volume_name);
+            }
+            // An earlier release gave a directory to a claim with an empty class, and its manifest still has that.
+            if new.storage_class_name.is_empty() {
+                new.storage_class_name.clone_from(&old.storage_class_name);
+                new.empty_storage_class_name.clone_from(&old.empty_storage_class_name);
+            }
+        }
+        new.status.clone_from(&old.status);
         new.keep_place_of(old);
+        if !old.is_directory() {
+            new.status.clone_from(&old.status);
+        }
+        if old.meta().finalizers.iter().any(|finalizer| finalizer == claims::PROTECTION) {
+            protect(new.meta_mut(), claims::PROTECTION);
+        }
+    }
+
+    /// The phase and the size of a directory follow from its node, whatever a client writes.
+    fn prepare_subresource(&self, _: Subresource, stored: &mut Claim, sent: &Claim) -> Result<(), ApiError> {
+        let old = stored.clone();
+        stored.status.clone_from(&sent.status);
+        if old.is_directory() {
+            stored.keep_place_of(&old);
+        }
+        let status = stored.status.get_or_insert_default();
+        if status.phase.is_empty() {
+            claims::PENDING.clone_into(&mut status.phase);
+        }
+        Ok(())
+    }
+
+    /// A provisioner may be making a volume of the old size. A directory has no size that could be wrong.
+    fn validate(&self, old: Option<&Claim>, new: &Claim) -> Vec<Problem> {
+        let is_unbound = |claim: &Claim| claim.status.as_ref().is_none_or(|status| status.phase != claims::BOUND);
+        let old = old.filter(|old| !old.is_directory() && is_unbound(old) && claims::size(old) != claims::size(new));
+        let rule = "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound \
+                    claims";
+        old.map(|_| Problem::forbidden("spec", rule)).into_iter().collect()
     }
 
     /// The data on the claim's node goes first.

@@ -214,8 +214,8 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
     let has_empty_class = claim_class::is_stated_empty(kind, &json);
     match Object::from_json(kind, json) {
         Ok(mut object) => {
-            if has_empty_class && let Some(meta) = object.meta_mut() {
-                claim_class::mark_empty(meta);
+            if has_empty_class {
+                claim_class::mark_empty(&mut object);
             }
             let more_checks = checker.more_checks.filter(|_| kind != Kind::Custom && kind.is_open());
             for Problem { path, message, .. } in more_checks.map(|check| check(&object)).unwrap_or_default() {

@@ -3,6 +3,7 @@
 //!
 //! Call [`crate::defaults::apply`] first. A field that is still empty is checked as if it had its default.
 
+mod claim;
 mod container;
 mod meta;
 mod node_loss;
@@ -20,6 +21,7 @@ mod warnings;
 
 use self::walk::Walk;
 pub use self::{
+    claim::access_modes,
     meta::MAX_ANNOTATION_BYTES,
     ratchet::ratchet,
     resize::{resize, resize_request, update_resize},
@@ -69,7 +71,7 @@ fn checked(object: &Object) -> Walk {
         Some(object::Kind::Secret(secret)) => small::secret(&mut walk, secret),
         Some(object::Kind::PriorityClass(class)) => small::priority_class(&mut walk, class),
         Some(object::Kind::PodDisruptionBudget(budget)) => small::budget(&mut walk, budget),
-        Some(object::Kind::PersistentVolumeClaim(claim)) => volume::claim(&mut walk, claim),
+        Some(object::Kind::PersistentVolumeClaim(claim)) => claim::claim(&mut walk, claim),
         Some(object::Kind::Event(event)) => small::event(&mut walk, event),
         Some(object::Kind::Document(document)) => small::document(&mut walk, document, kind),
         Some(object::Kind::Namespace(_)) | None => {}

@@ -5,7 +5,7 @@
 
 use super::{meta::label_selector, resources::quantities, scheduling::taint, walk::Walk};
 use crate::{
-    Kind,
+    Kind, Resource,
     disruption::{ALWAYS_ALLOW, Amount, IF_HEALTHY_BUDGET},
     names::config_key,
     quantity::Quantity,
@@ -19,6 +19,8 @@ const MAX_DATA_BYTES: usize = 1 << 20;
 const MAX_USER_PRIORITY: i32 = 1_000_000_000;
 /// Maximum number of characters in the message of an event that has an `eventTime`.
 const MAX_MESSAGE_CHARS: usize = 1024;
+/// The same for its reason, its action and the name of its reporter.
+const MAX_WORD_CHARS: usize = 128;
 
 fn data<'a>(walk: &mut Walk, entries: impl Iterator<Item = (&'a str, &'a String, usize)>) {
     let mut bytes = 0;
@@ -62,6 +64,12 @@ pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
     match secret.r#type.as_str() {
         "kubernetes.io/tls" => {
             ["tls.crt", "tls.key"].into_iter().filter(|key| value(key).is_none()).for_each(missing);
+        }
+        "kubernetes.io/service-account-token" => {
+            const ACCOUNT: &str = "kubernetes.io/service-account.name";
+            if secret.meta().annotations.get(ACCOUNT).is_none_or(String::is_empty) {
+                walk.missing(&format!("metadata.annotations[{ACCOUNT}]"), "want the name of a service account");
+            }
         }
         "kubernetes.io/ssh-auth" if value("ssh-privatekey").is_none_or(<[u8]>::is_empty) => missing("ssh-privatekey"),
         "kubernetes.io/basic-auth" if value("username").or(value("password")).is_none() => {
@@ -176,8 +184,22 @@ pub(super) fn event(walk: &mut Walk, event: &Event) {
         let wanted = format!("does not match event.namespace: want {namespace}");
         walk.bad("involvedObject.namespace", &involved.namespace, wanted);
     }
-    let length = event.message.chars().count();
-    if has_event_time && length > MAX_MESSAGE_CHARS {
-        walk.wrong("message", format!("has {length} characters, want at most {MAX_MESSAGE_CHARS}"));
+    if !has_event_time {
+        return;
+    }
+    let texts = [
+        ("reportingComponent", &event.reporting_component, MAX_MESSAGE_CHARS),
+        ("reportingInstance", &event.reporting_instance, MAX_WORD_CHARS),
+        ("action", &event.action, MAX_WORD_CHARS),
+        ("reason", &event.reason, MAX_WORD_CHARS),
+        ("message", &event.message, MAX_MESSAGE_CHARS),
+    ];
+    for (field, text, max_chars) in texts {
+        let length = text.chars().count();
+        if length > max_chars {
+            walk.bad(field, text, format!("can have at most {max_chars} characters, but has {length}"));
+        } else if length == 0 && field != "message" {
+            walk.missing(field, "an event with an eventTime needs it");
+        }
     }
 }

@@ -39,7 +39,9 @@ fn an_event_is_in_the_namespace_of_its_object() {
     assert_eq!(paths("default", "", ""), "");
     assert_eq!(paths("team", "", ""), "involvedObject.namespace");
     assert_eq!(paths("team", "other", ""), "involvedObject.namespace");
-    assert_eq!(paths("kube-system", "", "eventTime: '2030-01-01T00:00:00.000000Z'"), "message");
+    let time = "eventTime: '2030-01-01T00:00:00.000000Z', reportingComponent: a, reportingInstance: b";
+    assert_eq!(paths("kube-system", "", &format!("{time}, action: c, reason: d")), "message");
+    assert!(paths("kube-system", "", time).starts_with("action"));
 }
 
 #[test]

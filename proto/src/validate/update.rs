@@ -4,9 +4,7 @@ use serde_json::Value;
 
 use super::{Problem, checked_update, small, walk::Walk};
 use crate::{
-    claims,
-    quantity::Quantity,
-    v1::{ConfigMap, Object, PersistentVolumeClaim, Pod, PodSpec, PriorityClass, Secret, object},
+    v1::{ConfigMap, Object, Pod, PodSpec, PriorityClass, Secret, object},
 };
 
 /// Maximum number of changed immutable fields that are reported. This many are enough to show the user the mistake.
@@ -34,28 +32,11 @@ pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
             }
         }
         (Some(object::Kind::PersistentVolumeClaim(old)), Some(object::Kind::PersistentVolumeClaim(new))) => {
-            claim(&mut walk, old, new);
+            super::claim::update(&mut walk, old, new);
         }
         _ => {}
     }
     walk.problems
-}
-
-/// Checks the update of a PersistentVolumeClaim. Only its size can change, and the size can only grow.
-fn claim(walk: &mut Walk, old: &PersistentVolumeClaim, new: &PersistentVolumeClaim) {
-    let size = |claim: &PersistentVolumeClaim| claims::size(claim).and_then(|text| text.parse::<Quantity>().ok());
-    if let (Some(before), Some(now)) = (size(old), size(new))
-        && now < before
-    {
-        walk.bad("spec.resources.requests.storage", now, format!("want at least {before}, a claim does not shrink"));
-    }
-    let (old, mut new) = (old.spec.clone().unwrap_or_default(), new.spec.clone().unwrap_or_default());
-    new.resources.clone_from(&old.resources);
-    // There is only one storage class, whose name may be empty or `local-path`. So a different name is no change.
-    new.storage_class_name.clone_from(&old.storage_class_name);
-    if new != old {
-        walk.wrong("spec", "does not change but for resources.requests.storage");
-    }
 }
 
 /// The problems of an update that adds debug containers to a pod. Nothing else can change, and existing debug

@@ -1,4 +1,4 @@
-//! Checks the volumes of a pod, and PersistentVolumeClaims.
+//! Checks the volumes of a pod.
 
 use super::{
     container::{exactly_one, field_ref, resource_ref},
@@ -6,10 +6,9 @@ use super::{
 };
 use crate::{
     accounts::LIFE_S,
-    claims,
     names::{config_key, dns_label, dns_subdomain},
     quantity::Quantity,
-    v1::{DownwardApiVolumeFile, KeyToPath, PersistentVolumeClaim, PodSpec, ProjectedVolumeSource, Volume},
+    v1::{DownwardApiVolumeFile, KeyToPath, PodSpec, ProjectedVolumeSource, Volume},
 };
 
 /// Fields of the pod that a file in a downward API volume can contain.
@@ -76,49 +75,6 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
     if let Some(source) = &volume.persistent_volume_claim {
         walk.form("persistentVolumeClaim.claimName", &source.claim_name, dns_subdomain);
     }
-}
-
-/// Checks a PersistentVolumeClaim. Each claim gets a directory on one node, so a claim that asks for any other kind of
-/// storage is refused.
-pub(super) fn claim(walk: &mut Walk, claim: &PersistentVolumeClaim) {
-    let spec = claim.spec.clone().unwrap_or_default();
-    walk.within("spec", |walk| {
-        let known = [claims::ONE_NODE, claims::ONE_POD];
-        if spec.access_modes.is_empty() {
-            walk.missing("accessModes", &format!("want [{}] or [{}]", known[0], known[1]));
-        }
-        for (index, mode) in spec.access_modes.iter().enumerate().filter(|(_, mode)| !known.contains(&mode.as_str())) {
-            let wanted = format!(
-                "want {} or {}: the directory is on one node, where any number of pods may use it, or one alone",
-                known[0], known[1]
-            );
-            walk.bad(&format!("accessModes[{index}]"), mode, wanted);
-        }
-        if claim.is_for_one_pod() && spec.access_modes.len() > 1 {
-            walk.wrong("accessModes", format!("has {} beside others, want it alone", claims::ONE_POD));
-        }
-        let storage = spec.resources.as_ref().and_then(|resources| resources.requests.get(claims::STORAGE));
-        match storage.map(|text| (text, text.parse::<Quantity>())) {
-            None => walk.missing("resources.requests.storage", "want a size such as 1Gi"),
-            Some((_, Err(error))) => walk.wrong("resources.requests.storage", error.to_string()),
-            Some((text, Ok(size))) if size.sign() <= 0 => {
-                walk.bad("resources.requests.storage", text, "want more than 0")
-            }
-            Some(_) => {}
-        }
-        if !matches!(spec.storage_class_name.as_str(), "" | claims::CLASS) {
-            let wanted =
-                format!("want none or {}: all claims are directories of the node of their pods", claims::CLASS);
-            walk.bad("storageClassName", &spec.storage_class_name, wanted);
-        }
-        if !matches!(spec.volume_mode.as_str(), "" | claims::FILESYSTEM) {
-            walk.bad(
-                "volumeMode",
-                &spec.volume_mode,
-                format!("want {}: there are no block volumes", claims::FILESYSTEM),
-            );
-        }
-    });
 }
 
 fn mode(walk: &mut Walk, field: &str, mode: Option<i32>) {

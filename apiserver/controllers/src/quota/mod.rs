@@ -76,7 +76,7 @@ fn usage(object: &Object, quota: &Spec) -> Usage {
         }
     } else if let Some(claim) = object.as_claim() {
         let size = claims::size(claim).and_then(|size| size.parse().ok()).unwrap_or(Quantity::ZERO);
-        let of_class = |name: &str| format!("{}.storageclass.storage.k8s.io/{name}", claims::CLASS);
+        let of_class = |name: &str| format!("{}.storageclass.storage.k8s.io/{name}", claim.class());
         usage.extend([
             ("requests.storage".to_owned(), size),
             (of_class("requests.storage"), size),

@@ -1,0 +1,46 @@
+//! Gives the directory of a claim a PersistentVolume, which shows its node and its path. Pods do not depend on that
+//! volume. Only its reclaim policy has an effect.
+
+use minipod_proto::{
+    claims::{self, Directory},
+    v1::PersistentVolumeClaim as Claim,
+};
+use serde_json::{Map, json};
+
+use super::{Step, claim::reference_to, get_volume};
+use crate::{
+    View,
+    kinds::persistent_volume::{PROVISIONED_BY, ReclaimPolicy, Volume},
+};
+
+pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
+    let Directory::At(path) = claim.directory() else { return None };
+    let stored = get_volume(view, &claim.own_volume_name());
+    let mut volume = stored.clone().or_else(|| new_volume(claim))?;
+    volume.spec.capacity = [(claims::STORAGE.to_owned(), claims::size(claim)?.to_owned())].into();
+    volume.spec.sources = Map::from_iter([("local".to_owned(), json!({"path": path}))]);
+    let Some(stored) = stored else { return Some(Step::Create(volume.to_object())) };
+    if !stored.is_bound_to(claim) {
+        return None;
+    }
+    if volume.size() != stored.size() || volume.spec.sources != stored.spec.sources {
+        return Some(Step::Put(volume.to_object()));
+    }
+    let mut next = claim.clone();
+    next.spec.get_or_insert_default().volume_name = stored.meta.name;
+    (next != *claim).then(|| Step::Put(next.into()))
+}
+
+fn new_volume(claim: &Claim) -> Option<Volume> {
+    let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [claim.node()?]});
+    let mut volume = Volume::default();
+    volume.meta.name = claim.own_volume_name();
+    volume.meta.annotations.insert(PROVISIONED_BY.to_owned(), claims::PROVISIONER.to_owned());
+    volume.spec.access_modes.clone_from(&claim.spec.as_ref()?.access_modes);
+    volume.spec.claim_ref = Some(reference_to(claim));
+    volume.spec.persistent_volume_reclaim_policy = ReclaimPolicy::Delete;
+    claims::CLASS.clone_into(&mut volume.spec.storage_class_name);
+    claims::FILESYSTEM.clone_into(&mut volume.spec.volume_mode);
+    volume.spec.node_affinity = Some(json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}}));
+    Some(volume)
+}

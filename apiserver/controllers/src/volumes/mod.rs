@@ -1,0 +1,79 @@
+//! Binds PersistentVolumes to claims, releases them, and gives each directory of a claim a PersistentVolume.
+//!
+//! A binding is two writes, as in Kubernetes: first the volume gets the claim's uid in `claimRef`, then the claim gets
+//! `volumeName`. Each write succeeds only if its object is unchanged. So any number of API servers may plan at once: if
+//! two of them reserve different volumes for one claim, the claim takes one, and the other becomes available again.
+
+mod claim;
+mod directory;
+#[cfg(test)]
+mod tests;
+mod volume;
+
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Object, PersistentVolumeClaim, Time},
+};
+
+use crate::{
+    View,
+    kinds::persistent_volume::{ReclaimPolicy, Volume},
+};
+
+/// Annotation of a volume whose `claimRef` the binder has chosen, and no user.
+const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+
+/// One write of the binder.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Step {
+    /// Creates the volume of a claim's directory.
+    Create(Object),
+    /// Replaces a volume or a claim with its status, if the stored one still has this resourceVersion.
+    Put(Object),
+    /// Removes a volume, if the stored one still has this resourceVersion. No data is deleted.
+    Remove(Object),
+}
+
+/// The next writes for all volumes and claims. Their changes call for the next plan.
+#[must_use]
+pub fn plan(view: &dyn View, now: Time) -> Vec<Step> {
+    let listed = view.list(Kind::PersistentVolume, "");
+    let volumes: Vec<Volume> = listed.iter().filter_map(|object| read(object)).collect();
+    let mut steps: Vec<Step> = volumes.iter().filter_map(|it| volume::next_step(it, view, now)).collect();
+    let mut offers = claim::Offers::new(&volumes);
+    for object in view.list(Kind::PersistentVolumeClaim, "") {
+        steps.extend(match object.as_claim() {
+            Some(claim) if claim.meta().deletion_timestamp.is_some() => None,
+            Some(claim) if claim.node().is_some() => directory::next_step(claim, view),
+            Some(claim) => claim::next_step(claim, &mut offers, view),
+            None => None,
+        });
+    }
+    steps
+}
+
+/// The name of a volume that a user has reserved for this claim. Such a claim must not get an empty directory, even if
+/// its first pod comes before the binder.
+#[must_use]
+pub fn reserved_for(claim: &PersistentVolumeClaim, view: &dyn View) -> Option<String> {
+    let quoted_name = format!("{:?}", claim.name());
+    let listed = view.list(Kind::PersistentVolume, "");
+    let may_name_claim = |object: &Object| object.as_document().is_some_and(|it| it.content.contains(&quoted_name));
+    let mut volumes = listed.iter().filter(|object| may_name_claim(object)).filter_map(|object| read(object));
+    volumes.find(|volume| claim::takes_reserved(claim, volume)).map(|volume| volume.meta.name)
+}
+
+/// Whether the directory of a deleted claim must stay. `volume` is the PersistentVolume of that directory.
+#[must_use]
+pub fn keeps_directory(volume: &Object) -> bool {
+    read(volume).is_none_or(|volume| volume.spec.persistent_volume_reclaim_policy != ReclaimPolicy::Delete)
+}
+
+fn read(object: &Object) -> Option<Volume> {
+    Volume::read(object.as_document()?)
+}
+
+/// The present state of a volume. It is at least as new as each claim that was read before.
+fn get_volume(view: &dyn View, name: &str) -> Option<Volume> {
+    read(&*view.get(Kind::PersistentVolume, name)?).filter(|volume| !volume.is_dormant())
+}

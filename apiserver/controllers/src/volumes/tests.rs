@@ -1,0 +1,218 @@
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_proto::{manifest, selector::LabelSelector};
+
+use super::*;
+use crate::{
+    SharedObject,
+    kinds::persistent_volume::{ENFORCED, PROTECTION},
+};
+
+struct Shared(Object);
+
+impl AsRef<Object> for Shared {
+    fn as_ref(&self) -> &Object {
+        &self.0
+    }
+}
+
+#[derive(Default)]
+struct Cluster(BTreeMap<(Kind, String), Object>);
+
+impl View for Cluster {
+    fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
+        self.0.get(&(kind, key.to_owned())).map(|object| SharedObject(Arc::new(Shared(object.clone()))))
+    }
+
+    fn select(&self, kind: Kind, _: &str, _: &LabelSelector) -> Vec<SharedObject> {
+        self.0.keys().filter(|(other, _)| *other == kind).filter_map(|(_, key)| self.get(kind, key)).collect()
+    }
+
+    fn dependents(&self, _: &str) -> Vec<SharedObject> {
+        Vec::new()
+    }
+
+    fn obeys_owners(&self, _: &str) -> bool {
+        true
+    }
+}
+
+impl Cluster {
+    fn put(&mut self, object: Object) {
+        self.0.insert((object.kind_of().expect("a kind"), object.key()), object);
+    }
+
+    /// Stores a new object as the API server would. `spec` is YAML that is merged into a valid spec.
+    fn add(&mut self, kind: Kind, name: &str, spec: &str) {
+        let mut json = serde_json::json!({"kind": kind.name(), "metadata": {"name": name, "uid": format!("uid-{name}")}});
+        let valid = match kind {
+            Kind::PersistentVolume => "{accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: /a}}",
+            _ => "{accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}",
+        };
+        json["spec"] = manifest::parse_value(valid).expect("YAML");
+        let changes = manifest::parse_value(&format!("{{{spec}}}")).expect("YAML");
+        for (field, value) in changes.as_object().expect("a map") {
+            json["spec"][field] = value.clone();
+        }
+        let mut object = manifest::from_value(kind, json).unwrap_or_else(|problems| panic!("{problems}"));
+        minipod_proto::defaults::apply(&mut object);
+        self.create(object);
+    }
+
+    fn create(&mut self, mut object: Object) {
+        if let Some(document) = object.as_document_mut() {
+            minipod_kube_schema::defaults::apply(document);
+            document.meta_mut().annotations.insert(ENFORCED.into(), "true".into());
+            document.meta_mut().finalizers.push(PROTECTION.into());
+        }
+        self.put(object);
+    }
+
+    fn volume(&mut self, name: &str) -> &mut Object {
+        self.0.get_mut(&(Kind::PersistentVolume, name.to_owned())).expect("a volume")
+    }
+
+    fn remove_claim(&mut self, name: &str) {
+        self.0.remove(&(Kind::PersistentVolumeClaim, format!("default/{name}"))).expect("a claim");
+    }
+
+    /// Performs plans until there is nothing to do. Returns each claim with its volume and phase, and each volume with
+    /// its phase.
+    fn settle(&mut self) -> String {
+        for round in 0.. {
+            let steps = plan(self, Time::from_unix(1, 0));
+            if steps.is_empty() {
+                break;
+            }
+            assert!(round < 9, "{steps:?}");
+            for step in steps {
+                match step {
+                    Step::Create(object) => self.create(object),
+                    Step::Put(object) => self.put(object),
+                    Step::Remove(object) => drop(self.0.remove(&(Kind::PersistentVolume, object.key()))),
+                }
+            }
+        }
+        let shown = self.0.values().filter(|object| object.kind_of() != Some(Kind::StorageClass)).map(|object| {
+            let volume = object.as_claim().map(|claim| format!(">{}", claim.volume_name())).unwrap_or_default();
+            let phase = object.to_json()["status"]["phase"].take();
+            format!("{}{volume}:{}", object.meta().name, phase.as_str().unwrap_or("Pending"))
+        });
+        shown.collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn a_claim_gets_only_a_volume_that_fits() {
+    const BOUND: &str = "c>v:Bound v:Bound";
+    const APART: &str = "c>:Pending v:Available";
+    for (volume, claim, want) in [
+        ("", "storageClassName: ''", BOUND),
+        ("storageClassName: a", "storageClassName: a", BOUND),
+        ("storageClassName: a", "storageClassName: b", APART),
+        ("", "", APART),
+        ("storageClassName: local-path", "", APART),
+        ("capacity: {storage: 1Mi}", "storageClassName: ''", APART),
+        ("accessModes: [ReadWriteMany]", "storageClassName: ''", APART),
+        ("volumeMode: Block", "storageClassName: ''", APART),
+        ("", "storageClassName: '', selector: {matchLabels: {a: b}}", APART),
+        ("", "volumeName: v", BOUND),
+        ("storageClassName: a", "volumeName: v", "c>v:Pending v:Available"),
+        ("claimRef: {namespace: default, name: c}", "", BOUND),
+        ("claimRef: {namespace: default, name: other}", "storageClassName: ''", APART),
+        ("claimRef: {namespace: default, name: c, uid: former}", "volumeName: v", "c>v:Pending v:Released"),
+        ("claimRef: {namespace: default, name: c, uid: uid-c}", "volumeName: w", "c>w:Pending v:Available"),
+    ] {
+        let mut cluster = Cluster::default();
+        cluster.add(Kind::PersistentVolume, "v", volume);
+        cluster.add(Kind::PersistentVolumeClaim, "c", claim);
+        assert_eq!(cluster.settle(), want, "{volume} / {claim}");
+    }
+}
+
+#[test]
+fn claims_take_the_smallest_volumes_and_are_lost_without_them() {
+    let mut cluster = Cluster::default();
+    for (name, size) in [("large", "9Gi"), ("middle", "2Gi"), ("small", "1Gi")] {
+        cluster.add(Kind::PersistentVolume, name, &format!("capacity: {{storage: {size}}}"));
+    }
+    for name in ["a", "b"] {
+        cluster.add(Kind::PersistentVolumeClaim, name, "storageClassName: ''");
+    }
+    assert_eq!(cluster.settle(), "a>small:Bound b>middle:Bound large:Available middle:Bound small:Bound");
+    for name in ["large", "small"] {
+        cluster.volume(name).meta_mut().expect("metadata").deletion_timestamp = Some(Time::from_unix(1, 0));
+    }
+    cluster.0.remove(&(Kind::PersistentVolume, "middle".to_owned()));
+    assert_eq!(cluster.settle(), "a>small:Bound b>middle:Lost small:Bound");
+    cluster.remove_claim("a");
+    assert_eq!(cluster.settle(), "b>middle:Lost");
+}
+
+#[test]
+fn the_volume_of_a_user_is_never_deleted() {
+    let csi = "persistentVolumeReclaimPolicy: Delete, hostPath: null, csi: {driver: a, volumeHandle: b}";
+    for (volume, want) in [
+        ("", "v:Released"),
+        ("persistentVolumeReclaimPolicy: Delete", "v:Failed"),
+        ("persistentVolumeReclaimPolicy: Recycle", "v:Failed"),
+        (csi, "v:Released"),
+    ] {
+        let mut cluster = Cluster::default();
+        cluster.add(Kind::PersistentVolume, "v", volume);
+        cluster.add(Kind::PersistentVolumeClaim, "c", "volumeName: v");
+        cluster.settle();
+        cluster.remove_claim("c");
+        assert_eq!(cluster.settle(), want, "{volume}");
+    }
+}
+
+#[test]
+fn a_volume_of_an_earlier_release_has_no_effect() {
+    let mut cluster = Cluster::default();
+    cluster.add(Kind::PersistentVolume, "v", "claimRef: {namespace: default, name: c}");
+    cluster.add(Kind::PersistentVolumeClaim, "c", "");
+    let claim = cluster.get(Kind::PersistentVolumeClaim, "default/c").expect("a claim");
+    let claim = claim.as_claim().expect("a claim");
+    assert_eq!(reserved_for(claim, &cluster).as_deref(), Some("v"));
+    cluster.volume("v").meta_mut().expect("metadata").annotations.clear();
+    assert_eq!(reserved_for(claim, &cluster), None);
+    assert_eq!(plan(&cluster, Time::default()), []);
+}
+
+#[test]
+fn a_provisioner_is_asked_unless_its_class_waits_for_a_pod() {
+    for (mode, is_asked) in [("Immediate", true), ("WaitForFirstConsumer", false)] {
+        let mut cluster = Cluster::default();
+        let class = format!(
+            "{{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {{name: a}}, provisioner: example.com/a, \
+             volumeBindingMode: {mode}}}"
+        );
+        cluster.put(manifest::parse(&class).expect("a class").remove(0));
+        cluster.add(Kind::PersistentVolumeClaim, "c", "storageClassName: a");
+        cluster.settle();
+        let claim = cluster.get(Kind::PersistentVolumeClaim, "default/c").expect("a claim");
+        assert_eq!(claim.meta().annotations.contains_key("volume.kubernetes.io/storage-provisioner"), is_asked);
+    }
+}
+
+#[test]
+fn the_volume_of_a_directory_goes_with_its_claim_unless_it_is_retained() {
+    for (policy, want) in [(ReclaimPolicy::Delete, ""), (ReclaimPolicy::Retain, "pvc-uid-c:Released")] {
+        let mut cluster = Cluster::default();
+        cluster.add(Kind::PersistentVolumeClaim, "c", "");
+        let stored = cluster.get(Kind::PersistentVolumeClaim, "default/c").expect("a claim");
+        let mut claim = stored.as_claim().expect("a claim").clone();
+        claim.bind("node-a");
+        claim.mark_found("/claims/default_c_uid-c");
+        cluster.put(claim.into());
+        assert_eq!(cluster.settle(), "c>pvc-uid-c:Bound pvc-uid-c:Bound");
+        let mut volume = read(cluster.volume("pvc-uid-c")).expect("a volume");
+        assert_eq!(volume.spec.sources["local"]["path"], "/claims/default_c_uid-c");
+        volume.spec.persistent_volume_reclaim_policy = policy;
+        assert_eq!(keeps_directory(&volume.to_object()), policy == ReclaimPolicy::Retain);
+        cluster.put(volume.to_object());
+        cluster.remove_claim("c");
+        assert_eq!(cluster.settle(), want);
+    }
+}

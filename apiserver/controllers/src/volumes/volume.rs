@@ -1,0 +1,108 @@
+//! Decides the next state of a PersistentVolume from the claim that it names.
+
+use minipod_proto::{Kind, Resource, claims, v1::Time};
+
+use super::{BOUND_BY_CONTROLLER, Step};
+use crate::{
+    View,
+    kinds::persistent_volume::{PROTECTION, PROVISIONED_BY, Phase, ReclaimPolicy, Status, Volume},
+};
+
+const NOT_RECLAIMED: &str = "minipod deletes no data of this volume, whatever its reclaim policy. Remove the data \
+    yourself, and then delete the PersistentVolume";
+
+/// The relation between a volume and the claim in its `claimRef`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Holder {
+    /// There is no `claimRef`, or it has no uid.
+    Nobody,
+    /// The claim is gone.
+    Gone,
+    /// The claim names no volume yet.
+    Undecided,
+    /// The claim names this volume.
+    Bound,
+    /// The claim names another volume.
+    Elsewhere,
+}
+
+fn holder(volume: &Volume, view: &dyn View) -> Holder {
+    let Some(named) = volume.spec.claim_ref.as_ref().filter(|named| !named.uid.is_empty()) else {
+        return Holder::Nobody;
+    };
+    let object = view.get(Kind::PersistentVolumeClaim, &format!("{}/{}", named.namespace, named.name));
+    match object.as_ref().and_then(|object| object.as_claim()).filter(|claim| claim.uid() == named.uid) {
+        None => Holder::Gone,
+        Some(claim) if claim.volume_name().is_empty() => Holder::Undecided,
+        Some(claim) if claim.volume_name() == volume.meta.name => Holder::Bound,
+        Some(_) => Holder::Elsewhere,
+    }
+}
+
+pub(super) fn next_step(volume: &Volume, view: &dyn View, now: Time) -> Option<Step> {
+    let holder = if volume.is_dormant() { Holder::Nobody } else { holder(volume, view) };
+    let mut next = volume.clone();
+    let is_free = !matches!(holder, Holder::Bound | Holder::Undecided);
+    if volume.meta.deletion_timestamp.is_some() && is_free {
+        next.meta.finalizers.retain(|finalizer| finalizer != PROTECTION);
+        if next.meta.finalizers.is_empty() {
+            return Some(Step::Remove(next.to_object()));
+        }
+    }
+    let is_provisioned = volume.meta.annotations.contains_key(PROVISIONED_BY);
+    match holder {
+        _ if volume.is_dormant() => {}
+        Holder::Nobody => set_phase(&mut next, Phase::Available, now),
+        Holder::Undecided => {}
+        Holder::Bound => set_phase(&mut next, Phase::Bound, now),
+        Holder::Elsewhere if !is_provisioned => unbind(&mut next),
+        Holder::Gone if has_gone_with_claim(volume) => {
+            if volume.meta.finalizers.iter().all(|finalizer| finalizer == PROTECTION) {
+                return Some(Step::Remove(next.to_object()));
+            }
+            next.meta.deletion_timestamp.get_or_insert(now);
+        }
+        Holder::Gone | Holder::Elsewhere => release(&mut next, now),
+    }
+    (next != *volume).then(|| Step::Put(next.to_object()))
+}
+
+/// Whether the node has deleted the volume's directory, before the claim was removed. A volume that is released
+/// already had the policy `Retain` at that time.
+fn has_gone_with_claim(volume: &Volume) -> bool {
+    volume.is_built_in()
+        && volume.spec.persistent_volume_reclaim_policy == ReclaimPolicy::Delete
+        && !matches!(volume.status.phase, Phase::Released | Phase::Failed)
+}
+
+/// Undoes a reservation that the claim has not taken. A user's choice of the claim stays.
+fn unbind(volume: &mut Volume) {
+    if volume.meta.annotations.remove(BOUND_BY_CONTROLLER).is_some() {
+        volume.spec.claim_ref = None;
+    } else if let Some(named) = &mut volume.spec.claim_ref {
+        named.uid.clear();
+    }
+}
+
+fn release(volume: &mut Volume, now: Time) {
+    let provisioner = volume.meta.annotations.get(PROVISIONED_BY);
+    let has_deleter =
+        volume.spec.sources.contains_key("csi") || provisioner.is_some_and(|name| name != claims::PROVISIONER);
+    match volume.spec.persistent_volume_reclaim_policy {
+        ReclaimPolicy::Retain => set_phase(volume, Phase::Released, now),
+        // The provisioner deletes a released volume, and may report a failure.
+        ReclaimPolicy::Delete if has_deleter && volume.status.phase == Phase::Failed => {}
+        ReclaimPolicy::Delete if has_deleter => set_phase(volume, Phase::Released, now),
+        ReclaimPolicy::Delete | ReclaimPolicy::Recycle => {
+            set_phase(volume, Phase::Failed, now);
+            NOT_RECLAIMED.clone_into(&mut volume.status.message);
+        }
+    }
+}
+
+/// The reason and the message that a client has written stay as long as the phase does.
+fn set_phase(volume: &mut Volume, phase: Phase, now: Time) {
+    if volume.status.phase != phase {
+        volume.status = Status { phase, last_phase_transition_time: Some(now), ..Status::default() };
+    }
+}

@@ -1,0 +1,24 @@
+//! The strategy of PriorityClasses.
+
+use minipod_proto::{Resource, problem::Problem, v1::PriorityClass};
+
+use crate::strategy::Strategy;
+
+/// The only classes whose names may begin with `system-`.
+const SYSTEM_CLASSES: [(&str, i32); 2] =
+    [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
+
+pub struct PriorityClassStrategy;
+
+impl Strategy for PriorityClassStrategy {
+    type Resource = PriorityClass;
+
+    fn validate(&self, old: Option<&PriorityClass>, new: &PriorityClass) -> Vec<Problem> {
+        let is_built_in = SYSTEM_CLASSES.contains(&(new.name(), new.value)) && !new.global_default;
+        if old.is_some() || is_built_in || !new.name().starts_with("system-") {
+            return Vec::new();
+        }
+        let rule = "priority class names with 'system-' prefix are reserved for system use only: choose another name";
+        vec![Problem::forbidden("metadata.name", rule)]
+    }
+}

@@ -1,0 +1,181 @@
+//! The rules of the kinds of resource.k8s.io. minipod allocates no devices, so it does not compile the selectors.
+
+use std::collections::BTreeSet;
+
+use minipod_proto::{
+    names::{dns_label, dns_subdomain},
+    problem::{Problem, Reason},
+    v1::Document,
+};
+use serde::{Deserialize, de::IgnoredAny};
+
+use super::{drivers::driver_name, name, read};
+
+/// Kubernetes' limits for the requests of a claim or the selectors of a request, and for the devices of a slice.
+const MAX_REQUESTS: usize = 32;
+const MAX_DEVICES: usize = 128;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WithSpec<Spec> {
+    spec: Spec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ClassSpec {
+    selectors: Vec<Selector>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Selector {
+    cel: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ClaimSpec {
+    devices: Devices,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Devices {
+    requests: Vec<Request>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Request {
+    name: String,
+    exactly: Option<Choice>,
+    first_available: Vec<Choice>,
+}
+
+/// The devices that satisfy a request.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Choice {
+    device_class_name: String,
+    selectors: Vec<Selector>,
+    allocation_mode: String,
+    count: i64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct SliceSpec {
+    driver: String,
+    pool: Pool,
+    node_name: Option<String>,
+    node_selector: Option<IgnoredAny>,
+    all_nodes: bool,
+    per_device_node_selection: bool,
+    devices: Vec<Device>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Pool {
+    name: String,
+    generation: i64,
+    resource_slice_count: i64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Device {
+    name: String,
+}
+
+pub(super) fn class(document: &Document) -> Vec<Problem> {
+    selectors("spec.selectors", &read::<WithSpec<ClassSpec>>(document).spec.selectors)
+}
+
+pub(super) fn claim(document: &Document) -> Vec<Problem> {
+    requests("spec.devices.requests", &read::<WithSpec<ClaimSpec>>(document).spec.devices.requests)
+}
+
+pub(super) fn template(document: &Document) -> Vec<Problem> {
+    let template: WithSpec<WithSpec<ClaimSpec>> = read(document);
+    requests("spec.spec.devices.requests", &template.spec.spec.devices.requests)
+}
+
+pub(super) fn slice(document: &Document) -> Vec<Problem> {
+    const ONE_PLACE: &str = "want exactly one of nodeName, nodeSelector, allNodes and perDeviceNodeSelection";
+    let spec = read::<WithSpec<SliceSpec>>(document).spec;
+    let mut found = names("spec.devices", spec.devices.iter().map(|device| &device.name).collect(), MAX_DEVICES);
+    found.extend(name("spec.driver", &spec.driver, driver_name));
+    found.extend(spec.pool.name.split('/').find_map(|part| name("spec.pool.name", part, dns_subdomain)));
+    if spec.pool.generation < 0 {
+        found.push(Problem::invalid("spec.pool.generation", spec.pool.generation, "want 0 or more"));
+    }
+    if spec.pool.resource_slice_count <= 0 {
+        let count = spec.pool.resource_slice_count;
+        found.push(Problem::invalid("spec.pool.resourceSliceCount", count, "must be greater than zero"));
+    }
+    found.extend(spec.node_name.as_ref().and_then(|node| name("spec.nodeName", node, dns_subdomain)));
+    let places =
+        [spec.node_name.is_some(), spec.node_selector.is_some(), spec.all_nodes, spec.per_device_node_selection];
+    match places.into_iter().filter(|is_set| *is_set).count() {
+        0 => found.push(Problem::required("spec", ONE_PLACE)),
+        1 => {}
+        _ => found.push(Problem::invalid("spec", (), ONE_PLACE)),
+    }
+    found
+}
+
+fn too_many(path: &str, count: usize, max: usize) -> Option<Problem> {
+    let rule = || format!("{count}: must have at most {max} items");
+    (count > max).then(|| Problem::with_reason(path, Reason::TooMany, rule()))
+}
+
+/// The problems of the names of a list's items.
+fn names(path: &str, names: Vec<&String>, max: usize) -> Vec<Problem> {
+    let mut found: Vec<Problem> = too_many(path, names.len(), max).into_iter().collect();
+    let mut seen = BTreeSet::new();
+    for (index, item) in names.into_iter().enumerate() {
+        found.extend(name(format!("{path}[{index}].name"), item, dns_label));
+        if !seen.insert(item) {
+            found.push(Problem::duplicate(format!("{path}[{index}].name"), item));
+        }
+    }
+    found
+}
+
+fn selectors(path: &str, selectors: &[Selector]) -> Vec<Problem> {
+    let empty = selectors.iter().enumerate().filter(|(_, selector)| selector.cel.is_none());
+    let empty = empty.map(|(index, _)| Problem::required(format!("{path}[{index}].cel"), ""));
+    too_many(path, selectors.len(), MAX_REQUESTS).into_iter().chain(empty).collect()
+}
+
+fn requests(path: &str, requests: &[Request]) -> Vec<Problem> {
+    const ONE_FORM: &str = "want exactly one of exactly and firstAvailable";
+    let mut found = names(path, requests.iter().map(|request| &request.name).collect(), MAX_REQUESTS);
+    for (index, request) in requests.iter().enumerate() {
+        let path = format!("{path}[{index}]");
+        match (&request.exactly, request.first_available.as_slice()) {
+            (None, []) => found.push(Problem::required(path, ONE_FORM)),
+            (Some(exactly), []) => found.extend(choice(&format!("{path}.exactly"), exactly)),
+            (Some(_), _) => found.push(Problem::invalid(path, (), ONE_FORM)),
+            (None, choices) => {
+                for (index, one) in choices.iter().enumerate() {
+                    found.extend(choice(&format!("{path}.firstAvailable[{index}]"), one));
+                }
+            }
+        }
+    }
+    found
+}
+
+fn choice(path: &str, choice: &Choice) -> Vec<Problem> {
+    let mut found = selectors(&format!("{path}.selectors"), &choice.selectors);
+    found.extend(name(format!("{path}.deviceClassName"), &choice.device_class_name, dns_subdomain));
+    let rule = match choice.allocation_mode.as_str() {
+        "All" => (choice.count != 0).then_some("want none with the allocationMode All"),
+        _ => (choice.count < 0).then_some("must be greater than zero"),
+    };
+    found.extend(rule.map(|rule| Problem::invalid(format!("{path}.count"), choice.count, rule)));
+    found
+}

@@ -1,0 +1,197 @@
+//! The rules of the kinds of storage.k8s.io.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_proto::{
+    names::{Check, dns_subdomain, qualified_name},
+    problem::{Problem, Reason},
+    quantity::Quantity,
+    v1::Document,
+};
+use serde::{Deserialize, de::IgnoredAny};
+
+use super::{name, read};
+
+/// The CSI specification's limit for the name of a driver.
+const MAX_DRIVER_CHARS: usize = 63;
+/// Kubernetes' limit for the number of parameters of a class.
+const MAX_PARAMETERS: usize = 512;
+
+/// Checks the name of a driver, which may have upper case letters.
+pub(super) fn driver_name(text: &str) -> Check {
+    if text.len() > MAX_DRIVER_CHARS {
+        return Err("want at most 63 characters");
+    }
+    dns_subdomain(&text.to_ascii_lowercase())
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WithSpec<Spec> {
+    spec: Spec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct DriverSpec {
+    fs_group_policy: String,
+    volume_lifecycle_modes: Vec<String>,
+    token_requests: Vec<TokenRequest>,
+    node_allocatable_update_period_seconds: Option<i64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct TokenRequest {
+    audience: String,
+    expiration_seconds: Option<i64>,
+}
+
+pub(super) fn driver(document: &Document) -> Vec<Problem> {
+    const POLICIES: [&str; 3] = ["File", "None", "ReadWriteOnceWithFSType"];
+    const MODES: [&str; 2] = ["Persistent", "Ephemeral"];
+    let spec = read::<WithSpec<DriverSpec>>(document).spec;
+    let mut found = Vec::new();
+    if !POLICIES.contains(&spec.fs_group_policy.as_str()) {
+        found.push(Problem::not_supported("spec.fsGroupPolicy", &spec.fs_group_policy, &POLICIES));
+    }
+    for mode in spec.volume_lifecycle_modes.iter().filter(|mode| !MODES.contains(&mode.as_str())) {
+        found.push(Problem::not_supported("spec.volumeLifecycleModes", mode, &MODES));
+    }
+    if let Some(seconds) = spec.node_allocatable_update_period_seconds.filter(|seconds| *seconds < 10) {
+        found.push(Problem::invalid("spec.nodeAllocatableUpdatePeriodSeconds", seconds, "want 10 or more"));
+    }
+    let mut audiences = BTreeSet::new();
+    for (index, request) in spec.token_requests.iter().enumerate() {
+        let path = format!("spec.tokenRequests[{index}]");
+        if !audiences.insert(&request.audience) {
+            found.push(Problem::duplicate(format!("{path}.audience"), &request.audience));
+        }
+        if let Some(seconds) = request.expiration_seconds.filter(|seconds| !(600..=1 << 32).contains(seconds)) {
+            found.push(Problem::invalid(format!("{path}.expirationSeconds"), seconds, "want 600 to 4294967296"));
+        }
+    }
+    found
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NodeSpec {
+    drivers: Vec<NodeDriver>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct NodeDriver {
+    name: String,
+    topology_keys: Vec<String>,
+    allocatable: Allocatable,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Allocatable {
+    count: i64,
+}
+
+pub(super) fn node(document: &Document) -> Vec<Problem> {
+    let spec = read::<WithSpec<NodeSpec>>(document).spec;
+    let mut found = Vec::new();
+    let mut names = BTreeSet::new();
+    for (index, driver) in spec.drivers.iter().enumerate() {
+        let path = format!("spec.drivers[{index}]");
+        found.extend(name(format!("{path}.name"), &driver.name, driver_name));
+        if !names.insert(&driver.name) {
+            found.push(Problem::duplicate(format!("{path}.name"), &driver.name));
+        }
+        let keys = driver.topology_keys.iter();
+        found.extend(keys.filter_map(|key| name(format!("{path}.topologyKeys"), key, qualified_name)));
+        if driver.allocatable.count < 0 {
+            let rule = "must be greater than or equal to 0";
+            found.push(Problem::invalid(format!("{path}.allocatable.count"), driver.allocatable.count, rule));
+        }
+    }
+    found
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Capacity {
+    storage_class_name: String,
+    capacity: Option<String>,
+}
+
+pub(super) fn capacity(document: &Document) -> Vec<Problem> {
+    let Capacity { storage_class_name, capacity } = read(document);
+    let negative = capacity.filter(|text| text.parse::<Quantity>().is_ok_and(|amount| amount.sign() < 0));
+    let negative = negative.map(|text| Problem::invalid("capacity", text, "must be greater than or equal to 0"));
+    name("storageClassName", &storage_class_name, dns_subdomain).into_iter().chain(negative).collect()
+}
+
+/// A StorageClass or a VolumeAttributesClass.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Class {
+    provisioner: String,
+    driver_name: String,
+    reclaim_policy: String,
+    parameters: BTreeMap<String, String>,
+}
+
+impl Class {
+    fn parameter_problem(&self) -> Option<Problem> {
+        if self.parameters.len() > MAX_PARAMETERS {
+            let rule = format!("want at most {MAX_PARAMETERS} parameters");
+            return Some(Problem::with_reason("parameters", Reason::TooLong, rule));
+        }
+        self.parameters.contains_key("").then(|| Problem::invalid("parameters", "", "want a name for each parameter"))
+    }
+}
+
+fn provisioner_name(text: &str) -> Check {
+    qualified_name(&text.to_ascii_lowercase())
+}
+
+pub(super) fn class(document: &Document) -> Vec<Problem> {
+    const POLICIES: [&str; 2] = ["Delete", "Retain"];
+    let class: Class = read(document);
+    let policy = (!POLICIES.contains(&class.reclaim_policy.as_str()))
+        .then(|| Problem::not_supported("reclaimPolicy", &class.reclaim_policy, &POLICIES));
+    let provisioner = name("provisioner", &class.provisioner, provisioner_name);
+    [provisioner, policy, class.parameter_problem()].into_iter().flatten().collect()
+}
+
+pub(super) fn attributes_class(document: &Document) -> Vec<Problem> {
+    let class: Class = read(document);
+    let missing = class.parameters.is_empty().then(|| Problem::required("parameters", "want at least one"));
+    let driver = name("driverName", &class.driver_name, provisioner_name);
+    [driver, missing, class.parameter_problem()].into_iter().flatten().collect()
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct AttachmentSpec {
+    attacher: String,
+    node_name: String,
+    source: AttachmentSource,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct AttachmentSource {
+    persistent_volume_name: Option<String>,
+    inline_volume_spec: Option<IgnoredAny>,
+}
+
+pub(super) fn attachment(document: &Document) -> Vec<Problem> {
+    const ONE_SOURCE: &str = "want exactly one of inlineVolumeSpec and persistentVolumeName";
+    let spec = read::<WithSpec<AttachmentSpec>>(document).spec;
+    let source = match (&spec.source.persistent_volume_name, spec.source.inline_volume_spec) {
+        (None, None) => Some(Problem::required("spec.source", ONE_SOURCE)),
+        (Some(_), Some(_)) => Some(Problem::forbidden("spec.source", ONE_SOURCE)),
+        (Some(volume), None) => name("spec.source.persistentVolumeName", volume, dns_subdomain),
+        (None, Some(_)) => None,
+    };
+    let attacher = name("spec.attacher", &spec.attacher, driver_name);
+    [attacher, source, name("spec.nodeName", &spec.node_name, dns_subdomain)].into_iter().flatten().collect()
+}
