@@ -310,8 +310,7 @@ async fn a_claim_is_had_by_a_gang_as_a_whole_and_goes_with_its_last_pod() {
     }
     until_gone(server, "PersistentVolumeClaim", "default", "data").await;
 
-    // A claim that was exported from Kubernetes has the finalizer of Kubernetes. Nothing removes this finalizer here,
-    // so the server must ignore it.
+    // The protection finalizer holds no claim that is unused.
     let mut foreign = claim("data");
     foreign.meta_mut().finalizers = vec!["kubernetes.io/pvc-protection".into()];
     server.objects().await.create(create(foreign)).await.expect("created");
@@ -378,6 +377,33 @@ async fn a_claim_whose_node_is_deleted_is_lost_and_a_new_node_of_that_name_gets_
     assert_eq!(refused, [(Code::NoFit, format!("a: {}", claims::lost("data", "a")))]);
 
     again.meta_mut().name = "new".into();
-    let refused = server.objects().await.create(create(again)).await.expect_err("a new claim with an empty class");
-    assert!(refused.message().starts_with("spec.storageClassName: found \"\": an empty class"), "{refused}");
+    server.objects().await.create(create(again)).await.expect("a new claim with an empty class");
+    let waiting = create_pod(server, user_of("waiting", &["new".into()])).await;
+    let (code, why) = bind(server, vec![item(&waiting, "a")], Mode::Each).await.remove(0);
+    assert!(code == Code::NoFit && why.contains("asks for a PersistentVolume"), "{code:?}: {why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reserved_volume_is_bound_and_stays_until_its_claim_is_gone() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    register(server, node("a", "4", "4Gi", "20")).await;
+    let text = "{apiVersion: v1, kind: PersistentVolume, metadata: {name: nas}, spec: {accessModes: [ReadWriteOnce], \
+        capacity: {storage: 2Gi}, hostPath: {path: /nas}, claimRef: {namespace: default, name: data}}}";
+    let volume = minipod_proto::manifest::parse(text).expect("a volume").remove(0);
+    server.objects().await.create(create(volume)).await.expect("created");
+    server.objects().await.list(list("PersistentVolume")).await.expect("the cache has the volume");
+    server.objects().await.create(create(claim("data"))).await.expect("created");
+    let user = create_pod(server, user_of("user", &["data".into()])).await;
+    let (code, why) = bind(server, vec![item(&user, "a")], Mode::Each).await.remove(0);
+    assert!(code == Code::NoFit && why.contains("spec.volumeName"), "{code:?}: {why}");
+    eventually("the binding", || async {
+        let status = read(server, "data").await.expect("there").status.unwrap_or_default();
+        if status.phase == claims::BOUND && status.capacity["storage"] == "2Gi" { Ok(()) } else { Err(status.phase) }
+    })
+    .await;
+    let deleted = server.objects().await.delete(delete("PersistentVolume", "", "nas")).await.expect("marked");
+    assert!(!deleted.into_inner().gone);
+    server.objects().await.delete(delete("PersistentVolumeClaim", "default", "data")).await.expect("marked");
+    until_gone(server, "PersistentVolume", "", "nas").await;
 }

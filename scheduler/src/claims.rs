@@ -1,5 +1,5 @@
 //! Schedules pods that use PersistentVolumeClaims. Such a pod must go to the node that has the data of its claims. The
-//! pod waits while one of its claims is missing, lost, being deleted, or in exclusive use by another pod.
+//! pod waits while one of its claims is missing, lost, no directory, being deleted, or reserved by another pod.
 //!
 //! The *planner*, which chooses the nodes, does not know volume claims. So this module gives the planner a modified
 //! pod: with a node affinity for the node that has the data, or with a scheduling gate that blocks the pod until the
@@ -43,6 +43,8 @@ enum DataLocation {
     Lost(String),
     /// The claim is being deleted, so no new pod may use it.
     Deleting,
+    /// The claim asks for storage that nodes cannot mount. The text says so to users.
+    Unusable(String),
 }
 
 /// A pod with claims and without a node.
@@ -75,7 +77,7 @@ impl Claims {
                     _ if claim.meta().deletion_timestamp.is_some() => DataLocation::Deleting,
                     Some(node) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
                     Some(node) => DataLocation::Node(node.to_owned()),
-                    None => DataLocation::Undecided,
+                    None => claim.why_unusable().map_or(DataLocation::Undecided, DataLocation::Unusable),
                 };
                 (claim, Some(location))
             }
@@ -169,6 +171,7 @@ impl Claims {
                 }
                 Some(DataLocation::Deleting) => format!("persistentvolumeclaim {name:?} is being deleted"),
                 Some(DataLocation::Lost(node)) => claims::lost(name, node),
+                Some(DataLocation::Unusable(why)) => why.clone(),
                 None => format!("persistentvolumeclaim {name:?} not found"),
             };
             if claim_problem.is_empty() {
@@ -344,6 +347,18 @@ mod tests {
         assert_eq!(modified.pod.spec().scheduling_gates.len(), 1);
         assert_eq!(claims.apply(Delta::Added(claim("a", Some("x")))).len(), 1);
         assert!(claims.for_planner(&pod).pod.spec().scheduling_gates.is_empty());
+    }
+
+    #[test]
+    fn a_pod_waits_with_a_claim_that_is_no_directory() {
+        let mut claims = Claims::default();
+        let mut foreign = PersistentVolumeClaim::clone(&claim("a", None));
+        foreign.spec.get_or_insert_default().storage_class_name = "nfs".to_owned();
+        claims.apply(Delta::Added(Arc::new(foreign)));
+        let pod = pod(&["a"]);
+        let modified = claims.for_planner(&pod);
+        assert!(modified.claim_problem.is_some_and(|why| why.contains("spec.storageClassName")));
+        assert_eq!(modified.pod.spec().scheduling_gates.len(), 1);
     }
 
     #[test]

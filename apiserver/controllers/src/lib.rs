@@ -15,6 +15,7 @@
 //! | [`exposure`] | which Service has asked first for a port of the nodes or at an external IP |
 //! | [`autoscaler`] | the number of replicas |
 //! | [`sidecar`] | the helpers of pods, and their releases |
+//! | [`volumes`] | which PersistentVolume a claim has |
 //! | [`brake`] | which writes wait because they have had no effect |
 //! | [`collector`] | which objects are deleted because their owners are gone |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
@@ -46,16 +47,19 @@ pub mod quota;
 mod replica_set;
 mod revisions;
 pub mod sidecar;
+mod spec_change;
 mod stateful_set;
 mod sums;
 mod triggers;
 mod view;
+pub mod volumes;
 mod workload;
 
 pub use conditions::Conditions;
 pub use job::{TRACKING as JOB_TRACKING, indexes as job_indexes};
 use minipod_proto::Kind;
 pub use plan::{Change, ObjectRef, Plan, Propagation, Write};
+pub use spec_change::has_new_spec;
 pub use triggers::{Task, Triggers};
 pub use view::{Context, SharedObject, View};
 

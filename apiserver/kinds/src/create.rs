@@ -1,10 +1,10 @@
 //! The rules for new objects that all kinds share.
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_proto::v1::Object;
+use minipod_proto::{Kind, claim_class, v1::Object};
 use serde_json::Value as Json;
 
-use crate::{WriteContext, document, kind_of, managed_fields, strategy_of};
+use crate::{WriteContext, document, generation, kind_of, managed_fields, strategy_of};
 
 /// Characters of generated names. There are no vowels, so that no words appear, and no characters that are easily
 /// confused.
@@ -36,11 +36,14 @@ pub fn prepare_create(object: &mut Object, context: &WriteContext) -> Result<(),
         meta.creation_timestamp = Some(context.now);
         meta.deletion_timestamp = None;
         meta.deletion_grace_period_seconds = None;
-        meta.generation = 1;
+        meta.generation = i64::from(generation::is_counted(kind));
         managed_fields::remove_if_empty(meta);
     }
     if let Some(document) = object.as_document_mut().filter(|_| kind.has_status()) {
         document::set_status(document, Json::Null);
+    }
+    if kind == Kind::StatefulSet {
+        claim_class::mark_set(None, object);
     }
     strategy_of(kind).prepare_create(object, context);
     Ok(())
@@ -55,8 +58,6 @@ fn generated_name(stem: &str, random: &[u8; 16]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::Kind;
-
     use super::*;
 
     #[test]

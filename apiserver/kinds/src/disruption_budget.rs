@@ -1,8 +1,9 @@
-//! The strategy of PodDisruptionBudgets. Only the server writes their status.
+//! The strategy of PodDisruptionBudgets. Evictions do not depend on the status, and the server corrects its counts.
 
+use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 
-use crate::{WriteContext, strategy::Strategy};
+use crate::{Subresource, WriteContext, strategy::Strategy};
 
 pub struct BudgetStrategy;
 
@@ -15,5 +16,15 @@ impl Strategy for BudgetStrategy {
 
     fn prepare_update(&self, old: &PodDisruptionBudget, new: &mut PodDisruptionBudget, _: &WriteContext) {
         new.status.clone_from(&old.status);
+    }
+
+    fn prepare_subresource(
+        &self,
+        _: Subresource,
+        stored: &mut PodDisruptionBudget,
+        sent: &PodDisruptionBudget,
+    ) -> Result<(), ApiError> {
+        stored.status = Some(sent.status.clone().unwrap_or_default());
+        Ok(())
     }
 }

@@ -12,15 +12,18 @@ mod custom_resource;
 mod definition;
 mod disruption_budget;
 mod document;
+mod generation;
 mod job;
 pub mod managed_fields;
 mod namespace;
 mod node;
 pub mod pod;
 mod policy;
+mod priority_class;
 mod rbac;
 mod service;
 mod sidecar;
+mod storage;
 mod strategy;
 mod subresource;
 #[cfg(test)]
@@ -31,7 +34,7 @@ use std::marker::PhantomData;
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
-use minipod_proto::{Kind, claim_class, defaults, v1::Object, validate};
+use minipod_proto::{Kind, defaults, v1::Object, validate};
 
 use self::strategy::AnyStrategy;
 pub use self::{
@@ -49,6 +52,9 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::Node => &node::NodeStrategy,
         Kind::Namespace => &namespace::NamespaceStrategy,
         Kind::PersistentVolumeClaim => &claim::ClaimStrategy,
+        Kind::PersistentVolume => &storage::VolumeStrategy,
+        _ if matches!(kind.group(), "storage.k8s.io" | "resource.k8s.io") => &storage::DriverKindStrategy,
+        Kind::PriorityClass => &priority_class::PriorityClassStrategy,
         Kind::PodDisruptionBudget => &disruption_budget::BudgetStrategy,
         Kind::Service => &service::ServiceStrategy,
         Kind::Job => &job::JobStrategy,
@@ -96,7 +102,7 @@ pub fn validate(old: Option<&Object>, new: &Object, subresource: Subresource) ->
     let kind = kind_of(new)?;
     ApiError::unless_valid(match old {
         Some(old) => update::problems(old, new, subresource),
-        None => validate::create(new).into_iter().chain(claim_class::problems(new)).collect(),
+        None => validate::create(new),
     })?;
     if let Some(document) = new.as_document() {
         let stored = old.and_then(Object::as_document);

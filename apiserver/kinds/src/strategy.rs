@@ -5,7 +5,9 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::User;
 use minipod_proto::{
     problem::Problem,
-    v1::{Document, Namespace, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, Time, object},
+    v1::{
+        Document, Namespace, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Time, object,
+    },
 };
 
 use crate::Subresource;
@@ -88,7 +90,7 @@ macro_rules! object_variants {
     )*};
 }
 
-object_variants!(Document, Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget);
+object_variants!(Document, Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass);
 
 /// A [`Strategy`] that takes an [`Object`], so that one table can hold the strategies of all kinds.
 pub trait AnyStrategy: Sync {

@@ -72,6 +72,7 @@ impl Subresource {
         let is_writable = match self {
             Self::None => true,
             Self::Scale => kind.has_scale() || kind == Kind::Custom,
+            Self::Status if matches!(kind, Kind::PersistentVolumeClaim | Kind::PodDisruptionBudget) => true,
             Self::Status => kind.has_status() || matches!(kind, Kind::Pod | Kind::Node | Kind::Custom),
             Self::Approval => kind == Kind::CertificateSigningRequest,
             Self::EphemeralContainers | Self::Resize => kind == Kind::Pod,
@@ -91,6 +92,8 @@ impl Subresource {
         match kind {
             _ if !self.writes_status() => &[],
             Kind::Custom => &[],
+            // The annotations say where a claim's data is, and whether a volume has an effect.
+            Kind::PersistentVolumeClaim | Kind::PersistentVolume => &[Labels, Finalizers],
             Kind::Deployment => &[Annotations, Finalizers],
             Kind::CustomResourceDefinition
             | Kind::APIService

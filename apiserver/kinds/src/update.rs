@@ -2,9 +2,9 @@
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::meaning::keep_spelling;
-use minipod_proto::{problem::Problem, v1::Object, validate};
+use minipod_proto::{Kind, claim_class, problem::Problem, v1::Object, validate};
 
-use crate::{Subresource, WriteContext, document, kind_of, managed_fields, strategy_of};
+use crate::{Subresource, WriteContext, document, generation, kind_of, managed_fields, strategy_of};
 
 /// Turns `new`, the object as it was sent, into the object that replaces `old`. The fields that a write of this
 /// subresource cannot change get their stored values. `new` must have its defaults.
@@ -37,10 +37,13 @@ pub fn prepare_update(
         document::copy_status(&sent, new);
         strategy_of(kind).prepare_subresource(subresource, new, &sent)?;
     }
+    if kind == Kind::StatefulSet {
+        claim_class::mark_set(Some(old), new);
+    }
     let mut generation = old.meta().generation;
     if !subresource.writes_status() {
         keep_spelling(old, new);
-        generation = generation.saturating_add(i64::from(!has_same_content(old, new)));
+        generation = generation::next(kind, old, new);
     }
     if let Some(meta) = new.meta_mut() {
         meta.generation = generation;

@@ -67,8 +67,10 @@ pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot) {
 
 /// Ignores changes of the status. Otherwise two API servers that disagree would overwrite each other without a pause.
 async fn until_spec_changes(follower: &Follower) {
-    let spec_revision = |state: &Option<Arc<Entry>>| state.as_ref().map(|entry| entry.spec_revision);
-    let is_of_status = |(before, after): &States| spec_revision(before) == spec_revision(after);
+    let is_of_status = |(before, after): &States| {
+        let states = before.as_ref().zip(after.as_ref());
+        states.is_some_and(|(before, after)| !minipod_controllers::has_new_spec(&before.object, &after.object))
+    };
     while follower.next().await.is_some_and(|changes| changes.iter().all(is_of_status)) {}
 }
 

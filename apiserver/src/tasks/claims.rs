@@ -1,5 +1,6 @@
 //! Removes volume claims that users have deleted. First the pods that use the claim must end, and its finalizers must
-//! be removed. Then the claim's node deletes the data. Then the claim is removed.
+//! be removed. Then the claim's node deletes the data, unless the claim's PersistentVolume retains it. Then the claim is
+//! removed.
 //!
 //! Every API server does this. Each step may happen twice without harm.
 
@@ -11,9 +12,10 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, Verdict};
 use minipod_component_base::backoff::Backoff;
+use minipod_controllers::volumes;
 use minipod_proto::{
     Kind, Resource, claims,
-    v1::{ClaimRemoveRequest, PersistentVolumeClaim, open_stream::Request},
+    v1::{ClaimRemoveRequest, ObjectMeta, PersistentVolumeClaim, open_stream::Request},
 };
 
 /// The first and the longest pause between two checks of a deleted claim, which may have to wait for a long time.
@@ -65,16 +67,27 @@ fn is_used(registry: &Registry, claim: &PersistentVolumeClaim) -> Result<bool, A
     Ok(pods.any(|pod| claims::of_pod(pod).contains(claim.name())))
 }
 
+/// Whether a finalizer of somebody else keeps the claim. The protection finalizer stands for this task.
+fn is_held(meta: &ObjectMeta) -> bool {
+    meta.finalizers.iter().any(|finalizer| finalizer != claims::PROTECTION)
+}
+
+async fn is_retained(registry: &Registry, claim: &PersistentVolumeClaim) -> Result<bool, ApiError> {
+    let volume = registry.read(Kind::PersistentVolume, &claim.own_volume_name()).await?;
+    Ok(volume.is_some_and(|volume| volumes::keeps_directory(&volume.object)))
+}
+
 async fn remove_if_unused(registry: &Registry, tunnels: &Tunnels, entry: &Entry) -> Result<(), ApiError> {
     let Some(claim) = entry.object.as_claim() else { return Ok(()) };
     // A finalizer may protect the data, for example until a backup is complete. `is_used` can trust the cache: it shows
     // the claim's deletion mark, so it also shows every pod that was bound before the mark.
-    if !claim.meta().finalizers.is_empty() || is_used(registry, claim)? {
+    if is_held(claim.meta()) || is_used(registry, claim)? {
         return Ok(());
     }
     if let Some(node) = claim.node()
         // If the node no longer exists, the claim's data is gone with it.
         && registry.read(Kind::Node, node).await?.is_some()
+        && !is_retained(registry, claim).await?
     {
         let request = ClaimRemoveRequest {
             namespace: claim.namespace().to_owned(),
@@ -94,7 +107,7 @@ async fn remove_if_unused(registry: &Registry, tunnels: &Tunnels, entry: &Entry)
     registry
         .modify(Kind::PersistentVolumeClaim, &entry.key, |object| {
             let meta = object.meta();
-            let is_this = meta.uid == uid && meta.deletion_timestamp.is_some() && meta.finalizers.is_empty();
+            let is_this = meta.uid == uid && meta.deletion_timestamp.is_some() && !is_held(meta);
             Ok(if is_this { Verdict::Remove } else { Verdict::Keep })
         })
         .await

@@ -217,6 +217,9 @@ fn comparable(object: &Object) -> Json {
         }
         json["status"]["stepStartedAt"].take();
     }
+    if let Some(time) = json.pointer_mut("/status/lastPhaseTransitionTime") {
+        time.take();
+    }
     // Tasks of the server write these at their own pace.
     if let Some(Kind::Namespace | Kind::CustomResourceDefinition | Kind::PodDisruptionBudget | Kind::APIService) =
         object.kind_of()

@@ -29,7 +29,12 @@ pub fn keep_spelling(stored: &Object, new: &mut Object) {
             }
         }
         (Some(object::Kind::PersistentVolumeClaim(stored)), Some(object::Kind::PersistentVolumeClaim(new))) => {
+            // Reading JSON loses an empty class.
+            let empty_class = new.spec.as_ref().and_then(|spec| spec.empty_storage_class_name.clone());
             respell_spec("api.core.v1.PersistentVolumeClaimSpec", &stored.spec, &mut new.spec);
+            if let Some(spec) = &mut new.spec {
+                spec.empty_storage_class_name = empty_class;
+            }
         }
         (Some(object::Kind::Document(stored)), Some(object::Kind::Document(new))) => respell_document(stored, new),
         _ => {}

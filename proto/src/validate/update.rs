@@ -3,9 +3,7 @@
 use serde_json::Value;
 
 use super::{Problem, checked_update, small, walk::Walk};
-use crate::{
-    v1::{ConfigMap, Object, Pod, PodSpec, PriorityClass, Secret, object},
-};
+use crate::v1::{ConfigMap, Object, Pod, PodSpec, PriorityClass, Secret, object};
 
 /// Maximum number of changed immutable fields that are reported. This many are enough to show the user the mistake.
 const MAX_DIFFERENCES: usize = 10;

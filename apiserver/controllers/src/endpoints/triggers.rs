@@ -16,7 +16,7 @@ pub(crate) fn after(view: &dyn View, kind: Kind, before: Option<&Object>, after:
     let states = || before.into_iter().chain(after);
     let mut keys = Vec::new();
     match kind {
-        Kind::Service if before.zip(after).is_none_or(|(old, new)| old.meta().generation != new.meta().generation) => {
+        Kind::Service if before.zip(after).is_none_or(|(old, new)| crate::has_new_spec(old, new)) => {
             for state in states().filter(|state| exposure::may_have_places(state)) {
                 keys.extend(exposure::rivals(view, &Exposure::of(state)).into_iter().map(|rival| rival.key));
             }

@@ -11,6 +11,7 @@ pub(crate) mod endpoints;
 pub(crate) mod job;
 pub(crate) mod limit_range;
 pub(crate) mod network_policy;
+pub mod persistent_volume;
 pub(crate) mod replica_set;
 pub(crate) mod resource_quota;
 pub mod service;

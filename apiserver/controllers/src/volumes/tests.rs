@@ -44,7 +44,8 @@ impl Cluster {
 
     /// Stores a new object as the API server would. `spec` is YAML that is merged into a valid spec.
     fn add(&mut self, kind: Kind, name: &str, spec: &str) {
-        let mut json = serde_json::json!({"kind": kind.name(), "metadata": {"name": name, "uid": format!("uid-{name}")}});
+        let mut json =
+            serde_json::json!({"kind": kind.name(), "metadata": {"name": name, "uid": format!("uid-{name}")}});
         let valid = match kind {
             Kind::PersistentVolume => "{accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: /a}}",
             _ => "{accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}",

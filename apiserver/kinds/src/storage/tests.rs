@@ -78,7 +78,8 @@ fn a_client_writes_the_status_but_not_the_phase_of_a_directory() {
     let status = "status: {phase: Lost, conditions: [{type: Resizing, status: 'True'}]}";
     for (class, phase) in [("local-path", "Pending"), ("other", "Lost")] {
         let claim = CLAIM.replace("{access", &format!("{{storageClassName: {class}, access"));
-        let stored = written(&created(Kind::PersistentVolumeClaim, &claim), status, Subresource::Status).expect("valid");
+        let stored =
+            written(&created(Kind::PersistentVolumeClaim, &claim), status, Subresource::Status).expect("valid");
         let json = written(&stored, &claim, Subresource::None).expect("valid").to_json();
         assert_eq!(json["status"]["phase"], phase);
         assert_eq!(json["status"]["conditions"][0]["type"], "Resizing");

@@ -18,7 +18,7 @@ pub fn apply_to_new(cache: &Cache, new: &mut Object) -> Result<(), ApiError> {
 
 /// Checks the bounds of the amounts that an update changes.
 pub fn check_update(cache: &Cache, old: &Object, new: &Object) -> Result<(), ApiError> {
-    if old.meta().generation == new.meta().generation {
+    if !minipod_controllers::has_new_spec(old, new) {
         return Ok(());
     }
     limits::check_update(old, new, &ranges_for(cache, new)).map_err(ApiError::Forbidden)

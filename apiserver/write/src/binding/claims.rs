@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_apiserver_cache::{Filter, entry::Entry};
 use minipod_apiserver_storage::{Guard, StoreError, error::ApiError, keys};
+use minipod_controllers::volumes;
 use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim};
 
 use super::{Binder, execute::Candidate};
@@ -63,6 +64,9 @@ impl Claims {
             };
             if claim.meta().deletion_timestamp.is_some() {
                 return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
+            }
+            if let Some(why) = claim.why_unusable() {
+                return Err(why);
             }
             if let Some(data_node) = claim.node().filter(|_| claim.is_lost()) {
                 return Err(claims::lost(name, data_node));
@@ -127,7 +131,13 @@ impl Binder {
         let known = all.into_iter().zip(items).filter_map(|(key, item)| {
             let item = item?;
             // A claim that cannot be decoded counts as missing.
-            let claim = <PersistentVolumeClaim as prost::Message>::decode(item.value.as_ref()).ok()?;
+            let mut claim = <PersistentVolumeClaim as prost::Message>::decode(item.value.as_ref()).ok()?;
+            if claim.node().is_none()
+                && let Some(volume) = volumes::reserved_for(&claim, &*self.registry.cache)
+            {
+                // The claim is about to get this name, so `admits` must refuse it already.
+                claim.spec.get_or_insert_default().volume_name = volume;
+            }
             Some((key.clone(), ClaimState { revision: item.revision, claim, user: None }))
         });
         let mut known: BTreeMap<String, ClaimState> = known.collect();

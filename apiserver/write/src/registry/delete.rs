@@ -205,7 +205,7 @@ fn mark(object: &Object, grace: i64, now: Time) -> Verdict {
     if let Some(meta) = object.meta_mut() {
         meta.deletion_timestamp = Some(deadline);
         meta.deletion_grace_period_seconds = Some(grace);
-        meta.generation = meta.generation.saturating_add(1);
+        meta.generation = meta.generation.saturating_add(i64::from(meta.generation > 0));
     }
     Verdict::put(object)
 }
