@@ -410,7 +410,13 @@ pub fn claim(claim: &PersistentVolumeClaim, pods: &[Pod], events: &[Event], now:
     let mut page = Page { out: String::new(), depth: 0 };
     page.meta(claim.meta(), now);
     page.field("Status", &columns::claim_status(claim));
-    page.field("Node", claim.node().unwrap_or("<none>: that of the first pod that uses it"));
+    match claim.why_unusable() {
+        Some(why) => page.field("Node", &format!("<none>: {why}")),
+        None => page.field("Node", claim.node().unwrap_or("<none>: that of the first pod that uses it")),
+    }
+    if !claim.volume_name().is_empty() {
+        page.field("Volume", claim.volume_name());
+    }
     if claim.node().is_some() {
         page.field("Directory", &super::why_placement::directory(claim));
     }
