@@ -23,7 +23,7 @@ Role: &role {object: {rules: [{apiGroups: [''], resources: [pods], verbs: [get]}
 ClusterRole: *role
 RoleBinding: &binding {object: {roleRef: {kind: ClusterRole, name: view}}, change: {subjects: [{kind: User, name: b}]}}
 ClusterRoleBinding: *binding
-Lease: {object: {spec: {renewTime: '2030-01-01T00:00:00.123Z'}}, change: {spec: {holderIdentity: b}}}
+Lease: {object: {spec: {renewTime: '2030-01-01T00:00:00.123000Z'}}, change: {spec: {holderIdentity: b}}}
 CustomResourceDefinition:
   name: things.example.com
   object:

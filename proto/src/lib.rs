@@ -24,6 +24,7 @@
 pub mod accounts;
 pub mod api_level;
 pub mod apparmor;
+pub mod autoscaler_v1;
 pub mod base64;
 pub mod claim_class;
 pub mod claims;

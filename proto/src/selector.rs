@@ -410,7 +410,8 @@ type FieldReader = fn(&Object) -> Cow<'_, str>;
 fn fields(kind: Kind) -> Vec<(&'static str, FieldReader)> {
     let mut fields: Vec<(&'static str, FieldReader)> =
         vec![("metadata.name", |object| object.meta().name.as_str().into())];
-    if kind.namespaced() {
+    // As in Kubernetes, most kinds without a namespace have an empty one.
+    if !matches!(kind, Kind::Node | Kind::Namespace) {
         fields.push(("metadata.namespace", |object| object.meta().namespace.as_str().into()));
     }
     macro_rules! read {
@@ -456,6 +457,14 @@ fn fields(kind: Kind) -> Vec<(&'static str, FieldReader)> {
             ("type", read!(Event, event => event.r#type.as_str())),
         ],
         Kind::Secret => &[("type", read!(Secret, secret => secret.r#type.as_str()))],
+        Kind::Job => &[("status.successful", |job| count_field(job, "status.succeeded"))],
+        Kind::ReplicaSet | Kind::ReplicationController => {
+            &[("status.replicas", |set| count_field(set, "status.replicas"))]
+        }
+        Kind::ResourceSlice => &[
+            ("spec.nodeName", |slice| content_field(slice, "spec.nodeName").into()),
+            ("spec.driver", |slice| content_field(slice, "spec.driver").into()),
+        ],
         _ => &[],
     };
     fields.extend_from_slice(more);
@@ -471,6 +480,12 @@ fn content_field(object: &Object, path: &str) -> String {
         serde_json::Value::String(text) => text.clone(),
         other => other.to_string(),
     }
+}
+
+/// As [`content_field`], for a number that is absent if it is 0.
+fn count_field(object: &Object, path: &str) -> Cow<'static, str> {
+    let text = content_field(object, path);
+    if text.is_empty() { "0".into() } else { text.into() }
 }
 
 fn bool_text(value: bool) -> &'static str {
@@ -493,7 +508,6 @@ impl FieldSelector {
         let paths: &[&str] = match kind {
             Kind::Service => &["spec.clusterIP", "spec.type"],
             Kind::CertificateSigningRequest => &["spec.signerName"],
-            Kind::ReplicaSet | Kind::ReplicationController => &["status.replicas"],
             _ => &[],
         };
         FieldSelector::parse_for_documents(kind, text, paths)
@@ -512,10 +526,7 @@ impl FieldSelector {
             let start = at;
             at += term.len() + 1;
             if term.trim().is_empty() {
-                if text.trim().is_empty() {
-                    break;
-                }
-                return Err(syntax(text, start, "nothing", "field=value"));
+                continue;
             }
             let Some((position, symbol)) = operator(term) else {
                 return Err(syntax(text, start, &format!("{term:?}"), "field=value, field==value or field!=value"));

@@ -8,14 +8,14 @@ use std::{
     task::{Context, Poll},
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{TryFutureExt, future::BoxFuture};
 use minipod_apiserver_http::{Failure, notes};
 use minipod_identity::{OPEN_PORT, WARNING};
 use tonic::{
     body::Body,
     codegen::{
         Service,
-        http::{HeaderMap, HeaderValue, Request, Response},
+        http::{HeaderMap, HeaderValue, Method, Request, Response},
     },
 };
 use tower::Layer;
@@ -80,7 +80,10 @@ where
         // Only the instance on which `poll_ready` was called is ready. So it takes the request, and its clone stays in
         // `self`.
         let clone = self.clone();
-        Box::pin(std::mem::replace(self, clone).answer(request))
+        let is_head = request.method() == Method::HEAD;
+        let answer = std::mem::replace(self, clone).answer(request);
+        // hyper would send the body over HTTP/2, which clients take for an error of the protocol.
+        Box::pin(answer.map_ok(move |answer| if is_head { answer.map(|_| Body::empty()) } else { answer }))
     }
 }
 
@@ -89,7 +92,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
         let Guard { shared, mut inner } = self;
         let (mut head, mut body) = request.into_parts();
         let is_grpc = is_grpc(&head.headers);
-        if !is_grpc && let Some(answer) = plain_http::public(head.uri.path(), shared.access.trouble()) {
+        if !is_grpc && let Some(answer) = plain_http::public(&head.uri, shared.access.trouble()) {
             return Ok(answer);
         }
         let mut admission = AuthCheck { is_audited: shared.audit.is_some(), ..AuthCheck::default() };
@@ -99,7 +102,10 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
         let record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
         let answer = match admitted {
             Err(status) if is_grpc => status.into_http(),
-            Err(status) => Failure::from(status).answer(),
+            Err(status) => match &call {
+                Some(call) => Failure::from(status).naming(call.group(), &call.resource, &call.name).answer(),
+                None => Failure::from(status).answer(),
+            },
             // Boxed, because this future is large and rarely needed.
             Ok(caller) if !is_grpc && needs(head.uri.path()).is_some() => {
                 Box::pin(answer_own(&shared.access, &caller, Request::from_parts(head, body))).await

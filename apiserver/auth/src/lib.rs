@@ -21,7 +21,7 @@ pub mod join_tokens;
 pub mod lingering;
 pub mod oidc;
 pub mod plain_door;
-mod plain_http;
+pub mod plain_http;
 mod recheck;
 pub mod reviews;
 pub mod roles;

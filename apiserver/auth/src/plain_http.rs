@@ -5,6 +5,7 @@ use minipod_component_base::version;
 use minipod_identity::token::{API, TokenKey};
 use minipod_proto::api_level::MINOR;
 use serde_json::json;
+use tonic::codegen::http::Uri;
 
 /// The path of the document that describes the issuer of service account tokens (OpenID Connect Discovery).
 pub const ISSUER: &str = "/.well-known/openid-configuration";
@@ -35,16 +36,44 @@ pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<Answer> {
 /// The answer to a request for a path that needs no login, as in Kubernetes; `None` for other paths. `trouble`: the
 /// reason why the server cannot work now.
 #[must_use]
-pub fn public(path: &str, trouble: Option<String>) -> Option<Answer> {
-    match without_final_slash(path) {
+pub fn public(uri: &Uri, trouble: Option<String>) -> Option<Answer> {
+    match without_final_slash(uri.path()) {
         "/version" => Some(answer::json(200, &version())),
-        "/livez" => Some(answer::text(200, "ok")),
-        "/readyz" => Some(match trouble {
-            None => answer::text(200, "ok"),
-            Some(why) => answer::text(500, &why),
-        }),
-        _ => None,
+        // This path needs a login.
+        "/healthz" => None,
+        _ => health(uri, trouble),
     }
+}
+
+/// The answer for `/livez`, `/readyz` and `/healthz`, and for one of their checks, such as `/livez/ping`. `None` for
+/// other paths.
+#[must_use]
+pub fn health(uri: &Uri, trouble: Option<String>) -> Option<Answer> {
+    let path = without_final_slash(uri.path()).strip_prefix('/')?;
+    let (endpoint, only) = path.split_once('/').unwrap_or((path, ""));
+    // A restart does not help a server that cannot reach its store, so `/livez` does not ask for the store.
+    let mut checks = match endpoint {
+        "livez" => vec![("ping", None)],
+        "readyz" | "healthz" => vec![("ping", None), ("etcd", trouble)],
+        _ => return None,
+    };
+    let parameters = || uri.query().unwrap_or_default().split('&');
+    checks.retain(|(name, _)| only.is_empty() || only == *name);
+    if checks.is_empty() {
+        return None;
+    }
+    checks.retain(|(name, _)| !parameters().any(|one| one.strip_prefix("exclude=") == Some(name)));
+    let failure = checks.iter().find_map(|(_, trouble)| trouble.as_deref());
+    let code = if failure.is_some() { 500 } else { 200 };
+    if !parameters().any(|one| one.split('=').next() == Some("verbose")) {
+        return Some(answer::text(code, failure.unwrap_or("ok")));
+    }
+    let line = |(name, trouble): &(&str, Option<String>)| match trouble {
+        None => format!("[+]{name} ok\n"),
+        Some(why) => format!("[-]{name} failed: {why}\n"),
+    };
+    let lines: String = checks.iter().map(line).collect();
+    Some(answer::text(code, &format!("{lines}{endpoint} check {}\n", if code == 200 { "passed" } else { "failed" })))
 }
 
 /// Clients that are generated from Kubernetes' OpenAPI document, such as the one for Python, end some paths with a
@@ -75,4 +104,25 @@ fn version() -> serde_json::Value {
         "compiler": "rustc",
         "platform": format!("linux/{architecture}"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_checks_of_the_store_fail_without_it() {
+        for (path, code) in [
+            ("/livez", Some(200)),
+            ("/healthz/ping", Some(200)),
+            ("/readyz?exclude=etcd", Some(200)),
+            ("/readyz?verbose", Some(500)),
+            ("/readyz/etcd", Some(500)),
+            ("/readyz/other", None),
+            ("/healthz", None),
+        ] {
+            let answer = public(&Uri::from_static(path), Some("no store".into()));
+            assert_eq!(answer.map(|answer| answer.status().as_u16()), code, "{path}");
+        }
+    }
 }

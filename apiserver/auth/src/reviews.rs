@@ -112,6 +112,7 @@ impl Review {
         if request.method() != Method::POST {
             return Err(Status::unimplemented(format!("method: found {}: want POST", request.method())).into());
         }
+        minipod_apiserver_http::accept::check(request.headers(), &[])?;
         let given = body::object(request, kind).await?;
         let spec = Option::<Spec>::deserialize(&given["spec"]);
         let spec = spec.map_err(|error| Failure::bad_request(format!("spec: {error}")))?.unwrap_or_default();

@@ -88,7 +88,7 @@ impl Filter {
     }
 
     /// Whether the filter has selectors, so that a key alone does not decide.
-    pub(super) fn selects(&self) -> bool {
+    pub fn selects(&self) -> bool {
         !self.labels.is_everything() || !self.fields.is_everything()
     }
 

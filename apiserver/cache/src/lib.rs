@@ -179,6 +179,8 @@ pub struct Cache {
     encryption: Notify,
     /// See [`Cache::settings_changed`].
     settings: Notify,
+    /// The newest revision of a list for which this server has given out a continue token.
+    pub paged_revision: std::sync::atomic::AtomicI64,
     metrics: Metrics,
 }
 
@@ -206,6 +208,7 @@ impl Cache {
             pending_writes: Arc::default(),
             encryption: Notify::new(),
             settings: Notify::new(),
+            paged_revision: 0.into(),
             metrics,
         })
     }

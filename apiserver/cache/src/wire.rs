@@ -39,6 +39,8 @@ pub struct EncodedList {
     pub revision: i64,
     /// The token with which the client requests the next page; empty on the last page.
     pub next: String,
+    /// The number of objects after this page; `None` on the last page, and for a list with selectors.
+    pub remaining: Option<usize>,
 }
 
 /// An [`Object`](minipod_proto::v1::Object).
@@ -206,7 +208,13 @@ mod tests {
         let entries = vec![entry("a"), entry("b")];
         let want: Vec<Object> = entries.iter().map(|entry| entry.object.clone()).collect();
         assert_eq!(want[0].meta().resource_version, "77");
-        let list = EncodedList { kind: Kind::Pod, items: entries.clone(), revision: 80, next: "token".into() };
+        let list = EncodedList {
+            kind: Kind::Pod,
+            items: entries.clone(),
+            revision: 80,
+            next: "token".into(),
+            remaining: None,
+        };
         let got: ListResponse = decoded(&list).expect("reads");
         assert_eq!((got.items, got.revision, got.r#continue.as_str()), (want.clone(), 80, "token"));
 

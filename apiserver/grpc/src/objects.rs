@@ -155,13 +155,16 @@ impl ObjectsApi {
         }
         let cache = &self.registry.cache;
         let (items, revision) = cache.completely(kind, &filter.namespace, || cache.list(kind, filter))?;
+        let count = items.len();
         for entry in items {
             page.take(entry);
             if page.full {
+                cache.paged_revision.fetch_max(revision, std::sync::atomic::Ordering::Relaxed);
                 break;
             }
         }
-        Ok(page.finish(kind, revision))
+        let remaining = (page.full && !filter.selects()).then(|| count - page.items.len());
+        Ok(EncodedList { remaining, ..page.finish(kind, revision) })
     }
 
     /// Makes the page for a continue token. The first page came from the cache. Later pages come from the store, at the
@@ -191,14 +194,15 @@ impl ObjectsApi {
                 error => error.into(),
             })?;
             let last = read.items.last().map(|item| item.key.clone());
-            for item in &read.items {
+            for (position, item) in (0..).zip(&read.items) {
                 let keys::Parsed::Object(_, key) = keys::parse(&item.key) else { continue };
                 let entry = Arc::new(Entry::decode(kind, key, &item.value, item.revision)?);
                 if filter.matches(&entry) {
                     page.take(entry);
                 }
                 if page.full {
-                    return Ok(page.finish(kind, token.revision));
+                    let remaining = usize::try_from(read.count - position).ok().filter(|_| !filter.selects());
+                    return Ok(EncodedList { remaining, ..page.finish(kind, token.revision) });
                 }
             }
             match last {
@@ -331,7 +335,7 @@ impl PageBuilder {
     fn finish(self, kind: Kind, revision: i64) -> EncodedList {
         let last = self.items.last().filter(|_| self.full);
         let next = last.map(|entry| Token { revision, key: entry.key.clone() }.text()).unwrap_or_default();
-        EncodedList { kind, items: self.items, revision, next }
+        EncodedList { kind, items: self.items, revision, next, remaining: None }
     }
 }
 

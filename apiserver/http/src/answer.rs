@@ -7,9 +7,11 @@ use futures_util::{Stream, TryStreamExt};
 use http_body::Frame;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
 use minipod_kube_schema::owners::Conflict;
-use minipod_proto::Kind;
+use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Value as Json, json};
 use tonic::{Code, Status, body::Body, codegen::http};
+
+use crate::causes::{self, Cause};
 
 /// The media type of JSON.
 pub const JSON: &str = "application/json";
@@ -22,7 +24,7 @@ pub type Answer = http::Response<Body>;
 /// An answer with this HTTP code and a body of JSON.
 #[must_use]
 pub fn json(code: u16, value: &Json) -> Answer {
-    whole(code, JSON, value.to_string())
+    whole(code, JSON, format!("{value}\n"))
 }
 
 /// An answer with this HTTP code and a body of text.
@@ -77,6 +79,11 @@ pub fn details(group: &str, kind: &str, name: &str) -> Json {
     } else {
         json!({"name": name, "group": group, "kind": kind})
     }
+}
+
+/// A kind or a resource as Kubernetes' messages name it, such as `deployments.apps`.
+fn with_group(name: &str, group: &str) -> String {
+    if group.is_empty() { name.to_owned() } else { format!("{name}.{group}") }
 }
 
 /// The HTTP code and Kubernetes' reason for a code of gRPC.
@@ -143,13 +150,42 @@ impl Failure {
     #[must_use]
     pub fn of_write(error: ApiError, (group, kind): (&str, &str), name: &str) -> Failure {
         let ApiError::Invalid(message) = error else { return error.into() };
-        let causes = message.lines().map(|line| line.split_once(": ").unwrap_or(("", line)));
-        let causes =
-            causes.map(|(field, text)| json!({"reason": "FieldValueInvalid", "message": text, "field": field}));
+        let causes: Vec<Cause> = message.lines().map(Cause::of_line).collect();
         let mut details = details(group, kind, name);
-        details["causes"] = causes.collect();
-        let message = format!("{kind} {name:?} is invalid: {}", message.replace('\n', "; "));
+        details["causes"] = json!(causes);
+        let message = format!("{} {name:?} is invalid: {}", with_group(kind, group), causes::joined(&causes));
         Failure { code: 422, reason: "Invalid", message, details: Some(Box::new(details)) }
+    }
+
+    /// The options of a request do not go together. `kind` is their kind in Kubernetes, such as `ListOptions`.
+    #[must_use]
+    pub fn of_options(kind: &str, problem: &Problem) -> Failure {
+        Failure::of_write(ApiError::Invalid(problem.to_string()), ("meta.k8s.io", kind), "")
+    }
+
+    /// Adds Kubernetes' words and details to a refusal that does not name its object yet.
+    #[must_use]
+    pub fn naming(mut self, group: &str, plural: &str, name: &str) -> Failure {
+        let resource = with_group(plural, group);
+        let object = if name.is_empty() { resource } else { format!("{resource} {name:?}") };
+        self.message = match self.code {
+            _ if self.details.is_some() || self.message.contains(" is forbidden: ") => return self,
+            403 => format!("{object} is forbidden: {}", self.message),
+            409 => format!("Operation cannot be fulfilled on {object}: {}", self.message),
+            _ => return self,
+        };
+        self.with_details(details(group, plural, name))
+    }
+
+    /// The same failure with one cause, by which programs tell it from others with the same code.
+    #[must_use]
+    pub fn with_cause(self, reason: &str, message: &str) -> Failure {
+        self.with_details(json!({"causes": [{"reason": reason, "message": message}]}))
+    }
+
+    fn with_details(mut self, details: Json) -> Failure {
+        self.details = Some(Box::new(details));
+        self
     }
 
     /// The failure of a server-side apply, in Kubernetes' words.
@@ -180,11 +216,13 @@ impl Failure {
         let Failure { code, reason, message, details } = self;
         let mut status = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {},
-            "status": "Failure", "message": message, "reason": reason, "code": code,
+            "status": "Failure", "message": message, "reason": reason,
         });
         if let Some(details) = details {
             status["details"] = Json::clone(details);
         }
+        // The members have Kubernetes' order, because some clients compare the text.
+        status["code"] = (*code).into();
         status
     }
 
@@ -211,7 +249,7 @@ impl From<ApiError> for Failure {
                 [group, plural, ..] if kind == Kind::Custom => (group, plural),
                 _ => (kind.group(), kind.plural()),
             };
-            let message = format!("{} {name:?} {words}", format!("{plural}.{group}").trim_end_matches('.'));
+            let message = format!("{} {name:?} {words}", with_group(plural, group));
             Failure { code, reason, message, details: Some(Box::new(details(group, plural, name))) }
         };
         let (code, reason) = match &error {
@@ -223,9 +261,19 @@ impl From<ApiError> for Failure {
                 let words = "is forbidden: this namespace may not be deleted";
                 return about(Kind::Namespace, namespace, (403, "Forbidden"), words);
             }
-            ApiError::Stale { kind, key, .. } => {
-                let message = format!("the object has been modified: {error}");
-                return Failure { message, ..about(*kind, key, (409, "Conflict"), "") };
+            ApiError::Stale { kind, key, detail } => {
+                let mut failure = about(*kind, key, (409, "Conflict"), "");
+                failure.message = format!(
+                    "Operation cannot be fulfilled on {}: the object has been modified; please apply your changes to \
+                     the latest version and try again ({detail})",
+                    failure.message.trim_end()
+                );
+                return failure;
+            }
+            ApiError::Budget { pod, detail } => {
+                let message =
+                    format!("Cannot evict pod as it would violate the pod's disruption budget. Pod {pod}: {detail}");
+                return Failure::new(429, "TooManyRequests", message).with_cause("DisruptionBudget", detail);
             }
             ApiError::Refused { code: 400, .. } => (400, "BadRequest"),
             ApiError::Refused { code: 403, .. } => (403, "Forbidden"),

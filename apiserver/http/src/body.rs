@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use minipod_proto::manifest::{self, MAX_BYTES};
+use minipod_proto::manifest::{self, DuplicateKey, MAX_BYTES};
 use serde_json::Value as Json;
 use tonic::{
     body::Body,
     codegen::http::{HeaderMap, Request, header::CONTENT_TYPE},
 };
 
-use crate::notes;
-use crate::{Failure, answer::JSON};
+use crate::{Failure, accept::YAML, answer::JSON, json, notes};
 
 /// Time limit for a whole body.
 const TIMEOUT: Duration = Duration::from_secs(30);
-const YAML: &str = "application/yaml";
+/// Time limit for the rest of a body that is too large.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The media type of a server-side apply.
 pub const APPLY: &str = "application/apply-patch+yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
@@ -24,22 +24,43 @@ const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 /// The media type of a request's body, without its parameters. JSON is the default.
 #[must_use]
 pub fn media_type(headers: &HeaderMap) -> &str {
-    let header = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or(JSON);
-    header.split(';').next().unwrap_or_default().trim()
+    let header = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    header.split(';').next().map(str::trim).filter(|name| !name.is_empty()).unwrap_or(JSON)
 }
 
 /// The bytes of a body.
 ///
 /// # Errors
 /// When the body is too large, too slow, or breaks off.
-pub async fn bytes(body: Body) -> Result<Bytes, Failure> {
-    match tokio::time::timeout(TIMEOUT, Limited::new(body, MAX_BYTES).collect()).await {
+pub async fn bytes(mut body: Body) -> Result<Bytes, Failure> {
+    match tokio::time::timeout(TIMEOUT, Limited::new(&mut body, MAX_BYTES).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            // A client of HTTP/1.1 reads the answer only after it has sent everything.
+            let mut rest = Limited::new(body, 4 * MAX_BYTES);
+            let discard = async { while let Some(Ok(_)) = rest.frame().await {} };
+            let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard).await;
             Err(Failure::new(413, "RequestEntityTooLarge", format!("body: want at most {} MiB", MAX_BYTES >> 20)))
         }
         Ok(Err(error)) => Err(Failure::bad_request(format!("body: it broke off: {error}"))),
         Err(_) => Err(Failure::new(408, "Timeout", format!("body: want all of it within {} s", TIMEOUT.as_secs()))),
+    }
+}
+
+/// The content of a body.
+#[derive(Debug, Default)]
+pub struct Sent {
+    /// The object or the patch.
+    pub json: Json,
+    /// The keys that the text has twice.
+    pub duplicates: Vec<DuplicateKey>,
+    /// Whether the body was protobuf, in which no value can have a wrong type.
+    pub is_typed: bool,
+}
+
+impl From<manifest::Body> for Sent {
+    fn from(body: manifest::Body) -> Sent {
+        Sent { json: body.json, duplicates: body.duplicates, is_typed: false }
     }
 }
 
@@ -49,29 +70,50 @@ pub async fn bytes(body: Body) -> Result<Bytes, Failure> {
 /// # Errors
 /// As [`bytes()`], and when the body is no such object.
 pub async fn object(request: Request<Body>, kind: &str) -> Result<Json, Failure> {
+    Ok(sent_object(request, kind).await?.json)
+}
+
+/// As [`object`], with the facts that strict decoding needs.
+///
+/// # Errors
+/// As [`object`].
+pub async fn sent_object(request: Request<Body>, kind: &str) -> Result<Sent, Failure> {
     let (head, body) = request.into_parts();
     let body = bytes(body).await?;
     let parsed = match media_type(&head.headers) {
-        _ if body.is_empty() => Ok(serde_json::Map::new().into()),
-        JSON => serde_json::from_slice(&body).map_err(|error| error.to_string()),
+        _ if body.is_empty() => Ok(Sent { json: serde_json::Map::new().into(), ..Sent::default() }),
+        JSON => json::parse(&body).map(Sent::from).map_err(|error| error.to_string()),
         YAML | APPLY => std::str::from_utf8(&body)
             .map_err(|error| error.to_string())
-            .and_then(|text| manifest::parse_value(text).map_err(|problems| problems.to_string())),
-        PROTOBUF => minipod_kube_schema::protobuf::to_json(&body),
+            .and_then(|text| manifest::parse_body(text).map(Sent::from).map_err(|problems| problems.to_string())),
+        PROTOBUF => {
+            minipod_kube_schema::protobuf::to_json(&body).map(|json| Sent { json, is_typed: true, ..Sent::default() })
+        }
         other => return Err(Failure::media_type(other, &format!("{JSON}, {YAML} or {PROTOBUF}"))),
     };
     let wrong = |why: String| Failure::bad_request(format!("body: {why}: want a {kind}"));
-    let object: Json = parsed.map_err(wrong)?;
-    match object.as_object().ok_or_else(|| wrong("it is no object".into()))?.get("kind") {
-        Some(found) if found != kind && !found.is_null() => {
+    let sent = parsed.map_err(wrong)?;
+    match sent.json.as_object().ok_or_else(|| wrong("it is no object".into()))?.get("kind") {
+        Some(found) if found != kind && !found.is_null() && found != "" => {
             Err(wrong(format!("found the kind {:.100}", found.to_string())))
         }
         _ => {
             notes::audit(|facts| {
-                object["metadata"]["name"].as_str().unwrap_or_default().clone_into(&mut facts.name);
-                facts.sent = (facts.wants_sent && !body.is_empty()).then(|| object.clone());
+                sent.json["metadata"]["name"].as_str().unwrap_or_default().clone_into(&mut facts.name);
+                facts.sent = (facts.wants_sent && !body.is_empty()).then(|| sent.json.clone());
             });
-            Ok(object)
+            Ok(sent)
         }
     }
+}
+
+/// Parses a body of JSON that is a patch.
+///
+/// # Errors
+/// As [`bytes()`], and when the body is no JSON.
+pub async fn patch(body: Body) -> Result<Sent, Failure> {
+    let parsed = json::parse(&bytes(body).await?);
+    let sent = Sent::from(parsed.map_err(|error| Failure::bad_request(format!("body: {error}: want a patch")))?);
+    notes::audit(|facts| facts.sent = facts.wants_sent.then(|| sent.json.clone()));
+    Ok(sent)
 }

@@ -46,6 +46,11 @@ impl Call {
             ["apis", group, version, more @ ..] => (format!("{group}/{version}"), more),
             _ => return None,
         };
+        // Older clients put `watch` into the path.
+        let (is_watch_path, parts) = match parts {
+            ["watch", more @ ..] if !more.is_empty() && method == Method::GET => (true, more),
+            _ => (false, parts),
+        };
         let (namespace, parts) = match parts {
             ["namespaces", _] | ["namespaces", _, "status" | "finalize"] => ("", parts),
             ["namespaces", namespace, more @ ..] => (*namespace, more),
@@ -63,9 +68,12 @@ impl Call {
         };
         let query = Query::parse(uri.query().unwrap_or_default());
         let verb = match (method.as_str(), name.is_empty()) {
+            _ if is_watch_path && !subresource.is_empty() => return None,
             // A WebSocket request uses GET, but a user who may only read must not be able to run programs.
             ("GET", _) if is_stream(subresource) => "create",
-            ("GET", _) if query.is_on("watch") && subresource.is_empty() => "watch",
+            ("GET", _) if is_watch_path => "watch",
+            ("GET", true) if query.is_on("watch") => "watch",
+            ("HEAD" | "OPTIONS", _) if subresource == "proxy" => "get",
             ("GET", true) => "list",
             ("GET", false) => "get",
             ("POST", _) => "create",
@@ -134,6 +142,12 @@ mod tests {
             ("GET /api/v1/pods", "list v1 pods/ in  "),
             ("GET /api/v1/namespaces/a/pods/?watch=1", "watch v1 pods/ in a "),
             ("GET /api/v1/namespaces/a/pods?watch=False", "list v1 pods/ in a "),
+            ("GET /api/v1/namespaces/a/pods/b?watch=1", "get v1 pods/ in a b"),
+            ("GET /api/v1/watch/namespaces/a/pods/b", "watch v1 pods/ in a b"),
+            ("GET /apis/apps/v1/watch/deployments", "watch apps/v1 deployments/ in  "),
+            ("GET /api/v1/watch/namespaces/a/pods/b/exec", ""),
+            ("OPTIONS /api/v1/namespaces/a/pods/b/proxy", "get v1 pods/proxy in a b"),
+            ("HEAD /api/v1/namespaces/a/pods/b", ""),
             ("GET /api/v1/namespaces/a", "get v1 namespaces/ in  a"),
             ("PUT /api/v1/namespaces/a/status", "update v1 namespaces/status in  a"),
             ("GET /api/v1/namespaces/a/pods/b/log?watch=1", "get v1 pods/log in a b"),

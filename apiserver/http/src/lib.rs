@@ -2,9 +2,12 @@
 //! `minipod_apiserver_kubernetes` to carry it out.
 #![forbid(unsafe_code)]
 
+pub mod accept;
 pub mod answer;
 pub mod body;
 mod call;
+mod causes;
+mod json;
 pub mod notes;
 pub mod operations;
 mod query;

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use minipod_apiserver_auth::plain_http;
 use minipod_apiserver_http::{Answer, Failure, answer};
 use minipod_apiserver_write::{
     extensions::aggregated::Offers,
@@ -11,7 +12,7 @@ use minipod_kube_schema::{
     elements,
     openapi::{self, Described, old, prefix},
 };
-use minipod_proto::Kind;
+use minipod_proto::{Kind, autoscaler_v1};
 use serde_json::{Value as Json, json};
 use tonic::codegen::http::{Method, header::ACCEPT};
 
@@ -42,12 +43,10 @@ impl KubernetesApi {
         let found = match (path, aggregated) {
             _ if request.method() != Method::GET => None,
             ("/healthz", _) => {
-                return Ok(self
-                    .registry
-                    .cache
-                    .trouble()
-                    .map_or_else(|| answer::text(200, "ok"), |why| answer::text(500, &why)));
+                let answer = plain_http::health(request.uri(), self.registry.cache.trouble());
+                return answer.ok_or_else(|| Failure::nothing_at(path));
             }
+            ("/metrics/slis", _) => return Ok(answer::text(200, &health_metrics(self.registry.cache.trouble()))),
             ("/metrics", _) => return Ok(answer::text(200, &self.metrics.render())),
             ("/openapi/v2", _) => {
                 let custom = served.iter().filter_map(|served| self.described(served)).map(old::simplified);
@@ -98,7 +97,18 @@ impl KubernetesApi {
 }
 
 fn built_in_kinds<'a>() -> impl Iterator<Item = Described<'a>> {
-    Kind::ALL.into_iter().map(Described::from).chain([Described { api_version: EVENTS_V1, ..Kind::Event.into() }])
+    Kind::ALL.into_iter().map(Described::from).chain([
+        Described { api_version: EVENTS_V1, ..Kind::Event.into() },
+        Described { api_version: autoscaler_v1::API_VERSION, ..Kind::HorizontalPodAutoscaler.into() },
+    ])
+}
+
+/// The checks of `/readyz` in Prometheus' format.
+fn health_metrics(trouble: Option<String>) -> String {
+    let line = |name: &str, is_well: bool| {
+        format!("kubernetes_healthcheck{{name=\"{name}\",type=\"readyz\"}} {}\n", u8::from(is_well))
+    };
+    format!("# TYPE kubernetes_healthcheck gauge\n{}{}", line("etcd", trouble.is_none()), line("ping", true))
 }
 
 fn schema_index(served: &[CustomVersion], offers: &Offers) -> Json {
@@ -156,6 +166,9 @@ fn resource_list(all: &[Resource], path: &str) -> Option<Json> {
         let mut entry = json!({"name": name, "singularName": singular, "namespaced": is_namespaced, "kind": kind});
         if let Some((group, kind)) = kind.split_once('/') {
             (entry["group"], entry["version"], entry["kind"]) = (group.into(), "v1".into(), kind.into());
+        }
+        if !resource.storage_version_hash.is_empty() {
+            entry["storageVersionHash"] = resource.storage_version_hash.as_str().into();
         }
         with_lists(entry, resource)
     };

@@ -1,25 +1,25 @@
 //! Makes the new state of an object from the body of a request, which is the whole object or a patch. The result is
 //! checked as strictly as a manifest.
 
-use json_patch::PatchOperation;
 use minipod_apiserver_http::{
     Call, Failure,
     body::{self, APPLY},
-    notes, operations,
+    operations,
 };
 use minipod_apiserver_kinds::{Subresource, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::{
+    decodable,
     owners::{Owners, Refusal, Writer},
     strategic,
 };
-use minipod_proto::v1::Object;
+use minipod_proto::{
+    problem::Problem,
+    v1::{Object, ObjectMeta},
+};
 use serde_json::{Value as Json, json};
 
-use crate::{
-    Request,
-    scope::{FieldValidation, RequestScope},
-};
+use crate::{Request, decoding::Decoding, options, scope::RequestScope};
 
 const MERGE: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
@@ -34,30 +34,42 @@ pub enum Edit {
     /// A strategic merge patch.
     Strategic(Json),
     /// A JSON patch (RFC 6902).
-    Operations(Vec<PatchOperation>),
+    Operations(Vec<Json>),
     /// The fields of a server-side apply.
     Apply(Json),
 }
 
 impl Edit {
     /// Reads the body of an update or a patch. If the body is a whole object, it must be of the kind `kind`.
-    pub async fn read(scope: &RequestScope, kind: &str, call: &Call, request: Request) -> Result<Edit, Failure> {
-        match (call.verb, body::media_type(request.headers())) {
-            ("update", _) => return body::object(request, kind).await.map(Edit::Replace),
-            (_, APPLY) => return body::object(request, kind).await.map(Edit::Apply),
-            _ => {}
-        }
-        let (head, body) = request.into_parts();
-        let body = body::bytes(body).await?;
-        let edit = match body::media_type(&head.headers) {
-            MERGE => serde_json::from_slice(&body).map(Edit::Merge),
-            OPERATIONS => serde_json::from_slice(&body).map(Edit::Operations),
-            STRATEGIC if scope.resource.custom().is_none() => serde_json::from_slice(&body).map(Edit::Strategic),
+    pub async fn read(
+        scope: &RequestScope,
+        kind: &str,
+        call: &Call,
+        request: Request,
+    ) -> Result<(Edit, Decoding), Failure> {
+        let media_type = body::media_type(request.headers());
+        let edit: fn(Json) -> Result<Edit, Failure> = match media_type {
+            _ if call.verb == "update" => |json| Ok(Edit::Replace(json)),
+            APPLY => |json| Ok(Edit::Apply(json)),
+            MERGE => |json| Ok(Edit::Merge(json)),
+            OPERATIONS => |json| match json {
+                Json::Array(list) => Ok(Edit::Operations(list)),
+                _ => Err(Failure::bad_request("body: it is no list of operations: want a patch")),
+            },
+            STRATEGIC if scope.resource.custom().is_none() => |json| Ok(Edit::Strategic(json)),
             STRATEGIC => return Err(Failure::media_type(STRATEGIC, &format!("{MERGE} for a custom resource"))),
             other => return Err(Failure::media_type(other, &format!("{MERGE}, {STRATEGIC}, {OPERATIONS} or {APPLY}"))),
         };
-        notes::audit(|facts| facts.sent = facts.wants_sent.then(|| serde_json::from_slice(&body).ok()).flatten());
-        edit.map_err(|error| Failure::bad_request(format!("body: {error}: want a patch")))
+        if call.verb == "patch" {
+            options::check_patch(&call.query, media_type == APPLY)?;
+        }
+        let sent = if call.verb == "update" || media_type == APPLY {
+            body::sent_object(request, kind).await?
+        } else {
+            body::patch(request.into_body()).await?
+        };
+        let (json, decoding) = Decoding::of(sent, call)?;
+        Ok((edit(json)?, decoding))
     }
 
     /// Applies the edit to the JSON that `old` returns. [`Apply`] carries out a server-side apply.
@@ -75,7 +87,7 @@ impl Edit {
                 .built_in_schema()
                 .ok_or("this kind takes none".into())
                 .and_then(|message| strategic::apply(message, old(), patch.clone())),
-            Edit::Operations(list) => operations::run(list, old()),
+            Edit::Operations(list) => operations::parse(list.clone()).and_then(|list| operations::run(&list, old())),
         };
         new.map_err(|why| ApiError::Invalid(format!("patch: {why}")))
     }
@@ -85,12 +97,22 @@ impl Edit {
         &self,
         scope: &RequestScope,
         call: &Call,
-        validation: FieldValidation,
+        decoding: &Decoding,
         old: &Object,
     ) -> Result<Object, ApiError> {
         let mut new = self.change(scope, || scope.resource.encode_with_managed_fields(old))?;
-        scope.remove_unknown(&mut new, validation, call)?;
-        scope.object(new, call)
+        decoding.check(&scope.resource, &mut new, Some(old))?;
+        let new = scope.object(new, call)?;
+        let ObjectMeta { uid, deletion_timestamp, .. } = new.meta();
+        // In a whole object the uid is a precondition, which the write chain checks.
+        if !matches!(self, Edit::Replace(_)) && !uid.is_empty() && *uid != old.meta().uid {
+            return Err(ApiError::invalid([Problem::immutable("metadata.uid", uid)]));
+        }
+        if call.subresource.is_empty() && deletion_timestamp.is_some() && old.meta().deletion_timestamp.is_none() {
+            let rule = "field is immutable: only a deletion sets it";
+            return Err(ApiError::invalid([Problem::invalid("metadata.deletionTimestamp", deletion_timestamp, rule)]));
+        }
+        Ok(new)
     }
 }
 
@@ -118,10 +140,15 @@ impl<'a> Apply<'a> {
             );
             return Err(ApiError::Refused { code: 400, message });
         }
-        scope.remove_unknown(&mut fields, FieldValidation::Strict, call)?;
+        if !fields["metadata"]["managedFields"][0].is_null() && !is_export(&fields, &writer) {
+            let message = "metadata.managedFields must be nil: leave it out of an apply".to_owned();
+            return Err(ApiError::Refused { code: 400, message });
+        }
         let mut meta = fields["metadata"].as_object().cloned().unwrap_or_default();
         meta.swap_remove("managedFields");
         meta.entry("name").or_insert_with(|| call.name.as_str().into());
+        // As in Kubernetes, the apply of a custom status owns the metadata that it names, although it writes none.
+        let owned_metadata = scope.resource.custom().map(|_| meta.clone());
         fields["metadata"] = meta.into();
         managed_fields::keep_writable(
             &mut fields,
@@ -129,15 +156,20 @@ impl<'a> Apply<'a> {
             Subresource::from_name(call.subresource),
             scope.resource.custom_schema(),
         );
+        if let Some(metadata) = owned_metadata {
+            fields["metadata"] = metadata.into();
+        }
+        if let Some(version) = scope.resource.custom_schema() {
+            ApiError::unless_valid(decodable::null_scalars(&version.schema, &fields))?;
+        }
         Ok(Apply { scope, call, fields, writer })
     }
 
     /// The new state of an object, with the new owners of its fields. `old` is `None` if the object does not exist.
     pub fn onto(&self, old: Option<&Object>) -> Result<Object, ApiError> {
         let Apply { scope, call, fields, writer } = self;
-        // Controllers state the uid, so that an apply does not bring back an object that somebody has deleted. But a
-        // user may apply the export of another cluster.
-        let is_export = writer.manager == "kubectl" && fields["metadata"]["creationTimestamp"].is_string();
+        // Controllers state the uid, so that an apply does not bring back an object that somebody has deleted.
+        let is_export = is_export(fields, writer);
         if let Some(uid) =
             fields["metadata"]["uid"].as_str().filter(|uid| old.is_none() && !uid.is_empty() && !is_export)
         {
@@ -167,4 +199,9 @@ impl<'a> Apply<'a> {
         }
         Ok(object)
     }
+}
+
+/// Whether a user applies the export of another cluster, which has that cluster's metadata.
+fn is_export(fields: &Json, writer: &Writer) -> bool {
+    writer.manager == "kubectl" && fields["metadata"]["creationTimestamp"].is_string()
 }

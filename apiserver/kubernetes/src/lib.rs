@@ -10,20 +10,24 @@
 //! | `converted_selector.rs` | field selectors for custom kinds with a conversion webhook |
 //! | `output.rs` | shows objects whole, as a table, or by their metadata |
 //! | `write.rs`, `delete.rs` | create, update, patch and delete |
+//! | `options.rs` | checks the options of lists, watches and patches |
+//! | `decoding.rs` | finds wrong types, and unknown and duplicate fields in a body |
 //! | `edit.rs` | makes the new object from a body or a patch |
 //! | `scale.rs` | the number of replicas, for `kubectl scale` and autoscalers |
 //! | `actions.rs` | logs, bindings and tokens |
-//! | `proxy.rs` | passes HTTP requests on to pods, also to the servers of APIServices |
+//! | `proxy/` | passes HTTP requests on to pods, also to the servers of APIServices |
 //! | `metrics.rs` | the figures for `kubectl top` |
-//! | `streams/` | exec, attach and port-forward |
+//! | `streams/` | exec, attach and port-forward, and logs and watches over WebSocket |
 #![forbid(unsafe_code)]
 
 mod actions;
 mod converted_selector;
+mod decoding;
 mod delete;
 mod discovery;
 mod edit;
 mod metrics;
+mod options;
 mod output;
 mod proxy;
 mod read;
@@ -45,7 +49,7 @@ use minipod_apiserver_auth::{Caller, Recheck, is_grpc, reviews::Review};
 use minipod_apiserver_grpc::{
     identities::IdentitiesApi, objects::ObjectsApi, pod_access::PodAccessApi, usage::UsageApi,
 };
-use minipod_apiserver_http::{Answer, Call, Failure};
+use minipod_apiserver_http::{Answer, Call, Failure, accept};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, extensions::Extensions, registry::Registry};
 use minipod_identity::User;
@@ -54,7 +58,7 @@ use tower::{Layer, Service};
 
 pub use streams::MayUpgrade;
 
-use self::scope::RequestScope;
+use self::{scope::RequestScope, streams::Content};
 
 type Request = http::Request<Body>;
 
@@ -72,7 +76,17 @@ pub struct KubernetesApi {
 }
 
 impl KubernetesApi {
-    async fn answer(self: Arc<Self>, mut request: Request) -> Result<Answer, Failure> {
+    async fn answer(self: Arc<Self>, mut request: Request) -> Answer {
+        let is_long = |call: &Call| call.verb == "watch" || call.subresource == "proxy";
+        let wants_yaml = accept::prefers_yaml(request.headers()) && !request.extensions().get().is_some_and(is_long);
+        if wants_yaml {
+            request.headers_mut().remove(http::header::ACCEPT_ENCODING);
+        }
+        let answer = self.carry_out(request).await.unwrap_or_else(|failure| failure.answer());
+        if wants_yaml { Box::pin(output::as_yaml(answer)).await } else { answer }
+    }
+
+    async fn carry_out(self: Arc<Self>, mut request: Request) -> Result<Answer, Failure> {
         // Health, metrics and the version must answer also without a store.
         if ["/api", "/openapi"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
             self.extensions.until_loaded().await?;
@@ -92,8 +106,11 @@ impl KubernetesApi {
         if scope.resource.kind() == minipod_proto::Kind::Node {
             scope.api_servers = self.identities.servers().unwrap_or_default();
         }
+        if call.subresource.is_empty() {
+            accept::check(request.headers(), &output::CONVERSIONS)?;
+        }
         match (call.verb, call.subresource) {
-            (_, "log") => Box::pin(self.logs(call, request)).await,
+            (_, "log") => Box::pin(streams::download(request, Content::Log, |request| self.logs(call, request))).await,
             (_, "exec" | "attach") => Box::pin(self.exec(&call, request)).await,
             (_, "portforward") => self.port_forward(call, request),
             (_, "proxy") => Box::pin(self.proxy(call, request)).await,
@@ -103,7 +120,9 @@ impl KubernetesApi {
             (_, "scale") => Box::pin(self.scale(&scope, &call, request)).await,
             ("get", _) => Box::pin(self.get(&scope, &call, request)).await,
             ("list", _) => Box::pin(self.list(scope, call, request)).await,
-            ("watch", _) => Box::pin(self.watch(scope, call, request)).await,
+            ("watch", _) => {
+                Box::pin(streams::download(request, Content::Events, |request| self.watch(scope, call, request))).await
+            }
             ("create", _) => self.create(&scope, &call, request).await,
             ("update" | "patch", _) => Box::pin(self.change(&scope, &call, request)).await,
             _ => Box::pin(self.delete(scope, call, request)).await,
@@ -171,6 +190,6 @@ impl<S: Service<Request, Response = Answer, Error = Infallible>> Service<Request
             return Either::Left(self.grpc.call(request));
         }
         let api = Arc::clone(&self.kubernetes);
-        Either::Right(Box::pin(async { Ok(api.answer(request).await.unwrap_or_else(|failure| failure.answer())) }))
+        Either::Right(Box::pin(async { Ok(api.answer(request).await) }))
     }
 }

@@ -1,50 +1,64 @@
 //! Writes objects in the form that the client's `Accept` header asks for: whole, as a table, or only their metadata.
-//! The encoding is always JSON, which all clients of Kubernetes read.
+//! The encoding is JSON, which all clients of Kubernetes read, or YAML on request.
 
-use minipod_apiserver_http::{Answer, Query, answer};
+use http_body_util::BodyExt;
+use minipod_apiserver_http::{
+    Answer, Failure, Query,
+    accept::{self, YAML},
+    answer,
+};
 use minipod_apiserver_write::resource::ApiResource;
 use minipod_columns::Columns;
 use minipod_proto::{
-    Kind,
+    Kind, manifest,
     v1::{Object, Time},
 };
 use serde_json::{Value as Json, json};
-use tonic::codegen::http::{HeaderMap, header::ACCEPT};
+use tonic::codegen::http::{HeaderMap, header::CONTENT_TYPE};
 
 use crate::scope::RequestScope;
 
 const META: &str = "meta.k8s.io/v1";
+/// The kinds as which the server can show objects.
+pub const CONVERSIONS: [&str; 3] = ["Table", "PartialObjectMetadata", "PartialObjectMetadataList"];
 
 /// The form of objects in an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutputFormat {
     Whole,
     Metadata,
-    /// A row of cells for each object. Each row also contains the whole object if `has_whole_objects`, or else its
-    /// metadata.
+    /// A row of cells for each object.
     Table {
-        has_whole_objects: bool,
+        api_version: &'static str,
+        row_object: RowObject,
     },
 }
 
+/// The part of an object that its row in a table has beside the cells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RowObject {
+    None,
+    Metadata,
+    Whole,
+}
+
 impl OutputFormat {
-    /// The first supported JSON form in the `Accept` header; `Whole` if there is none.
+    /// The first supported form in the `Accept` header; `Whole` if there is none.
     pub fn wanted(headers: &HeaderMap, query: &Query) -> OutputFormat {
-        let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default().split(',');
-        let forms = accepted.filter_map(|one| {
-            let parts: Vec<&str> = one.split(';').map(str::trim).collect();
-            match parts.iter().find_map(|part| part.strip_prefix("as=")) {
-                _ if parts.first() != Some(&answer::JSON) => None,
-                None => Some(OutputFormat::Whole),
-                Some(_) if !parts.contains(&"v=v1") => None,
-                Some("Table") => {
-                    Some(OutputFormat::Table { has_whole_objects: query.text("includeObject") == "Object" })
-                }
-                Some("PartialObjectMetadata" | "PartialObjectMetadataList") => Some(OutputFormat::Metadata),
-                Some(_) => None,
-            }
+        let row_object = match query.text("includeObject") {
+            "None" => RowObject::None,
+            "Object" => RowObject::Whole,
+            _ => RowObject::Metadata,
+        };
+        let mut offers = accept::offers(headers).filter(|offer| [answer::JSON, YAML].contains(&offer.media_type));
+        let format = offers.find_map(|offer| match (offer.kind, offer.version) {
+            ("", _) => Some(OutputFormat::Whole),
+            ("Table", "v1") => Some(OutputFormat::Table { api_version: META, row_object }),
+            ("Table", "v1beta1") => Some(OutputFormat::Table { api_version: "meta.k8s.io/v1beta1", row_object }),
+            ("PartialObjectMetadata" | "PartialObjectMetadataList", "v1") => Some(OutputFormat::Metadata),
+            _ => None,
         });
-        forms.into_iter().next().unwrap_or(OutputFormat::Whole)
+        format.unwrap_or(OutputFormat::Whole)
     }
 
     /// The answer with one object.
@@ -78,9 +92,10 @@ impl OutputFormat {
             OutputFormat::Metadata => {
                 json!({"kind": "PartialObjectMetadataList", "apiVersion": META, "metadata": metadata, "items": []})
             }
-            OutputFormat::Table { .. } => {
-                json!({"kind": "Table", "apiVersion": META, "metadata": metadata, "columnDefinitions": columns(scope), "rows": []})
-            }
+            OutputFormat::Table { api_version, .. } => json!({
+                "kind": "Table", "apiVersion": api_version, "metadata": metadata,
+                "columnDefinitions": columns(scope), "rows": [],
+            }),
         };
         write(out, &list);
         out.truncate(out.len() - END_OF_LIST.len());
@@ -92,7 +107,7 @@ impl OutputFormat {
         minipod_kube_schema::readable::mend(&mut object);
         let start = out.len();
         match self {
-            OutputFormat::Whole if matches!(scope.resource, ApiResource::EventsV1) => {
+            OutputFormat::Whole if matches!(scope.resource, ApiResource::EventsV1 | ApiResource::AutoscalerV1) => {
                 write(out, &scope.resource.encode(&object))
             }
             OutputFormat::Whole if scope.resource.kind() == Kind::ControllerRevision => {
@@ -104,16 +119,35 @@ impl OutputFormat {
                 write(out, object.meta());
                 out.push(b'}');
             }
-            OutputFormat::Table { has_whole_objects } => {
+            OutputFormat::Table { row_object, .. } => {
                 out.extend(br#"{"cells":"#);
                 write(out, &cells(scope, &object, now));
                 out.extend(br#","object":"#);
-                if has_whole_objects { OutputFormat::Whole } else { OutputFormat::Metadata }
-                    .write_item(out, scope, object, now);
+                match row_object {
+                    RowObject::None => out.extend(b"null"),
+                    RowObject::Metadata => OutputFormat::Metadata.write_item(out, scope, object, now),
+                    RowObject::Whole => OutputFormat::Whole.write_item(out, scope, object, now),
+                }
                 return out.push(b'}');
             }
         }
         add_owners(out, start, &object.meta().managed_fields_json);
+    }
+}
+
+/// Converts an answer of JSON to YAML. Other answers stay as they are.
+pub async fn as_yaml(answer: Answer) -> Answer {
+    if answer.headers().get(CONTENT_TYPE).is_none_or(|media_type| media_type != answer::JSON) {
+        return answer;
+    }
+    let code = answer.status().as_u16();
+    let bytes = match answer.into_body().collect().await {
+        Ok(body) => body.to_bytes(),
+        Err(status) => return Failure::from(status).answer(),
+    };
+    match serde_json::from_slice::<Json>(&bytes) {
+        Ok(json) => answer::whole(code, YAML, manifest::value_to_yaml(json)),
+        Err(_) => answer::whole(code, answer::JSON, bytes),
     }
 }
 
@@ -149,9 +183,37 @@ fn shown(scope: &RequestScope, wide: bool) -> Columns<'_> {
     Columns { wide, api_servers: Some(&scope.api_servers), ..Columns::default() }
 }
 
+/// The titles of the columns whose cells are numbers in Kubernetes.
+fn number_columns(kind: Kind) -> &'static [&'static str] {
+    match kind {
+        Kind::ConfigMap | Kind::Secret => &["DATA"],
+        Kind::ControllerRevision => &["REVISION"],
+        Kind::CronJob => &["ACTIVE"],
+        Kind::DaemonSet | Kind::ReplicaSet | Kind::ReplicationController => {
+            &["DESIRED", "CURRENT", "READY", "UP-TO-DATE", "AVAILABLE"]
+        }
+        Kind::Deployment => &["UP-TO-DATE", "AVAILABLE"],
+        Kind::HorizontalPodAutoscaler => &["MAXPODS", "REPLICAS"],
+        Kind::PodDisruptionBudget => &["ALLOWED DISRUPTIONS"],
+        Kind::PriorityClass => &["VALUE"],
+        Kind::ServiceAccount => &["SECRETS"],
+        _ => &[],
+    }
+}
+
 fn cells(scope: &RequestScope, object: &Object, now: Time) -> Json {
     let Some(version) = scope.resource.custom_schema() else {
-        return minipod_columns::row(object, shown(scope, true), now).into();
+        let row = minipod_columns::row(object, shown(scope, true), now);
+        let numbers = number_columns(scope.resource.kind());
+        if numbers.is_empty() {
+            return row.into();
+        }
+        let titles = minipod_columns::titles(scope.resource.kind(), shown(scope, true));
+        let cell = |(text, title): (String, String)| match text.parse::<i64>() {
+            Ok(number) if numbers.contains(&title.as_str()) => Json::from(number),
+            _ => text.into(),
+        };
+        return row.into_iter().zip(titles).map(cell).collect();
     };
     let json = object.to_json();
     [json["metadata"]["name"].clone()]
@@ -173,7 +235,8 @@ fn columns(scope: &RequestScope) -> Json {
         // only with `-o wide`.
         let (format, priority) = (if title == "NAME" { "name" } else { "" }, u8::from(position >= narrow));
         let name = title[..1].to_owned() + &title[1..].to_ascii_lowercase();
-        json!({"name": name, "type": "string", "format": format, "description": "", "priority": priority})
+        let r#type = if number_columns(kind).contains(&title.as_str()) { "integer" } else { "string" };
+        json!({"name": name, "type": r#type, "format": format, "description": "", "priority": priority})
     };
     titles.map(column).collect()
 }

@@ -16,7 +16,7 @@ use tonic::{
 };
 
 use crate::{
-    KubernetesApi, Request,
+    KubernetesApi, Request, options,
     output::{END_OF_LIST, OutputFormat},
     scope::RequestScope,
 };
@@ -26,6 +26,9 @@ use crate::{
 const PIECE_BYTES: usize = 32 << 10;
 /// A list is compressed if its objects have at least this size in the store, and the client accepts gzip.
 const COMPRESSED_BYTES: usize = 128 << 10;
+/// Stands for the revision in a continue token that goes on with the present state of the store.
+const PRESENT: &str = "present/";
+const TOO_LARGE: &str = "Too large resource version";
 
 impl KubernetesApi {
     /// The object that a call names, in the client's version.
@@ -44,7 +47,15 @@ impl KubernetesApi {
         let format = OutputFormat::wanted(request.headers(), &call.query);
         let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
         let accepts_gzip = accepted.is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
-        let list = self.select(&scope, &call).await?;
+        let list = match (self.select(&scope, &call).await, call.query.text("continue").split_once('/')) {
+            // As in Kubernetes, a client that needs no consistent list may go on after the last object that it has.
+            (Err(expired), Some((_, key))) if expired.code == 410 => {
+                let mut status = expired.status();
+                status["metadata"]["continue"] = format!("{PRESENT}{key}").into();
+                return Ok(answer::json(410, &status));
+            }
+            (list, _) => list?,
+        };
         if !list.items.is_empty() {
             scope.warn_reader();
         }
@@ -53,27 +64,21 @@ impl KubernetesApi {
 
     /// The objects that match the selectors of a call, up to the call's limit.
     pub(super) async fn select(&self, scope: &RequestScope, call: &Call) -> Result<EncodedList, Failure> {
-        let (query, revision) = (&call.query, call.query.number("resourceVersion")?);
-        let r#continue = match (query.text("resourceVersionMatch"), revision) {
-            ("" | "NotOlderThan", _) => query.text("continue").into(),
-            ("Exact", Some(revision @ 1..)) => format!("{revision}/"),
-            (other, _) => {
-                return Err(Failure::found(
-                    "resourceVersionMatch",
-                    other,
-                    "NotOlderThan, or Exact with a resourceVersion",
-                ));
-            }
-        };
+        let query = &call.query;
+        let revision = query.number("resourceVersion")?;
+        options::check_list(query)?;
         if let Some(wanted) = revision.filter(|wanted| *wanted > self.registry.cache.revision()) {
             let present = self.registry.storage.revision().await.map_err(ApiError::from)?;
             if wanted > present {
-                return Err(ApiError::Expired(format!(
-                    "the store is at revision {present}, not at {wanted}; list again"
-                ))
-                .into());
+                let message = format!("Timeout: {TOO_LARGE}: {wanted}, current: {present}; list again without it");
+                return Err(Failure::new(504, "Timeout", message).with_cause("ResourceVersionTooLarge", TOO_LARGE));
             }
         }
+        let r#continue = match (query.text("continue").strip_prefix(PRESENT), revision) {
+            (Some(key), _) => format!("{}/{key}", self.registry.storage.revision().await.map_err(ApiError::from)?),
+            (None, Some(revision)) if query.text("resourceVersionMatch") == "Exact" => format!("{revision}/"),
+            (None, _) => query.text("continue").into(),
+        };
         // The revision 0 means that any state will do.
         let (limit, allow_stale) = (query.number("limit")?.unwrap_or(0), revision == Some(0));
         let request = ListRequest { limit, r#continue, allow_stale, ..ListRequest::default() };
@@ -88,10 +93,13 @@ impl KubernetesApi {
         format: OutputFormat,
         accepts_gzip: bool,
     ) -> Result<Answer, Failure> {
-        let EncodedList { items, revision, next, .. } = list;
+        let EncodedList { items, revision, next, remaining, .. } = list;
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if !next.is_empty() {
             metadata["continue"] = next.into();
+        }
+        if let Some(remaining) = remaining {
+            metadata["remainingItemCount"] = remaining.into();
         }
         let is_compressed =
             accepts_gzip && items.iter().map(|entry| entry.inner.len()).sum::<usize>() >= COMPRESSED_BYTES;

@@ -5,9 +5,10 @@ use std::sync::LazyLock;
 
 use minipod_apiserver_auth::{reviews::Review, table::METRICS};
 use minipod_apiserver_http::{Call, Failure};
-use minipod_apiserver_write::resource::{CustomVersion, EVENTS_V1};
+use minipod_apiserver_write::resource::{ApiResource, CustomVersion};
 use minipod_kube_schema::{elements, text};
-use minipod_proto::Kind;
+use minipod_proto::{Kind, base64};
+use ring::digest::{SHA256, digest};
 use serde_json::Value as Json;
 
 const ALL_VERBS: &str = "create delete deletecollection get list patch update watch";
@@ -55,6 +56,8 @@ pub struct Resource {
     pub is_namespaced: bool,
     /// The verbs, separated by spaces.
     pub verbs: String,
+    /// Changes with the version in which the objects are stored; empty if they are not stored.
+    pub storage_version_hash: String,
 }
 
 impl Resource {
@@ -74,6 +77,7 @@ impl Resource {
             short_names: kind.short().split_terminator(' ').map(str::to_owned).collect(),
             categories: kind.is_in_all().then(|| "all".to_owned()).into_iter().collect(),
             is_namespaced: kind.namespaced(),
+            storage_version_hash: storage_version_hash(kind.api_version(), kind.name()),
             ..Resource::new(kind.api_version(), kind.plural(), kind.name(), verbs)
         }
     }
@@ -112,9 +116,18 @@ fn built_in() -> Vec<Resource> {
         is_namespaced: measured.namespaced(),
         ..Resource::new(format!("{METRICS}/v1beta1"), measured.plural(), kind, "get list")
     });
-    let events = Resource { api_version: EVENTS_V1.into(), ..Resource::of_kind(Kind::Event) };
+    let converted = ApiResource::CONVERTED.into_iter().flat_map(|one| {
+        let resource = Resource { api_version: one.api_version().into(), ..Resource::of_kind(one.kind()) };
+        resource.with_parts(one.kind().has_status(), false)
+    });
     let bindings = Resource { is_namespaced: true, ..Resource::new("v1", "bindings", "Binding", "create") };
-    stored.into_iter().flatten().chain(parts).chain(reviews).chain([events, bindings]).chain(metrics).collect()
+    stored.into_iter().flatten().chain(parts).chain(reviews).chain(converted).chain([bindings]).chain(metrics).collect()
+}
+
+/// As in Kubernetes: the first 8 bytes of the SHA-256 of `GROUP/VERSION/KIND`.
+fn storage_version_hash(api_version: &str, kind: &str) -> String {
+    let empty_group = if api_version.contains('/') { "" } else { "/" };
+    base64::encode(&digest(&SHA256, format!("{empty_group}{api_version}/{kind}").as_bytes()).as_ref()[..8])
 }
 
 /// The resource of one version of a custom kind, and its subresources.
@@ -126,6 +139,7 @@ pub fn custom(served: &CustomVersion) -> Vec<Resource> {
         short_names: list("shortNames"),
         categories: list("categories"),
         is_namespaced: definition.is_namespaced,
+        storage_version_hash: storage_version_hash(&served.storage_version().version().api_version, definition.kind()),
         ..Resource::new(&version.api_version, definition.plural(), definition.kind(), ALL_VERBS)
     };
     resource.with_parts(version.has_status, version.scale.is_some())

@@ -15,7 +15,7 @@ impl KubernetesApi {
             self.read(scope, call).await?
         } else {
             let params = WriteParams::read(call, &request)?;
-            let edit = Edit::read(scope, "Scale", call, request).await?;
+            let (edit, _) = Edit::read(scope, "Scale", call, request).await?;
             self.set_replicas(scope, call, &params, &edit).await.map_err(|error| scope.failure(error, &call.name))?
         };
         Ok(answer::json(200, &scale::of(&object, &scope.resource)))

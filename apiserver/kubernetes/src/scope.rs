@@ -1,9 +1,9 @@
 //! The resource that a call is about, and the checks of a body against the call's URL.
 
 use minipod_apiserver_cache::Filter;
-use minipod_apiserver_http::{Call, Failure, Query, notes};
+use minipod_apiserver_http::{Call, Failure, notes};
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_write::resource::{ApiResource, CustomVersion, EVENTS_V1};
+use minipod_apiserver_write::resource::{ApiResource, CustomVersion};
 use minipod_proto::{
     selector::FieldSelector,
     v1::{Object, ObjectMeta},
@@ -18,28 +18,6 @@ pub struct RequestScope {
     pub api_servers: Vec<String>,
 }
 
-/// The way in which the server treats a field that the schema lacks. The query parameter `fieldValidation` selects it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FieldValidation {
-    /// The request is refused.
-    Strict,
-    /// The field is left out, and the answer has a warning.
-    Warn,
-    /// The field is left out.
-    Ignore,
-}
-
-impl FieldValidation {
-    pub fn wanted(query: &Query) -> Result<FieldValidation, Failure> {
-        match query.text("fieldValidation") {
-            "Strict" => Ok(FieldValidation::Strict),
-            "" | "Warn" => Ok(FieldValidation::Warn),
-            "Ignore" => Ok(FieldValidation::Ignore),
-            other => Err(Failure::found("fieldValidation", other, "Strict, Warn or Ignore")),
-        }
-    }
-}
-
 impl RequestScope {
     /// The scope of a call; `None` if the resource has no stored objects. If the call uses a deprecated version, this
     /// adds a warning to the answer.
@@ -49,8 +27,11 @@ impl RequestScope {
                 notes::add(|notes| notes.warnings.extend(custom.version().warning.clone()));
                 ApiResource::Custom(custom)
             }
-            None if call.api_version == EVENTS_V1 => ApiResource::EventsV1,
-            None => call.kind()?.into(),
+            None => {
+                let is_meant =
+                    |one: &ApiResource| one.api_version() == call.api_version && one.plural() == call.resource;
+                call.kind().map(ApiResource::from).or_else(|| ApiResource::CONVERTED.into_iter().find(is_meant))?
+            }
         };
         Some(RequestScope { resource, api_servers: Vec::new() })
     }
@@ -61,11 +42,11 @@ impl RequestScope {
             Some(served) => keys::custom_key(&served.key_prefix(), &call.namespace, &call.name),
             None => keys::object_key(self.resource.kind(), &call.namespace, &call.name),
         };
-        // A `get` with an invalid name is answered with `NotFound`: no such object can exist, and clients check for an
-        // object before they create it.
+        // A `get` or a `delete` with an invalid name is answered with `NotFound`: no such object can exist, and clients
+        // check for an object before they create it.
         let collection = self.resource.custom().map(CustomVersion::key_prefix).unwrap_or_default();
         key.map_err(|error| {
-            if call.verb == "get" {
+            if matches!(call.verb, "get" | "delete") {
                 ApiError::NotFound { kind: self.resource.kind(), key: collection + &call.name }
             } else {
                 error
@@ -87,14 +68,18 @@ impl RequestScope {
             }
             None => FieldSelector::parse(self.resource.kind(), &fields),
         };
-        let filter =
-            Filter::with_fields(self.resource.kind(), &call.namespace, call.query.text("labelSelector"), fields)?;
+        let mut filter = Filter::with_fields(self.resource.kind(), "", call.query.text("labelSelector"), fields)?;
+        // A namespace with an invalid name is an empty one. It has no slash, so it cannot reach the keys of others.
+        filter.namespace.clone_from(&call.namespace);
         Ok(Filter { collection: self.resource.custom().map(CustomVersion::key_prefix).unwrap_or_default(), ..filter })
     }
 
     /// Converts the error of a write into the failure for the client. `name` is the object's name.
     pub fn failure(&self, error: ApiError, name: &str) -> Failure {
-        Failure::of_write(error, (self.resource.group(), self.resource.kind_name()), name)
+        // The refusals of webhooks and policies have their own words.
+        let lacks_name = matches!(error, ApiError::Forbidden(_) | ApiError::Precondition(_));
+        let failure = Failure::of_write(error, (self.resource.group(), self.resource.kind_name()), name);
+        if lacks_name { failure.naming(self.resource.group(), self.resource.plural(), name) } else { failure }
     }
 
     /// As [`RequestScope::warn_if_idle`], for a read.
@@ -107,26 +92,6 @@ impl RequestScope {
         notes::add(|notes| notes.warnings.extend(self.resource.kind().idle_warning()));
     }
 
-    /// Removes the fields that the schema lacks from a client's JSON.
-    pub fn remove_unknown(&self, json: &mut Json, validation: FieldValidation, call: &Call) -> Result<(), ApiError> {
-        let problems = self.resource.remove_unknown_fields(json);
-        // An object from a newer cluster may have unknown fields in its status. They are not reported if the write
-        // ignores the status anyway.
-        let takes_status = call.subresource == "status" || self.resource.custom().is_some();
-        let problems = problems.iter().filter(|problem| takes_status || !problem.path.starts_with("status."));
-        let texts: Vec<String> = problems.map(ToString::to_string).collect();
-        match validation {
-            FieldValidation::Strict if !texts.is_empty() => {
-                return Err(ApiError::Refused { code: 400, message: texts.join("; ") });
-            }
-            FieldValidation::Warn => {
-                notes::add(|notes| notes.warnings.extend(texts.iter().map(|text| format!("{text} (left out)"))))
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
     /// Parses a client's JSON into an object. Unknown fields must already be removed. The object gets the namespace of
     /// the URL. Its `apiVersion`, kind, namespace and name must not differ from those in the URL.
     pub fn object(&self, mut json: Json, call: &Call) -> Result<Object, ApiError> {
@@ -136,7 +101,10 @@ impl RequestScope {
         };
         let fields = json.as_object_mut().ok_or_else(|| ApiError::Invalid("patch: its result is no object".into()))?;
         for (name, wanted) in [("apiVersion", self.resource.api_version()), ("kind", self.resource.kind_name())] {
-            if fields.insert(name.into(), wanted.into()).is_some_and(|found| !found.is_null() && found != wanted) {
+            if fields
+                .insert(name.into(), wanted.into())
+                .is_some_and(|found| !found.is_null() && found != "" && found != wanted)
+            {
                 return Err(differs(name, wanted));
             }
         }
@@ -150,6 +118,9 @@ impl RequestScope {
         }
         if let Some(meta) = object.meta_mut() {
             meta.namespace.clone_from(&call.namespace);
+            if meta.resource_version == "0" {
+                meta.resource_version.clear();
+            }
         }
         Ok(object)
     }

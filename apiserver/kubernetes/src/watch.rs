@@ -13,12 +13,16 @@ use minipod_apiserver_cache::{Cut, Delivery, Subscription};
 use minipod_apiserver_http::{Answer, Call, Failure, answer};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::resource::ApiResource;
-use minipod_proto::v1::watch_event::Type;
+use minipod_proto::{
+    Kind,
+    v1::{Object, watch_event::Type},
+};
 use serde_json::json;
 
 use crate::{
     KubernetesApi, Request,
     converted_selector::ConvertedSelector,
+    options,
     output::{OutputFormat, write},
     read::{objects, piece_length},
     scope::RequestScope,
@@ -29,6 +33,8 @@ use crate::{
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// A watch ends after this time at the latest. Clients then resume it.
 const LONGEST: Duration = Duration::from_secs(24 * 3_600);
+/// A watch with this time limit only asks whether there are events.
+const SHORTEST: Duration = Duration::from_secs(1);
 
 impl KubernetesApi {
     pub(super) async fn watch(
@@ -38,6 +44,9 @@ impl KubernetesApi {
         request: Request,
     ) -> Result<Answer, Failure> {
         let query = &call.query;
+        options::check_watch(query)?;
+        let seconds = query.number("timeoutSeconds")?.filter(|seconds| *seconds > 0);
+        let timeout = seconds.map_or(LONGEST, |seconds| Duration::from_secs(seconds.unsigned_abs()).min(LONGEST));
         let marks_initial_events = query.is_on("sendInitialEvents");
         let resumed = query.number("resourceVersion")?.filter(|_| !marks_initial_events).unwrap_or(0);
         let from = if resumed == 0 && !marks_initial_events && !query.text("sendInitialEvents").is_empty() {
@@ -56,14 +65,17 @@ impl KubernetesApi {
             subscription = self.objects.subscribe(scope.resource.kind(), filter, resumed).await;
         }
         let subscription = match subscription {
+            // Kubernetes stays silent in this case. A longer watch gets the error, so that its client lists again.
+            Err(ApiError::Expired(_)) if resumed > self.registry.cache.revision() && timeout <= SHORTEST => {
+                tokio::time::sleep(timeout).await;
+                return Ok(answer::whole(200, answer::JSON, ""));
+            }
             // Clients expect this error as a watch event, not as an HTTP status.
             Err(error @ ApiError::Expired(_)) => {
                 return Ok(answer::whole(200, answer::JSON, error_event(&error.into())));
             }
             other => other?,
         };
-        let seconds = query.number("timeoutSeconds")?.filter(|seconds| *seconds > 0);
-        let timeout = seconds.map_or(LONGEST, |seconds| Duration::from_secs(seconds.unsigned_abs()).min(LONGEST));
         let (cache, refused) = (Arc::clone(&self.registry.cache), until_refused(&request));
         let end = async move {
             tokio::select! {
@@ -159,13 +171,31 @@ impl Watch {
                 Some(selector) => selector.event(delivery.kind, object),
                 None => Some((delivery.kind, object)),
             };
-            if let Some((kind, object)) = event.filter(|_| self.known_revision.take() != Some(revision)) {
+            if let Some((kind, mut object)) = event.filter(|_| self.known_revision.take() != Some(revision)) {
+                if kind == Type::Deleted {
+                    self.mark_if_gone(&mut object);
+                }
                 out.extend(format!(r#"{{"type":"{}","object":"#, kind.as_str_name()).as_bytes());
                 self.format.write_one(out, &self.scope, object, self.api.registry.now());
                 out.extend(b"}\n");
             }
         }
         Ok(())
+    }
+
+    /// Kubernetes marks every pod for deletion before it removes the pod. minipod saves that write if it can remove the
+    /// pod at once. A pod that has only left the selector stays as it is.
+    fn mark_if_gone(&self, object: &mut Object) {
+        if object.as_pod().is_none() || object.meta().deletion_timestamp.is_some() {
+            return;
+        }
+        let present = self.api.registry.cache.get(Kind::Pod, &object.key());
+        if present.is_none_or(|pod| pod.object.meta().uid != object.meta().uid)
+            && let Some(meta) = object.meta_mut()
+        {
+            meta.deletion_timestamp = Some(self.api.registry.now());
+            meta.deletion_grace_period_seconds = Some(0);
+        }
     }
 
     fn write_bookmark(&mut self, out: &mut Vec<u8>, revision: i64) {

@@ -9,17 +9,49 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_component_base::trace;
 use minipod_identity::User;
-use minipod_proto::{manifest, v1::Object, validate};
+use minipod_proto::{Kind, manifest, problem::Problem, v1::Object, validate};
 use serde_json::Value as Json;
 use tonic::codegen::http::header::USER_AGENT;
 
 use crate::{
     KubernetesApi, Request,
+    decoding::Decoding,
     edit::{Apply, Edit},
     output::OutputFormat,
-    scope::{FieldValidation, RequestScope},
+    scope::RequestScope,
     user,
 };
+
+/// The kinds whose objects a PUT creates if they do not exist, as in Kubernetes.
+const CREATED_BY_PUT: [Kind; 10] = [
+    Kind::ClusterRole,
+    Kind::ClusterRoleBinding,
+    Kind::Endpoints,
+    Kind::Event,
+    Kind::Lease,
+    Kind::LimitRange,
+    Kind::Role,
+    Kind::RoleBinding,
+    Kind::RuntimeClass,
+    Kind::Service,
+];
+/// The kinds whose objects a PUT replaces only if it names their resourceVersion, as in Kubernetes.
+const PUT_NEEDS_VERSION: [Kind; 14] = [
+    Kind::APIService,
+    Kind::CSIDriver,
+    Kind::CSINode,
+    Kind::CSIStorageCapacity,
+    Kind::Custom,
+    Kind::CustomResourceDefinition,
+    Kind::Lease,
+    Kind::MutatingWebhookConfiguration,
+    Kind::PodDisruptionBudget,
+    Kind::RuntimeClass,
+    Kind::ValidatingAdmissionPolicy,
+    Kind::ValidatingAdmissionPolicyBinding,
+    Kind::ValidatingWebhookConfiguration,
+    Kind::VolumeAttachment,
+];
 
 /// The facts of a write that are in the URL and the headers of its request.
 pub struct WriteParams {
@@ -64,11 +96,10 @@ impl KubernetesApi {
     pub(super) async fn create(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
         let params = WriteParams::read(call, &request)?;
         let format = OutputFormat::wanted(request.headers(), &call.query);
-        let validation = FieldValidation::wanted(&call.query)?;
-        let mut json = body::object(request, scope.resource.kind_name()).await?;
+        let (mut json, decoding) = Decoding::of(body::sent_object(request, scope.resource.kind_name()).await?, call)?;
         let name: String = json["metadata"]["name"].as_str().unwrap_or_default().chars().take(253).collect();
         let created = async {
-            scope.remove_unknown(&mut json, validation, call)?;
+            decoding.check(&scope.resource, &mut json, None)?;
             self.store_new(&params.request(Operation::Create, scope), scope.object(json, call)?).await
         };
         let object = created.await.map_err(|error| scope.failure(error, &name))?;
@@ -88,21 +119,17 @@ impl KubernetesApi {
     pub(super) async fn change(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
         let params = WriteParams::read(call, &request)?;
         let format = OutputFormat::wanted(request.headers(), &call.query);
-        let validation = FieldValidation::wanted(&call.query)?;
-        let edit = Edit::read(scope, scope.resource.kind_name(), call, request).await?;
+        let (edit, decoding) = Edit::read(scope, scope.resource.kind_name(), call, request).await?;
         let changed = async {
             match edit {
-                Edit::Apply(body) => self.apply(scope, call, &params, body).await,
-                Edit::Replace(body)
-                    if scope.resource.custom().is_some() && body["metadata"]["resourceVersion"].is_null() =>
-                {
-                    Err(ApiError::Invalid(
-                        "metadata.resourceVersion: missing: the update of a custom resource needs it".into(),
-                    ))
+                Edit::Apply(mut body) => {
+                    decoding.check_applied(&scope.resource, &mut body)?;
+                    self.apply(scope, call, &params, body).await
                 }
+                Edit::Replace(_) => self.replace(scope, call, &params, &edit, &decoding).await,
                 _ => {
                     let request = params.request(Operation::Update, scope);
-                    let edited = |old: &Object| edit.update(scope, call, validation, old);
+                    let edited = |old: &Object| edit.update(scope, call, &decoding, old);
                     Ok((200, self.chain.update(&request, &scope.key(call)?, &edited).await?))
                 }
             }
@@ -122,9 +149,6 @@ impl KubernetesApi {
         params: &WriteParams,
         body: Json,
     ) -> Result<(u16, Object), ApiError> {
-        if call.query.text("fieldManager").is_empty() {
-            return Err(ApiError::Invalid("fieldManager: missing: an apply needs it".into()));
-        }
         let key = scope.key(call)?;
         let update = WriteRequest { is_apply: true, ..params.request(Operation::Update, scope) };
         let apply = Apply::new(scope, call, body, update.field_owner(self.registry.now()))?;
@@ -133,16 +157,56 @@ impl KubernetesApi {
             Err(ApiError::NotFound { kind, .. }) if kind == scope.resource.kind() && call.subresource.is_empty() => {}
             updated => return Ok((200, updated?)),
         }
+        match self.create_missing(call, &update, apply.onto(None)?).await {
+            // Another client has created the object since the update failed.
+            Err(ApiError::Exists { .. }) => Ok((200, self.chain.update(&update, &key, &applied).await?)),
+            created => Ok((201, created?)),
+        }
+    }
+
+    /// Carries out a PUT. Returns the HTTP code too.
+    async fn replace(
+        &self,
+        scope: &RequestScope,
+        call: &Call,
+        params: &WriteParams,
+        edit: &Edit,
+        decoding: &Decoding,
+    ) -> Result<(u16, Object), ApiError> {
+        let kind = scope.resource.kind();
+        let is_whole = call.subresource.is_empty();
+        let needs_version = PUT_NEEDS_VERSION.contains(&kind) && (is_whole || kind == Kind::Custom);
+        let replaced = |old: &Object| {
+            let new = edit.update(scope, call, decoding, old)?;
+            if needs_version && new.meta().resource_version.is_empty() {
+                let rule = "must be specified for an update: read the object first, or send a patch";
+                return Err(ApiError::invalid([Problem::invalid("metadata.resourceVersion", 0, rule)]));
+            }
+            Ok(new)
+        };
+        let update = params.request(Operation::Update, scope);
+        match self.chain.update(&update, &scope.key(call)?, &replaced).await {
+            Err(ApiError::NotFound { kind: missing, .. })
+                if missing == kind && is_whole && CREATED_BY_PUT.contains(&kind) => {}
+            updated => return Ok((200, updated?)),
+        }
+        let mut json = edit.change(scope, Json::default)?;
+        decoding.check(&scope.resource, &mut json, None)?;
+        let new = scope.object(json, call)?;
+        if !new.meta().uid.is_empty() {
+            let message = "Precondition failed: no object has this uid; leave out metadata.uid to create a new one";
+            return Err(ApiError::Precondition(message.into()));
+        }
+        Ok((201, self.create_missing(call, &update, new).await?))
+    }
+
+    /// Creates the object that an update has not found. The guard has checked only the right to the update.
+    async fn create_missing(&self, call: &Call, update: &WriteRequest<'_>, new: Object) -> Result<Object, ApiError> {
         let right = of_call(&Call { verb: "create", ..call.clone() });
         self.chain
             .access
             .check(update.user, &[right])
             .map_err(|status| ApiError::Forbidden(status.message().to_owned()))?;
-        let create = WriteRequest { operation: Operation::Create, ..update.clone() };
-        match self.store_new(&create, apply.onto(None)?).await {
-            // Another client has created the object since the update failed.
-            Err(ApiError::Exists { .. }) => Ok((200, self.chain.update(&update, &key, &applied).await?)),
-            created => Ok((201, created?)),
-        }
+        self.store_new(&WriteRequest { operation: Operation::Create, ..update.clone() }, new).await
     }
 }

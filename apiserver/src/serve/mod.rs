@@ -297,7 +297,7 @@ impl Parts {
             tasks::spawn(snapshots::run(schedule, Arc::clone(&self.keeper), self.recorder.clone()), shutdown);
         }
         if let Some(keep) = config.keep_history {
-            tasks::spawn(compaction::run(storage(), keep), shutdown);
+            tasks::spawn(compaction::run(storage(), cache(), keep), shutdown);
         }
         (routes, rules, policies)
     }

@@ -1,24 +1,50 @@
 //! Makes the store drop old history. Several servers may do this, because a second compaction does no harm.
 
-use std::time::Duration;
+use std::{
+    collections::VecDeque,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
-use minipod_apiserver_storage::Storage;
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_storage::{PREFIX, Storage, StoreError, Write};
 
-/// Compacts the store once in each interval `keep`, up to the revision that the store had in the previous round. So the
-/// store keeps each change for at least `keep`.
-pub async fn run(storage: Storage, keep: Duration) {
-    let mut before = None;
+/// The number of rounds within the time for which the history is kept.
+const ROUNDS: u32 = 5;
+
+/// Compacts the store up to the revision that it had `keep` ago. So the store keeps each change for at least `keep`,
+/// and for at most one round longer.
+pub async fn run(storage: Storage, cache: Arc<Cache>, keep: Duration) {
+    let mut revisions = VecDeque::new();
+    let mut compacted = 0;
     loop {
-        match storage.revision().await {
-            Ok(now) => {
-                if let Some(revision) = before.replace(now)
-                    && let Err(error) = storage.compact(revision).await
-                {
-                    tracing::warn!(%error, "the store's past is not compacted");
-                }
-            }
+        match revision_to_keep(&storage, &cache).await {
+            Ok(now) => revisions.push_back(now),
             Err(error) => tracing::debug!(%error, "the store's past is not compacted"),
         }
-        tokio::time::sleep(keep).await;
+        if revisions.len() > ROUNDS as usize
+            && let Some(revision) = revisions.pop_front().filter(|revision| *revision != compacted)
+        {
+            match storage.compact(revision).await {
+                Ok(()) => compacted = revision,
+                Err(error) => tracing::warn!(%error, "the store's past is not compacted"),
+            }
+        }
+        tokio::time::sleep(keep / ROUNDS).await;
     }
+}
+
+/// The store's present revision. If a client has a continue token for it, one write ends that revision first. So the
+/// token expires in an idle cluster at the same time as in a busy one, as clients of Kubernetes expect.
+async fn revision_to_keep(storage: &Storage, cache: &Cache) -> Result<i64, StoreError> {
+    let now = storage.revision().await?;
+    if cache.paged_revision.load(Ordering::Relaxed) != now {
+        return Ok(now);
+    }
+    let mark = Write::Put(format!("{PREFIX}compaction").into_bytes(), now.to_string().into_bytes());
+    // A full store refuses the write, and needs the compaction all the more.
+    if let Err(error) = storage.txn(Vec::new(), vec![mark]).await {
+        tracing::debug!(%error, "a continue token expires only after the next write");
+    }
+    storage.revision().await
 }

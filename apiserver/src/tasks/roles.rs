@@ -93,7 +93,9 @@ async fn write_aggregated(chain: &WriteChain) -> Result<(), ApiError> {
         Some(ClusterRole { rules, ..role })
     });
     let outdated = ClusterObjects { roles: outdated.collect(), bindings: Vec::new() };
-    update(chain, &outdated).await
+    // Tools that compare roles with their manifests know this manager.
+    let apply = |role| chain.apply_as_server(role, "rules", "clusterrole-aggregation-controller");
+    join_all(to_objects(&outdated).into_iter().map(apply)).await.into_iter().collect()
 }
 
 async fn update(chain: &WriteChain, objects: &ClusterObjects) -> Result<(), ApiError> {

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Starts a server with the nodes `a` and `b`. Node `a` has a pod `a`, which uses a Secret `a`; the same holds for `b`.
-async fn two_nodes() -> Secure {
+pub async fn two_nodes() -> Secure {
     let secure = Secure::start().await;
     for name in ["a", "b"] {
         register(&secure.cluster.server, node(name, "4", "8Gi", "10")).await;
@@ -41,26 +41,26 @@ async fn two_nodes() -> Secure {
     secure
 }
 
-fn agent(secure: &Secure, name: &str) -> NodesClient<Channel> {
+pub fn agent(secure: &Secure, name: &str) -> NodesClient<Channel> {
     NodesClient::new(secure.user(&format!("system:node:{name}"), NODES))
 }
 
 /// Opens the stream between node `a` and the server (its session), and sends `report` if there is one. Returns the
 /// server's messages.
-async fn session(secure: &Secure, report: Option<PodStatusReport>) -> Streaming<ServerMessage> {
+pub async fn session(secure: &Secure, report: Option<PodStatusReport>) -> Streaming<ServerMessage> {
     let hello = agent_message::Message::Hello(AgentHello { node: "a".into(), ..AgentHello::default() });
     let messages = [Some(hello), report.map(agent_message::Message::PodStatus)].map(|message| AgentMessage { message });
     let opened = agent(secure, "a").session(tokio_stream::iter(messages).chain(tokio_stream::pending())).await;
     opened.expect("a session").into_inner()
 }
 
-async fn next(session: &mut Streaming<ServerMessage>) -> server_message::Message {
+pub async fn next(session: &mut Streaming<ServerMessage>) -> server_message::Message {
     let next = tokio::time::timeout(Duration::from_secs(30), session.message()).await.expect("a message in time");
     next.expect("no error").and_then(|next| next.message).expect("a message")
 }
 
 /// Opens the tunnel for the next request that `is_wanted`, sends `frames`, and then stays silent.
-async fn open_tunnel(
+pub async fn open_tunnel(
     secure: &Secure,
     session: &mut Streaming<ServerMessage>,
     is_wanted: impl Fn(&OpenStream) -> bool,

@@ -17,7 +17,7 @@ const JSON: &str = "application/json";
 /// A user of the API.
 pub struct User<'a> {
     secure: &'a Secure,
-    token: String,
+    pub token: String,
 }
 
 impl User<'_> {
@@ -43,7 +43,7 @@ impl User<'_> {
     }
 
     /// The HTTP code, and each line of the answer.
-    async fn lines(&self, request: &str, media_type: &str, body: String) -> (u16, Vec<Json>) {
+    pub async fn lines(&self, request: &str, media_type: &str, body: String) -> (u16, Vec<Json>) {
         let answer = self.send(request, media_type, body).await;
         let (code, body) = (answer.status().as_u16(), answer.into_body().collect().await.expect("a body").to_bytes());
         (code, serde_json::Deserializer::from_slice(&body).into_iter().map(|line| line.expect("JSON")).collect())
@@ -234,11 +234,15 @@ async fn a_watch_that_resumes_within_a_transaction_misses_nothing() {
     let at = all.windows(2).position(|pair| revision(&pair[0]) == revision(&pair[1])).expect("a common transaction");
     assert_eq!(watch(&format!("resourceVersion={}", revision(&all[at]))).await, all[at + 1..]);
 
-    let initial = watch("sendInitialEvents=true&allowWatchBookmarks=true&fieldSelector=metadata.name=first").await;
+    let streaming = "resourceVersionMatch=NotOlderThan&sendInitialEvents";
+    let initial = watch(&format!("{streaming}=true&allowWatchBookmarks=true&fieldSelector=metadata.name=first")).await;
     assert_eq!((&initial[0]["type"], &initial[1]["type"]), (&json!("ADDED"), &json!("BOOKMARK")));
     assert_eq!(initial[1]["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
-    assert!(watch("sendInitialEvents=false").await.is_empty());
-    assert_eq!(watch("resourceVersion=999999").await[0]["object"]["code"], 410);
+    assert!(watch(&format!("{streaming}=false")).await.is_empty());
+    assert_eq!(
+        user.expect(&format!("GET {MAPS}?watch=1&resourceVersion=999999"), "", 200).await["object"]["code"],
+        410
+    );
 }
 
 #[tokio::test]

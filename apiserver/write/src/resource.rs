@@ -5,7 +5,7 @@ use std::sync::Arc;
 use minipod_apiserver_custom::{Definition, Version};
 use minipod_kube_schema::{Message, Trail, check};
 use minipod_proto::{
-    Kind,
+    Kind, autoscaler_v1,
     manifest::{self, Problem, Problems},
     v1::Object,
 };
@@ -31,6 +31,8 @@ pub enum ApiResource {
     BuiltIn(Kind),
     /// The Events of the core group as `events.k8s.io` shows them, with other names for some fields.
     EventsV1,
+    /// The HorizontalPodAutoscalers as `autoscaling/v1` shows them.
+    AutoscalerV1,
     /// A version of a custom kind. The methods below expect objects that are converted to it.
     Custom(CustomVersion),
 }
@@ -42,11 +44,15 @@ impl From<Kind> for ApiResource {
 }
 
 impl ApiResource {
+    /// The versions of built-in kinds that are served but not stored.
+    pub const CONVERTED: [ApiResource; 2] = [ApiResource::EventsV1, ApiResource::AutoscalerV1];
+
     /// The kind under which the objects are stored.
     pub fn kind(&self) -> Kind {
         match self {
             ApiResource::BuiltIn(kind) => *kind,
             ApiResource::EventsV1 => Kind::Event,
+            ApiResource::AutoscalerV1 => Kind::HorizontalPodAutoscaler,
             ApiResource::Custom(_) => Kind::Custom,
         }
     }
@@ -71,6 +77,7 @@ impl ApiResource {
         match self {
             ApiResource::BuiltIn(kind) => kind.api_version(),
             ApiResource::EventsV1 => EVENTS_V1,
+            ApiResource::AutoscalerV1 => autoscaler_v1::API_VERSION,
             ApiResource::Custom(custom) => &custom.version().api_version,
         }
     }
@@ -105,8 +112,9 @@ impl ApiResource {
         let mut all = vec![self.clone()];
         match self {
             ApiResource::BuiltIn(Kind::Event) => all.push(ApiResource::EventsV1),
+            ApiResource::BuiltIn(Kind::HorizontalPodAutoscaler) => all.push(ApiResource::AutoscalerV1),
             ApiResource::BuiltIn(_) => {}
-            ApiResource::EventsV1 => all.push(Kind::Event.into()),
+            ApiResource::EventsV1 | ApiResource::AutoscalerV1 => all.push(self.kind().into()),
             ApiResource::Custom(custom) => all.extend(CustomVersion::all(&custom.definition).map(ApiResource::Custom)),
         }
         all
@@ -115,8 +123,10 @@ impl ApiResource {
     /// The JSON of an object, without `managedFields`.
     pub fn encode(&self, object: &Object) -> Json {
         let mut json = object.to_json();
-        if let ApiResource::EventsV1 = self {
-            rename_fields(&mut json, EVENT_FIELDS.map(|(new, core)| (core, new)));
+        match self {
+            ApiResource::EventsV1 => rename_fields(&mut json, EVENT_FIELDS.map(|(new, core)| (core, new))),
+            ApiResource::AutoscalerV1 => autoscaler_v1::from_v2(&mut json),
+            ApiResource::BuiltIn(_) | ApiResource::Custom(_) => {}
         }
         json["apiVersion"] = self.api_version().into();
         json["kind"] = self.kind_name().into();
@@ -151,8 +161,10 @@ impl ApiResource {
     /// # Errors
     /// The values of a wrong type, and the fields that minipod does not support.
     pub fn decode(&self, mut json: Json) -> Result<Object, Problems> {
-        if let ApiResource::EventsV1 = self {
-            rename_fields(&mut json, EVENT_FIELDS);
+        match self {
+            ApiResource::EventsV1 => rename_fields(&mut json, EVENT_FIELDS),
+            ApiResource::AutoscalerV1 => autoscaler_v1::to_v2(&mut json),
+            ApiResource::BuiltIn(_) | ApiResource::Custom(_) => {}
         }
         let metadata = json.get_mut("metadata").and_then(Json::as_object_mut);
         // An empty list counts as none, and so keeps the stored list, as in Kubernetes.

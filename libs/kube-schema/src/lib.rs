@@ -7,6 +7,7 @@
 //!
 //! - [`protobuf`] turns the protobuf body of a request into JSON.
 //! - [`defaults`] sets an object's defaults, and removes its unset fields.
+//! - [`decodable`] finds the values that Go's types cannot decode.
 //! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
 //! - [`meaning`] keeps the stored spelling of what an update does not change. [`readable`] mends stored times.
 //! - [`review`] chooses the version in which a webhook is asked.
@@ -20,6 +21,7 @@
 
 pub mod admission_policy;
 pub mod check;
+pub mod decodable;
 pub mod defaults;
 mod immutable;
 pub mod meaning;

@@ -42,7 +42,8 @@ fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object)
         let kept: HashSet<&str> = list(&kept, RETAIN_KEYS)?.iter().filter_map(Json::as_str).collect();
         object.retain(|name, _| kept.contains(name.as_str()));
     }
-    let (directives, mut changes): (Object, Object) = patch.into_iter().partition(|(name, _)| name.starts_with('$'));
+    let (directives, mut changes): (Object, Object) =
+        patch.into_iter().partition(|(name, _)| name.starts_with(DELETE_VALUES) || name.starts_with(ORDER));
     for (name, values) in &directives {
         if let Some(name) = name.strip_prefix(DELETE_VALUES) {
             let deleted: HashSet<&Json> = list(values, name)?.iter().collect();
@@ -56,13 +57,12 @@ fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object)
             if object.contains_key(name) && message.and_then(|message| message.field(name)).is_some_and(is_merged) {
                 changes.entry(name).or_insert_with(|| Json::Array(Vec::new()));
             }
-        } else {
-            return Err(format!("{name:?} is no directive: want {PATCH}, {RETAIN_KEYS}, {ORDER}… or {DELETE_VALUES}…"));
         }
     }
     for (name, change) in changes {
         let field = message.and_then(|message| message.field(&name));
-        let old = object.swap_remove(&name).unwrap_or_default();
+        let is_replaced = field.is_some_and(|field| field.patch_strategy == "replace");
+        let old = object.swap_remove(&name).filter(|_| !is_replaced).unwrap_or_default();
         let new = match (change, field) {
             (Json::Null, _) => Ok(None),
             (Json::Object(change), _) => {
@@ -180,12 +180,18 @@ mod tests {
     }
 
     #[test]
+    fn the_selector_of_a_budget_is_replaced() {
+        let budget = Message::of_kind("policy/v1", "PodDisruptionBudget").expect("a budget");
+        let [old, new] = ["a", "b"].map(|key| json!({"spec": {"selector": {"matchLabels": {key: "c"}}}}));
+        assert_eq!(apply(budget, old, new.clone()), Ok(new));
+    }
+
+    #[test]
     fn wrong_patches_are_named() {
         for (patch, why) in [
             (json!([]), "no JSON object"),
             (json!({"spec": {"containers": [{"image": "a"}]}}), "spec: containers: an element lacks name"),
             (json!({"spec": {"$patch": "drop"}}), "want merge"),
-            (json!({"$other": 1}), "no directive"),
             (json!({"$retainKeys": 1}), "want a list"),
         ] {
             assert!(patched(&json!({}), &patch).is_err_and(|error| error.contains(why)), "{patch}");

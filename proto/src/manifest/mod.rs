@@ -4,6 +4,7 @@
 //! the schema and reports all problems at once. If there are none, the tree becomes objects. No input may cause a panic
 //! here. The limits on an input's size are in the module `tree`.
 
+mod body;
 mod check;
 mod export;
 mod json;
@@ -16,14 +17,15 @@ mod yaml;
 use serde_json::Value as Json;
 
 pub(crate) use self::tree::{Node, Tree};
-use self::{check::Checker, tree::Map};
 pub use self::{
+    body::{Body, DuplicateKey, parse_body},
     export::for_creation,
     print::{to_json, to_yaml, value_to_yaml},
     tree::{MAX_BYTES, MAX_DEPTH, MAX_DOCUMENTS, MAX_FILE_BYTES},
 };
+use self::{check::Checker, tree::Map};
 pub use crate::problem::{Problem, Problems};
-use crate::{Kind, claim_class, problem::near, v1::Object};
+use crate::{Kind, autoscaler_v1, claim_class, problem::near, v1::Object};
 
 /// Reads all objects of a YAML or JSON text. The text may have several documents, and it may contain lists of objects
 /// (`kind: List`, `kind: PodList`).
@@ -133,6 +135,14 @@ fn read_document(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, ob
     }
     if let Some(kind) = Kind::from_name(&kind) {
         match api_version {
+            Some((found, _)) if kind == Kind::HorizontalPodAutoscaler && found == autoscaler_v1::API_VERSION => {
+                let mut json = node.to_value();
+                autoscaler_v1::to_v2(&mut json);
+                return match Node::from_value(json, 0) {
+                    Ok(converted) => objects.extend(read_manifest_or_export(checker, kind, &converted)),
+                    Err(problem) => checker.problem(node.line, problem.message),
+                };
+            }
             Some((found, line)) if found != kind.api_version() => checker.within("apiVersion", |checker| {
                 checker.problem(line, format!("found {found:?}, want {} for a {kind}", kind.api_version()));
             }),

@@ -212,12 +212,12 @@ fn limits() {
     for (open, inner) in [("[", ""), ("{a: ", ""), ("- ", "x"), ("? ", "x"), ("{\"a\":", ""), ("[", "]")] {
         for count in [MAX_DEPTH + 1, 200_000] {
             let said = refused(&(open.repeat(count) + inner));
-            let expected = if open == "? " { "a key must be text" } else { "nested more than 64 deep" };
+            let expected = if open == "? " { "a key must be text" } else { "nested more than 100 deep" };
             assert!(said.contains(expected), "{open:?} {count}: {said}");
         }
     }
     let deep = format!("{{\"a\":{}1{}}}", "[".repeat(MAX_DEPTH), "]".repeat(MAX_DEPTH));
-    assert!(refused(&deep).contains("nested more than 64 deep"), "{}", refused(&deep));
+    assert!(refused(&deep).contains("nested more than 100 deep"), "{}", refused(&deep));
     for document in ["---\na\n", "{}\n"] {
         assert!(refused(&document.repeat(MAX_DOCUMENTS + 1)).contains("more than 100000 documents"), "{document}");
     }
@@ -237,7 +237,7 @@ fn limits() {
     // A chain of aliases cannot exceed the maximum depth either.
     let mut chain = "a0: &a0 [x]\n".to_owned();
     (1..100).for_each(|level| chain += &format!("a{level}: &a{level} [*a{}]\n", level - 1));
-    assert!(refused(&chain).contains("nested more than 64 deep"));
+    assert!(refused(&chain).contains("nested more than 100 deep"));
     assert!(began.elapsed() < Duration::from_secs(20), "a bomb costs time: {:?}", began.elapsed());
 }
 

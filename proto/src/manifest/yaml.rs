@@ -17,8 +17,16 @@ use crate::problem::Problem;
 /// # Errors
 /// The first syntax error, or a limit that the text exceeds.
 pub(super) fn read(text: &str) -> Result<Vec<Node>, Problem> {
-    let mut reader =
-        Reader { max_nodes: max_nodes(text), max_copied_bytes: max_copied_bytes(text), ..Reader::default() };
+    read_with(Reader::default(), text)
+}
+
+/// As [`read`], by the rules for the body of a request, see [`Reader::is_request`].
+pub(super) fn read_request(text: &str) -> Result<Vec<Node>, Problem> {
+    read_with(Reader { is_request: true, ..Reader::default() }, text)
+}
+
+fn read_with(reader: Reader, text: &str) -> Result<Vec<Node>, Problem> {
+    let mut reader = Reader { max_nodes: max_nodes(text), max_copied_bytes: max_copied_bytes(text), ..reader };
     let mut parser = Parser::new_from_str(text);
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| {
@@ -64,6 +72,9 @@ fn odd_space(text: &str, line: usize, info: &str) -> Option<Problem> {
 
 #[derive(Default)]
 struct Reader {
+    /// As in Kubernetes' API server: numbers and booleans are keys too, the values y and n are booleans, and the tag
+    /// `!!binary` is known.
+    is_request: bool,
     documents: Vec<Node>,
     count: usize,
     stack: Vec<Open>,
@@ -191,11 +202,19 @@ impl Reader {
         tag: Option<&Tag>,
         line: usize,
     ) -> Result<(), Problem> {
-        let tag = known_tag(tag, &["str", "int", "float", "bool", "null"], line)?;
+        let tags = ["binary", "str", "int", "float", "bool", "null"];
+        let tag = known_tag(tag, &tags[usize::from(!self.is_request)..], line)?;
         let plain = style == ScalarStyle::Plain;
         let tree = match tag {
             Some("str" | "!") => Tree::Text(text.clone().into_owned()),
             None if !plain => Tree::Text(text.clone().into_owned()),
+            Some("binary") => {
+                let bytes = crate::base64::decode(&text).ok_or_else(|| at(line, "!!binary wants base64"))?;
+                Tree::Text(String::from_utf8_lossy(&bytes).into_owned())
+            }
+            None if self.is_request && !self.key_is_next() && matches!(&*text, "y" | "Y" | "n" | "N") => {
+                Tree::Bool(text.eq_ignore_ascii_case("y"))
+            }
             _ => resolve(&text).ok_or_else(|| at(line, format!("found {text}: JSON has no such number")))?,
         };
         let agrees = match tag {
@@ -212,7 +231,8 @@ impl Reader {
             *key = Some(match tree {
                 Tree::Text(name) if name == "<<" && plain => MapKey::Merge,
                 Tree::Text(name) => MapKey::Name(Key { line: number, name }),
-                Tree::Number(name) if name == text => MapKey::Name(Key { line: number, name }),
+                Tree::Number(name) if name == text || self.is_request => MapKey::Name(Key { line: number, name }),
+                Tree::Bool(value) if self.is_request => MapKey::Name(Key { line: number, name: value.to_string() }),
                 _ => {
                     return Err(at(
                         line,

@@ -11,11 +11,12 @@ use minipod_apiserver_tunnels::streams::Output;
 use minipod_proto::v1::{AttachStart, ExecFrame, ExecStart, TerminalSize, exec_frame::Frame};
 use minipod_spdy as spdy;
 use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use tokio_stream::StreamExt;
 
 use super::{
     ToNode,
+    framing::UNNAMED,
     link::{Link, SpdyReader, Upgrade},
     to_node,
 };
@@ -24,6 +25,10 @@ use crate::{KubernetesApi, Request};
 const V4: &str = "v4.channel.k8s.io";
 /// This version adds [`CLOSE`].
 const V5: &str = "v5.channel.k8s.io";
+/// In these versions, [`Channel::Outcome`] has only the message of an error.
+const FIRST_VERSIONS: [&str; 3] = ["channel.k8s.io", "base64.channel.k8s.io", UNNAMED];
+const IN_WEBSOCKET: [&str; 6] =
+    [V5, V4, "v4.base64.channel.k8s.io", FIRST_VERSIONS[0], FIRST_VERSIONS[1], FIRST_VERSIONS[2]];
 /// A message of this byte and the number of a channel closes that channel.
 const CLOSE: u8 = 255;
 /// Time limit for an SPDY client to open its streams.
@@ -44,7 +49,7 @@ enum Channel {
 
 impl KubernetesApi {
     pub(crate) async fn exec(&self, call: &Call, request: Request) -> Result<Answer, Failure> {
-        let (user, upgrade) = (crate::user(&request)?, Upgrade::accept(request, &[V5, V4], V4)?);
+        let (user, upgrade) = (crate::user(&request)?, Upgrade::accept(request, &IN_WEBSOCKET, V4)?);
         let [stdin, stdout, stderr, tty] = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.is_on(name));
         let (namespace, pod, container) =
             (call.namespace.clone(), call.name.clone(), call.query.text("container").into());
@@ -73,10 +78,16 @@ impl KubernetesApi {
         let channels = channels.into_iter().filter_map(|(channel, is_used)| is_used.then_some(channel)).collect();
         let program = Program { channels, output, input: Input { to_node, sizes: Vec::new() } };
         Ok(match upgrade.websocket {
-            Some(_) => upgrade.then(|link| program.over_websocket(link)),
+            Some(protocol) => upgrade.then(move |link| program.over_websocket(link, protocol)),
             None => upgrade.then(|link| program.over_spdy(link)),
         })
     }
+}
+
+/// The part of a `Status` that only a failure has.
+#[derive(Deserialize)]
+struct Failed {
+    message: String,
 }
 
 /// The program that runs in the container, with its input and output.
@@ -88,7 +99,8 @@ struct Program {
 }
 
 impl Program {
-    async fn over_websocket(self, Link { mut incoming, outgoing }: Link) {
+    async fn over_websocket(self, Link { mut incoming, outgoing }: Link, protocol: &'static str) {
+        let is_first_version = FIRST_VERSIONS.contains(&protocol);
         let Program { channels, mut output, mut input } = self;
         let read = async {
             while let Some(message) = incoming.recv().await {
@@ -101,8 +113,16 @@ impl Program {
             }
         };
         let write = async {
+            if is_first_version {
+                // Terminals in browsers wait for this empty message before they send their size.
+                let first = channels.iter().find(|channel| **channel != Channel::Stdin)?;
+                outgoing.send(vec![*first as u8].into()).await.ok()?;
+            }
             loop {
-                let (channel, bytes) = next_output(&mut output).await;
+                let (channel, mut bytes) = next_output(&mut output).await;
+                if channel == Channel::Outcome && is_first_version {
+                    bytes = serde_json::from_slice::<Failed>(&bytes).ok()?.message.into();
+                }
                 if channels.contains(&channel) {
                     outgoing.send([&[channel as u8], &bytes[..]].concat().into()).await.ok()?;
                 }
@@ -199,10 +219,8 @@ fn exit_status(code: i32) -> Json {
     if code == 0 {
         return answer::success();
     }
-    let mut status =
-        Failure::new(500, "NonZeroExitCode", format!("the program has ended with the exit code {code}")).status();
-    status["details"] = json!({"causes": [{"reason": "ExitCode", "message": code.to_string()}]});
-    status
+    let message = format!("command terminated with non-zero exit code: exit code {code}");
+    Failure::new(500, "NonZeroExitCode", message).with_cause("ExitCode", &code.to_string()).status()
 }
 
 /// Passes the client's input to the node.

@@ -26,6 +26,7 @@ use tonic::{
     codegen::http::{HeaderMap, Response, StatusCode, header},
 };
 
+use super::framing::{Framing, UNNAMED};
 use crate::{Request, until_refused};
 
 const SPDY: &str = "SPDY/3.1";
@@ -50,6 +51,7 @@ pub struct MayUpgrade;
 pub struct Upgrade {
     /// The protocol within WebSocket; `None` for SPDY.
     pub websocket: Option<&'static str>,
+    pub framing: Framing,
     answer: Answer,
     connection: OnUpgrade,
     refused: BoxFuture<'static, Status>,
@@ -57,23 +59,32 @@ pub struct Upgrade {
 
 impl Upgrade {
     /// Checks an upgrade request, and chooses the protocol. `in_websocket` lists the protocols that the server supports
-    /// within WebSocket, the preferred one first. `in_spdy` is its protocol within SPDY.
+    /// within WebSocket. `in_spdy` is its protocol within SPDY.
     pub fn accept(
         mut request: Request,
+        in_websocket: &[&'static str],
+        in_spdy: &'static str,
+    ) -> Result<Upgrade, Failure> {
+        Upgrade::accept_in_place(&mut request, in_websocket, in_spdy)
+    }
+
+    /// As [`Upgrade::accept`], for a caller that still needs the request.
+    pub fn accept_in_place(
+        request: &mut Request,
         in_websocket: &[&'static str],
         in_spdy: &'static str,
     ) -> Result<Upgrade, Failure> {
         let headers = request.headers();
         let wanted = offers(headers, header::UPGRADE.as_str()).next().unwrap_or_default();
         let answer = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS).header(header::CONNECTION, "Upgrade");
-        let (websocket, answer) = if wanted.eq_ignore_ascii_case("websocket") {
+        let (websocket, answer) = if wants_websocket(headers) {
             let name = header::SEC_WEBSOCKET_PROTOCOL;
             let protocol = choose(headers, name.as_str(), in_websocket)?;
             let key = offers(headers, header::SEC_WEBSOCKET_KEY.as_str()).next().unwrap_or_default();
             let proof =
                 base64::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{WEBSOCKET_GUID}").as_bytes()).as_ref());
             let answer = answer.header(header::UPGRADE, "websocket").header(header::SEC_WEBSOCKET_ACCEPT, proof);
-            (Some(protocol), answer.header(name, protocol))
+            (Some(protocol), if protocol == UNNAMED { answer } else { answer.header(name, protocol) })
         } else if wanted.eq_ignore_ascii_case(SPDY) {
             (
                 None,
@@ -83,14 +94,15 @@ impl Upgrade {
             return Err(Failure::found("Upgrade", wanted, format!("websocket or {SPDY}, with HTTP/1.1")));
         };
         if request.extensions().get::<MayUpgrade>().is_none() {
-            return Err(Failure::bad_request("exec, attach and port-forward need the secure port: use a kubeconfig"));
+            return Err(Failure::bad_request("WebSocket and SPDY need the secure port: use a kubeconfig"));
         }
         let answer = answer.body(Body::empty()).map_err(|error| Failure::bad_request(error.to_string()))?;
         Ok(Upgrade {
             websocket,
+            framing: Framing::of(websocket.unwrap_or_default()),
             answer,
-            refused: until_refused(&request),
-            connection: hyper::upgrade::on(&mut request),
+            refused: until_refused(request),
+            connection: hyper::upgrade::on(request),
         })
     }
 
@@ -100,13 +112,13 @@ impl Upgrade {
     where
         F: Future<Output = ()> + Send,
     {
-        let Upgrade { websocket, answer, connection, refused } = self;
+        let Upgrade { websocket, framing, answer, connection, refused } = self;
         let ((received, incoming), (outgoing, to_send)) = (mpsc::channel(READY), mpsc::channel(READY));
         let run = async move {
             let Ok(connection) = connection.await.map(TokioIo::new) else { return };
             let carry = async {
                 match websocket {
-                    Some(_) => carry_messages(connection, received, to_send).await,
+                    Some(_) => carry_messages(connection, framing, received, to_send).await,
                     None => carry_bytes(connection, received, to_send).await,
                 }
             };
@@ -136,10 +148,18 @@ fn offers<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a st
         .map(str::trim)
 }
 
+pub fn wants_websocket(headers: &HeaderMap) -> bool {
+    offers(headers, header::UPGRADE.as_str()).next().is_some_and(|wanted| wanted.eq_ignore_ascii_case("websocket"))
+}
+
+/// The client's first protocol that the server supports.
 fn choose(headers: &HeaderMap, name: &str, ours: &[&'static str]) -> Result<&'static str, Failure> {
-    let theirs: Vec<&str> = offers(headers, name).collect();
-    let common = ours.iter().copied().find(|protocol| theirs.contains(protocol));
-    common.ok_or_else(|| Failure::found(name, &theirs.join(", "), ours.join(" or ")))
+    let mut theirs: Vec<&str> = offers(headers, name).collect();
+    if theirs.is_empty() {
+        theirs.push(UNNAMED);
+    }
+    let common = theirs.iter().find_map(|wanted| ours.iter().copied().find(|protocol| protocol == wanted));
+    common.ok_or_else(|| Failure::found(name, &theirs.join(", "), ours.join(" or ").trim_end_matches(" or ")))
 }
 
 /// A connection after the switch. With WebSocket each item is a message, and with SPDY a piece of the byte stream.
@@ -182,6 +202,7 @@ impl SpdyReader {
 
 async fn carry_messages(
     connection: TokioIo<Upgraded>,
+    framing: Framing,
     received: mpsc::Sender<Bytes>,
     mut to_send: mpsc::Receiver<Bytes>,
 ) {
@@ -191,15 +212,17 @@ async fn carry_messages(
         WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await.split();
     let read = async {
         while let Some(Ok(message)) = reader.next().await {
-            if message.is_binary() || message.is_text() {
+            if (message.is_binary() || message.is_text())
+                && let Some(bytes) = framing.decode(message.into_data())
+            {
                 // Once the `Link` is dropped, the rest of the input is discarded.
-                let _ = received.send(message.into_data()).await;
+                let _ = received.send(bytes).await;
             }
         }
     };
     let write = async {
         while let Some(next) = timeout(PING_AFTER, to_send.recv()).await.transpose() {
-            writer.send(next.map_or(Message::Ping(Bytes::new()), Message::Binary)).await.ok()?;
+            writer.send(next.map_or(Message::Ping(Bytes::new()), |bytes| framing.encode(bytes))).await.ok()?;
         }
         writer.send(Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))).await.ok()?;
         tokio::time::sleep(LINGER).await;

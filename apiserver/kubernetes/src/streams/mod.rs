@@ -1,12 +1,15 @@
 //! Serves exec, attach and port-forward. Their requests switch the connection to WebSocket or to SPDY.
 //!
 //! `link.rs` makes the switch, and carries the bytes. `exec.rs` and `ports.rs` translate between these bytes and the
-//! messages of the tunnel to the node.
+//! messages of the tunnel to the node. `download.rs` sends a log or a watch over WebSocket.
 
+mod download;
 mod exec;
+mod framing;
 mod link;
 mod ports;
 
+pub use download::{Content, download};
 pub use link::MayUpgrade;
 use minipod_apiserver_tunnels::streams::READY;
 use tokio::sync::mpsc;

@@ -17,6 +17,7 @@ use tokio_stream::StreamExt;
 
 use super::{
     ToNode,
+    framing::UNNAMED,
     link::{Link, SpdyReader, Upgrade},
     to_node,
 };
@@ -24,7 +25,7 @@ use crate::{KubernetesApi, Request, user};
 
 const IN_SPDY: &str = "portforward.k8s.io";
 const SPDY_IN_WEBSOCKET: &str = "SPDY/3.1+portforward.k8s.io";
-const CHANNELS: &str = "v4.channel.k8s.io";
+const IN_WEBSOCKET: [&str; 4] = [SPDY_IN_WEBSOCKET, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", UNNAMED];
 /// Maximum number of ports in a URL. Each port takes two channels, and the number of a channel must fit into one byte.
 const MAX_PORTS: usize = 127;
 /// Maximum number of open connections of one SPDY client.
@@ -34,17 +35,17 @@ const INPUT_BYTES: usize = 32 << 10;
 
 impl KubernetesApi {
     pub(crate) fn port_forward(self: Arc<Self>, call: Call, request: Request) -> Result<Answer, Failure> {
-        let (user, upgrade) = (user(&request)?, Upgrade::accept(request, &[SPDY_IN_WEBSOCKET, CHANNELS], IN_SPDY)?);
+        let (user, upgrade) = (user(&request)?, Upgrade::accept(request, &IN_WEBSOCKET, IN_SPDY)?);
         let ports = call.query.all("ports").flat_map(|ports| ports.split(','));
         let ports = ports.map(|port| port.parse().map_err(|_| Failure::found("ports", port, "a number up to 65535")));
         let ports: Vec<u16> = ports.collect::<Result<_, _>>()?;
         let pod = Pod { api: self, user, namespace: call.namespace, name: call.name };
         match upgrade.websocket {
-            Some(CHANNELS) if !(1..=MAX_PORTS).contains(&ports.len()) => {
+            None | Some(SPDY_IN_WEBSOCKET) => Ok(upgrade.then(|link| pod.over_spdy(link))),
+            Some(_) if !(1..=MAX_PORTS).contains(&ports.len()) => {
                 Err(Failure::bad_request(format!("ports: found {} ports: want 1 to {MAX_PORTS}", ports.len())))
             }
-            Some(CHANNELS) => Ok(upgrade.then(|link| pod.over_channels(ports, link))),
-            _ => Ok(upgrade.then(|link| pod.over_spdy(link))),
+            Some(_) => Ok(upgrade.then(|link| pod.over_channels(ports, link))),
         }
     }
 }

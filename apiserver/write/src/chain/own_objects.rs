@@ -1,8 +1,9 @@
 //! Writes the objects that the API server provides, such as the account `default` of each namespace.
 
 use futures_util::future::BoxFuture;
-use minipod_apiserver_kinds::kind_of;
+use minipod_apiserver_kinds::{kind_of, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
+use minipod_kube_schema::owners::Owners;
 use minipod_proto::{
     Kind, Resource,
     accounts::DEFAULT_ACCOUNT,
@@ -36,6 +37,29 @@ impl WriteChain {
     pub async fn update_as_server(&self, object: Object) -> Result<(), ApiError> {
         let request = WriteRequest::by_server(Operation::Update, kind_of(&object)?);
         self.update(&request, &object.key(), &|_| Ok(object.clone())).await.map(drop)
+    }
+
+    /// As [`WriteChain::update_as_server`], for an object in which only the top field `field` is new. The record of
+    /// owners shows the write as a forced apply of that field by `manager`.
+    ///
+    /// # Errors
+    /// As [`WriteChain::update`].
+    pub async fn apply_as_server(&self, object: Object, field: &str, manager: &str) -> Result<(), ApiError> {
+        let kind = kind_of(&object)?;
+        let update = WriteRequest::by_server(Operation::Update, kind);
+        let request = WriteRequest { is_apply: true, field_manager: manager, ..update };
+        let writer = request.field_owner(self.registry.now());
+        let fields = serde_json::json!({field: object.to_json()[field]});
+        let applied = |old: &Object| {
+            let mut owners = Owners::parse(&old.meta().managed_fields_json).unwrap_or_default();
+            let merged = owners.apply(managed_fields::schema(kind, None), &old.to_json(), &fields, &writer, true);
+            let mut new = object.clone();
+            if let Some(meta) = new.meta_mut().filter(|_| merged.is_ok()) {
+                meta.managed_fields_json = owners.to_text();
+            }
+            Ok(new)
+        };
+        self.update(&request, &object.key(), &applied).await.map(drop)
     }
 
     /// Creates a namespace if it is a well-known one and does not exist. The future is boxed, because a creation calls

@@ -21,6 +21,8 @@ use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses};
 
 /// Largest encoded object, in bytes. Together with a ledger it stays below etcd's default limit for a request, 1.5 MiB.
 pub(crate) const OBJECT_LIMIT_BYTES: usize = 1_400_000;
+/// The same for custom resources and their definitions, whose transactions have no ledger.
+const CUSTOM_LIMIT_BYTES: usize = 1_500_000;
 
 /// A change of a node's ledger.
 #[derive(Debug)]
@@ -376,9 +378,11 @@ pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiErro
         }
         bare.encode_inner()
     };
-    if bytes.len() > OBJECT_LIMIT_BYTES {
+    let is_custom = matches!(kind, Kind::Custom | Kind::CustomResourceDefinition);
+    let limit = if is_custom { CUSTOM_LIMIT_BYTES } else { OBJECT_LIMIT_BYTES };
+    if bytes.len() > limit {
         return Err(ApiError::TooLarge(format!(
-            "{kind} {key} is {} bytes long; an object may have {OBJECT_LIMIT_BYTES}",
+            "{kind} {key} is {} bytes long; an object may have {limit}",
             bytes.len()
         )));
     }

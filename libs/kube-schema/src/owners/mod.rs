@@ -156,6 +156,12 @@ impl Owners {
         if let Some(path) = merge::duplicate(schema, applied) {
             return Err(Refusal::Duplicate(path));
         }
+        if let Schema::Resource(_) = schema {
+            // Another version of the kind may have another schema.
+            for owner in self.0.iter_mut().filter(|owner| owner.writer.api_version == writer.api_version) {
+                owner.fields.adapt_to(schema);
+            }
+        }
         if self.0.is_empty() {
             self.update(schema, &json!({}), stored, &Writer { manager: BEFORE_FIRST_APPLY.into(), ..writer.clone() });
         }

@@ -121,6 +121,21 @@ impl Set {
         });
     }
 
+    /// Adapts the set to a schema that has changed: the owner of a part of a value that is now atomic owns all of it.
+    pub fn adapt_to(&mut self, schema: Schema) {
+        let (identity, element) = schema.elements();
+        let is_atomic = |step: &String| match step.starts_with("f:") {
+            true => schema.is_atomic(),
+            false => matches!(identity, Elements::Atomic),
+        };
+        if self.children.keys().any(is_atomic) {
+            *self = Set::member();
+        }
+        for (step, child) in &mut self.children {
+            child.adapt_to(step.strip_prefix("f:").map_or(element, |name| schema.member(name).0));
+        }
+    }
+
     /// The fields that are in both sets.
     pub fn shared(&self, other: &Set) -> Set {
         let mut only_ours = self.clone();

@@ -85,3 +85,14 @@ fn an_object_has_exactly_what_its_managers_have_applied_last() {
         assert_eq!(present, wanted);
     }
 }
+
+#[test]
+fn the_owner_of_a_part_owns_a_map_that_has_become_atomic() {
+    let atomic = json!({"properties": {"spec": {"x-kubernetes-map-type": "atomic"}}});
+    let writer = |manager: &str| Writer { manager: manager.into(), ..Writer::default() };
+    let mut owners = Owners::default();
+    let first = owners.apply(Schema::Resource(&json!({})), &json!({}), &json!({"spec": {"a": 1}}), &writer("a"), false);
+    let stored = first.expect("no conflict");
+    let second = owners.apply(Schema::Resource(&atomic), &stored, &json!({"spec": {"b": 1}}), &writer("b"), false);
+    assert_eq!(second, Err(Refusal::Conflicts(vec![Conflict { owner: "\"a\"".into(), field: ".spec".into() }])));
+}

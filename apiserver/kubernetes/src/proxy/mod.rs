@@ -1,31 +1,39 @@
 //! Passes HTTP requests on to pods: those for the subresource `proxy`, and those for the API group of an APIService.
 
+mod links;
+mod tls;
+mod upgrade;
+
 use std::sync::Arc;
 
 use hyper::body::Incoming;
 use minipod_apiserver_auth::Recheck;
-use minipod_apiserver_http::{Answer, Call, Failure};
+use minipod_apiserver_http::{Answer, Call, Failure, answer};
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_tunnels::Party;
 use minipod_apiserver_write::{
-    extensions::{aggregated::Backend, dial},
+    extensions::{
+        aggregated::Backend,
+        dial::{self, Connection},
+    },
     request::{Operation, WriteRequest},
 };
 use minipod_proto::{Kind, v1::Pod};
 use tonic::{
     body::Body,
-    codegen::http::{HeaderValue, Method, Response, Uri, Version, header},
+    codegen::http::{HeaderValue, Method, Response, StatusCode, Uri, Version, header},
 };
 
-use crate::{KubernetesApi, Request, user};
+use crate::{KubernetesApi, Request, until_refused, user};
 
 impl KubernetesApi {
     pub(super) async fn proxy(&self, call: Call, request: Request) -> Result<Answer, Failure> {
-        let (name, port) = match call.name.split(':').collect::<Vec<_>>()[..] {
-            [name] => (name, ""),
-            [name, port] | ["http", name, port] => (name, port),
-            _ => return Err(Failure::found("name", &call.name, "NAME, NAME:PORT or http:NAME:PORT")),
+        let (scheme, name, port) = match call.name.split(':').collect::<Vec<_>>()[..] {
+            [name] => ("", name, ""),
+            [name, port] => ("", name, port),
+            [scheme @ ("" | "http" | "https"), name, port] => (scheme, name, port),
+            _ => return Err(Failure::found("name", &call.name, "NAME, NAME:PORT, http:NAME:PORT or https:NAME:PORT")),
         };
         let (kind, user) = (call.kind().unwrap_or(Kind::Pod), user(&request)?);
         let key = keys::object_key(kind, &call.namespace, name)?;
@@ -33,16 +41,38 @@ impl KubernetesApi {
         let connect =
             WriteRequest::by_client(&user, Operation::Connect, kind).with_subresource(Subresource::Action("proxy"));
         self.chain.admit_action(&connect, &key, &options).await?;
-        let connection = match Pod::try_from(self.registry.get_by_key(kind, &key).await?) {
+        let target = self.registry.get_by_key(kind, &key).await?;
+        let prefix = request.uri().path().strip_suffix(&call.rest).unwrap_or_default().to_owned();
+        let protocol = upgrade::wanted(&request);
+        // The relative links of a page work only if its URL ends with a slash.
+        if call.rest.is_empty() && protocol.is_none() && matches!(*request.method(), Method::GET | Method::HEAD) {
+            let mut answer = answer::text(301, "");
+            let location = HeaderValue::try_from(format!("{prefix}/{}", query_of(&request)));
+            answer.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
+            return Ok(answer);
+        }
+        let connection = match Pod::try_from(target) {
             Ok(pod) => self.extensions.to_pod(Party::user(&user), &pod, port).await?,
             Err(_) => self.extensions.to_service(Party::user(&user), &call.namespace, name, port).await?,
         };
         let path = format!("/{}", call.rest.strip_prefix('/').unwrap_or_default());
         let mut request = for_pod(request, &path)?;
-        request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
+        request.headers_mut().insert(header::HOST, HeaderValue::from_static(links::HOST));
         let unreachable = |why| Failure::new(503, "ServiceUnavailable", format!("{kind} {key} does not answer: {why}"));
-        while_allowed(request, |request| async move { dial::send(connection, request).await.map_err(unreachable) })
-            .await
+        let connection: Box<dyn Connection> = match scheme {
+            "https" => Box::new(tls::connect(connection).await.map_err(unreachable)?),
+            _ => Box::new(connection),
+        };
+        if let Some(protocol) = protocol {
+            let refused = until_refused(&request);
+            let switch = |request| async move {
+                upgrade::pass_on(connection, request, protocol, refused).await.map_err(unreachable)
+            };
+            return while_allowed(request, switch).await;
+        }
+        let is_head = request.method() == Method::HEAD;
+        let send = |request| async move { dial::send(connection, request).await.map_err(unreachable) };
+        links::rewrite(while_allowed(request, send).await?, &prefix, is_head).await
     }
 
     /// The server of the APIService that a request is for, if there is one.
@@ -91,7 +121,7 @@ where
 
 /// The request as a pod gets it: with HTTP/1.1, with this path, and without the caller's login.
 fn for_pod(mut request: Request, path: &str) -> Result<Request, Failure> {
-    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = query_of(&request);
     let uri = Uri::builder().path_and_query(format!("{path}{query}")).build();
     *request.uri_mut() = uri.map_err(|error| Failure::found("path", path, error))?;
     *request.version_mut() = Version::HTTP_11;
@@ -99,8 +129,15 @@ fn for_pod(mut request: Request, path: &str) -> Result<Request, Failure> {
     Ok(request)
 }
 
+/// The query of a request with its question mark; empty if there is none.
+fn query_of(request: &Request) -> String {
+    request.uri().query().map(|query| format!("?{query}")).unwrap_or_default()
+}
+
 fn for_client(mut answer: Response<Incoming>) -> Response<Incoming> {
-    dial::keep_headers(answer.headers_mut(), |_| true);
+    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+        dial::keep_headers(answer.headers_mut(), |_| true);
+    }
     // In a browser, a page of the pod must not be able to act with the user's login at the API server.
     let policy = HeaderValue::from_static("sandbox allow-scripts allow-forms");
     answer.headers_mut().append(header::CONTENT_SECURITY_POLICY, policy);

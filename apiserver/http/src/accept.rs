@@ -1,0 +1,49 @@
+//! Reads the header `Accept`, in which a client lists the forms of an answer that it can use.
+
+use tonic::codegen::http::{HeaderMap, header::ACCEPT};
+
+use crate::{Failure, answer::JSON};
+
+/// The media type of YAML.
+pub const YAML: &str = "application/yaml";
+
+/// One form that a client accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Offer<'a> {
+    /// The encoding, such as `application/json`.
+    pub media_type: &'a str,
+    /// The kind that the answer is converted to, such as `Table`; empty for the object itself.
+    pub kind: &'a str,
+    /// The version of that kind.
+    pub version: &'a str,
+}
+
+/// The forms that a client accepts, in its order.
+pub fn offers(headers: &HeaderMap) -> impl Iterator<Item = Offer<'_>> {
+    let header = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    header.split(',').map(|one| {
+        let mut parts = one.split(';').map(str::trim);
+        let media_type = parts.next().unwrap_or_default();
+        let parameter = |name: &str| parts.clone().find_map(|part| part.strip_prefix(name)).unwrap_or_default();
+        Offer { media_type, kind: parameter("as="), version: parameter("v=") }
+    })
+}
+
+/// Whether a client prefers YAML to JSON.
+#[must_use]
+pub fn prefers_yaml(headers: &HeaderMap) -> bool {
+    offers(headers).map(|offer| offer.media_type).find(|name| [JSON, YAML, "*/*"].contains(name)) == Some(YAML)
+}
+
+/// Checks that a client accepts the object itself, or one of the `kinds` that the server can convert it to.
+///
+/// # Errors
+/// When the client accepts only other kinds.
+pub fn check(headers: &HeaderMap, kinds: &[&str]) -> Result<(), Failure> {
+    if offers(headers).any(|offer| offer.kind.is_empty() || kinds.contains(&offer.kind)) {
+        return Ok(());
+    }
+    let kind = offers(headers).next().map_or("", |offer| offer.kind);
+    let message = format!("Accept: this resource cannot be shown as a {kind:.100}: want also {JSON}");
+    Err(Failure::new(406, "NotAcceptable", message))
+}

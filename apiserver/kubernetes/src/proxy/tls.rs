@@ -1,0 +1,68 @@
+//! Begins TLS with a pod, for `https:NAME:PORT`.
+//!
+//! As in Kubernetes, the pod's certificate is not checked: no CA is known for it. The tunnel through the pod's node
+//! already proves who the peer is, and the pod gets no login of the caller or of the API server.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_apiserver_write::extensions::dial::Connection;
+use rustls::{
+    ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::ring::default_provider,
+    pki_types::{CertificateDer, ServerName, UnixTime},
+};
+use tokio_rustls::TlsConnector;
+
+use super::links::HOST;
+
+/// Time limit for the handshake. A port that speaks no TLS may wait for more bytes forever.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub async fn connect(connection: impl Connection) -> Result<impl Connection, String> {
+    let failed = |error: &dyn std::fmt::Display| format!("TLS: {error}");
+    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(|error| failed(&error))?;
+    let config = builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate)).with_no_client_auth();
+    let name = ServerName::try_from(HOST).map_err(|error| failed(&error))?;
+    let handshake = TlsConnector::from(Arc::new(config)).connect(name, connection);
+    tokio::time::timeout(TIMEOUT, handshake).await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
+}
+
+#[derive(Debug)]
+struct AnyCertificate;
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        default_provider().signature_verification_algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,43 @@
+//! Passes on a request that switches its connection to another protocol, such as WebSocket.
+
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use minipod_apiserver_write::extensions::dial::Connection;
+use tonic::{
+    Status,
+    codegen::http::{HeaderValue, Response, StatusCode, header},
+};
+
+use crate::{MayUpgrade, Request};
+
+/// The protocol that a request wants to switch to, if its connection can do that.
+pub fn wanted(request: &Request) -> Option<HeaderValue> {
+    request.extensions().get::<MayUpgrade>().and(request.headers().get(header::UPGRADE)).cloned()
+}
+
+/// Sends the request. If the pod switches, a task copies the bytes in both directions, until one side closes or
+/// `refused` completes.
+pub async fn pass_on(
+    connection: impl Connection,
+    mut request: Request,
+    protocol: HeaderValue,
+    refused: BoxFuture<'static, Status>,
+) -> Result<Response<Incoming>, String> {
+    let client = hyper::upgrade::on(&mut request);
+    request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    request.headers_mut().insert(header::UPGRADE, protocol);
+    let (mut sender, driver) =
+        hyper::client::conn::http1::handshake(TokioIo::new(connection)).await.map_err(|error| error.to_string())?;
+    tokio::spawn(driver.with_upgrades());
+    let mut answer = sender.send_request(request).await.map_err(|error| error.to_string())?;
+    if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let pod = hyper::upgrade::on(&mut answer);
+        let copy = async move {
+            let (client, pod) = tokio::try_join!(client, pod).ok()?;
+            tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(pod)).await.ok()
+        };
+        tokio::spawn(futures_util::future::select(Box::pin(copy), refused));
+    }
+    Ok(answer)
+}

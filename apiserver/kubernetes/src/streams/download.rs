@@ -1,0 +1,56 @@
+//! Sends the body of a long answer over WebSocket, if the client asks for that.
+
+use http_body_util::BodyExt;
+use minipod_apiserver_http::{Answer, Failure};
+use tonic::body::Body;
+
+use super::{
+    framing::{Framing, UNNAMED},
+    link::{Link, Upgrade, wants_websocket},
+};
+use crate::Request;
+
+const PROTOCOLS: [&str; 3] = ["binary.k8s.io", "base64.binary.k8s.io", UNNAMED];
+
+/// The content of a long answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Content {
+    Log,
+    /// Each event is a message of plain text, whatever the protocol is.
+    Events,
+}
+
+/// Answers a request with `answer`. An error before the answer begins stays one of HTTP.
+pub async fn download<F>(
+    mut request: Request,
+    content: Content,
+    answer: impl FnOnce(Request) -> F,
+) -> Result<Answer, Failure>
+where
+    F: Future<Output = Result<Answer, Failure>>,
+{
+    if !wants_websocket(request.headers()) {
+        return answer(request).await;
+    }
+    let mut upgrade = Upgrade::accept_in_place(&mut request, &PROTOCOLS, "")?;
+    if content == Content::Events {
+        upgrade.framing = Framing::Text;
+    }
+    let body = answer(request).await?.into_body();
+    Ok(upgrade.then(move |link| send(body, content, link)))
+}
+
+async fn send(mut body: Body, content: Content, Link { incoming, outgoing }: Link) {
+    drop(incoming);
+    while let Some(Ok(frame)) = body.frame().await {
+        let mut piece = frame.into_data().unwrap_or_default();
+        while !piece.is_empty() {
+            // A piece of a watch has only whole lines.
+            let end_of_line = || piece.iter().position(|byte| *byte == b'\n').map(|at| at + 1);
+            let length = (content == Content::Events).then(end_of_line).flatten().unwrap_or(piece.len());
+            if outgoing.send(piece.split_to(length)).await.is_err() {
+                return;
+            }
+        }
+    }
+}

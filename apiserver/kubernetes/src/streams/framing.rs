@@ -1,0 +1,69 @@
+//! The protocols of Kubernetes within WebSocket. Some of them send text, because old browsers knew no binary messages.
+
+use bytes::Bytes;
+use minipod_proto::base64;
+use tokio_tungstenite::tungstenite::protocol::Message;
+
+/// The protocol of a client that names none. Kubernetes takes it for the oldest binary protocol of the call.
+pub const UNNAMED: &str = "";
+
+/// The way in which bytes become a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Framing {
+    Binary,
+    /// The bytes are UTF-8.
+    Text,
+    Base64,
+    /// The first byte is the number of a channel, and becomes a digit. The rest becomes base64.
+    Base64Channels,
+}
+
+impl Framing {
+    pub fn of(protocol: &str) -> Framing {
+        match protocol {
+            "base64.binary.k8s.io" => Framing::Base64,
+            "base64.channel.k8s.io" | "v4.base64.channel.k8s.io" => Framing::Base64Channels,
+            _ => Framing::Binary,
+        }
+    }
+
+    pub fn encode(self, bytes: Bytes) -> Message {
+        match (self, bytes.split_first()) {
+            (Framing::Binary, _) => Message::Binary(bytes),
+            (Framing::Text, _) => Message::text(String::from_utf8_lossy(&bytes).into_owned()),
+            (Framing::Base64Channels, Some((channel, rest))) => {
+                Message::text(format!("{}{}", char::from(b'0'.wrapping_add(*channel)), base64::encode(rest)))
+            }
+            _ => Message::text(base64::encode(&bytes)),
+        }
+    }
+
+    /// The bytes of a client's message; `None` if the message is malformed.
+    pub fn decode(self, data: Bytes) -> Option<Bytes> {
+        if self != Framing::Base64Channels {
+            return Some(data);
+        }
+        let (digit, rest) = data.split_first()?;
+        let bytes = base64::decode(std::str::from_utf8(rest).ok()?)?;
+        Some([&[digit.checked_sub(b'0')?], &bytes[..]].concat().into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_protocols_with_base64_send_text() {
+        let bytes = Bytes::from_static(b"\x01hi");
+        for (protocol, message) in [
+            (UNNAMED, Message::Binary(bytes.clone())),
+            ("v4.base64.channel.k8s.io", Message::text("1aGk=")),
+            ("base64.binary.k8s.io", Message::text("AWhp")),
+        ] {
+            assert_eq!(Framing::of(protocol).encode(bytes.clone()), message, "{protocol}");
+        }
+        let decoded = ["1aGk=", "", "!aGk=", "1a"].map(|text| Framing::Base64Channels.decode(text.into()));
+        assert_eq!(decoded, [Some(bytes), None, None, None]);
+    }
+}
