@@ -36,6 +36,7 @@ const NOT_IN_JSON: &[&str] = &[
     EMPTY_CLASS,
     "NodeStatus.refusedPorts",
     "PodSpec.helpers",
+    "PodSpec.additions",
     "PodStatus.helpers",
 ];
 
@@ -87,6 +88,10 @@ const ALWAYS: &[&str] = &[
     "Sysctl.value",
     "Volume.name",
     "HostPathVolumeSource.path",
+    "CSIVolumeSource.driver",
+    "DaemonEndpoint.Port",
+    "AttachedVolume.name",
+    "AttachedVolume.devicePath",
     "KeyToPath.key",
     "KeyToPath.path",
     "DownwardAPIVolumeFile.path",
@@ -166,9 +171,11 @@ const BOXED: &[&str] = &[
     "EphemeralContainer.startupProbe",
     "EphemeralContainer.lifecycle",
     "EphemeralContainer.securityContext",
+    "PodSpec.additions",
     "PodSpec.affinity",
     "PodSpec.dnsConfig",
     "PodSpec.resources",
+    "Volume.csi",
     "PodStatus.resources",
 ];
 

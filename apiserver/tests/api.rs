@@ -160,7 +160,7 @@ async fn bad_input_is_refused_by_name_and_stores_nothing() {
         (with(|pod| pod.metadata.get_or_insert_default().namespace = "a/b".into()), "metadata.namespace"),
         (with(|pod| pod.metadata.get_or_insert_default().resource_version = "7".into()), "metadata.resourceVersion"),
         (with(|pod| pod.spec_mut().containers.clear()), "spec.containers"),
-        (with(|pod| pod.spec_mut().priority_class_name = "nope".into()), "spec.priorityClassName"),
+        (with(|pod| pod.spec_mut().priority = Some(7)), "spec.priority"),
         (create(negative), "-1"),
         (create(nonsense), "1 apple"),
         (minipod_proto::v1::CreateRequest::default(), "object"),

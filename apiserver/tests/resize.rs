@@ -204,7 +204,7 @@ async fn wishes_that_make_no_sense_are_refused() {
         (wish("b", "2"), Grpc::NotFound, "default/b"),
         (uid, Grpc::FailedPrecondition, "uid"),
         (stale, Grpc::Aborted, "revision"),
-        (nobody, Grpc::InvalidArgument, "containers: is missing"),
+        (nobody, Grpc::InvalidArgument, "containers: Required value"),
         (wish("a", "-2"), Grpc::InvalidArgument, "spec.containers[0].resources.requests.cpu"),
     ] {
         let status = objects.resize(request).await.expect_err(part);

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use minipod_proto::quantity::Quantity;
-use minipod_proto::v1::{Container, Pod, PodSpec};
+use minipod_proto::v1::{Container, Pod, PodSpec, ServiceRoute};
 
 use crate::api::sources::KnownObjects;
 use crate::api::tokens::PodTokens;
@@ -32,6 +33,8 @@ pub struct PodFacts {
     pub account_volume: Option<PathBuf>,
     /// The address at which the pod reaches the API.
     pub api: Option<SocketAddrV4>,
+    /// The Services for which the container gets variables.
+    pub services: Vec<Arc<ServiceRoute>>,
     /// The directories of the pod's emptyDir volumes, by volume name.
     pub volumes: BTreeMap<String, PathBuf>,
 }

@@ -44,7 +44,7 @@ pub fn mounts_token(spec: &PodSpec) -> bool {
 /// All tokens that the pod gets.
 #[must_use]
 pub fn tokens(spec: &PodSpec) -> BTreeSet<TokenSpec> {
-    let sources = spec.volumes.iter().flat_map(|volume| &volume.projected).flat_map(|projected| &projected.sources);
+    let sources = spec.ordinary_volumes().flat_map(|volume| &volume.projected).flat_map(|projected| &projected.sources);
     let projected = sources.flat_map(|source| &source.service_account_token).map(TokenSpec::of);
     projected.chain(mounts_token(spec).then_some(TokenSpec::AUTOMATIC)).collect()
 }

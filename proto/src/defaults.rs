@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::{
     Kind, apparmor, claims,
     pod_defaults::SetDefaults,
+    quantity::Quantity,
     resources::{CPU, MEMORY, amount_text},
     v1::{
         Container, ContainerPort, DownwardApiVolumeFile, EnvVar, EphemeralContainer, Event, HttpGetAction, Namespace,
@@ -145,7 +146,17 @@ fn pod_level_requests(spec: &mut PodSpec) {
     requests_from_limits(resources);
 }
 
+/// As in Kubernetes, an amount of CPU is rounded up to whole thousandths.
+fn round_cpu(resources: &mut ResourceRequirements) {
+    for text in [resources.limits.get_mut(CPU), resources.requests.get_mut(CPU)].into_iter().flatten() {
+        if let Some(amount) = text.parse::<Quantity>().ok().filter(|it| it.sign() > 0 && !it.is_whole_in(1000)) {
+            *text = Quantity::from_milli(amount.milli_value_ceil()).to_string();
+        }
+    }
+}
+
 fn requests_from_limits(resources: &mut ResourceRequirements) {
+    round_cpu(resources);
     for (name, limit) in &resources.limits {
         resources.requests.entry(name.clone()).or_insert_with(|| limit.clone());
     }
@@ -220,6 +231,7 @@ fn volume(volume: &mut Volume) {
         || volume.config_map.is_some()
         || volume.projected.is_some()
         || volume.image.is_some()
+        || volume.csi.is_some()
         || volume.persistent_volume_claim.is_some();
     if !has_source {
         // As in Kubernetes, a volume without a type is an emptyDir.

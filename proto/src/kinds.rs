@@ -138,7 +138,7 @@ kinds! {
     CSIStorageCapacity "csistoragecapacities" "" "storage.k8s.io/v1" Namespaced Json Idle;
     StorageClass "storageclasses" "sc" "storage.k8s.io/v1" Cluster Json Idle;
     VolumeAttachment "volumeattachments" "" "storage.k8s.io/v1" Cluster Json Status Idle;
-    RuntimeClass "runtimeclasses" "" "node.k8s.io/v1" Cluster Json Idle;
+    RuntimeClass "runtimeclasses" "" "node.k8s.io/v1" Cluster Json;
     APIService "apiservices" "" "apiregistration.k8s.io/v1" Cluster Json Status;
     CertificateSigningRequest "certificatesigningrequests" "csr" "certificates.k8s.io/v1" Cluster Json Status Idle;
     FlowSchema "flowschemas" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;

@@ -18,6 +18,7 @@
 //! - [`conditions`] merges the conditions that a node reports with those of other writers.
 //! - [`policies`] keeps the NetworkPolicies in the form that API servers send to nodes.
 //! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`helpers`] the containers that pods get from them.
+//! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 #![forbid(unsafe_code)]
 
@@ -29,6 +30,7 @@ pub mod base64;
 pub mod claim_class;
 pub mod claims;
 pub mod conditions;
+pub mod default_tolerations;
 pub mod defaults;
 pub mod disruption;
 mod documents;
@@ -50,11 +52,13 @@ pub mod resize;
 pub mod resources;
 mod room;
 pub mod rules;
+pub mod runtime;
 pub mod scalar;
 pub mod scheduling;
 pub mod schema;
 pub mod selector;
 pub mod sidecars;
+pub mod token_volume;
 pub mod unsupported;
 pub mod validate;
 

@@ -112,7 +112,7 @@ pub fn date_taints(node: &mut Node, stored: &[Taint], now: Time) {
 /// two times: when the taint was added, and when the pod was scheduled.
 fn tolerated_until(pod: &Pod, taint: &Taint) -> Option<Time> {
     let added = taint.time_added?;
-    let Some(toleration) = pod.spec().tolerations.iter().find(|toleration| covers(toleration, taint)) else {
+    let Some(toleration) = pod.spec().effective_tolerations().find(|toleration| covers(toleration, taint)) else {
         return Some(added);
     };
     let bound = pod.condition("PodScheduled").and_then(|condition| condition.last_transition_time);

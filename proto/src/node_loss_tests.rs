@@ -114,7 +114,7 @@ fn half_of_the_nodes_are_enough() {
 #[test]
 fn the_annotation_is_checked_at_the_creation_and_does_not_change() {
     let problems = validate::create(&old_pod("move", "").into());
-    assert!(problems[0].to_string().contains("on-node-loss]: found \"move\": want Move"), "{problems:?}");
+    assert!(problems[0].to_string().contains("on-node-loss]: Invalid value: \"move\": want Move"), "{problems:?}");
     for (stored, wish, is_valid) in [
         (new_pod(MOVE, ""), MOVE, true),
         (new_pod(MOVE, ""), "", false),

@@ -25,7 +25,7 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     of_environment(spec, &mut all);
     all.extend(spec.image_pull_secrets.iter().map(|secret| Reference::Secret(secret.name.clone())));
     let of_helpers = spec.helpers.iter().flat_map(|helper| &helper.volumes);
-    spec.volumes.iter().chain(of_helpers).for_each(|volume| of_volume(volume, &mut all));
+    spec.ordinary_volumes().chain(of_helpers).for_each(|volume| of_volume(volume, &mut all));
     // An empty name is not a reference. Validation refuses it.
     all.retain(|one| {
         let (Reference::ConfigMap(name) | Reference::Secret(name) | Reference::Claim(name)) = one;

@@ -29,6 +29,17 @@ fn shrink_spec(spec: &mut PodSpec) {
     spec.init_containers.shrink_to_fit();
     spec.volumes.shrink_to_fit();
     spec.tolerations.shrink_to_fit();
+    for projected in spec.volumes.iter_mut().flat_map(|volume| &mut volume.projected) {
+        projected.sources.shrink_to_fit();
+        for source in &mut projected.sources {
+            if let Some(map) = &mut source.config_map {
+                map.items.shrink_to_fit();
+            }
+            if let Some(fields) = &mut source.downward_api {
+                fields.items.shrink_to_fit();
+            }
+        }
+    }
     for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
         let Container { command, args, ports, env, env_from, volume_mounts, .. } = container;
         command.shrink_to_fit();

@@ -214,7 +214,7 @@ impl Placement {
             node_selector: spec.node_selector.clone(),
             affinity: node_affinity
                 .map(|node_affinity| Affinity { node_affinity: Some(node_affinity), ..Affinity::default() }.into()),
-            tolerations: spec.tolerations.clone(),
+            tolerations: spec.effective_tolerations().cloned().collect(),
             ..PodSpec::default()
         })
     }

@@ -22,32 +22,16 @@ pub struct Row {
     pub field: &'static str,
     /// The reason for the refusal, and an alternative if there is one.
     pub why: &'static str,
-    accepted: Accepted,
 }
 
-/// The values of a refused field that are accepted, because they change nothing.
-enum Accepted {
-    /// Only absent and empty values.
-    Empty,
-    /// Absent and empty values, and objects in which no field is set.
-    Unset,
+const fn row(message: &'static str, field: &'static str, why: &'static str) -> Row {
+    Row { message, field, why }
 }
 
-use Accepted::{Empty, Unset};
-
-const fn row(message: &'static str, field: &'static str, accepted: Accepted, why: &'static str) -> Row {
-    Row { message, field, why, accepted }
-}
-
-/// The fields of core.proto that are refused, in the order of core.proto.
+/// The fields of core.proto that are refused unless they are empty, in the order of core.proto.
 pub const REFUSED: &[Row] = &[
-    row("PodSpec", "runtimeClassName", Empty, "there is one runtime"),
-    row("PodSpec", "hostnameOverride", Empty, "use hostname"),
-    row("Container", "volumeDevices", Empty, "there are no block volumes"),
-    row("LifecycleHandler", "tcpSocket", Empty, "Kubernetes accepts it and never runs it: use exec or httpGet"),
-    row("SecurityContext", "seLinuxOptions", Unset, "SELinux labels are not set"),
-    row("PodSecurityContext", "seLinuxOptions", Unset, "SELinux labels are not set"),
-    row("PodSecurityContext", "seLinuxChangePolicy", Empty, "SELinux labels are not set"),
+    row("Container", "volumeDevices", "there are no block volumes"),
+    row("LifecycleHandler", "tcpSocket", "Kubernetes accepts it and never runs it: use exec or httpGet"),
 ];
 
 /// A value that is checked for support. It comes from a manifest (`Node`) or from an object (`Json`).
@@ -99,12 +83,7 @@ pub(crate) fn refused<V: Seen>(message: &str, field: &str, value: &V) -> Option<
     // There are no rows for EphemeralContainer. Validation refuses volumeDevices and lifecycle of ephemeral containers
     // anyway.
     let row = REFUSED.iter().find(|row| row.field == field && row.message == message)?;
-    let accepted = value.is_nothing()
-        || match &row.accepted {
-            Empty => false,
-            Unset => value.is_unset(),
-        };
-    (!accepted).then_some(row.why)
+    (!value.is_nothing()).then_some(row.why)
 }
 
 /// Reports the refused fields of an object. The manifest parser makes the same check, but not every object comes from a
@@ -127,22 +106,10 @@ pub fn check(object: &Object) -> Vec<Problem> {
 /// Whether one of the refused fields may be set. This test must be fast, because it runs for every pod that is
 /// validated. Few pods have such a field, and only for those pods does [`check`] examine the values.
 fn may_be_refused(spec: &PodSpec) -> bool {
-    let containers = spec.init_containers.iter().chain(&spec.containers);
-    let of_pod = spec.security_context.as_ref();
-    !spec.runtime_class_name.is_empty()
-        || !spec.hostname_override.is_empty()
-        // Ephemeral containers have another type, and few pods have them, so they always need the full check.
-        || !spec.ephemeral_containers.is_empty()
-        || of_pod.is_some_and(|of_pod| {
-            of_pod.se_linux_options.is_some() || !of_pod.se_linux_change_policy.is_empty()
-        })
-        || containers.into_iter().any(|container| {
-            let hooks = container.lifecycle.as_ref();
-            let hooks = hooks.into_iter().flat_map(|hooks| hooks.post_start.iter().chain(&hooks.pre_stop));
-            !container.volume_devices.is_empty()
-                || container.security_context.as_ref().is_some_and(|context| context.se_linux_options.is_some())
-                || hooks.into_iter().any(|hook| hook.tcp_socket.is_some())
-        })
+    spec.all_containers().any(|container| {
+        let hooks = container.lifecycle.iter().flat_map(|hooks| hooks.post_start.iter().chain(&hooks.pre_stop));
+        !container.volume_devices.is_empty() || hooks.into_iter().any(|hook| hook.tcp_socket.is_some())
+    })
 }
 
 /// The path of a field, as a linked list towards the root. It is formatted as text only if there is a problem.
@@ -182,15 +149,8 @@ fn walk(message: &Message, json: &Json, place: &Place, problems: &mut Vec<Proble
 
 /// The table for docs/kubernetes-differences.md.
 pub fn markdown() -> String {
-    let mut text = "| field | accepted | why not |\n|---|---|---|\n".to_owned();
-    for row in REFUSED {
-        let accepted = match &row.accepted {
-            Empty => String::new(),
-            Unset => "`{}`".to_owned(),
-        };
-        text += &format!("| `{}.{}` | {accepted} | {} |\n", row.message, row.field, row.why);
-    }
-    text
+    let rows = REFUSED.iter().map(|row| format!("| `{}.{}` | {} |\n", row.message, row.field, row.why));
+    "| field | why not |\n|---|---|\n".to_owned() + &rows.collect::<String>()
 }
 
 const LEGACY_VOLUMES: &str = "network and cloud volumes need drivers that minipod does not have";
@@ -209,7 +169,6 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
             "azureFile",
             "cephfs",
             "cinder",
-            "csi",
             "fc",
             "flexVolume",
             "flocker",
@@ -243,11 +202,7 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
     ),
     ("ContainerStatus", &["allocatedResourcesStatus"], STATUS_ONLY),
     ("NodeSpec", &["configSource", "externalID"], "nodes are configured on the machine"),
-    (
-        "NodeStatus",
-        &["phase", "daemonEndpoints", "volumesInUse", "volumesAttached", "config", "runtimeHandlers", "features"],
-        STATUS_ONLY,
-    ),
+    ("NodeStatus", &["config", "runtimeHandlers", "features"], STATUS_ONLY),
     ("NodeSystemInfo", &["swap"], STATUS_ONLY),
 ];
 
@@ -306,10 +261,9 @@ spec:
         let mut bad = good.clone();
         let Some(crate::v1::object::Kind::Pod(pod)) = &mut bad.kind else { panic!("a pod") };
         let spec = pod.spec_mut();
-        spec.runtime_class_name = "x".into();
-        spec.hostname_override = "h".into();
+        spec.containers[0].volume_devices = vec![crate::v1::VolumeDevice::default()];
         let paths: Vec<String> = check(&bad).into_iter().map(|problem| problem.path).collect();
-        let expected = ["spec.runtimeClassName", "spec.hostnameOverride"];
+        let expected = ["spec.containers[0].volumeDevices"];
         assert_eq!(paths, expected);
         let Err(problems) = crate::manifest::parse(&crate::manifest::to_yaml(&bad)) else { panic!("refused") };
         assert_eq!(problems.list.into_iter().map(|problem| problem.path).collect::<Vec<_>>(), expected);
@@ -322,14 +276,10 @@ spec:
             let value = match row.field {
                 "volumeDevices" => serde_json::json!([{"name": "d", "devicePath": "/d"}]),
                 "tcpSocket" => serde_json::json!({"port": 1}),
-                "seLinuxOptions" => serde_json::json!({"level": "x"}),
                 _ => serde_json::json!("x"),
             };
             let places: &[&[&str]] = match row.message {
-                "PodSpec" => &[&[]],
-                "PodSecurityContext" => &[&["securityContext"]],
                 "Container" => &[&["containers"], &["initContainers"]],
-                "SecurityContext" => &[&["containers", "securityContext"], &["initContainers", "securityContext"]],
                 "LifecycleHandler" => {
                     &[&["containers", "lifecycle", "postStart"], &["initContainers", "lifecycle", "preStop"]]
                 }

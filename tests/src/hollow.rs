@@ -89,7 +89,12 @@ impl HollowNode {
             .await?
             .into_inner();
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let hello = AgentHello { node: shape.name.to_owned(), boot_id: "hollow".to_owned(), ..AgentHello::default() };
+        let hello = AgentHello {
+            node: shape.name.to_owned(),
+            boot_id: "hollow".to_owned(),
+            knows_additions: true,
+            ..AgentHello::default()
+        };
         // The channel is new and empty, so this send does not wait.
         let _ = sender.send(AgentMessage { message: Some(Message::Hello(hello)) }).await;
         let outgoing = ReceiverStream::new(receiver).map(|message: AgentMessage| Bytes::from(message.encode_to_vec()));

@@ -96,6 +96,8 @@ pub struct ReplicaSeen {
     pub secure: String,
     /// See [`ReplicaSummary::flags`].
     pub flags: Vec<String>,
+    /// See [`ReplicaSummary::knows_additions`].
+    pub knows_additions: bool,
     /// When the summary reached this server, by this server's clock.
     pub at: Instant,
     /// The revision of the summary.
@@ -447,6 +449,11 @@ impl Cache {
     /// The last summaries of all API servers, this one included, by id.
     pub fn replicas(&self) -> HashMap<String, ReplicaSeen> {
         self.read().replicas.clone()
+    }
+
+    /// Whether the last summary of any API server meets a condition.
+    pub fn has_replica(&self, condition: impl Fn(&ReplicaSeen) -> bool) -> bool {
+        self.read().replicas.values().any(condition)
     }
 
     /// The API server that began a node's session last.

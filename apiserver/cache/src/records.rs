@@ -39,6 +39,9 @@ pub struct ReplicaSummary {
     /// Its flags that should be equal on all servers, `--NAME=VALUE` each. Version 0.1.1 writes none.
     #[prost(string, repeated, tag = "6")]
     pub flags: Vec<String>,
+    /// Whether it keeps `spec.additions` of the pods that it writes. Version 0.1.1 drops that field.
+    #[prost(bool, tag = "20")]
+    pub knows_additions: bool,
 }
 
 /// The record in the store that says which API server holds a node's session. That server writes it when the session

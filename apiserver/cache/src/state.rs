@@ -492,7 +492,7 @@ impl State {
             Record::Ledger(node, Some(ledger)) => drop(self.ledgers.insert(node, (ledger, revision))),
             Record::Ledger(node, None) => drop(self.ledgers.remove(&node)),
             Record::Replica(id, Some(summary)) => {
-                let ReplicaSummary { address, nodes, relay, key, secure, flags } = summary;
+                let ReplicaSummary { address, nodes, relay, key, secure, flags, knows_additions } = summary;
                 let seen = ReplicaSeen {
                     address,
                     nodes: nodes.into(),
@@ -500,6 +500,7 @@ impl State {
                     key,
                     secure,
                     flags,
+                    knows_additions,
                     at: Instant::now(),
                     revision,
                 };

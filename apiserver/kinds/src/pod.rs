@@ -2,8 +2,11 @@
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
-    Resource, node_loss, resources,
+    Resource, node_loss,
+    problem::Problems,
+    resources,
     v1::{Pod, PodStatus},
+    validate,
 };
 
 use crate::{Subresource, WriteContext, strategy::Strategy};
@@ -68,6 +71,15 @@ impl Strategy for PodStrategy {
         let is_forced = pod.meta().deletion_grace_period_seconds == Some(0);
         pod.node_name().is_some() && !pod.is_terminal() && !is_forced
     }
+}
+
+/// Checks the rules that only the new pods of clients must follow.
+///
+/// # Errors
+/// When the pod breaks one.
+pub fn check_pod_of_client(pod: &Pod) -> Result<(), ApiError> {
+    let problems = Problems::from(validate::pod_of_client(pod));
+    problems.into_result().map_err(|problems| ApiError::Invalid(problems.to_string()))
 }
 
 /// A pod without the fields that it has got since its creation.

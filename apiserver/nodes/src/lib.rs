@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
+//! | `old_pods` | gives pods the form for agents of earlier releases |
 //! | [`reports`] | the agent's reports while they wait for the store |
 //! | [`routes`] | the table of routes between the nodes, and the messages that send it to the agents |
 //! | `network` | the table of Services and NetworkPolicies, and the messages that send it to the agents |
@@ -25,6 +26,7 @@ pub mod copies;
 pub mod labels;
 mod lease;
 pub mod network;
+mod old_pods;
 pub mod other_cluster;
 pub mod outage;
 pub mod policies;

@@ -48,6 +48,7 @@ use crate::{
     RouteTable,
     lease::Renewals,
     network::{AgentRules, RuleTables},
+    old_pods,
     outage::{self, CONNECTED},
     policies::{AgentPolicies, OldAgent, PolicyTables},
     pressure::follow_pressure,
@@ -183,6 +184,7 @@ async fn run(
         sent_revision: watch::Sender::new(0),
         out: &out,
         has_sent_snapshot: AtomicBool::new(false),
+        knows_additions: hello.knows_additions,
     };
     let overtaken_by = async {
         overtaken.notified().await;
@@ -258,6 +260,8 @@ struct Session<'a> {
     out: &'a Out,
     /// Until this is set, only `send` may write to `out`.
     has_sent_snapshot: AtomicBool,
+    /// Whether the agent knows `spec.additions` of pods.
+    knows_additions: bool,
 }
 
 impl Session<'_> {
@@ -428,7 +432,8 @@ impl Session<'_> {
         let deliveries = next?;
         self.resizes.note(&deliveries);
         self.sent_revision.send_replace(deliveries.last().map_or(0, |last| last.revision));
-        pod_messages(sources, deliveries, is_snapshot)
+        let messages = pod_messages(sources, deliveries, is_snapshot)?;
+        Ok(if self.knows_additions { messages } else { messages.into_iter().map(old_pods::convert).collect() })
     }
 
     /// Writes the newest report of each pod. Runs until it is dropped.

@@ -279,6 +279,7 @@ impl Parts {
         tasks::spawn(namespaces::run(chain()), shutdown);
         tasks::spawn(tasks::taints::run(chain(), config.node_grace), shutdown);
         tasks::spawn(roles::run(chain()), shutdown);
+        tasks::spawn(tasks::service_links::run(registry()), shutdown);
         tasks::spawn(budgets::run(registry()), shutdown);
         tasks::spawn(tasks::volumes::run(chain()), shutdown);
         tasks::spawn(claims::run(registry(), Arc::clone(&self.tunnels)), shutdown);

@@ -48,6 +48,7 @@ pub mod policies;
 mod retry;
 pub mod roles;
 pub mod routes;
+pub mod service_links;
 pub mod settings;
 pub mod snapshots;
 pub mod space;

@@ -149,6 +149,11 @@ pub fn external_ips_decided() -> Vec<u8> {
     format!("{PREFIX}upgrades/external-ips").into_bytes()
 }
 
+/// Key that exists once the namespaces of an upgraded cluster have the annotation that keeps variables of Services away.
+pub fn service_links_decided() -> Vec<u8> {
+    format!("{PREFIX}upgrades/service-links").into_bytes()
+}
+
 /// Key that reserves a cluster IP or a node port for one Service.
 pub fn service_address(address: &str) -> Vec<u8> {
     format!("{PREFIX}addresses/{address}").into_bytes()

@@ -7,6 +7,7 @@ mod daemons;
 mod deletions;
 mod kubernetes;
 mod oidc;
+mod pods;
 mod policies;
 mod protocol;
 mod reviews;

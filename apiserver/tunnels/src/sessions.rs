@@ -43,7 +43,7 @@ impl Identity {
     #[must_use]
     pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
         let Identity { address, relay, key, secure, flags, .. } = self.clone();
-        ReplicaSummary { address, nodes, relay, key, secure, flags }
+        ReplicaSummary { address, nodes, relay, key, secure, flags, knows_additions: true }
     }
 }
 

@@ -21,11 +21,13 @@ use crate::{
 pub fn keep_spelling(stored: &Object, new: &mut Object) {
     match (&stored.kind, &mut new.kind) {
         (Some(object::Kind::Pod(stored)), Some(object::Kind::Pod(new))) => {
-            // JSON lacks the helpers.
+            // JSON lacks these fields.
             let helpers = new.spec().helpers.clone();
+            let additions = new.spec().additions.clone();
             respell_spec("api.core.v1.PodSpec", &stored.spec, &mut new.spec);
             if let Some(spec) = &mut new.spec {
                 spec.helpers = helpers;
+                spec.additions = additions;
             }
         }
         (Some(object::Kind::PersistentVolumeClaim(stored)), Some(object::Kind::PersistentVolumeClaim(new))) => {

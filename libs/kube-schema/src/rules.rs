@@ -351,7 +351,7 @@ mod tests {
             (
                 Kind::Deployment,
                 "{containers:",
-                "{runtimeClassName: x, containers:",
+                "{runtimeClassName: X, containers:",
                 "spec.template.spec.runtimeClassName",
             ),
             (Kind::Job, "", "", "spec.template.spec.restartPolicy"),

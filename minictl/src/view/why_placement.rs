@@ -64,7 +64,8 @@ pub fn one_node<'a>(pods: &[&Pod], nodes: impl IntoIterator<Item = &'a Node>) ->
         node.name() != name
             && node.is_ready()
             && !node.spec().unschedulable
-            && scheduling::untolerated(&node.spec().taints, &spec.tolerations).is_none()
+            && scheduling::untolerated(&node.spec().taints, &spec.effective_tolerations().cloned().collect::<Vec<_>>())
+                .is_none()
             && scheduling::node_matches(spec, &node.meta().labels, node.name())
     };
     let other = nodes.into_iter().filter(|_| !has_pod_affinity(first)).find(admits)?;

@@ -13,8 +13,10 @@ const MAX_UTS_BYTES: usize = 64;
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_BYTES: usize = 2048;
-/// The lines of /etc/hosts for the machine itself and for the fixed addresses of IPv6.
-const LOCAL_HOSTS: &str = "127.0.0.1\tlocalhost\n\
+/// The lines of /etc/hosts for the machine itself and for the fixed addresses of IPv6. Programs tell by the first line
+/// that they run in a pod.
+const LOCAL_HOSTS: &str = "# Kubernetes-managed hosts file.\n\
+    127.0.0.1\tlocalhost\n\
     ::1\tlocalhost ip6-localhost ip6-loopback\n\
     fe00::0\tip6-localnet\n\
     ff02::1\tip6-allnodes\n\
@@ -386,6 +388,7 @@ mod tests {
         let aliases = [HostAlias { ip: "192.0.2.7".into(), hostnames: vec!["a".into(), "b".into()] }];
         let ip = "10.1.0.5".parse().expect("ip");
         let text = etc_hosts(ip, &names("web", "", "", false).expect("names"), &aliases);
+        assert!(text.starts_with("# Kubernetes-managed hosts file.\n"), "{text}");
         for line in ["127.0.0.1\tlocalhost", "10.1.0.5\tweb", "192.0.2.7\ta\tb"] {
             assert!(text.lines().any(|other| other == line), "{line} is not in\n{text}");
         }

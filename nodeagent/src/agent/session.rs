@@ -152,7 +152,7 @@ impl Agent {
         self.policies.save().await;
         self.policies.note_pod(&pod);
         use_run_names(&mut pod);
-        let has_projection = pod.spec().volumes.iter().any(is_projection);
+        let has_projection = pod.spec().ordinary_volumes().any(is_projection);
         // A change usually concerns only the pod's status, which this agent has reported itself. Then there is nothing
         // to refresh.
         if self.pods.upsert(pod) && has_projection {

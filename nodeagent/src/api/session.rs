@@ -207,6 +207,7 @@ impl Sessions {
             routes_version: Some(self.routes.version()),
             wants_network_rules: true,
             selects_pods: true,
+            knows_additions: true,
         };
         // The channel is new, so this send does not wait.
         let _ = sender.send(wrap(Message::Hello(hello))).await;

@@ -60,9 +60,10 @@ pub fn public_name<'a>(spec: &'a PodSpec, name: &'a str) -> &'a str {
     spec.helper_from(&helper.source, Role::Current).unwrap_or(helper).name()
 }
 
-/// The volumes of a helper's version, or with `None` those of the pod itself.
+/// The volumes of a helper's version, or with `None` those of the pod itself. The volume of the token is not among
+/// them, see [`crate::volumes::account`].
 pub fn volumes_of<'a>(spec: &'a PodSpec, owner: Option<&'a PodHelper>) -> impl Iterator<Item = &'a Volume> {
-    spec.volumes.iter().filter(move |volume| {
+    spec.ordinary_volumes().filter(move |volume| {
         let has_it =
             |helper: &PodHelper| helper.volumes.iter().any(|it| helper.volume_run_name(&it.name) == volume.name);
         owner.map_or_else(|| !spec.helpers.iter().any(has_it), has_it)

@@ -170,7 +170,12 @@ fn system_info() -> NodeSystemInfo {
         kernel_version: read("/proc/sys/kernel/osrelease"),
         os_image,
         container_runtime_version: version.to_owned(),
-        kubelet_version: format!("v{}", minipod_component_base::version::full()),
+        // Tools compare this version with that of the API server.
+        kubelet_version: format!(
+            "v1.{}.0+minipod.{}",
+            minipod_proto::api_level::MINOR,
+            minipod_component_base::version::full().replace('+', ".")
+        ),
         operating_system: "linux".to_owned(),
         architecture: match std::env::consts::ARCH {
             "x86_64" => "amd64".to_owned(),

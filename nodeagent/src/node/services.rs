@@ -143,6 +143,15 @@ impl NodeServices {
         self.has_dns.load(Ordering::Relaxed).then_some(NAMESERVER)
     }
 
+    /// The Services of a namespace. The time does not grow with the number of other Services.
+    #[must_use]
+    pub fn of_namespace(&self, namespace: &str) -> Vec<Arc<ServiceRoute>> {
+        // `0` is the character after `/`.
+        let keys = format!("{namespace}/")..format!("{namespace}0");
+        let known = lock(&self.known);
+        known.iter().flat_map(|known| known.services.range(keys.clone())).map(|(_, it)| Arc::clone(it)).collect()
+    }
+
     /// Whether this address is an endpoint of a Service. With `counts_ending` it may be one that is about to stop.
     #[must_use]
     pub fn is_endpoint(&self, ip: &str, counts_ending: bool) -> bool {

@@ -8,7 +8,7 @@ use minipod_proto::helpers::{HANDING_OVER, POD_INITIALIZING, Role};
 use minipod_proto::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
     ContainerUser, HostIp, LinuxContainerUser, PinnedImage, Pod, PodCondition, PodHelperStatus, PodIp, PodSpec,
-    PodStatus, Time, VolumeMount, VolumeMountStatus,
+    PodStatus, ResourceRequirements, Time, VolumeMount, VolumeMountStatus,
 };
 
 use crate::api::time;
@@ -185,7 +185,10 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> Con
         StateView::Waiting { .. } => view.restarts,
         _ => view.restarts.saturating_sub(1),
     };
-    let stated = find_container(pod, &view.name).and_then(|container| container.resources.as_ref());
+    // Clients expect `resources` in the status of a running container, even if it is empty.
+    let none = ResourceRequirements::default();
+    let is_running = matches!(view.state, StateView::Running { .. });
+    let stated = find_container(pod, &view.name).and_then(|it| it.resources.as_ref().or(is_running.then_some(&none)));
     let container_facts = facts.containers.get(&view.name);
     let process = container_facts.and_then(|container_facts| container_facts.process.as_deref());
     let ran = view.last.is_some() || !matches!(view.state, StateView::Waiting { .. });

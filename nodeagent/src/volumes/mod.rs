@@ -41,6 +41,22 @@ pub enum VolumeError {
     /// This agent does not support this kind of volume.
     #[error("volume {0:?} is of a kind that this agent does not support")]
     Unsupported(String),
+    /// The volume needs a CSI driver.
+    #[error("volume {volume:?}: the CSI driver {driver:?} is not on this node: minipod runs no CSI drivers")]
+    NoDriver {
+        /// The volume's name.
+        volume: String,
+        /// The driver's name.
+        driver: String,
+    },
+    /// An emptyDir asks for a medium such as huge pages.
+    #[error("volume {volume:?}: this node has no medium {medium:?}: want Memory, or none for the disk")]
+    NoMedium {
+        /// The volume's name.
+        volume: String,
+        /// The medium.
+        medium: String,
+    },
     /// A value for the volume's files is missing, perhaps only for now.
     #[error("volume {volume:?}")]
     Projection {
@@ -144,6 +160,9 @@ pub fn prepare_each<'a>(
             check_host_path(&volume.name, source)?;
             continue;
         }
+        if let Some(source) = &volume.csi {
+            return Err(VolumeError::NoDriver { volume: volume.name.clone(), driver: source.driver.clone() });
+        }
         let dir = paths.volume(&volume.name);
         if volume.image.is_some() {
             let missing = || VolumeError::Unsupported(volume.name.clone());
@@ -184,7 +203,7 @@ pub fn refresh(
     (writing, users): (&Mutex<()>, Option<IdRange>),
 ) -> Vec<VolumeError> {
     let mut errors = Vec::new();
-    for volume in pod.spec().volumes.iter().filter(|volume| projection::is_projection(volume)) {
+    for volume in pod.spec().ordinary_volumes().filter(|volume| projection::is_projection(volume)) {
         let dir = paths.volume(&volume.name);
         if publish::is_published(&dir) {
             errors.extend(write_files(pod, volume, &dir, (facts, writing, users)).err());
@@ -289,6 +308,9 @@ fn prepare_empty_dir(
     room: impl Fn() -> Option<u64>,
 ) -> Result<(), VolumeError> {
     let Some(source) = &volume.empty_dir else { return Err(VolumeError::Unsupported(volume.name.clone())) };
+    if !matches!(source.medium.as_str(), "" | "Memory") {
+        return Err(VolumeError::NoMedium { volume: volume.name.clone(), medium: source.medium.clone() });
+    }
     // Owner and mode are set only once, when the volume is created. Later changes by the pod must stay, even after a
     // reboot.
     if source.medium == "Memory" {
@@ -424,6 +446,15 @@ mod tests {
         let error =
             prepare_empty_dir(&volume, Path::new("/nonexistent"), (None, None), || None).expect_err("unsupported");
         assert!(error.to_string().contains("does not support"));
+
+        let dir = tempfile::tempdir().expect("tempdir");
+        let paths = Paths::new(dir.path(), dir.path()).pod(&Uid("u".into()));
+        let mut with_driver = pod("", "");
+        with_driver.spec_mut().volumes = vec![Volume { csi: Some(Box::default()), ..volume }];
+        for (pod, expected) in [(with_driver, "runs no CSI drivers"), (pod("HugePages", ""), "has no medium")] {
+            let error = prepare_for(&pod, &paths, None).expect_err(expected);
+            assert!(error.to_string().contains(expected) && !paths.volume("v").exists(), "{error}");
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::paths::PodPaths;
 #[must_use]
 pub fn missing_parts(pod: &Pod, paths: &PodPaths, mounts: &[Mount]) -> Vec<String> {
     let mut missing = Vec::new();
-    for volume in pod.spec().volumes.iter().filter(|volume| is_projection(volume)) {
+    for volume in pod.spec().ordinary_volumes().filter(|volume| is_projection(volume)) {
         let dir = paths.volume(&volume.name);
         let parts = mounts.iter().filter(|mount| !mount.sub_path.is_empty() && Path::new(&mount.source) == dir);
         missing.extend(

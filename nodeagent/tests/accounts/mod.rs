@@ -170,7 +170,7 @@ fn the_account_and_the_mounts_decide_whether_a_container_gets_a_token() {
             assert_eq!(cluster.pod(name).spec, created.spec, "{name}");
         }
         let create = |spec: &str| format!("echo '{}' | minictl create -f -", manifest("p", spec, ""));
-        cluster.refused(&create("serviceAccountName: nope"), "\"nope\": namespace default has no ServiceAccount");
+        cluster.refused(&create("serviceAccountName: nope"), "serviceaccount \"nope\" not found");
         cluster.refused(&create(&VAULT.0.replace("600", "599")), "want 600 to");
         cluster.ok(&format!("minictl create namespace new; minictl delete sa --all -n new; {} -n new", create("")));
         assert_eq!(cluster.until(&format!("minictl exec -n new p -- cat {TOKEN_PATH}/namespace")), "new");

@@ -198,8 +198,10 @@ impl Checker {
                     self.wrong(node, "a list");
                     return Json::Null;
                 };
-                let each = |(index, item): (usize, &Node)| {
-                    self.within(&format!("[{index}]"), |checker| checker.one(field.value, item))
+                let each = |(index, item): (usize, &Node)| match (&item.tree, field.value) {
+                    // Kubernetes' API reads null as an empty text. In a manifest it is more likely a mistake.
+                    (Tree::Null, Value::String) if self.exported.is_some() => Json::String(String::new()),
+                    _ => self.within(&format!("[{index}]"), |checker| checker.one(field.value, item)),
                 };
                 Json::Array(items.iter().enumerate().map(each).collect())
             }

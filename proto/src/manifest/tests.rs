@@ -113,7 +113,7 @@ fn what_says_nothing_is_as_good_as_absent() {
         assert_eq!(crate::unsupported::check(&objects[0]), [], "it is stored too");
     }
     for (spec, container, path) in [
-        ("securityContext: {seLinuxOptions: {level: x}}", "", "spec.securityContext.seLinuxOptions"),
+        ("securityContext: {windowsOptions: {runAsUserName: x}}", "", "spec.securityContext.windowsOptions"),
         ("volumes: [{name: v, nfs: {}}]", "", "spec.volumes[0].nfs"),
         ("", "imagePulPolicy: null", "spec.containers[0].imagePulPolicy"),
     ] {
@@ -271,8 +271,8 @@ fn patches() {
         (r#"{"kind":"Node"}"#, "error: kind: cannot be changed by a patch: want Pod"),
         (r#"{"apiVersion":null}"#, "error: apiVersion: cannot be changed by a patch: want v1"),
         (
-            r#"{"spec":{"hostnameOverride":"h"}}"#,
-            "error: line 1: spec.hostnameOverride: known to Kubernetes, not supported by minipod: use hostname",
+            r#"{"spec":{"workloadRef":{"name":"w"}}}"#,
+            "error: line 1: spec.workloadRef: known to Kubernetes, not supported by minipod: there are no workload objects",
         ),
     ] {
         assert_eq!(said(patch), expected, "{patch}");

@@ -22,6 +22,8 @@ const MAX_RESTART_RULES: usize = 20;
 /// Maximum number of exit codes of one rule (KEP-5307).
 const MAX_EXIT_CODES: usize = 255;
 
+const NOT_FOR_INIT: &str = "may not be set for init containers without restartPolicy=Always";
+
 /// Which of the pod's three lists of containers has the container.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ContainerKind {
@@ -43,7 +45,7 @@ pub(super) fn all(walk: &mut Walk, spec: &PodSpec) {
     let mut seen: HashSet<&str> = spec.init_containers.iter().map(|one| one.name.as_str()).collect();
     for (index, one) in spec.containers.iter().enumerate() {
         if !one.name.is_empty() && !seen.insert(&one.name) {
-            walk.bad(&format!("containers[{index}].name"), &one.name, "is there already, want every one once");
+            walk.duplicate(&format!("containers[{index}].name"), &one.name);
         }
     }
     host_ports(walk, spec);
@@ -51,7 +53,7 @@ pub(super) fn all(walk: &mut Walk, spec: &PodSpec) {
         walk.within(&format!("ephemeralContainers[{index}]"), |walk| {
             ephemeral(walk, one, spec);
             if !one.name.is_empty() && !seen.insert(&one.name) {
-                walk.bad("name", &one.name, "is there already, want every one once");
+                walk.duplicate("name", &one.name);
             }
         });
     }
@@ -72,17 +74,17 @@ fn ephemeral(walk: &mut Walk, debug: &EphemeralContainer, spec: &PodSpec) {
         ("lifecycle", debug.lifecycle.is_some()),
     ];
     for (field, _) in forbidden.iter().filter(|(_, set)| *set) {
-        walk.wrong(field, "cannot be set for an Ephemeral Container");
+        walk.forbidden(field, "cannot be set for an Ephemeral Container");
     }
     for (index, mount) in debug.volume_mounts.iter().enumerate() {
         for (field, text) in [("subPath", &mount.sub_path), ("subPathExpr", &mount.sub_path_expr)] {
             if !text.is_empty() {
-                walk.bad(&format!("volumeMounts[{index}].{field}"), text, "cannot be set for an Ephemeral Container");
+                walk.forbidden(&format!("volumeMounts[{index}].{field}"), "cannot be set for an Ephemeral Container");
             }
         }
     }
     if !debug.target_container_name.is_empty() && spec.container(&debug.target_container_name).is_none() {
-        walk.bad("targetContainerName", &debug.target_container_name, "want the name of a container of the pod");
+        walk.not_found("targetContainerName", &debug.target_container_name, "want the name of a container of the pod");
     }
     let mut plain = debug.as_container();
     // Clear the fields that were refused above, so that problems inside them are not reported as well.
@@ -107,7 +109,7 @@ fn host_ports(walk: &mut Walk, spec: &PodSpec) {
                 let protocol = if port.protocol.is_empty() { "TCP" } else { &port.protocol };
                 if !seen.insert((port.host_port, protocol, port.host_ip.as_str())) {
                     let path = format!("{list}[{index}].ports[{number}].hostPort");
-                    walk.bad(&path, port.host_port, format!("is used by another port of the pod ({protocol})"));
+                    walk.duplicate(&path, &format!("{protocol}/{}/{}", port.host_ip, port.host_port));
                 }
             }
         }
@@ -121,8 +123,8 @@ fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, container_k
     } else if container.image.contains(char::is_whitespace) {
         walk.bad("image", &container.image, "want no white space");
     }
-    if !container.working_dir.is_empty() {
-        walk.form("workingDir", &container.working_dir, absolute);
+    if container.working_dir.contains('\0') {
+        walk.bad("workingDir", &container.working_dir, "want no NUL byte");
     }
     for (field, texts) in [("command", &container.command), ("args", &container.args)] {
         for (index, text) in texts.iter().enumerate().filter(|(_, text)| text.contains('\0')) {
@@ -181,8 +183,8 @@ pub(super) fn exactly_one(walk: &mut Walk, fields: &[(&str, bool)]) {
     let set: Vec<&str> = fields.iter().filter(|(_, set)| *set).map(|(name, _)| *name).collect();
     match set.as_slice() {
         [_] => {}
-        [] => walk.wrong("", format!("says nothing, want exactly one of {}", names())),
-        several => walk.wrong("", format!("has {}, want exactly one of them", several.join(" and "))),
+        [] => walk.missing("", &format!("want exactly one of {}", names())),
+        several => walk.forbidden("", format!("has {}, want exactly one of them", several.join(" and "))),
     }
 }
 
@@ -308,7 +310,7 @@ fn mounts(walk: &mut Walk, container: &Container, spec: &PodSpec) {
                 [] => "the pod has no volumes".to_owned(),
                 names => format!("want a volume of the pod: {}", names.join(", ")),
             };
-            walk.bad("name", &mount.name, wanted);
+            walk.not_found("name", &mount.name, wanted);
         }
         volume_mount(walk, mount);
     });
@@ -395,19 +397,19 @@ fn probes(walk: &mut Walk, container: &Container, (spec, container_kind): (&PodS
     for (field, found) in probes {
         let Some(found) = found else { continue };
         if is_plain_init {
-            walk.wrong(field, "an init container has none, unless its restartPolicy is Always");
+            walk.forbidden(field, NOT_FOR_INIT);
         }
-        walk.within(field, |walk| probe(walk, found, field, container));
+        walk.within(field, |walk| probe(walk, found, field));
     }
     if let Some(found) = &container.lifecycle {
         if is_plain_init {
-            walk.wrong("lifecycle", "an init container has none, unless its restartPolicy is Always");
+            walk.forbidden("lifecycle", NOT_FOR_INIT);
         }
-        walk.within("lifecycle", |walk| lifecycle(walk, found, (container, spec)));
+        walk.within("lifecycle", |walk| lifecycle(walk, found, spec));
     }
 }
 
-fn probe(walk: &mut Walk, probe: &Probe, kind: &str, container: &Container) {
+fn probe(walk: &mut Walk, probe: &Probe, kind: &str) {
     exactly_one(
         walk,
         &[
@@ -441,18 +443,18 @@ fn probe(walk: &mut Walk, probe: &Probe, kind: &str, container: &Container) {
         walk.missing("exec.command", "want a command");
     }
     if let Some(action) = &probe.http_get {
-        walk.within("httpGet", |walk| http_get(walk, action, container));
+        walk.within("httpGet", |walk| http_get(walk, action));
     }
     if let Some(action) = &probe.tcp_socket {
-        walk.within("tcpSocket", |walk| target_port(walk, action.port.as_ref(), container));
+        walk.within("tcpSocket", |walk| target_port(walk, action.port.as_ref()));
     }
     if let Some(action) = &probe.grpc {
         walk.between("grpc.port", action.port.into(), 1, 65_535);
     }
 }
 
-fn http_get(walk: &mut Walk, action: &HttpGetAction, container: &Container) {
-    target_port(walk, action.port.as_ref(), container);
+fn http_get(walk: &mut Walk, action: &HttpGetAction) {
+    target_port(walk, action.port.as_ref());
     walk.word("scheme", &action.scheme, &["HTTP", "HTTPS"]);
     walk.each("httpHeaders", &action.http_headers, |walk, header| {
         let token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
@@ -465,22 +467,20 @@ fn http_get(walk: &mut Walk, action: &HttpGetAction, container: &Container) {
     });
 }
 
-/// Checks the port of a probe or hook: a number, or the name of a port of the container.
-fn target_port(walk: &mut Walk, port: Option<&IntOrString>, container: &Container) {
+/// Checks the port of a probe or hook: a number, or the name of a port. The node reports a name that the container
+/// lacks.
+fn target_port(walk: &mut Walk, port: Option<&IntOrString>) {
     match port.and_then(|port| port.value.as_ref()) {
         Some(int_or_string::Value::Int(number)) => walk.between("port", (*number).into(), 1, 65_535),
-        Some(int_or_string::Value::Str(name)) if container.ports.iter().any(|port| port.name == *name) => {}
-        Some(int_or_string::Value::Str(name)) => {
-            walk.bad("port", name, "want a number or the name of a port of this container")
-        }
+        Some(int_or_string::Value::Str(name)) => walk.form("port", name, port_name),
         None => walk.missing("port", "want a number or the name of a port of this container"),
     }
 }
 
-fn lifecycle(walk: &mut Walk, lifecycle: &Lifecycle, (container, spec): (&Container, &PodSpec)) {
+fn lifecycle(walk: &mut Walk, lifecycle: &Lifecycle, spec: &PodSpec) {
     for (field, handler) in [("postStart", &lifecycle.post_start), ("preStop", &lifecycle.pre_stop)] {
         if let Some(handler) = handler {
-            walk.within(field, |walk| hook(walk, handler, (container, spec)));
+            walk.within(field, |walk| hook(walk, handler, spec));
         }
     }
     let signal = lifecycle.stop_signal.as_str();
@@ -489,7 +489,7 @@ fn lifecycle(walk: &mut Walk, lifecycle: &Lifecycle, (container, spec): (&Contai
     }
 }
 
-fn hook(walk: &mut Walk, handler: &LifecycleHandler, (container, spec): (&Container, &PodSpec)) {
+fn hook(walk: &mut Walk, handler: &LifecycleHandler, spec: &PodSpec) {
     exactly_one(
         walk,
         &[
@@ -503,10 +503,10 @@ fn hook(walk: &mut Walk, handler: &LifecycleHandler, (container, spec): (&Contai
         walk.missing("exec.command", "want a command");
     }
     if let Some(action) = &handler.http_get {
-        walk.within("httpGet", |walk| http_get(walk, action, container));
+        walk.within("httpGet", |walk| http_get(walk, action));
     }
     if let Some(action) = &handler.tcp_socket {
-        walk.within("tcpSocket", |walk| target_port(walk, action.port.as_ref(), container));
+        walk.within("tcpSocket", |walk| target_port(walk, action.port.as_ref()));
     }
     if let Some(sleep) = &handler.sleep {
         // A hook cannot sleep longer than the pod's grace period.

@@ -4,6 +4,7 @@
 //! Call [`crate::defaults::apply`] first. A field that is still empty is checked as if it had its default.
 
 mod claim;
+mod clients;
 mod container;
 mod meta;
 mod node_loss;
@@ -22,6 +23,7 @@ mod warnings;
 use self::walk::Walk;
 pub use self::{
     claim::access_modes,
+    clients::{MIRROR_ANNOTATION, pod_of_client},
     meta::MAX_ANNOTATION_BYTES,
     ratchet::ratchet,
     resize::{resize, resize_request, update_resize},

@@ -16,6 +16,8 @@ use crate::{
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_BYTES: usize = 2048;
+/// Limit of the kernel (uname(2)).
+const MAX_HOSTNAME_BYTES: usize = 64;
 
 pub(super) fn pod(walk: &mut Walk, pod: &Pod) {
     let Some(spec) = &pod.spec else { return walk.missing("spec", "want a spec with at least one container") };
@@ -35,7 +37,7 @@ pub(super) fn pod(walk: &mut Walk, pod: &Pod) {
             walk.form("conditionType", &gate.condition_type, qualified_name);
         });
         if let Some(os) = &spec.os {
-            walk.must_be("os.name", &os.name, &["linux"]);
+            walk.must_be("os.name", &os.name, &["linux", "windows"]);
         }
     });
 }
@@ -44,11 +46,10 @@ pub(super) fn pod(walk: &mut Walk, pod: &Pod) {
 pub(super) fn create(walk: &mut Walk, pod: &Pod) {
     let spec = pod.spec();
     if !spec.node_name.is_empty() && !spec.scheduling_gates.is_empty() {
-        let wanted = "want none beside schedulingGates: no scheduler waits for them where the node is named";
-        walk.bad("spec.nodeName", &spec.node_name, wanted);
+        walk.forbidden("spec.nodeName", "cannot be set until all schedulingGates have been cleared");
     }
     if !spec.ephemeral_containers.is_empty() {
-        walk.wrong("spec.ephemeralContainers", "want none in a new pod, they are added to a running one");
+        walk.forbidden("spec.ephemeralContainers", "cannot be set on create: they are added to a running one");
     }
     security::apparmor_annotations(walk, pod);
     super::node_loss::create(walk, pod);
@@ -61,11 +62,25 @@ fn names(walk: &mut Walk, spec: &PodSpec) {
     walk.form_if_set("serviceAccountName", &spec.service_account_name, dns_subdomain);
     walk.form_if_set("schedulerName", &spec.scheduler_name, dns_subdomain);
     walk.form_if_set("runtimeClassName", &spec.runtime_class_name, dns_subdomain);
-    walk.each("imagePullSecrets", &spec.image_pull_secrets, |walk, one| walk.form("name", &one.name, dns_subdomain));
+    hostname_override(walk, spec);
     walk.each("hostAliases", &spec.host_aliases, |walk, alias| {
         walk.form("ip", &alias.ip, ip);
         walk.each("hostnames", &alias.hostnames, |walk, name| walk.form("", name, dns_subdomain));
     });
+}
+
+fn hostname_override(walk: &mut Walk, spec: &PodSpec) {
+    const FIELD: &str = "hostnameOverride";
+    if spec.hostname_override.is_empty() {
+        return;
+    }
+    walk.form(FIELD, &spec.hostname_override, dns_subdomain);
+    if spec.hostname_override.len() > MAX_HOSTNAME_BYTES {
+        walk.bad(FIELD, &spec.hostname_override, format!("want at most {MAX_HOSTNAME_BYTES} characters"));
+    }
+    if spec.host_network || spec.set_hostname_as_fqdn == Some(true) {
+        walk.forbidden(FIELD, "may not be set beside hostNetwork or setHostnameAsFQDN");
+    }
 }
 
 fn dns(walk: &mut Walk, spec: &PodSpec) {
@@ -81,7 +96,8 @@ fn dns(walk: &mut Walk, spec: &PodSpec) {
 
 fn dns_config(walk: &mut Walk, config: &PodDnsConfig) {
     if config.nameservers.len() > MAX_NAMESERVERS {
-        walk.wrong("nameservers", format!("has {}, want at most {MAX_NAMESERVERS}", config.nameservers.len()));
+        let rule = format!("must not have more than {MAX_NAMESERVERS} nameservers");
+        walk.bad("nameservers", config.nameservers.join(","), rule);
     }
     walk.each("nameservers", &config.nameservers, |walk, server| walk.form("", server, ip));
     let bytes: usize = config.searches.iter().map(|search| search.len() + 1).sum();

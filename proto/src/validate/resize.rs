@@ -30,6 +30,7 @@ pub fn update_resize(old: &Pod, new: &Pod) -> Vec<Problem> {
     let fixed_part = |pod: &Pod| {
         let mut spec = pod.spec().clone();
         for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
+            container.resize_policy.clear();
             let resources = container.resources.get_or_insert_default();
             resources.limits.retain(|name, _| !is_resizable(name));
             resources.requests.retain(|name, _| !is_resizable(name));
@@ -37,7 +38,10 @@ pub fn update_resize(old: &Pod, new: &Pod) -> Vec<Problem> {
         spec
     };
     if fixed_part(old) != fixed_part(new) {
-        return vec![Problem::new("spec", "a resize changes only the resources of containers: cpu and memory")];
+        return vec![Problem::forbidden(
+            "spec",
+            "only cpu and memory resources are mutable: a resize changes only the resources of containers",
+        )];
     }
     changed_resources(old, new)
 }
@@ -60,10 +64,7 @@ fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
             && before != after
         {
             let (before, after) = (before.as_str(), after.as_str());
-            walk.wrong(
-                "",
-                format!("the pod would become {after}, want {before}: its quality of service does not change"),
-            );
+            walk.bad("", after, format!("Pod QOS Class may not change as a result of resizing: want {before}"));
         }
     });
     problems.extend(walk.problems);
@@ -105,7 +106,7 @@ fn check_request(walk: &mut Walk, pod: &Pod, request: &ResizeRequest) {
 
 fn container(walk: &mut Walk, old: &Container, new: &Container, init: bool) {
     if init && !old.is_sidecar() {
-        walk.wrong("", "an init container runs to its end with what it began with, unless it is a sidecar");
+        walk.forbidden("", "resources for non-sidecar init containers are immutable: it runs to its end with them");
     }
     let empty = BTreeMap::new();
     let amounts = |container: &Container, limits: bool| -> BTreeMap<String, String> {
@@ -115,7 +116,7 @@ fn container(walk: &mut Walk, old: &Container, new: &Container, init: bool) {
     for (field, limits) in [("limits", true), ("requests", false)] {
         let (old, new) = (amounts(old, limits), amounts(new, limits));
         for name in old.keys().filter(|name| !new.contains_key(*name)) {
-            walk.missing(&format!("{field}.{name}"), "what was set once can change and not go");
+            walk.forbidden(&format!("{field}.{name}"), format!("resource {field} cannot be removed, only changed"));
         }
     }
 }
@@ -168,11 +169,11 @@ spec:
                 &[("cpu", "2")],
                 &[],
                 "Running",
-                "containers[0].name: found \"c\": want a container of the pod: i, s, a, b",
+                "containers[0].name: Invalid value: \"c\": want a container of the pod: i, s, a, b",
             ),
             ("i", &[("cpu", "2")], &[], "Running", "runs to its end"),
             ("a", &[("ephemeral-storage", "2")], &[], "Running", "want cpu or memory"),
-            ("a", &[("memory", "3Gi")], &[], "Running", "want at most the limit of 2Gi"),
+            ("a", &[("memory", "3Gi")], &[], "Running", "memory limit of 2Gi"),
             ("a", &[("cpu", "many")], &[], "Running", "resources.requests.cpu"),
             ("a", &[], &[], "Running", "want requests or limits"),
             ("a", &[("cpu", "2")], &[], "Succeeded", "status.phase"),
@@ -201,7 +202,9 @@ spec:
         let problems: Vec<String> = resize(&old, &new, &request).iter().map(ToString::to_string).collect();
         assert_eq!(
             problems,
-            ["spec: the pod would become Burstable, want Guaranteed: its quality of service does not change"]
+            [
+                r#"spec: Invalid value: "Burstable": Pod QOS Class may not change as a result of resizing: want Guaranteed"#
+            ]
         );
     }
 }

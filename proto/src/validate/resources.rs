@@ -40,7 +40,7 @@ pub(super) fn quantities(walk: &mut Walk, field: &str, map: &BTreeMap<String, St
             }
         };
         if amount.sign() < 0 {
-            walk.bad(&path, text, "want 0 or more");
+            walk.bad(&path, text, "must be greater than or equal to 0");
         } else if name == CPU && !amount.is_whole_in(1000) {
             walk.bad(&path, text, "want no finer than 1m");
         } else if !can_overcommit(name) && !amount.is_whole_in(1) {
@@ -61,7 +61,7 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
         let path = format!("requests.{name}");
         match (request, limit) {
             (Some(request), Some(limit)) if request > limit => {
-                walk.bad(&path, text, format!("want at most the limit of {limit}"));
+                walk.bad(&path, text, format!("must be less than or equal to {name} limit of {limit}"));
             }
             (Some(request), Some(limit)) if request != limit && !can_overcommit(name) => {
                 walk.bad(&path, text, format!("want the limit of {limit}, there is no more of {name} than there is"));

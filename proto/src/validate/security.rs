@@ -121,30 +121,26 @@ fn pod_context(walk: &mut Walk, context: &PodSecurityContext, spec: &PodSpec) {
     walk.each("supplementalGroups", &context.supplemental_groups, |walk, group| id(walk, "", Some(*group), spec));
     walk.word("supplementalGroupsPolicy", &context.supplemental_groups_policy, &["Merge", "Strict"]);
     walk.word("fsGroupChangePolicy", &context.fs_group_change_policy, &["OnRootMismatch", "Always"]);
+    walk.word("seLinuxChangePolicy", &context.se_linux_change_policy, &["Recursive", "MountOption"]);
     seccomp(walk, context.seccomp_profile.as_ref());
     apparmor(walk, context.app_armor_profile.as_ref());
     walk.each("sysctls", &context.sysctls, |walk, sysctl| {
         let dotted = sysctl.name.replace('/', ".");
         let part = |part: &str| {
-            !part.is_empty()
-                && part
-                    .bytes()
-                    .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_'))
+            let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+            part.starts_with(is_plain)
+                && part.ends_with(is_plain)
+                && part.chars().all(|c| is_plain(c) || "-_".contains(c))
         };
         if sysctl.name.len() > MAX_SYSCTL_BYTES || !dotted.split('.').all(part) {
             walk.bad("name", &sysctl.name, "want the name of a kernel parameter such as net.ipv4.tcp_syncookies");
         }
+        // The node refuses a parameter that belongs to no namespace.
         let ipc = ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];
         let own_net = dotted.starts_with("net.");
         let own_ipc = ipc.iter().any(|prefix| dotted.starts_with(prefix));
         if own_net && spec.host_network || own_ipc && spec.host_ipc {
             walk.bad("name", &sysctl.name, "want it without hostNetwork and hostIPC, it would change the node's");
-        } else if !own_net && !own_ipc {
-            walk.bad(
-                "name",
-                &sysctl.name,
-                "want a parameter of a namespace (net.*, kernel.shm*, kernel.msg*, kernel.sem, fs.mqueue.*)",
-            );
         }
         if sysctl.value.is_empty() {
             walk.missing("value", "want what is written to the parameter");

@@ -105,54 +105,46 @@ fn debug_containers_are_added_and_stay() {
         (
             both.as_str(),
             second,
-            "spec.ephemeralContainers: found \"d\": existing ephemeral containers may not be removed",
+            "spec.ephemeralContainers: Invalid value: \"d\": existing ephemeral containers may not be removed",
         ),
         (
             first,
             "{name: d, image: y}",
-            "spec.ephemeralContainers: found \"d\": existing ephemeral containers may not be changed",
+            "spec.ephemeralContainers: Invalid value: \"d\": existing ephemeral containers may not be changed",
         ),
-        (
-            "",
-            "{name: a, image: x}",
-            "spec.ephemeralContainers[0].name: found \"a\": is there already, want every one once",
-        ),
-        (
-            "",
-            "{name: i, image: x}",
-            "spec.ephemeralContainers[0].name: found \"i\": is there already, want every one once",
-        ),
+        ("", "{name: a, image: x}", "spec.ephemeralContainers[0].name: Duplicate value: \"a\""),
+        ("", "{name: i, image: x}", "spec.ephemeralContainers[0].name: Duplicate value: \"i\""),
         (
             "",
             "{name: d, image: x, targetContainerName: b}",
-            "spec.ephemeralContainers[0].targetContainerName: found \"b\": want the name of a container of the pod",
+            "spec.ephemeralContainers[0].targetContainerName: Not found: \"b\": want the name of a container of the pod",
         ),
         (
             "",
             "{name: d, image: x, ports: [{containerPort: 1}], resources: {limits: {cpu: 1}}, restartPolicy: Always, \
              livenessProbe: {exec: {command: [a]}}, lifecycle: {preStop: {sleep: {seconds: 1}}}}",
-            "spec.ephemeralContainers[0].ports: cannot be set for an Ephemeral Container\n\
-             spec.ephemeralContainers[0].resources: cannot be set for an Ephemeral Container\n\
-             spec.ephemeralContainers[0].restartPolicy: cannot be set for an Ephemeral Container\n\
-             spec.ephemeralContainers[0].livenessProbe: cannot be set for an Ephemeral Container\n\
-             spec.ephemeralContainers[0].lifecycle: cannot be set for an Ephemeral Container",
+            "spec.ephemeralContainers[0].ports: Forbidden: cannot be set for an Ephemeral Container\n\
+             spec.ephemeralContainers[0].resources: Forbidden: cannot be set for an Ephemeral Container\n\
+             spec.ephemeralContainers[0].restartPolicy: Forbidden: cannot be set for an Ephemeral Container\n\
+             spec.ephemeralContainers[0].livenessProbe: Forbidden: cannot be set for an Ephemeral Container\n\
+             spec.ephemeralContainers[0].lifecycle: Forbidden: cannot be set for an Ephemeral Container",
         ),
         (
             "",
             "{name: d, volumeMounts: [{name: v, mountPath: /v, subPath: x}]}",
-            "spec.ephemeralContainers[0].volumeMounts[0].subPath: found \"x\": cannot be set for an Ephemeral Container\n\
-             spec.ephemeralContainers[0].image: is missing: want an image such as busybox:1.36",
+            "spec.ephemeralContainers[0].volumeMounts[0].subPath: Forbidden: cannot be set for an Ephemeral Container\n\
+             spec.ephemeralContainers[0].image: Required value: want an image such as busybox:1.36",
         ),
     ] {
         assert_eq!(text(update_ephemeral(&pod(old), &pod(new))), expected, "{old} --> {new}");
     }
     // Debug containers can be added only by this kind of update, and it can change nothing else.
     assert!(text(create(&pod(first))).contains("added to a running one"));
-    assert!(text(update(&pod(""), &pod(first))).starts_with("spec.ephemeralContainers: does not change"));
+    assert!(text(update(&pod(""), &pod(first))).starts_with("spec.ephemeralContainers: Forbidden: pod updates"));
     let mut other = pod(first);
     let Some(object::Kind::Pod(changed)) = &mut other.kind else { panic!("a pod") };
     changed.spec_mut().containers[0].image = "y".into();
-    assert!(text(update_ephemeral(&pod(""), &other)).starts_with("spec.containers[0].image: does not change"));
+    assert!(text(update_ephemeral(&pod(""), &other)).starts_with("spec.containers[0].image: Forbidden: pod updates"));
     // Applying the pod's manifest again keeps the debug containers.
     let mut again = pod("");
     carry_over(&pod(first), &mut again);
@@ -186,16 +178,16 @@ fn probes_and_hooks() {
     let port = |port: i32| Some(TcpSocketAction { port: Some(port.into()), ..TcpSocketAction::default() });
     let probe = |probe: Probe| Container { liveness_probe: Some(Box::new(probe)), ..Container::default() };
     assert_eq!(problems(probe(Probe { tcp_socket: port(80), ..Probe::default() })), "none");
-    let nothing = "spec.containers[0].livenessProbe: says nothing, want exactly one of exec, httpGet, tcpSocket, grpc";
+    let nothing =
+        "spec.containers[0].livenessProbe: Required value: want exactly one of exec, httpGet, tcpSocket, grpc";
     assert_eq!(problems(probe(Probe::default())), nothing);
     let bad = Probe { tcp_socket: port(0), success_threshold: 2, period_seconds: -1, ..Probe::default() };
-    let expected = "spec.containers[0].livenessProbe.periodSeconds: found \"-1\": want 0 to 2147483647\n\
-         spec.containers[0].livenessProbe.successThreshold: found \"2\": want 1 for liveness and startup\n\
-         spec.containers[0].livenessProbe.tcpSocket.port: found \"0\": want 1 to 65535";
+    let expected = "spec.containers[0].livenessProbe.periodSeconds: Invalid value: -1: must be between 0 and 2147483647, inclusive\n\
+         spec.containers[0].livenessProbe.successThreshold: Invalid value: \"2\": want 1 for liveness and startup\n\
+         spec.containers[0].livenessProbe.tcpSocket.port: Invalid value: 0: must be between 1 and 65535, inclusive";
     assert_eq!(problems(probe(bad)), expected);
     let by_name = HttpGetAction { port: Some("web".into()), scheme: "ftp".into(), ..HttpGetAction::default() };
-    let expected = "spec.containers[0].livenessProbe.httpGet.port: found \"web\": want a number or the name of a port of this container\n\
-         spec.containers[0].livenessProbe.httpGet.scheme: found \"ftp\": want HTTP or HTTPS";
+    let expected = r#"spec.containers[0].livenessProbe.httpGet.scheme: Unsupported value: "ftp": supported values: "HTTP", "HTTPS""#;
     assert_eq!(problems(probe(Probe { http_get: Some(by_name), ..Probe::default() })), expected);
     let handler = LifecycleHandler {
         sleep: Some(SleepAction { seconds: -1 }),
@@ -203,8 +195,8 @@ fn probes_and_hooks() {
         ..LifecycleHandler::default()
     };
     let lifecycle = crate::v1::Lifecycle { pre_stop: Some(handler), ..crate::v1::Lifecycle::default() };
-    let expected = "spec.containers[0].lifecycle.preStop: has tcpSocket and sleep, want exactly one of them\n\
-         spec.containers[0].lifecycle.preStop.sleep.seconds: found \"-1\": want 0 to 30";
+    let expected = "spec.containers[0].lifecycle.preStop: Forbidden: has tcpSocket and sleep, want exactly one of them\n\
+         spec.containers[0].lifecycle.preStop.sleep.seconds: Invalid value: -1: must be between 0 and 30, inclusive";
     assert_eq!(problems(Container { lifecycle: Some(Box::new(lifecycle)), ..Container::default() }), expected);
 }
 
@@ -232,5 +224,5 @@ fn objects_of_nothing_do_not_panic() {
         assert!(!create(&object).is_empty(), "{kind} without a name");
         let _ = update(&object, &object);
     }
-    assert_eq!(text(create(&Object { kind: None })), "kind: is missing: want an object of a known kind");
+    assert_eq!(text(create(&Object { kind: None })), "kind: Required value: want an object of a known kind");
 }

@@ -3,7 +3,10 @@
 use serde_json::Value;
 
 use super::{Problem, checked_update, small, walk::Walk};
-use crate::v1::{ConfigMap, Object, Pod, PodSpec, PriorityClass, Secret, object};
+use crate::{
+    default_tolerations, token_volume,
+    v1::{ConfigMap, Object, Pod, PodSpec, PriorityClass, Secret, Toleration, object},
+};
 
 /// Maximum number of changed immutable fields that are reported. This many are enough to show the user the mistake.
 const MAX_DIFFERENCES: usize = 10;
@@ -68,7 +71,8 @@ pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
 }
 
 /// Copies from `old` to `new` the fields that the system has set and that a manifest lacks: the uid, the timestamps and
-/// the generation, and for a pod also the node, the priority, the service account and the debug containers.
+/// the generation, and for a pod also the node, the priority, the overhead, the service account with its volume,
+/// the default tolerations and the debug containers.
 pub fn carry_over(old: &Object, new: &mut Object) {
     let before = old.meta();
     if let Some(meta) = new.meta_mut() {
@@ -83,6 +87,12 @@ pub fn carry_over(old: &Object, new: &mut Object) {
     if let (Some(old), Some(object::Kind::Pod(new))) = (old.as_pod(), &mut new.kind) {
         let (old, new) = (old.spec(), new.spec_mut());
         crate::accounts::carry_over(old, new);
+        new.additions.clone_from(&old.additions);
+        default_tolerations::carry_over(old, new);
+        token_volume::carry_over(old, new);
+        if new.overhead.is_empty() {
+            new.overhead.clone_from(&old.overhead);
+        }
         if new.node_name.is_empty() {
             new.node_name.clone_from(&old.node_name);
         }
@@ -117,6 +127,7 @@ fn meta(walk: &mut Walk, old: &Object, new: &Object) {
 
 fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
     super::node_loss::update(walk, old, new);
+    super::clients::update(walk, old, new);
     let (old, new) = (old.spec(), new.spec());
     walk.within("spec", |walk| {
         deadline(walk, old, new);
@@ -131,6 +142,7 @@ fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
         }
         rest.active_deadline_seconds = old.active_deadline_seconds;
         rest.tolerations.clone_from(&old.tolerations);
+        rest.additions.clone_from(&old.additions);
         rest.scheduling_gates.clone_from(&old.scheduling_gates);
         if old.termination_grace_period_seconds.is_some_and(|seconds| seconds < 0)
             && new.termination_grace_period_seconds == Some(1)
@@ -189,18 +201,16 @@ fn deadline(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
 }
 
 fn tolerations(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
-    let lost = old.tolerations.iter().filter(|one| !new.tolerations.contains(one)).count();
-    if lost > 0 {
-        walk.wrong(
-            "tolerations",
-            format!("{lost} of {} are gone or changed, they may only be added to", old.tolerations.len()),
-        );
+    let without_seconds = |one: &Toleration| Toleration { toleration_seconds: None, ..one.clone() };
+    let kept: Vec<Toleration> = new.tolerations.iter().map(without_seconds).collect();
+    if !old.tolerations.iter().all(|one| kept.contains(&without_seconds(one))) {
+        walk.forbidden("tolerations", "existing toleration can not be modified except its tolerationSeconds");
     }
 }
 
 fn gates(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
     for gate in new.scheduling_gates.iter().filter(|gate| !old.scheduling_gates.contains(gate)) {
-        walk.bad("schedulingGates", &gate.name, "may only be removed");
+        walk.forbidden("schedulingGates", format!("only deletion is allowed, but found the new gate {:?}", gate.name));
     }
 }
 
@@ -214,9 +224,9 @@ fn differences(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
         places.push(String::new());
     }
     for place in places {
-        let changes = "does not change in a pod that exists; what may: images, activeDeadlineSeconds, tolerations (added), \
+        let changes = "pod updates may not change fields other than images, activeDeadlineSeconds, tolerations (added), \
              schedulingGates (removed), and cpu and memory of containers by `minictl resize`";
-        walk.wrong(&place, changes);
+        walk.forbidden(&place, changes);
     }
 }
 
@@ -262,10 +272,10 @@ fn secret(walk: &mut Walk, old: &Secret, new: &Secret) {
 fn immutable(walk: &mut Walk, old: Option<bool>, new: Option<bool>, same: bool) {
     if old == Some(true) {
         if new != Some(true) {
-            walk.wrong("immutable", "cannot be taken back, make an object of another name");
+            walk.forbidden("immutable", "field is immutable when `immutable` is set: make an object of another name");
         }
         if !same {
-            walk.wrong("data", "field is immutable when `immutable` is set");
+            walk.forbidden("data", "field is immutable when `immutable` is set");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     container::{exactly_one, field_ref, resource_ref},
-    walk::{Walk, absolute, relative},
+    walk::{Walk, absolute, any_name, relative},
 };
 use crate::{
     accounts::LIFE_S,
@@ -30,6 +30,7 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
         ("configMap", volume.config_map.is_some()),
         ("projected", volume.projected.is_some()),
         ("image", volume.image.is_some()),
+        ("csi", volume.csi.is_some()),
         ("persistentVolumeClaim", volume.persistent_volume_claim.is_some()),
     ];
     // A volume without a type is an emptyDir.
@@ -37,7 +38,7 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
         exactly_one(walk, &kinds);
     }
     if let Some(source) = &volume.empty_dir {
-        walk.word("emptyDir.medium", &source.medium, &["Memory"]);
+        // The node reports a medium that it lacks.
         match source.size_limit.parse::<Quantity>() {
             Ok(limit) if limit.sign() < 0 => walk.bad("emptyDir.sizeLimit", &source.size_limit, "want 0 or more"),
             Err(error) if !source.size_limit.is_empty() => walk.wrong("emptyDir.sizeLimit", error.to_string()),
@@ -50,11 +51,11 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
         walk.word("hostPath.type", &source.r#type, &types);
     }
     if let Some(source) = &volume.secret {
-        walk.form("secret.secretName", &source.secret_name, dns_subdomain);
+        walk.form("secret.secretName", &source.secret_name, any_name);
         walk.within("secret", |walk| files(walk, &source.items, source.default_mode));
     }
     if let Some(source) = &volume.config_map {
-        walk.form("configMap.name", &source.name, dns_subdomain);
+        walk.form("configMap.name", &source.name, any_name);
         walk.within("configMap", |walk| files(walk, &source.items, source.default_mode));
     }
     if let Some(source) = &volume.downward_api {
@@ -65,6 +66,12 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
     }
     if let Some(source) = &volume.projected {
         walk.within("projected", |walk| projected(walk, source, spec));
+    }
+    if let Some(source) = &volume.csi {
+        walk.form("csi.driver", &source.driver.to_ascii_lowercase(), dns_subdomain);
+        if let Some(secret) = &source.node_publish_secret_ref {
+            walk.form("csi.nodePublishSecretRef.name", &secret.name, dns_subdomain);
+        }
     }
     if let Some(source) = &volume.image {
         if source.reference.is_empty() {
@@ -90,7 +97,13 @@ fn mode(walk: &mut Walk, field: &str, mode: Option<i32>) {
 
 fn files(walk: &mut Walk, items: &[KeyToPath], default_mode: Option<i32>) {
     mode(walk, "defaultMode", default_mode);
+    // Of two items with the same path, the later one counts.
     keys(walk, items);
+}
+
+fn projected_keys(walk: &mut Walk, items: &[KeyToPath]) {
+    keys(walk, items);
+    walk.unique("items", "path", items.iter().map(|item| item.path.as_str()));
 }
 
 fn keys(walk: &mut Walk, items: &[KeyToPath]) {
@@ -99,7 +112,6 @@ fn keys(walk: &mut Walk, items: &[KeyToPath]) {
         walk.form("path", &item.path, relative);
         mode(walk, "mode", item.mode);
     });
-    walk.unique("items", "path", items.iter().map(|item| item.path.as_str()));
 }
 
 fn downward(walk: &mut Walk, item: &DownwardApiVolumeFile, spec: &PodSpec) {
@@ -140,12 +152,12 @@ fn projected(walk: &mut Walk, source: &ProjectedVolumeSource, spec: &PodSpec) {
             }
         }
         if let Some(secret) = &one.secret {
-            walk.form("secret.name", &secret.name, dns_subdomain);
-            walk.within("secret", |walk| keys(walk, &secret.items));
+            walk.form("secret.name", &secret.name, any_name);
+            walk.within("secret", |walk| projected_keys(walk, &secret.items));
         }
         if let Some(map) = &one.config_map {
-            walk.form("configMap.name", &map.name, dns_subdomain);
-            walk.within("configMap", |walk| keys(walk, &map.items));
+            walk.form("configMap.name", &map.name, any_name);
+            walk.within("configMap", |walk| projected_keys(walk, &map.items));
         }
         if let Some(fields) = &one.downward_api {
             walk.within("downwardAPI", |walk| {

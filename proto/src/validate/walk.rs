@@ -5,7 +5,7 @@ use std::{collections::HashSet, fmt};
 
 use crate::{
     names::Check,
-    problem::{MAX_PROBLEMS, Problem},
+    problem::{MAX_PROBLEMS, Problem, Reason, quoted},
 };
 
 /// The problems found so far, and the path of the field that is being checked. The functions below take names of fields
@@ -35,7 +35,12 @@ impl Walk {
 
     /// Reports a wrong value. `wanted` describes what would be valid. An empty `field` stands for the current path.
     pub fn bad(&mut self, field: &str, value: impl fmt::Display, wanted: impl fmt::Display) {
-        self.push(Problem::found(self.join(field), value.to_string(), wanted));
+        self.push(Problem::invalid(self.join(field), value.to_string(), wanted));
+    }
+
+    /// Reports a valid value that is probably a mistake.
+    pub fn doubtful(&mut self, field: &str, value: &str, why: impl fmt::Display) {
+        self.push(Problem::found(self.join(field), value, why));
     }
 
     /// Reports a problem without quoting a value.
@@ -45,7 +50,22 @@ impl Walk {
 
     /// Reports a missing field.
     pub fn missing(&mut self, field: &str, wanted: &str) {
-        self.push(Problem::new(self.join(field), format!("is missing: {wanted}")));
+        self.push(Problem::required(self.join(field), wanted));
+    }
+
+    /// Reports a field that must not be set, or must not change, in this situation.
+    pub fn forbidden(&mut self, field: &str, rule: impl fmt::Display) {
+        self.push(Problem::forbidden(self.join(field), rule));
+    }
+
+    /// Reports a value that must be unique and is there twice.
+    pub fn duplicate(&mut self, field: &str, value: &str) {
+        self.push(Problem::duplicate(self.join(field), value));
+    }
+
+    /// Reports a value that names something which does not exist.
+    pub fn not_found(&mut self, field: &str, value: &str, wanted: impl fmt::Display) {
+        self.push(Problem::with_reason(self.join(field), Reason::NotFound, format!("{}: {wanted}", quoted(value))));
     }
 
     /// Appends `field` to the current path, calls `run`, and restores the path.
@@ -71,8 +91,10 @@ impl Walk {
 
     /// Checks the format of a string with `check`.
     pub fn form(&mut self, field: &str, value: &str, check: fn(&str) -> Check) {
-        if let Err(wanted) = check(value) {
-            self.bad(field, value, wanted);
+        match check(value) {
+            Ok(()) => {}
+            Err(wanted) if value.is_empty() => self.missing(field, wanted),
+            Err(wanted) => self.bad(field, value, wanted),
         }
     }
 
@@ -93,14 +115,14 @@ impl Walk {
     /// Checks that a text is one of the allowed words and not empty.
     pub fn must_be(&mut self, field: &str, value: &str, allowed: &[&str]) {
         if !allowed.contains(&value) {
-            self.bad(field, value, format!("want {}", join_with_or(allowed)));
+            self.push(Problem::not_supported(self.join(field), value, allowed));
         }
     }
 
     /// Checks that a number is between `min` and `max`, both inclusive.
     pub fn between(&mut self, field: &str, value: i64, min: i64, max: i64) {
         if !(min..=max).contains(&value) {
-            self.bad(field, value, format!("want {min} to {max}"));
+            self.push(Problem::invalid(self.join(field), value, format!("must be between {min} and {max}, inclusive")));
         }
     }
 
@@ -112,18 +134,9 @@ impl Walk {
         for (index, name) in names.into_iter().enumerate() {
             if !name.is_empty() && !seen.insert(name) {
                 let suffix = if name_field.is_empty() { String::new() } else { format!(".{name_field}") };
-                self.bad(&format!("{field}[{index}]{suffix}"), name, "is there already, want every one once");
+                self.duplicate(&format!("{field}[{index}]{suffix}"), name);
             }
         }
-    }
-}
-
-/// Joins words as in `a, b or c`.
-fn join_with_or(words: &[&str]) -> String {
-    match words {
-        [] => String::new(),
-        [one] => (*one).to_owned(),
-        [first @ .., last] => format!("{} or {last}", first.join(", ")),
     }
 }
 
@@ -138,6 +151,11 @@ pub(super) fn relative(path: &str) -> Check {
     let ok =
         !path.is_empty() && !path.starts_with('/') && !path.split('/').any(|part| part == "..") && !path.contains('\0');
     if ok { Ok(()) } else { Err("want a relative path without \"..\"") }
+}
+
+/// Checks that a text is not empty. Kubernetes demands no more of the name of a Secret or ConfigMap in a volume.
+pub(super) fn any_name(name: &str) -> Check {
+    if name.is_empty() { Err("want a name") } else { Ok(()) }
 }
 
 /// Checks that a text is an IPv4 or IPv6 address.

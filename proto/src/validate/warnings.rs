@@ -54,7 +54,7 @@ fn variables(walk: &mut Walk, variables: &[EnvVar]) {
     let mut seen = HashSet::new();
     walk.each("env", variables, |walk, variable| {
         if !seen.insert(variable.name.as_str()) {
-            walk.bad("name", &variable.name, "is there already, the last one counts");
+            walk.doubtful("name", &variable.name, "is there already, the last one counts");
         }
     });
 }
@@ -71,7 +71,7 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
         {
             let wanted =
                 format!("is {} bytes, too little for any program: want a unit such as Mi", amount.value_ceil());
-            walk.bad(&format!("limits.{MEMORY}"), text, wanted);
+            walk.doubtful(&format!("limits.{MEMORY}"), text, wanted);
         }
     });
 }
@@ -92,12 +92,12 @@ fn bytes(walk: &mut Walk, field: &str, text: &str) {
         return;
     }
     match text.strip_suffix('m') {
-        Some(number) => walk.bad(
+        Some(number) => walk.doubtful(
             field,
             text,
             format!("means {number} thousandths of a byte: did you mean {number}Mi or {number}M?"),
         ),
-        None => walk.bad(field, text, "is no whole number of bytes"),
+        None => walk.doubtful(field, text, "is no whole number of bytes"),
     }
 }
 

@@ -185,6 +185,7 @@ impl Agent {
         let hello = AgentHello {
             wants_network_rules: true,
             selects_pods: true,
+            knows_additions: true,
             node: node_name(self.index),
             boot_id: format!("{:032x}", self.index),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),

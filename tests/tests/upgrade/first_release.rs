@@ -22,6 +22,20 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
 }
 
+/// Checks and undoes the only change that the upgrade makes to the namespaces `old`.
+fn remove_switch_of_service_links(new: &mut Value, old: &Value) {
+    for before in old.as_array().expect("items") {
+        let is_same = |now: &&mut Value| now["metadata"]["uid"] == before["metadata"]["uid"];
+        let now = &mut new.as_array_mut().expect("items").iter_mut().find(is_same).expect("the namespace")["metadata"];
+        let annotations = now["annotations"].as_object_mut().expect("annotations");
+        assert_eq!(annotations.remove("minipod.dev/service-links"), Some("off".into()));
+        if annotations.is_empty() {
+            now.as_object_mut().expect("metadata").remove("annotations");
+        }
+        now["resourceVersion"] = before["metadata"]["resourceVersion"].clone();
+    }
+}
+
 #[test]
 fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
     let (root, data) = (temporary(), Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/0.1.0"));
@@ -34,10 +48,17 @@ fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
     fs::write(root.path().join("config.yaml"), config).expect("written");
     let stdout_of = |arguments: &[&str]| minictl(&bin_dir(), &root, arguments).expect("minictl");
 
+    until("the annotations", || {
+        let all = minictl(&bin_dir(), &root, &["get", "namespaces", "-o", "json"])?;
+        if all.matches("minipod.dev/service-links").count() >= 2 { Ok(()) } else { Err(all) }
+    });
     let objects = json(&read("objects.json"));
     for (kind, old) in objects.as_object().expect("kinds") {
         let mut new = json(&stdout_of(&["get", kind, "-A", "-o", "json"]))["items"].take();
         new.as_array_mut().expect("items").retain(|item| item["metadata"]["name"] != "kube-root-ca.crt");
+        if kind == "namespaces" {
+            remove_switch_of_service_links(&mut new, old);
+        }
         assert_eq!(new, *old, "{kind}");
     }
 

@@ -5,11 +5,13 @@
 //! | `daemons.rs` | replaces the daemons of a running cluster one by one |
 //! | `disagreeing.rs` | from version 0.1.1: API servers with different ranges of pod addresses |
 //! | `first_release.rs` | from version 0.1.0: stored data, pods, logins and the encryption of Secrets |
+//! | `pod_defaults.rs` | from version 0.1.1: the defaults that only new pods get |
 //! | `second_release.rs` | from version 0.1.1: workloads, Services and policies under requests |
 
 mod daemons;
 mod disagreeing;
 mod first_release;
+mod pod_defaults;
 mod second_release;
 #[path = "../support/mod.rs"]
 mod support;

@@ -10,6 +10,7 @@ use minipod_tests::cluster::{bin_dir, example, image};
 use tempfile::TempDir;
 
 use crate::daemons::{Daemons, NODES, SERVERS, minictl, old_programs};
+use crate::pod_defaults;
 use crate::support::{planted, temporary, until};
 
 /// The manifests beside the example shop.
@@ -39,9 +40,9 @@ const UNCHANGED: [(&str, &str); 11] = [
 ];
 
 /// A user who keeps the minictl of version 0.1.1.
-struct OldUser {
+pub struct OldUser {
     bin: PathBuf,
-    home: TempDir,
+    pub home: TempDir,
 }
 
 impl OldUser {
@@ -50,7 +51,7 @@ impl OldUser {
     }
 
     /// Runs minictl until it succeeds.
-    fn run(&self, arguments: &[&str]) -> String {
+    pub fn run(&self, arguments: &[&str]) -> String {
         until(&format!("minictl {arguments:?}"), || self.try_once(arguments))
     }
 
@@ -144,6 +145,9 @@ fn upgrade_all(user: &OldUser, daemons: &mut Daemons, evidence: &Path) {
             user.run(&["--server", &format!("http://127.0.0.1:{port}"), "get", "secrets"]);
         }
         user.await_a_round_of_work(name);
+        if name == scheduler {
+            pod_defaults::with_old_agents(user);
+        }
         assert_served(evidence, name);
         let now = user.state();
         let gone: Vec<_> = before.iter().filter(|line| !now.contains(line)).collect();
@@ -182,6 +186,8 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
         });
         assert!(refused.is_empty(), "{store}: requests to the API have failed: {refused:#?}");
         minictl(&bin_dir(), &user.home, &["check"]).expect("all invariants hold");
+
+        pod_defaults::with_new_agents(&user);
 
         // The upgrade denies nothing that was allowed.
         user.run(&["get", "clusterrolebinding", "minipod:external-ips"]);

@@ -202,6 +202,11 @@ impl Ledger {
         if shortfalls.is_empty() { Ok(()) } else { Err((Refusal::NoFit(shortfalls.join(", ")), never_fits)) }
     }
 
+    /// The message for the first host port of a charge that another pod has.
+    pub fn taken_port(&self, charge: &Charge) -> Option<String> {
+        charge.ports.iter().find_map(|port| self.collision(port))
+    }
+
     /// The message for a port that another pod has.
     fn collision(&self, port: &PortUse) -> Option<String> {
         let is_taken = self.ports.iter().any(|taken| taken.pod_uid != port.pod_uid && taken.collides(port));

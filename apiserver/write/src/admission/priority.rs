@@ -60,7 +60,9 @@ fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: 
             let built_in = BUILT_IN_CLASSES.iter().find(|(name, _)| *name == spec.priority_class_name);
             let missing = || {
                 let given = &spec.priority_class_name;
-                ApiError::Invalid(format!("spec.priorityClassName: {given:?}: there is no PriorityClass of that name"))
+                ApiError::Forbidden(format!(
+                    "no PriorityClass with name {given} was found; check spec.priorityClassName"
+                ))
             };
             (built_in.ok_or_else(missing)?.1, "")
         }
@@ -111,7 +113,7 @@ mod tests {
             ("high", None, &all[..], Ok(9)),
             ("high", Some(9), &all[..], Ok(9)),
             ("high", Some(8), &all[..], Err("spec.priority: 8")),
-            ("nope", None, &all[..], Err("spec.priorityClassName: \"nope\"")),
+            ("nope", None, &all[..], Err("no PriorityClass with name nope")),
             ("system-node-critical", None, &all[..], Ok(2_000_001_000)),
         ] {
             let mut spec = PodSpec { priority_class_name: given.into(), priority: stated, ..PodSpec::default() };

@@ -1,7 +1,8 @@
-//! Gives a new pod its service account and its settings. The volume with the token is not stored: the agent adds it.
+//! Gives a new pod its service account and its settings.
 
 use std::sync::Arc;
 
+use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     Kind, Resource as _,
@@ -27,23 +28,21 @@ struct InheritedSettings {
 /// When the account does not exist. The account `default` may be missing, because a new namespace gets it a moment
 /// later.
 pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError> {
-    let spec = pod.spec_mut();
-    if spec.service_account_name.is_empty() {
-        DEFAULT_ACCOUNT.clone_into(&mut spec.service_account_name);
-        DEFAULT_ACCOUNT.clone_into(&mut spec.service_account);
-    }
+    name_account(pod.spec_mut());
     let namespace = pod.namespace();
     let name = &pod.spec().service_account_name;
     let key = format!("{namespace}/{name}");
     let account = match registry.cache.get(Kind::ServiceAccount, &key) {
         Some(cached) => cached,
         // Validation reports a malformed name.
-        None if name == DEFAULT_ACCOUNT || names::dns_subdomain(name).and(names::dns_label(namespace)).is_err() => return Ok(()),
+        None if name == DEFAULT_ACCOUNT || names::dns_subdomain(name).and(names::dns_label(namespace)).is_err() => {
+            return Ok(());
+        }
         // Another API server may have created the account a moment ago.
         None => Box::pin(registry.read(Kind::ServiceAccount, &key)).await?.map(Arc::new).ok_or_else(|| {
-            ApiError::Invalid(format!(
-                "spec.serviceAccountName: {name:?}: namespace {namespace} has no ServiceAccount of that name; create it \
-                 first: minictl create serviceaccount {name} -n {namespace}"
+            ApiError::Forbidden(format!(
+                "error looking up service account {key}: serviceaccount {name:?} not found; create it first: minictl \
+                 create serviceaccount {name} -n {namespace}"
             ))
         })?,
     };
@@ -53,6 +52,26 @@ pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError>
         inherit(pod.spec_mut(), serde_json::from_str(&account.content).map_err(unreadable)?);
     }
     Ok(())
+}
+
+/// Names the pod's account, and says whether the pod would get a token now. The pod inherits nothing yet, because a
+/// webhook may choose another account.
+pub(super) fn expects_token(cache: &Cache, pod: &mut Pod) -> bool {
+    name_account(pod.spec_mut());
+    let of_account = || {
+        let account =
+            cache.get(Kind::ServiceAccount, &format!("{}/{}", pod.namespace(), pod.spec().service_account_name))?;
+        let settings: InheritedSettings = serde_json::from_str(&account.object.as_document()?.content).ok()?;
+        settings.automount_service_account_token
+    };
+    pod.spec().automount_service_account_token.or_else(of_account) != Some(false)
+}
+
+fn name_account(spec: &mut PodSpec) {
+    if spec.service_account_name.is_empty() {
+        DEFAULT_ACCOUNT.clone_into(&mut spec.service_account_name);
+        DEFAULT_ACCOUNT.clone_into(&mut spec.service_account);
+    }
 }
 
 /// Copies the account's settings into the fields that the pod has left empty.

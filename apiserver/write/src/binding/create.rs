@@ -3,7 +3,8 @@
 //!
 //! As in Kubernetes, the node may be cordoned or not ready, and the pod's rules about other pods are not checked. In
 //! Kubernetes the kubelet refuses a pod that does not fit, and a failed pod remains. Here the API server knows the free
-//! resources of the node and refuses the pod at once.
+//! resources of the node and refuses the pod at once. Only a taken host port gives a failed pod, as in Kubernetes: the
+//! pod that has the port may be about to end, and controllers replace a failed pod.
 
 use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
@@ -44,6 +45,7 @@ impl Binder {
             charge: minipod_apiserver_storage::ledger::Charge { names_node: true, ..needs.charge },
             ..needs
         };
+        let charge = needs.charge.clone();
         let candidate =
             Candidate::new(Entry::decode(kind, &key, &encode(kind, &key, object)?, 0)?, node, needs, namespace);
         let conflict_keys = self.conflict_keys_for(&self.registry.cache.rule_keys(), &candidate);
@@ -51,9 +53,26 @@ impl Binder {
         let Some((_, result)) = results.into_iter().next() else {
             return Err(ApiError::Unavailable("the binding has no result".into()));
         };
+        if result.code() == Code::NoFit && !charge.ports.is_empty() {
+            self.registry.catch_up().await?;
+            let ledger = self.registry.cache.ledgers(std::iter::once(node)).into_iter().flatten().next();
+            if let Some(taken) = ledger.and_then(|(ledger, _)| ledger.taken_port(&charge)) {
+                return self.registry.insert(kind, &key, failed(pod, &taken).into(), None).await;
+            }
+        }
         outcome(&result, &key, node)?;
         Stored::new(kind, key, object, result.revision)
     }
+}
+
+/// The pod as a kubelet leaves it when a host port is taken. A failed pod uses nothing of its node.
+fn failed(pod: &Pod, taken: &str) -> Pod {
+    let mut pod = pod.clone();
+    let status = pod.status_mut();
+    status.phase = "Failed".into();
+    status.reason = "NodePorts".into();
+    status.message = format!("Pod was rejected: {taken}");
+    pod
 }
 
 fn no_node(node: &str) -> ApiError {
@@ -89,7 +108,8 @@ fn refusal(pod: &Pod, node: &Node) -> Option<String> {
         return Some(format!("node {name:?} is none that the pod's nodeSelector and node affinity allow"));
     }
     let taints = node.spec().taints.iter().filter(|taint| taint.effect == scheduling::NO_EXECUTE);
-    let taint = taints.into_iter().find(|taint| !scheduling::tolerates(&spec.tolerations, taint))?;
+    let taint =
+        taints.into_iter().find(|taint| !spec.effective_tolerations().any(|one| scheduling::covers(one, taint)))?;
     Some(format!("the pod does not tolerate the taint {}={}:{} of node {name:?}", taint.key, taint.value, taint.effect))
 }
 

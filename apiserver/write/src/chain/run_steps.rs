@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     admission::{addresses, exposure, helpers, limit_range, pod_security, priority, quota, service_account},
+    admission::{pod_additions, service_links},
     extensions::{Payload, validate_custom},
     registry::OBJECT_LIMIT_BYTES,
     request::{Origin, WriteRequest},
@@ -57,6 +58,7 @@ impl<'a> Admission<'a> {
         };
         // A webhook's patch goes through JSON, which lacks `spec.helpers`.
         let mut injected = Vec::new();
+        let mut additions = None;
         for step in steps::of(request) {
             match (step, old) {
                 (Step::StoreSpace, _) => registry.space.admit()?,
@@ -80,6 +82,21 @@ impl<'a> Admission<'a> {
                         injected.clone_from(&pod.spec().helpers);
                     }
                 }
+                (Step::EarlyAdditions, _) => match new.as_pod_mut() {
+                    Some(pod) => {
+                        additions = pod_additions::before_webhooks(&registry.cache, pod, self.has_admission_rules)
+                    }
+                    None if request.resource.kind() == Kind::Namespace => {
+                        service_links::mark_old_namespaces(registry).await?
+                    }
+                    None => {}
+                },
+                (Step::Additions, _) => {
+                    if let Some(pod) = new.as_pod_mut() {
+                        pod_additions::after_webhooks(registry, pod, additions.take(), context.client.is_some())
+                            .await?;
+                    }
+                }
                 (Step::KeepHelpers, _) => self.keep_helpers(old, new, std::mem::take(&mut injected))?,
                 (Step::Priority, _) => {
                     if let Some(pod) = new.as_pod_mut() {
@@ -95,6 +112,9 @@ impl<'a> Admission<'a> {
                 (Step::Prepare, Some(old)) => kinds::prepare_update(old, new, request.subresource, &context)?,
                 (Step::Validate, _) => {
                     kinds::validate(old, new, request.subresource)?;
+                    if let Some(pod) = new.as_pod().filter(|_| old.is_none() && context.client.is_some()) {
+                        kinds::pod::check_pod_of_client(pod)?;
+                    }
                     if let Some(custom) = request.resource.custom() {
                         Box::pin(validate_custom(custom, old, new)).await?;
                     } else if request.resource.kind() == Kind::CustomResourceDefinition {

@@ -19,6 +19,8 @@ pub enum Step {
     FieldOwners,
     /// Gives a new pod the helpers of the Sidecars that select it.
     InjectHelpers,
+    /// Gives a new pod the default tolerations and the token's volume, for the webhooks.
+    EarlyAdditions,
     /// Lets the users' webhooks change the object.
     MutatingWebhooks,
     /// Gives a new pod or claim the defaults of the LimitRanges, and checks their bounds.
@@ -29,6 +31,8 @@ pub enum Step {
     Priority,
     /// Gives a new pod its service account.
     ServiceAccount,
+    /// Gives a new pod the settings of its RuntimeClass, the default tolerations and the token's volume.
+    Additions,
     /// Sets the fields that belong to the server, and keeps those that the write cannot change.
     Prepare,
     /// Checks the object by the rules of its kind.
@@ -74,6 +78,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::FieldOwners, operations: &[Create, Update], skipped_by: NOBODY },
     // Before the webhooks, so that a helper gets the same changes in a new pod as in a running one.
     Row { step: Step::InjectHelpers, operations: &[Create], skipped_by: &[Trial] },
+    Row { step: Step::EarlyAdditions, operations: &[Create], skipped_by: &[Trial] },
     // A webhook that puts an owner or a finalizer back would make its controller write without end.
     Row { step: Step::MutatingWebhooks, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
     // After the webhooks, which may add containers, or choose the class and the account.
@@ -82,6 +87,7 @@ const STEPS: &[Row] = &[
     // A running pod has its priority and its account, even if these objects have changed.
     Row { step: Step::Priority, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::ServiceAccount, operations: &[Create], skipped_by: &[Trial] },
+    Row { step: Step::Additions, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::Prepare, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
     // Only clients have roles that they could exceed.

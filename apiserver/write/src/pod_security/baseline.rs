@@ -1,8 +1,7 @@
 //! The rules of Kubernetes' Pod Security Standard `baseline`.
 //!
 //! One rule of Kubernetes has nothing to check here: `windowsHostProcess`. `core.proto` has no `windowsOptions`, and
-//! `minipod_proto::unsupported` refuses that field. `seLinuxOptions` is in `core.proto`, but is refused too until nodes
-//! support it.
+//! `minipod_proto::unsupported` refuses that field.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! The rules that Kubernetes' Pod Security Standard `restricted` adds to `baseline`.
 //!
-//! Kubernetes exempts pods for Windows from some of these rules. minipod has no such pods. Kubernetes also has an alpha
+//! Kubernetes exempts pods for Windows from some of these rules. minipod runs no such pods. Kubernetes also has an alpha
 //! feature (`UserNamespacesPodSecurityStandards`) that exempts pods with `hostUsers: false` from the rules about users.
 //! That feature is off by default, and minipod does not have it.
 
@@ -48,6 +48,7 @@ fn volumes(pod: &Subject) -> Option<Violation> {
     let mut kinds = BTreeSet::new();
     for volume in &pod.spec.volumes {
         let is_allowed = volume.config_map.is_some()
+            || volume.csi.is_some()
             || volume.downward_api.is_some()
             || volume.empty_dir.is_some()
             || volume.image.is_some()

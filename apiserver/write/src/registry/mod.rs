@@ -134,6 +134,8 @@ pub struct Registry {
     clock: fn() -> Time,
     /// The cluster's settings.
     pub settings: SettingsSlot,
+    /// See [`crate::admission::service_links::mark_old_namespaces`].
+    pub(crate) old_namespaces_marked: tokio::sync::OnceCell<()>,
     conflicts: Arc<minipod_component_base::metrics::Counter>,
 }
 
@@ -147,7 +149,18 @@ impl Registry {
         let write_locks = WriteLocks::default();
         let space = Arc::default();
         let settings = SettingsSlot::default();
-        Registry { storage, cache, write_locks, space, write_batcher, clock, settings, conflicts }
+        let old_namespaces_marked = tokio::sync::OnceCell::new();
+        Registry {
+            storage,
+            cache,
+            write_locks,
+            space,
+            write_batcher,
+            clock,
+            settings,
+            old_namespaces_marked,
+            conflicts,
+        }
     }
 
     /// The wall clock.

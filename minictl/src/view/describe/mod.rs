@@ -245,7 +245,7 @@ fn one_container(page: &mut Page, container: &Container, status: Option<&Contain
     amounts(page, "", container.resources.as_ref());
     // During a resize, the resources that the container really has can differ from its spec. Only then are both shown.
     let in_force = status.and_then(|status| status.resources.as_ref());
-    if in_force.is_some() && in_force != container.resources.as_ref() {
+    if in_force.is_some_and(|in_force| *in_force != container.resources.clone().unwrap_or_default()) {
         amounts(page, " in force", in_force);
     }
     for (name, is) in [

@@ -43,6 +43,9 @@ pub fn volume(volume: &Volume) -> String {
     if let Some(image) = &volume.image {
         return format!("image {}", image.reference);
     }
+    if let Some(csi) = &volume.csi {
+        return format!("CSI driver {}", csi.driver);
+    }
     if volume.projected.is_some() { "projected" } else { "downward API" }.to_owned()
 }
 

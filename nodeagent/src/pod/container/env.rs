@@ -1,5 +1,6 @@
 //! Builds a container's environment variables: first the defaults for `PATH` and `HOSTNAME`, then the image's
-//! variables, the `KUBERNETES_*` variables, and the manifest's variables. A later value replaces an earlier one.
+//! variables, those of Services, the `KUBERNETES_*` variables, and the manifest's variables. A later value replaces an
+//! earlier one.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddrV4;
@@ -8,7 +9,7 @@ use minipod_proto::references::Reference;
 use minipod_proto::v1::{Container, EnvVarSource, FileKeySelector, Pod};
 
 use super::expand::expand;
-use super::{ConfigError, env_file};
+use super::{ConfigError, env_file, service_links};
 use crate::api::sources::KnownObjects;
 use crate::manifest::find_container;
 use crate::pod_facts::{PodFacts, field_ref, resource_field_ref};
@@ -21,8 +22,8 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 pub struct Environment {
     /// The variables of the image and of the manifest. The process gets all of these.
     pub all: Vec<(String, String)>,
-    /// The variables to which `$(NAME)` can refer: those of the manifest, and the `KUBERNETES_*` ones with the API's
-    /// address.
+    /// The variables to which `$(NAME)` can refer: those of the manifest, and those with the addresses of the API and
+    /// of Services.
     pub own: BTreeMap<String, String>,
 }
 
@@ -53,7 +54,10 @@ pub fn environment(
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         set(name, value.to_owned());
     }
-    for (name, value) in facts.api.into_iter().flat_map(api_variables).chain(from_sources(container, &facts.sources)?) {
+    // No Service may replace the variables of the API, so those come later.
+    let links = facts.services.iter().flat_map(|service| service_links::variables(service));
+    let addresses = links.chain(facts.api.into_iter().flat_map(api_variables));
+    for (name, value) in addresses.chain(from_sources(container, &facts.sources)?) {
         set(&name, value.clone());
         out.own.insert(name, value);
     }

@@ -7,6 +7,7 @@ pub mod expand;
 pub mod memory;
 mod mounts;
 pub mod process;
+mod service_links;
 pub mod spec;
 
 /// The container cannot be created as the manifest describes it. Its waiting reason is `CreateContainerConfigError`.

@@ -5,6 +5,7 @@ use std::path::{Component, Path};
 use minipod_nodeagent_seccomp::privileges::is_privileged;
 use minipod_podshim::protocol::{Mount, MountKind, Propagation};
 use minipod_proto::accounts::TOKEN_PATH;
+use minipod_proto::token_volume;
 use minipod_proto::v1::{Volume, VolumeMount};
 
 use super::ConfigError;
@@ -97,7 +98,13 @@ pub(super) fn all(
     for mount in &container.volume_mounts {
         let volume = pod.spec().volumes.iter().find(|volume| volume.name == mount.name);
         let volume = volume.ok_or_else(|| ConfigError::UnknownVolume(mount.name.clone()))?;
-        let made = volume_mount(volume, mount, &paths.volume(&mount.name), environment)?;
+        let dir = match &input.facts.account_volume {
+            _ if !pod.spec().is_token_volume(&mount.name) => paths.volume(&mount.name),
+            Some(dir) if mount.mount_path != TOKEN_PATH => dir.clone(),
+            // The mount at the token's path follows below, if the container gets a token.
+            _ => continue,
+        };
+        let made = volume_mount(volume, mount, &dir, environment)?;
         let made = Mount { devices: privileged, ..made };
         // A mount from the manifest replaces the agent's own mount at the same path. It also replaces the kernel's file
         // systems at or below that path.
@@ -123,15 +130,10 @@ pub(super) fn all(
     Ok(kernels)
 }
 
-/// Whether a mount prevents the mount of the service account's token. A mount at or below the token's path always does.
-/// A mount above that path does so in two cases. If it is read-only, no mount point can be created in it. If its
-/// propagation is bidirectional, the token's mount would also appear on the node.
+/// Whether a mount prevents the mount of the service account's token.
 fn is_in_way_of_token(mount: &Mount) -> bool {
-    let target = Path::new(&mount.target);
-    let forbids_submount = mount.readonly || mount.propagation() == Propagation::Bidirectional;
-    // In most images /var/run is a symbolic link to /run, so the token has two possible paths.
-    let places = [TOKEN_PATH, TOKEN_PATH.trim_start_matches("/var")].map(Path::new);
-    places.iter().any(|token| target.starts_with(token) || forbids_submount && token.starts_with(target))
+    let forbids_submounts = mount.readonly || mount.propagation() == Propagation::Bidirectional;
+    token_volume::is_in_way(Path::new(&mount.target), forbids_submounts)
 }
 
 /// The volumes that the image declares, except those with a mount at the same path or above it.

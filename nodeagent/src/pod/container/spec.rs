@@ -195,7 +195,8 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
         cwd: [&container.working_dir, &input.image.working_dir]
             .into_iter()
             .find(|dir| !dir.is_empty())
-            .cloned()
+            // A relative directory begins at the root.
+            .map(|dir| if dir.starts_with('/') { dir.clone() } else { format!("/{dir}") })
             .unwrap_or_default(),
         user: Some(User { uid: user.uid, gid: user.gid, groups: user.groups }),
         capabilities: Some(Capabilities {

@@ -15,6 +15,7 @@ use super::sandbox::{blame_limit, hostnames, shared_memory};
 use super::{Job, StepError, StepOutput, container, set_mode, shim};
 use crate::api::events::{Severity, container_event};
 use crate::image::{ImageError, ImageRecord};
+use crate::manifest::key_of;
 use crate::manifest::resources::Resources;
 use crate::pod::container::{ConfigError, process, spec};
 use crate::pod::failpoints::failpoint;
@@ -74,13 +75,18 @@ pub(super) fn prepare_run(
 ) -> Result<(ContainerSpec, Box<ProcessSettings>), StepError> {
     let container = container(job, name)?;
     let image = job.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
-    // Debug containers get no token, as in Kubernetes.
-    let is_debug = job.pod.spec().ephemeral_container(name).is_some();
-    let gets_token = !is_debug && job.pod.spec().helper_run_as(name).is_none_or(|helper| helper.service_account_token);
+    let pod_spec = job.pod.spec();
+    let gets_token = match pod_spec.ephemeral_container(name) {
+        // As in Kubernetes, a debug container gets the token only if it mounts the volume.
+        Some(debug) => debug.volume_mounts.iter().any(|mount| pod_spec.is_token_volume(&mount.name)),
+        None => pod_spec.helper_run_as(name).is_none_or(|helper| helper.service_account_token),
+    };
+    let has_links = pod_spec.additions.as_ref().is_some_and(|additions| additions.service_links);
     let facts = PodFacts {
         account_volume: volumes::account::find(&job.host.paths.pod(&job.uid)).filter(|_| gets_token),
         pod_ip: if job.pod_ip.is_empty() { job.host.node.ip().to_string() } else { job.pod_ip.clone() },
         hostname: hostnames(job)?.uts,
+        services: if has_links { job.host.services.of_namespace(&key_of(&job.pod).0) } else { Vec::new() },
         volumes: volumes::empty_dirs(&job.pod, &job.host.paths.pod(&job.uid)),
         ..job.host.facts(&job.pod)
     };

@@ -11,6 +11,7 @@ use crate::pod::shim::ShimError;
 use crate::security::users::UsersError;
 use crate::volumes::VolumeError;
 use minipod_podshim::file_error::FileError;
+use minipod_proto::runtime::HANDLERS;
 
 /// The reason why a step failed.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +22,9 @@ pub enum StepError {
     /// The sandbox has ended. The supervisor reports the reason as an event.
     #[error("the pod's sandbox has ended")]
     NoSandbox,
+    /// The pod's RuntimeClass names another runtime.
+    #[error("no runtime for the handler {0:?} is on this node: it has only {known}", known = HANDLERS.join(", "))]
+    NoHandler(String),
     /// The supervisor refused a request, or could not be reached.
     #[error(transparent)]
     Shim(ShimError),

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use minipod_podshim::protocol::{Refused, SandboxStarted};
+use minipod_proto::runtime;
 use minipod_proto::v1::{ContainerPort, Pod};
 
 use super::{Job, StepError, StepOutput, blocking, shim};
@@ -23,6 +24,9 @@ use minipod_podshim::file_error::file_error;
 /// Creates the sandbox. If the supervisor already has a network namespace for it, the agent attaches the pod's network
 /// at the same time.
 pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput, StepError> {
+    if let Some(handler) = runtime::missing_handler(job.pod.spec()) {
+        return Err(StepError::NoHandler(handler.to_owned()));
+    }
     let names = hostnames(job)?;
     let users = job.host.security.hold_users(&job.pod, &job.uid)?;
     let mut spec =
@@ -111,7 +115,11 @@ pub(super) fn port_mappings(pod: &Pod) -> Result<Vec<PortMapping>, String> {
 /// The pod's host names.
 pub(super) fn hostnames(job: &Job) -> Result<Hostnames, StepError> {
     let (namespace, pod_name) = key_of(&job.pod);
-    let spec = job.pod.spec.clone().unwrap_or_default();
+    let spec = job.pod.spec();
+    if !spec.hostname_override.is_empty() {
+        let name = &spec.hostname_override;
+        return Ok(Hostnames { hostname: name.clone(), domain: String::new(), uts: name.clone() });
+    }
     files::hostnames(&HostnameInput {
         pod_name: &pod_name,
         namespace: &namespace,

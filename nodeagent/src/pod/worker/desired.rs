@@ -111,7 +111,12 @@ impl Worker {
             Some(Refusal { reason: apparmor::REFUSAL_REASON, message })
         };
         let forbids_sysctl = || sysctls::refusal(&self.pod, &security.allowed_sysctls);
-        self.refused_on_arrival.clone().or_else(lacks_apparmor).or_else(forbids_sysctl)
+        let has_other_system = || {
+            let system = minipod_proto::runtime::other_system(self.pod.spec())?;
+            let message = format!("spec.os.name is {system:?}, and this node runs Linux");
+            Some(Refusal { reason: "PodOSNotSupported", message })
+        };
+        self.refused_on_arrival.clone().or_else(has_other_system).or_else(lacks_apparmor).or_else(forbids_sysctl)
     }
 
     /// Ends the pod if somebody else has set a terminal phase in the API server. Such a phase is final, and for the

@@ -1,0 +1,57 @@
+//! Gives pods the form for an agent that does not know `spec.additions`.
+//!
+//! Such an agent would take the volume of the token for a projected volume, and would run a pod whatever its
+//! RuntimeClass. It mounts the token without any volume, and starts no pod with a volume of an unknown type.
+
+use minipod_apiserver_cache::{entry::Entry, wire::EncodedMessage};
+use minipod_proto::{
+    runtime, token_volume,
+    v1::{Pod, PodList, ServerMessage, Volume, server_message::Message},
+};
+
+/// The agent names this volume in the pod's events.
+const OBSTACLE: &str = "this-pod-needs-a-newer-agent";
+
+pub(crate) fn convert(message: EncodedMessage) -> EncodedMessage {
+    let pod_of = |entry: &Entry| entry.object.as_pod().cloned().map(without_additions);
+    let converted = match &message {
+        EncodedMessage::Snapshot(entries) => {
+            let items: Option<Vec<Pod>> = entries.iter().map(|entry| pod_of(entry)).collect();
+            items.map(|items| Message::Snapshot(PodList { items, ..PodList::default() }))
+        }
+        EncodedMessage::Upsert(entry) => pod_of(entry).map(Message::PodUpsert),
+        _ => None,
+    };
+    converted.map_or(message, |converted| EncodedMessage::Plain(Box::new(ServerMessage { message: Some(converted) })))
+}
+
+fn without_additions(mut pod: Pod) -> Pod {
+    let Some(spec) = &mut pod.spec else { return pod };
+    let is_mounted_elsewhere = token_volume::remove(spec).is_some();
+    if is_mounted_elsewhere || runtime::missing_handler(spec).is_some() || runtime::other_system(spec).is_some() {
+        spec.volumes.insert(0, Volume { name: OBSTACLE.to_owned(), ..Volume::default() });
+    }
+    pod
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::Container;
+
+    use super::*;
+
+    #[test]
+    fn an_old_agent_gets_no_token_volume_and_runs_no_other_runtime() {
+        for (handler, expected) in [("", None), ("runc", None), ("gvisor", Some(OBSTACLE))] {
+            let mut pod = Pod::default();
+            let spec = pod.spec_mut();
+            spec.containers.push(Container::default());
+            token_volume::add(spec);
+            spec.additions.get_or_insert_default().runtime_handler = handler.into();
+            assert_eq!(spec.volumes.len(), 1);
+            let pod = without_additions(pod);
+            assert_eq!(pod.spec().volumes.first().map(|volume| volume.name.as_str()), expected, "{handler}");
+            assert_eq!(pod.spec().containers, [Container::default()]);
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! Annotates the namespaces of an upgraded cluster at the start, see [`service_links`].
+
+use std::sync::Arc;
+
+use minipod_apiserver_write::{admission::service_links, registry::Registry};
+
+use super::retry::retry;
+
+/// Ends when the namespaces have their annotation.
+pub async fn run(registry: Arc<Registry>) {
+    registry.cache.passed(0).await;
+    retry("the old namespaces are not annotated yet", || service_links::mark_old_namespaces(&registry)).await;
+}

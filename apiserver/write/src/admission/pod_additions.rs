@@ -1,0 +1,62 @@
+//! Gives a new pod the parts that its author does not write, and records them in `spec.additions`.
+//!
+//! As in Kubernetes, that happens twice: mutating webhooks rely on the default tolerations and the token's mount, and
+//! the containers that webhooks add need that mount too.
+
+use std::time::Duration;
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{
+    default_tolerations, token_volume,
+    v1::{Pod, PodAdditions},
+};
+
+use super::{runtime_class, service_account, service_links};
+use crate::registry::Registry;
+
+/// An API server whose last summary is older than this does not run any more.
+const LONGEST_SILENCE: Duration = Duration::from_secs(20);
+
+/// Whether an API server of an earlier release runs. It would drop the record at its next write of the pod, and then
+/// the tolerations would have an effect. So pods get no defaults until the last such server is upgraded.
+fn has_older_server(cache: &Cache) -> bool {
+    cache.has_replica(|seen| !seen.knows_additions && seen.at.elapsed() < LONGEST_SILENCE)
+}
+
+/// Discards the record that the pod was sent with, because only the server may write it. If webhooks follow, it makes
+/// the additions that they rely on, and returns the record: a webhook's patch goes through JSON, which lacks it.
+pub fn before_webhooks(cache: &Cache, pod: &mut Pod, has_webhooks: bool) -> Option<Box<PodAdditions>> {
+    // The copy of another pod must not take that pod's defaults for its own tolerations.
+    default_tolerations::remove(pod.spec_mut());
+    pod.spec_mut().additions = None;
+    if !has_webhooks || has_older_server(cache) {
+        return None;
+    }
+    default_tolerations::add(pod.spec_mut());
+    if service_account::expects_token(cache, pod) {
+        token_volume::add(pod.spec_mut());
+    }
+    pod.spec_mut().additions.take()
+}
+
+/// Completes the additions. `earlier` is the result of [`before_webhooks`]. The pod must have its service account.
+///
+/// # Errors
+/// When the pod's RuntimeClass refuses it, or the store fails.
+pub async fn after_webhooks(
+    registry: &Registry,
+    pod: &mut Pod,
+    earlier: Option<Box<PodAdditions>>,
+    is_from_client: bool,
+) -> Result<(), ApiError> {
+    let spec = pod.spec_mut();
+    spec.additions = earlier;
+    runtime_class::resolve(registry, spec, is_from_client).await?;
+    if has_older_server(&registry.cache) {
+        return Ok(());
+    }
+    default_tolerations::add(spec);
+    token_volume::settle(spec);
+    service_links::resolve(registry, pod).await
+}

@@ -1,0 +1,80 @@
+//! Decides whether the containers of a new pod get variables such as `REDIS_PORT` for the Services of their namespace.
+//!
+//! Such a variable breaks a program that expects a number under that name. Earlier releases set none. So the namespaces
+//! that exist at the upgrade get an annotation which keeps the variables away.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
+use minipod_proto::{Kind, Resource as _, names, v1::Pod};
+
+use crate::registry::{Registry, Verdict};
+
+const ANNOTATION: &str = "minipod.dev/service-links";
+const OFF: &str = "off";
+/// About as many writes as fit into one transaction of the store.
+const CONCURRENT_WRITES: usize = 64;
+
+/// Records the decision in the pod.
+///
+/// # Errors
+/// When the store cannot be read or written.
+pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError> {
+    // Validation reports a malformed namespace.
+    if pod.spec().enable_service_links == Some(false) || names::dns_label(pod.namespace()).is_err() {
+        return Ok(());
+    }
+    mark_old_namespaces(registry).await?;
+    let namespace = match registry.cache.get(Kind::Namespace, pod.namespace()) {
+        None => Box::pin(registry.read(Kind::Namespace, pod.namespace())).await?.map(Arc::new),
+        cached => cached,
+    };
+    if namespace.is_some_and(|entry| entry.object.meta().annotations.get(ANNOTATION).is_none_or(|value| value != OFF)) {
+        pod.spec_mut().additions.get_or_insert_default().service_links = true;
+    }
+    Ok(())
+}
+
+/// Annotates all namespaces, once in the life of a cluster. A server creates no namespace before this call has
+/// succeeded, so a new cluster has none to annotate.
+///
+/// # Errors
+/// When the store cannot be read or written.
+pub async fn mark_old_namespaces(registry: &Registry) -> Result<(), ApiError> {
+    if registry.old_namespaces_marked.initialized() {
+        return Ok(());
+    }
+    Box::pin(registry.old_namespaces_marked.get_or_try_init(|| mark_once(registry))).await.copied()
+}
+
+async fn mark_once(registry: &Registry) -> Result<(), ApiError> {
+    // The list comes before the key is read. So it has no namespace that another server has created after its marks.
+    registry.catch_up().await?;
+    let names: Vec<String> = registry.cache.all(Kind::Namespace).iter().map(|entry| entry.key.clone()).collect();
+    let key = keys::service_links_decided();
+    if registry.storage.get(key.clone()).await?.0.is_none() {
+        let writes = stream::iter(names).map(|name| mark(registry, name));
+        writes.buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
+        registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![Write::Put(key, b"decided".to_vec())]).await?;
+    }
+    // The next pod must find the annotations in the cache.
+    registry.catch_up().await
+}
+
+async fn mark(registry: &Registry, name: String) -> Result<(), ApiError> {
+    let written = registry.modify(Kind::Namespace, &name, |stored| {
+        if stored.meta().annotations.contains_key(ANNOTATION) {
+            return Ok(Verdict::Keep);
+        }
+        let mut marked = stored.clone();
+        if let Some(meta) = marked.meta_mut() {
+            meta.annotations.insert(ANNOTATION.to_owned(), OFF.to_owned());
+        }
+        Ok(Verdict::put(marked))
+    });
+    match written.await {
+        Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
