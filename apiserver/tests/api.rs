@@ -211,6 +211,12 @@ async fn bad_input_is_refused_by_name_and_stores_nothing() {
         "/external-ips",
         "/addresses/10.43.0.1",
         "/kube-root-ca.crt",
+        "/extension-apiserver-authentication",
+        "/kube-system",
+        "/kube-public",
+        "/kube-node-lease",
+        "/system-cluster-critical",
+        "/system-node-critical",
     ];
     let is_own = |key: &str| key.starts_with("/minipod/documents/") || own.iter().any(|end| key.ends_with(end));
     let later = cluster.history().await.into_iter().filter(|(revision, _)| *revision > before);
@@ -381,8 +387,14 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
 async fn a_well_known_namespace_is_there_for_the_first_who_needs_it() {
     let cluster = Cluster::start().await;
     let mut objects = cluster.server.objects().await;
-    // No background task creates `kube-public`, so only the request can.
-    for name in ["default", "kube-public"] {
+    // Only the start creates `kube-node-lease` in the background, so after its deletion only the request can.
+    eventually("the namespace is deleted", || async {
+        let deleted = cluster.server.objects().await.delete(delete("Namespace", "", "kube-node-lease")).await;
+        deleted.map_err(|status| status.to_string())
+    })
+    .await;
+    until_gone(&cluster.server, "Namespace", "", "kube-node-lease").await;
+    for name in ["default", "kube-node-lease"] {
         let mut first = pod("first", "1m", "1Mi");
         first.metadata.get_or_insert_default().namespace = name.into();
         let made = objects.create(create(first)).await.expect("made").into_inner();

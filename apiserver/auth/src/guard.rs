@@ -93,7 +93,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
         let (mut head, mut body) = request.into_parts();
         let is_grpc = is_grpc(&head.headers);
         if !is_grpc && let Some(answer) = plain_http::public(&head.uri, shared.access.trouble()) {
-            return Ok(answer);
+            return Ok(Box::pin(shared.access.refusal_of_version(&head)).await.unwrap_or(answer));
         }
         let mut admission = AuthCheck { is_audited: shared.audit.is_some(), ..AuthCheck::default() };
         let admitted = admission.check(&shared.access, &head, &mut body).await;

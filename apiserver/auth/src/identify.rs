@@ -2,18 +2,20 @@
 
 use std::sync::Arc;
 
+use minipod_apiserver_http::{Answer, Failure};
 use minipod_identity::{
     IMPERSONATE_GROUP, IMPERSONATE_USER, USE_TLS, User,
     user::{ANONYMOUS, MASTERS, SERVICE_ACCOUNT},
 };
 use tonic::{
-    Status,
-    codegen::http::{HeaderMap, header::AUTHORIZATION},
+    Code, Status,
+    codegen::http::{HeaderMap, header::AUTHORIZATION, request::Parts},
     metadata::MetadataValue,
 };
 
 use crate::{
-    Access, Caller, Login,
+    Access, Caller, Login, Peer,
+    plain_http::without_final_slash,
     recheck::RecheckInputs,
     roles::{FIRST_READ_TIMEOUT, FIRST_READ_TIMEOUT_OF_NODES},
     table::Right,
@@ -70,6 +72,18 @@ impl Access {
                 Ok(Arc::new(user))
             }
         }
+    }
+
+    /// The answer to a request for `/version` with an invalid token. The path needs no login, but clients use it to try
+    /// theirs.
+    pub(super) async fn refusal_of_version(&self, head: &Parts) -> Option<Answer> {
+        let login = &head.extensions.get::<Peer>()?.login;
+        bearer_token(head.headers.get(AUTHORIZATION)?.to_str().ok()?)?;
+        if without_final_slash(head.uri.path()) != "/version" || !matches!(login, Login::None) {
+            return None;
+        }
+        let refusal = self.identify(login, &head.headers, &mut RecheckInputs::default()).await.err()?;
+        (refusal.code() == Code::Unauthenticated).then(|| Failure::from(refusal).answer())
     }
 
     /// The user of a token of the OpenID Connect provider; `None` if no provider is configured, or the token does not

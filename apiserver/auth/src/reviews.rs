@@ -121,7 +121,7 @@ impl Review {
             Review::Token => token_status(access, spec).await?,
             Review::SelfSubjectAccess => access_status(access, caller, &spec)?,
             Review::SelfSubjectRules => rules_status(access, caller, &spec.namespace),
-            Review::SelfSubject => json!({"userInfo": {"username": caller.name, "groups": caller.groups}}),
+            Review::SelfSubject => json!({"userInfo": user_info(caller)}),
             Review::LocalSubjectAccess
                 if spec.resource_attributes.as_ref().is_none_or(|it| it.namespace != namespace) =>
             {
@@ -168,12 +168,22 @@ async fn token_status(access: &Access, spec: Spec) -> Result<Json, Status> {
         return Err(Status::invalid_argument("spec.token: missing: want the token to check"));
     }
     let audiences = spec.audiences.filter(|given| !given.is_empty()).unwrap_or_else(|| vec![API.to_owned()]);
-    let found = access.review_token(&spec.token, audiences).await;
-    if !found.authenticated {
-        return Ok(json!({"authenticated": false, "user": {}, "error": found.error}));
+    Ok(match access.user_of_token(&spec.token, audiences).await {
+        Ok((user, audiences)) => json!({"authenticated": true, "user": user_info(&user), "audiences": audiences}),
+        Err(error) => json!({"authenticated": false, "user": {}, "error": error}),
+    })
+}
+
+/// Kubernetes' `UserInfo`.
+fn user_info(user: &User) -> Json {
+    let mut info = json!({"username": user.name, "groups": user.groups});
+    if !user.uid.is_empty() {
+        info["uid"] = json!(user.uid);
     }
-    let user = json!({"username": found.user, "uid": found.uid, "groups": found.groups});
-    Ok(json!({"authenticated": true, "user": user, "audiences": found.audiences}))
+    if !user.extra.is_empty() {
+        info["extra"] = json!(user.extra);
+    }
+    info
 }
 
 fn access_status(access: &Access, user: &User, spec: &Spec) -> Result<Json, Status> {
@@ -194,7 +204,17 @@ fn access_status(access: &Access, user: &User, spec: &Spec) -> Result<Json, Stat
 
 impl Access {
     /// Finds the user of a token. The token must be valid for one of `audiences`; an empty list means the API server.
-    pub async fn review_token(&self, token: &str, mut audiences: Vec<String>) -> ReviewTokenResponse {
+    pub async fn review_token(&self, token: &str, audiences: Vec<String>) -> ReviewTokenResponse {
+        match self.user_of_token(token, audiences).await {
+            Ok((User { name: user, groups, uid, .. }, audiences)) => {
+                ReviewTokenResponse { authenticated: true, user, uid, groups, audiences, error: String::new() }
+            }
+            Err(error) => ReviewTokenResponse { error, ..ReviewTokenResponse::default() },
+        }
+    }
+
+    /// The user of a token, and those of `audiences` for which the token is valid.
+    async fn user_of_token(&self, token: &str, mut audiences: Vec<String>) -> Result<(User, Vec<String>), String> {
         let wanted: Vec<&str> = audiences.iter().map(String::as_str).collect();
         // A token of the OpenID Connect provider is valid only for the API server, so other audiences skip this check.
         let of_provider =
@@ -207,12 +227,8 @@ impl Access {
                 claims.map(|claims| (tokens::user(&claims), claims.aud))
             }
         };
-        match found {
-            Ok((User { name: user, groups, uid, .. }, valid_for)) => {
-                audiences.retain(|audience| valid_for.contains(audience));
-                ReviewTokenResponse { authenticated: true, user, uid, groups, audiences, error: String::new() }
-            }
-            Err(error) => ReviewTokenResponse { error, ..ReviewTokenResponse::default() },
-        }
+        let (user, valid_for) = found?;
+        audiences.retain(|audience| valid_for.contains(audience));
+        Ok((user, audiences))
     }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::Cache;
-use minipod_identity::rbac::{ClusterObjects, Objects, Policy, defaults, reconcile};
+use minipod_identity::rbac::{ClusterObjects, Objects, Policy, due_defaults, reconcile};
 use minipod_proto::{Kind, v1::object};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -79,15 +79,14 @@ impl Roles {
             return;
         }
         source.revisions = revisions;
-        let mut cluster = cluster_objects(cache);
+        let mut objects = objects(cache);
         // The server writes the default roles and bindings at its start. The policy includes them before that, so that
         // requests need not wait for the write.
         if !source.are_defaults_stored {
-            let missing = reconcile(&cluster, &defaults()).create;
-            cluster.roles.extend(missing.roles);
-            cluster.bindings.extend(missing.bindings);
+            let missing = reconcile(&objects.cluster, &due_defaults(&objects).0).create;
+            objects.cluster.roles.extend(missing.roles);
+            objects.cluster.bindings.extend(missing.bindings);
         }
-        let objects = Objects { cluster, roles: read(cache, Kind::Role), bindings: read(cache, Kind::RoleBinding) };
         self.policy.send_replace(Some(Arc::new(Policy::new(&objects))));
     }
 
@@ -97,6 +96,15 @@ impl Roles {
         *self.source.lock().unwrap_or_else(PoisonError::into_inner) =
             Source { revisions: None, are_defaults_stored: true };
         self.refresh();
+    }
+}
+
+/// All stored roles and bindings.
+pub fn objects(cache: &Cache) -> Objects {
+    Objects {
+        cluster: cluster_objects(cache),
+        roles: read(cache, Kind::Role),
+        bindings: read(cache, Kind::RoleBinding),
     }
 }
 

@@ -42,6 +42,11 @@ pub(crate) fn is_active(pod: &Pod) -> bool {
     !pod.is_terminal() && !pod.is_terminating()
 }
 
+/// Whether a pod is deleted, and may still have processes.
+pub(crate) fn is_stopping(pod: &Pod) -> bool {
+    pod.is_terminating() && !pod.is_terminal()
+}
+
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     pod.condition_true("Ready")
 }

@@ -30,7 +30,7 @@ pub(crate) fn plan(set: &ReplicaSet, context: &Context, plan: &mut Plan) {
     let labels = Template::of(set.template()).metadata.labels;
     let has_all_labels = |pod: &Object| labels.iter().all(|(name, value)| pod.meta().labels.get(name) == Some(value));
     let min_ready_s = set.spec.min_ready_seconds.unwrap_or(0);
-    let status = json!({
+    let mut status = json!({
         "replicas": present,
         "fullyLabeledReplicas": count(active.iter().filter(|(pod, _)| has_all_labels(pod))),
         "readyReplicas": count(active.iter().filter(|(_, pod)| is_ready(pod))),
@@ -38,6 +38,9 @@ pub(crate) fn plan(set: &ReplicaSet, context: &Context, plan: &mut Plan) {
         "observedGeneration": set.meta().generation,
         "conditions": conditions.into_json(),
     });
+    if set.kind == Kind::ReplicaSet {
+        status["terminatingReplicas"] = count(pods::pods(&owned).filter(|(_, pod)| pods::is_stopping(pod))).into();
+    }
     set.set_status(status, plan);
 
     let why = format!("{wanted} are wanted, and there were {present}");

@@ -7,7 +7,7 @@ use crate::{
     Context, Plan, SharedObject, Write,
     kinds::{
         controller_revision::{ControllerRevision, Patch, PatchSpec},
-        template::Template,
+        template::{self, Template},
     },
     lenient,
     owner::{Owner, at_most, document, letters, name_with},
@@ -55,7 +55,8 @@ impl Revisions {
         let next = all.last().map_or(0, |last| last.number).saturating_add(1);
         let wanted = set.template();
         let equal = all.iter().rposition(|revision| revision.template == *wanted);
-        match equal.map_or_else(|| find_by_name(set, &all, context), Ok) {
+        let found = equal.map_or_else(|| find_by_name(set, &all, context), Ok);
+        match found.or_else(|hash| find_by_meaning(wanted, &all).ok_or(hash)) {
             Ok(index) if index + 1 == all.len() => return Some(Revisions { all, template: wanted.clone() }),
             _ if set.is_deleted() => {}
             Ok(index) => plan.writes.push(Write::Update(all[index].stored.with(|json| json["revision"] = next.into()))),
@@ -110,6 +111,11 @@ fn find_by_name(set: &Owner, all: &[Revision], context: &Context) -> Result<usiz
     }
 }
 
+fn find_by_meaning(wanted: &Json, all: &[Revision]) -> Option<usize> {
+    let wanted = template::meaning(wanted);
+    all.iter().rposition(|revision| template::meaning(&revision.template) == wanted)
+}
+
 fn name(set: &Owner, hash: &str) -> String {
     name_with(set.name(), hash, 63)
 }
@@ -128,6 +134,23 @@ fn create(set: &Owner, hash: String, revision: i64, plan: &mut Plan) {
 #[cfg(test)]
 mod tests {
     use crate::fake::{Cluster, TEMPLATE};
+
+    #[test]
+    fn a_revision_with_another_spelling_of_the_template_is_the_current_one() {
+        for (container, count) in [("image: old, env: []", 1), ("image: old, securityContext: {runAsUser: 0}", 2)] {
+            let template = format!(
+                "{{$patch: replace, metadata: {{creationTimestamp: null, labels: {{app: a}}}}, \
+                 spec: {{containers: [{{name: c, {container}}}]}}}}"
+            );
+            let revision = format!(
+                "kind: ControllerRevision\nmetadata: {{name: r, labels: {{app: a}}}}\nrevision: 4\n\
+                 data: {{spec: {{template: {template}}}}}"
+            );
+            let set = format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}");
+            let cluster = Cluster::with(&format!("{revision}\n---\n{set}"));
+            assert_eq!(cluster.all("ControllerRevision").len(), count, "{container}");
+        }
+    }
 
     /// Other hashes would make an upgrade replace the pods of all workloads.
     #[test]

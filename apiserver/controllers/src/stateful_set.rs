@@ -260,10 +260,18 @@ impl Set<'_> {
     /// Deletes the pods with unwanted numbers, the highest first. Returns whether the next step may follow.
     fn shrink(&self, plan: &mut Plan) -> bool {
         let surplus = self.pods.iter().rev().filter(|(number, _)| !self.wanted.contains(number));
-        let surplus: Vec<&Object> = surplus.map(|(_, (pod, _))| *pod).collect();
-        let at_once = if self.is_ordered() { 1 } else { usize::MAX };
-        plan.delete_pods(surplus.iter().copied().take(at_once), "the set has become smaller");
-        surplus.is_empty() || !self.is_ordered()
+        let surplus: Vec<(&Object, &Pod)> = surplus.map(|(_, pod)| *pod).collect();
+        let why = "the set has become smaller";
+        if !self.is_ordered() {
+            plan.delete_pods(surplus.iter().map(|(object, _)| *object), why);
+            return true;
+        }
+        let Some(((object, highest), lower)) = surplus.split_first() else { return true };
+        // As in Kubernetes, an unhealthy pod goes only if it is the only one: the app may need it to recover.
+        if self.is_well(highest, plan) || lower.iter().all(|(_, pod)| self.is_well(pod, plan)) {
+            plan.delete_pods([*object], why);
+        }
+        false
     }
 
     /// Deletes the pod with the highest number that has an old template, if all pods above it are available.
@@ -343,6 +351,29 @@ mod tests {
         cluster.patch("Pod a-2", "metadata: {finalizers: [a/b]}").patch("StatefulSet a", "spec: {replicas: 1}");
         assert_eq!(cluster.names("Pod"), "a-0 a-1 a-2");
         assert_eq!(cluster.patch("Pod a-2", "metadata: {finalizers: null}").names("Pod"), "a-0");
+    }
+
+    #[test]
+    fn an_ordered_set_does_not_shrink_while_several_pods_are_unhealthy() {
+        for (unready, left) in [
+            (&["a-2"][..], ""),
+            (&["a-1"], ""),
+            (&["a-0", "a-1"], "a-0 a-1"),
+            (&["a-0", "a-2"], "a-0 a-1 a-2"),
+            (&["a-0", "a-1", "a-2"], "a-0 a-1 a-2"),
+        ] {
+            let mut cluster =
+                Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{replicas: 3, {TEMPLATE}}}"));
+            cluster.set_phase("", "Ready").set_phase("", "Ready").set_phase("", "Ready");
+            for pod in unready {
+                cluster.set_phase(pod, "Running");
+            }
+            assert_eq!(cluster.patch("StatefulSet a", "spec: {replicas: 0}").names("Pod"), left, "{unready:?}");
+            for pod in unready {
+                cluster.set_phase(pod, "Ready");
+            }
+            assert_eq!(cluster.names("Pod"), "", "{unready:?}");
+        }
     }
 
     fn image(name: &str) -> String {

@@ -8,6 +8,7 @@
 //! | `discovery.rs` | tells clients about these resources, and about their fields |
 //! | `read.rs`, `watch.rs` | get, list and watch |
 //! | `converted_selector.rs` | field selectors for custom kinds with a conversion webhook |
+//! | `node_leases.rs` | the Leases of nodes, which are not stored |
 //! | `output.rs` | shows objects whole, as a table, or by their metadata |
 //! | `write.rs`, `delete.rs` | create, update, patch and delete |
 //! | `options.rs` | checks the options of lists, watches and patches |
@@ -27,6 +28,7 @@ mod delete;
 mod discovery;
 mod edit;
 mod metrics;
+mod node_leases;
 mod options;
 mod output;
 mod proxy;
@@ -56,6 +58,7 @@ use minipod_identity::User;
 use tonic::{Status, body::Body, codegen::http};
 use tower::{Layer, Service};
 
+pub use node_leases::NodeLeases;
 pub use streams::MayUpgrade;
 
 use self::{scope::RequestScope, streams::Content};
@@ -73,6 +76,7 @@ pub struct KubernetesApi {
     pub identities: Arc<IdentitiesApi>,
     pub pods: PodAccessApi,
     pub usage: UsageApi,
+    pub node_leases: NodeLeases,
 }
 
 impl KubernetesApi {

@@ -38,7 +38,13 @@ impl KubernetesApi {
     }
 
     pub(super) async fn get(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
-        let (format, object) = (OutputFormat::wanted(request.headers(), &call.query), self.read(scope, call).await?);
+        let format = OutputFormat::wanted(request.headers(), &call.query);
+        let object = match self.read(scope, call).await {
+            Err(ApiError::NotFound { kind, key }) => {
+                self.node_leases.get(kind, &key).ok_or(ApiError::NotFound { kind, key })?
+            }
+            read => read?,
+        };
         scope.warn_reader();
         Ok(format.answer(200, scope, object, self.registry.now()))
     }
@@ -47,7 +53,7 @@ impl KubernetesApi {
         let format = OutputFormat::wanted(request.headers(), &call.query);
         let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
         let accepts_gzip = accepted.is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
-        let list = match (self.select(&scope, &call).await, call.query.text("continue").split_once('/')) {
+        let mut list = match (self.select(&scope, &call).await, call.query.text("continue").split_once('/')) {
             // As in Kubernetes, a client that needs no consistent list may go on after the last object that it has.
             (Err(expired), Some((_, key))) if expired.code == 410 => {
                 let mut status = expired.status();
@@ -56,6 +62,7 @@ impl KubernetesApi {
             }
             (list, _) => list?,
         };
+        self.node_leases.complete(&mut list, &scope.filter(&call)?);
         if !list.items.is_empty() {
             scope.warn_reader();
         }

@@ -22,6 +22,7 @@ use serde_json::json;
 use crate::{
     KubernetesApi, Request,
     converted_selector::ConvertedSelector,
+    node_leases::Renewals,
     options,
     output::{OutputFormat, write},
     read::{objects, piece_length},
@@ -62,7 +63,7 @@ impl KubernetesApi {
         let mut subscription = self.objects.subscribe(scope.resource.kind(), filter.clone(), from).await;
         if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
             // The history may begin exactly at the client's revision, so that only the revision before it has expired.
-            subscription = self.objects.subscribe(scope.resource.kind(), filter, resumed).await;
+            subscription = self.objects.subscribe(scope.resource.kind(), filter.clone(), resumed).await;
         }
         let subscription = match subscription {
             // Kubernetes stays silent in this case. A longer watch gets the error, so that its client lists again.
@@ -85,13 +86,16 @@ impl KubernetesApi {
             }
         };
         let format = OutputFormat::wanted(request.headers(), query);
+        let revision = if resumed > 0 { resumed } else { subscription.revision };
+        let renewals = self.node_leases.watch(scope.resource.kind(), filter, revision);
         let watch = Watch {
             api: Arc::clone(&self),
             scope,
             format,
             subscription,
             selector,
-            waiting: VecDeque::new(),
+            waiting: renewals.initial_events().filter(|_| from == 0).collect(),
+            renewals,
             known_revision: (resumed > 0).then_some(resumed),
             has_bookmarks: query.is_on("allowWatchBookmarks") && !matches!(format, OutputFormat::Table { .. }),
             marks_initial_events,
@@ -115,6 +119,7 @@ struct Watch {
     format: OutputFormat,
     subscription: Subscription,
     selector: Option<ConvertedSelector>,
+    renewals: Renewals,
     /// Events that have not been written yet.
     waiting: VecDeque<Delivery>,
     /// The revision at which the client resumes. The client already has the first event of this revision, so that event
@@ -132,16 +137,20 @@ impl Watch {
     async fn next_piece(&mut self) -> Result<Bytes, Option<Failure>> {
         let mut out = Vec::new();
         while out.is_empty() {
-            // Both arms are cancel safe.
+            // All arms are cancel safe.
             tokio::select! {
                 biased;
                 end = &mut self.end, if self.waiting.is_empty() => return Err(end),
                 next = self.subscription.next(), if self.waiting.is_empty() => match next {
-                    Ok(deliveries) => self.waiting = deliveries.into(),
+                    Ok(deliveries) => {
+                        deliveries.iter().for_each(|delivery| self.renewals.note(delivery));
+                        self.waiting = deliveries.into();
+                    }
                     // End the watch without an error. The slow client then resumes it, and need not list again.
                     Err(Cut::Slow { .. }) => return Err(None),
                     Err(cut) => return Err(Some(ApiError::from(cut).into())),
                 },
+                deliveries = self.renewals.next(), if self.waiting.is_empty() => self.waiting = deliveries.into(),
                 else => {}
             }
             self.write_events(&mut out).await.map_err(|error| Some(error.into()))?;

@@ -16,12 +16,14 @@
 //! | [`outage`] | records events about silent nodes |
 //! | [`shutdown`] | records the shutdown of a machine, and moves its pods |
 //! | [`labels`] | refuses the labels that a node may not give itself |
+//! | [`control_plane`] | labels the nodes of API servers |
 //! | [`copies`] | refuses a second machine with the name of a node |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
 //! | [`pressure`] | taints nodes that run short of memory, disk space or process ids |
 #![forbid(unsafe_code)]
 
 pub mod cidr;
+pub mod control_plane;
 pub mod copies;
 pub mod labels;
 mod lease;

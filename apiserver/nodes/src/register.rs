@@ -22,6 +22,7 @@ use minipod_proto::{
 
 use crate::{
     cidr::Choice,
+    control_plane,
     copies::{self, AgentContact},
     other_cluster::is_of_other_cluster,
     outage,
@@ -143,7 +144,11 @@ impl Registrar {
         node.spec_mut().pod_cidr = range.to_owned();
         node.spec_mut().pod_cidrs = vec![range.to_owned()];
         node.status = Some(connected_status(node.status.take().unwrap_or_default(), None, self.registry.now()));
-        self.chain.create_node(node, claim).await
+        self.chain.create_node(self.with_role(node), claim).await
+    }
+
+    fn with_role(&self, node: Node) -> Node {
+        control_plane::labelled(&node, &self.sessions.running_servers(), &self.registry.cache).unwrap_or(node)
     }
 
     async fn refresh(&self, name: &str, given: &Node, range: &str) -> Result<Object, ApiError> {
@@ -167,7 +172,7 @@ impl Registrar {
                 Some(connected_status(given.status.clone().unwrap_or_default(), Some(old_node.status()), now));
             minipod_proto::node_loss::clear_unreachable(&mut node);
             follow_pressure(&mut node, now);
-            let object = Object::from(node);
+            let object = Object::from(self.with_role(node));
             kinds::validate(Some(old), &object, Subresource::None)?;
             Ok(Verdict::put(object))
         });

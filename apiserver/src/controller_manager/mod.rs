@@ -8,6 +8,7 @@
 //! reading all objects again. A task counts as *running* until the cache shows its writes, so that the task's next plan
 //! sees these writes.
 
+mod built_in;
 mod leader;
 mod perform;
 mod queue;

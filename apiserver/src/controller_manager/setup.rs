@@ -2,19 +2,22 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
+use futures_util::future::join_all;
 use minipod_apiserver_cache::uid_digest;
 use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{Registry, addresses::API_SERVICE},
+    registry::{Registry, Verdict, addresses::API_SERVICE},
     request::{Operation, WriteRequest},
+    settings::ServiceRange,
 };
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
-    Kind, claims,
-    v1::{Document, Object, ObjectMeta, Time},
+    Kind,
+    v1::{Object, ObjectMeta, Time},
 };
-use serde_json::json;
+
+use super::built_in;
 
 /// Records the objects whose owners the garbage collector must ignore, and creates the built-in objects. Retries while
 /// the store is unavailable. `started` is a time before this server took its first request.
@@ -29,19 +32,43 @@ pub(super) async fn run(chain: &WriteChain, started: Time) {
         tracing::debug!(%error, "the address of the Service kubernetes is not checked yet");
         tokio::time::sleep(pauses.next_wait()).await;
     }
-    for object in built_in() {
-        let is_missing = || object.kind_of().is_some_and(|kind| registry.cache.get(kind, &object.key()).is_none());
-        while is_missing()
-            && let Err(error) = chain.create_if_missing(object.clone()).await
-        {
-            tracing::debug!(%error, object = object.key(), "a built-in object is not there yet");
-            // The controllers must not wait for space in the store, because it may be their deletions that free it.
-            if !matches!(error, ApiError::Store(_) | ApiError::Unavailable(_)) || registry.space.trouble().is_some() {
-                break;
-            }
-            tokio::time::sleep(pauses.next_wait()).await;
+    let services = registry.settings.until(|_| true).await.services;
+    // The registry joins writes of the same moment into one transaction.
+    join_all(built_in::objects(services).into_iter().map(|object| create(chain, object))).await;
+    persist(registry, "the ServiceCIDR is not up to date yet", || update_service_cidr(registry, services)).await;
+}
+
+async fn create(chain: &WriteChain, object: Object) {
+    let attempt = || async {
+        match object.kind_of() {
+            Some(kind) if chain.registry.cache.has(kind, &object.key()) => Ok(()),
+            Some(Kind::Namespace) => chain.ensure_well_known_namespace(&object.meta().name).await,
+            _ => chain.create_if_missing(object.clone()).await,
         }
+    };
+    persist(&chain.registry, &format!("the built-in object {} is not there yet", object.key()), attempt).await;
+}
+
+/// Repeats a write while the store is unavailable.
+async fn persist<F: Future<Output = Result<(), ApiError>>>(registry: &Registry, note: &str, attempt: impl Fn() -> F) {
+    let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
+    while let Err(error) = attempt().await {
+        tracing::debug!(%error, "{note}");
+        // The controllers must not wait for space in the store, because it may be their deletions that free it.
+        if !matches!(error, ApiError::Store(_) | ApiError::Unavailable(_)) || registry.space.trouble().is_some() {
+            return;
+        }
+        tokio::time::sleep(pauses.next_wait()).await;
     }
+}
+
+/// Gives the ServiceCIDR its status, and the present range. The write chain would refuse a change of the range.
+async fn update_service_cidr(registry: &Registry, services: ServiceRange) -> Result<(), ApiError> {
+    let written = registry.modify(Kind::ServiceCIDR, built_in::SERVICE_CIDR, |old| {
+        let new = built_in::ready_service_cidr(old, services, registry.now());
+        Ok(if new == *old { Verdict::Keep } else { Verdict::put(new) })
+    });
+    written.await.map(drop)
 }
 
 /// Version 0.1.0 stored `ownerReferences` without effect, for example those of a pod that was exported from Kubernetes.
@@ -76,20 +103,4 @@ async fn delete_outdated_api_service(chain: &WriteChain) -> Result<(), ApiError>
     }
     chain.delete_entry(WriteRequest::by_server(Operation::Delete, Kind::Service), stored.into()).await?;
     registry.catch_up().await
-}
-
-/// The built-in objects: the Service `kubernetes`, and the default StorageClass for volumes on nodes.
-fn built_in() -> impl Iterator<Item = Object> {
-    let service = json!({
-        "kind": Kind::Service.name(),
-        "metadata": {"namespace": "default", "name": "kubernetes", "labels": {"component": "apiserver", "provider": "kubernetes"}},
-        "spec": {"ports": [{"name": "https", "port": 443, "targetPort": 6443}]},
-    });
-    let class = json!({
-        "kind": Kind::StorageClass.name(),
-        "metadata": {"name": claims::CLASS, "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
-        "provisioner": "minipod.dev/local-path",
-        "volumeBindingMode": "WaitForFirstConsumer",
-    });
-    [service, class].into_iter().filter_map(|json| Document::from_json(json).ok()).map(Object::from)
 }

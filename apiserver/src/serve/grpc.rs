@@ -20,7 +20,7 @@ use minipod_apiserver_grpc::{
     usage::UsageApi,
     versions::VersionsApi,
 };
-use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer};
+use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer, NodeLeases};
 use minipod_apiserver_nodes::{register::Registrar, session};
 use minipod_apiserver_tunnels::relay::RelayApi;
 use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
@@ -141,6 +141,11 @@ pub fn services(
         identities,
         pods: PodAccessApi::new(chain(), tunnels()),
         usage: UsageApi::new(registry(), tunnels()),
+        node_leases: NodeLeases {
+            cache: Arc::clone(&parts.registry.cache),
+            sessions: Arc::clone(&parts.sessions),
+            grace: config.node_grace,
+        },
         metrics: Arc::clone(&parts.metrics),
         chain: chain(),
     };

@@ -245,6 +245,7 @@ impl Parts {
         tasks::spawn(pki::run(Arc::clone(&self.keeper), settings.clone(), config.hosts(settings), url), shutdown);
         if config.secure.is_some() {
             tasks::spawn(tasks::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
+            tasks::spawn(tasks::api_endpoints::run(Arc::clone(&self.chain), Arc::clone(&self.sessions)), shutdown);
         }
         tasks::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
         tasks::spawn(accounts::run(Arc::clone(&self.chain), self.pki.clone()), shutdown);

@@ -4,6 +4,7 @@
 use std::{error::Error, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use minipod_apiserver_auth::roles;
 use minipod_apiserver_cache::{Follower, States, entry::Entry};
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_pki::PkiSlot;
@@ -16,7 +17,7 @@ use minipod_apiserver_write::{
     request::{Operation, WriteRequest},
 };
 use minipod_controllers::Conditions;
-use minipod_identity::{authority::Authority, front_proxy};
+use minipod_identity::{authority::Authority, front_proxy, rbac::RoleBinding};
 use minipod_proto::{
     Kind,
     v1::{ConfigMap, Document, Object, ObjectMeta},
@@ -33,17 +34,18 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The namespace and the name of the ConfigMap with the CAs. Kubernetes' library for API servers reads it.
 const SETTINGS: (&str, &str) = ("kube-system", "extension-apiserver-authentication");
 
-/// Checks all APIServices again and again. A cluster without any costs nothing.
+/// Checks all APIServices again and again. A cluster without any costs nothing after its start.
 pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot) {
     let (pki, follower) = (pki.wait().await, chain.registry.cache.follow(|kind, _| kind == Kind::APIService));
+    chain.registry.cache.passed(0).await;
     loop {
         let entries = chain.registry.cache.all(Kind::APIService);
         let services: Vec<Json> = entries.iter().map(|entry| entry.object.to_json()).collect();
         let backends: Vec<_> = services.iter().map(Backend::read).collect();
-        let mut results = Vec::new();
-        if services.iter().any(|json| json["spec"]["service"].is_object()) {
-            results.push(publish_authorities(&chain, &pki.authority).await);
-        }
+        let has_servers = services.iter().any(|json| json["spec"]["service"].is_object());
+        let (published, created) =
+            tokio::join!(publish_authorities(&chain, &pki.authority), create_reader(&chain, has_servers));
+        let mut results = vec![published, created];
         let checks = join_all(backends.iter().map(|backend| check(&chain.extensions, backend.as_ref()))).await;
         let conditions: Vec<_> = checks.iter().map(condition).collect();
         let mut is_well = checks.iter().flatten().all(Result::is_ok);
@@ -60,7 +62,7 @@ pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot) {
         // Both arms are cancel safe.
         tokio::select! {
             () = until_spec_changes(&follower) => {}
-            () = tokio::time::sleep(if is_well { PAUSE } else { RETRY_PAUSE }), if !entries.is_empty() => {}
+            () = tokio::time::sleep(if is_well { PAUSE } else { RETRY_PAUSE }), if !entries.is_empty() || !is_well => {}
         }
     }
 }
@@ -86,7 +88,7 @@ async fn check(extensions: &Extensions, backend: Option<&Backend>) -> Check {
 fn condition(check: &Check) -> (&'static str, &'static str, String) {
     match check {
         None => ("True", "Local", "the API server serves this group itself".to_owned()),
-        Some(Ok(_)) => ("True", "Passed", "the Service answers".to_owned()),
+        Some(Ok(_)) => ("True", "Passed", "all checks passed".to_owned()),
         Some(Err(why)) => ("False", "FailedDiscoveryCheck", why.clone()),
     }
 }
@@ -112,7 +114,7 @@ async fn write_condition(
     Ok(())
 }
 
-/// Writes the ConfigMap [`SETTINGS`], and the Role for reading it, which charts bind to their service accounts.
+/// Writes the ConfigMap [`SETTINGS`]. A server needs it to start, which may be before its APIService exists.
 async fn publish_authorities(chain: &WriteChain, cluster: &Authority) -> Written {
     let (namespace, name) = SETTINGS;
     let list = |text: &str| json!([text]).to_string();
@@ -127,11 +129,25 @@ async fn publish_authorities(chain: &WriteChain, cluster: &Authority) -> Written
     let meta = ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
     let data = data.map(|(key, value)| (key.to_owned(), value)).into();
     chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await?;
-    let rule = json!({"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [name], "verbs": ["get", "list", "watch"]});
-    let metadata = json!({"namespace": namespace, "name": format!("{name}-reader")});
-    let role = Object::from(Document::from_json(json!({"kind": "Role", "metadata": metadata, "rules": [rule]}))?);
-    if chain.registry.cache.get(Kind::Role, &role.key()).is_none() {
-        chain.create_if_missing(role).await?;
-    }
     Ok(())
+}
+
+/// Creates the Role for reading [`SETTINGS`], which charts bind to their service accounts. If a stored binding names
+/// the missing Role, the Role waits for the first APIService with a server, so that an upgrade grants nothing.
+async fn create_reader(chain: &WriteChain, has_servers: bool) -> Written {
+    let (namespace, map) = SETTINGS;
+    let name = format!("{map}-reader");
+    let cache = &chain.registry.cache;
+    if cache.has(Kind::Role, &format!("{namespace}/{name}")) {
+        return Ok(());
+    }
+    chain.registry.catch_up().await?;
+    let is_bound = |binding: &RoleBinding| binding.metadata.namespace == namespace && binding.role_ref.name == name;
+    if !has_servers && roles::objects(cache).bindings.iter().any(is_bound) {
+        return Ok(());
+    }
+    let verbs = ["get", "list", "watch"];
+    let rule = json!({"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [map], "verbs": verbs});
+    let role = json!({"kind": "Role", "metadata": {"namespace": namespace, "name": name}, "rules": [rule]});
+    Ok(chain.create_if_missing(Object::from(Document::from_json(role)?)).await?)
 }

@@ -20,6 +20,7 @@
 //! | [`health`] | tells the gRPC health service whether this server can serve |
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
 //! | [`accounts`] | gives each namespace the service account `default`, and a ConfigMap with the CA's certificate |
+//! | [`api_endpoints`] | lists the API servers as the endpoints of the Service `kubernetes`, and labels their nodes |
 //! | [`api_services`] | checks whether the servers of APIServices answer |
 //! | [`settings`] | stores the settings that all API servers share, and follows their changes |
 //! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
@@ -30,6 +31,7 @@
 //! that fills the cache is in `minipod_apiserver_cache::feed`, because nothing else may write to the cache.
 
 pub mod accounts;
+pub mod api_endpoints;
 pub mod api_services;
 pub mod budgets;
 pub mod claim_directories;

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use futures_util::future::{join_all, select_all};
-use minipod_apiserver_auth::roles::{KINDS, Roles, cluster_objects};
+use minipod_apiserver_auth::roles::{KINDS, Roles, cluster_objects, objects};
 use minipod_apiserver_cache::{Cache, Filter};
 use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
 use minipod_apiserver_write::chain::WriteChain;
-use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, defaults, external_ips_for_all, reconcile};
+use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, due_defaults, external_ips_for_all, reconcile};
 use minipod_proto::{
     Kind,
     v1::{Document, Object},
@@ -72,12 +72,14 @@ async fn keep_external_ips(chain: &WriteChain) -> Result<(), ApiError> {
 
 /// Creates the missing default roles and bindings, extends the existing ones, and waits until the cache has them.
 async fn write_defaults(chain: &WriteChain) -> Result<(), ApiError> {
-    let changes = reconcile(&cluster_objects(&chain.registry.cache), &defaults());
+    let existing = objects(&chain.registry.cache);
+    let (due, withheld) = due_defaults(&existing);
+    let changes = reconcile(&existing.cluster, &due);
     // The registry joins writes of the same moment into one transaction.
     let create = |object| chain.create_if_missing(object);
     join_all(to_objects(&changes.create).into_iter().map(create)).await.into_iter().collect::<Result<(), _>>()?;
     update(chain, &changes.update).await?;
-    for notice in changes.notices {
+    for notice in changes.notices.into_iter().chain(withheld) {
         tracing::warn!("{notice}");
     }
     chain.registry.cache.reach(chain.registry.storage.revision().await?).await

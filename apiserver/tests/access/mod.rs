@@ -2,6 +2,7 @@
 
 mod admission;
 mod audit;
+mod built_in;
 mod custom_resources;
 mod daemons;
 mod deletions;

@@ -59,6 +59,12 @@ async fn services_ask_about_tokens_and_rights() {
             assert_eq!(post(&secure, token, at, json!({})).await.0, code, "{at}");
         }
     }
+    let (_, status) = post(&secure, &service, TOKEN, json!({"token": eve})).await;
+    let id = &status["user"]["extra"]["authentication.kubernetes.io/credential-id"][0];
+    assert!(id.as_str().is_some_and(|id| id.starts_with("JTI=")), "{status}");
+    for (token, code) in [("", 200), (&eve, 200), ("x", 401)] {
+        assert_eq!(post(&secure, token, "/version", json!({})).await.0, code, "{token}");
+    }
     for at in ["/healthz", "/metrics", "/openid/v1/jwks", "/minipod.v1.Identities/Join", "/minipod.v1.Relays/Relay"] {
         assert_eq!(post(&secure, "", at, json!({})).await.0, 401, "{at}");
     }

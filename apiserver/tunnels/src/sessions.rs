@@ -209,6 +209,11 @@ impl Sessions {
         }
     }
 
+    /// The addresses of the secure ports of the API servers that run now.
+    pub fn running_servers(&self) -> Vec<String> {
+        servers::running(&self.identity, &self.cache)
+    }
+
     /// Follows the addresses of the running API servers.
     pub fn watch_servers(&self) -> watch::Receiver<Vec<String>> {
         self.servers.subscribe()
@@ -217,7 +222,7 @@ impl Sessions {
     /// If the set of running API servers has changed, sends it to all agents with a session here. Returns the addresses
     /// of the servers that are no longer running.
     pub fn tell_servers(&self) -> Vec<String> {
-        let running = servers::running(&self.identity, &self.cache);
+        let running = self.running_servers();
         if *self.servers.borrow() == running {
             return Vec::new();
         }

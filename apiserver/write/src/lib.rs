@@ -23,6 +23,8 @@ pub mod registry;
 pub mod request;
 pub mod resource;
 pub mod settings;
+
+pub use admission::priority::BUILT_IN_CLASSES;
 #[cfg(test)]
 #[path = "../../tests/support/test_rng.rs"]
 #[allow(dead_code, reason = "other tests share the file, and use more of it")]

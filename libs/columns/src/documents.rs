@@ -155,9 +155,31 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::StorageClass => {
             (&[("PROVISIONER", Text(".provisioner")), ("RECLAIMPOLICY", Text(".reclaimPolicy")), AGE], &[])
         }
-        Kind::PersistentVolume => {
-            (&[("CAPACITY", Text(".spec.capacity.storage")), ("STATUS", Text(".status.phase")), AGE], &[])
-        }
+        Kind::PersistentVolume => (
+            &[
+                ("CAPACITY", Text(".spec.capacity.storage")),
+                ("ACCESS MODES", With(access_modes)),
+                ("RECLAIM POLICY", Text(".spec.persistentVolumeReclaimPolicy")),
+                ("STATUS", Text(".status.phase")),
+                ("CLAIM", With(claim_of_volume)),
+                ("STORAGECLASS", Text(".spec.storageClassName")),
+                AGE,
+            ],
+            &[("VOLUMEMODE", Text(".spec.volumeMode"))],
+        ),
+        Kind::VolumeAttributesClass => (&[("DRIVERNAME", Text(".driverName")), AGE], &[]),
+        Kind::ResourceClaim => (&[("STATE", With(claim_state)), AGE], &[]),
+        Kind::ResourceSlice => (
+            &[
+                ("NODE", Text(".spec.nodeName")),
+                ("DRIVER", Text(".spec.driver")),
+                ("POOL", Text(".spec.pool.name")),
+                AGE,
+            ],
+            &[],
+        ),
+        Kind::RuntimeClass => (&[("HANDLER", Text(".handler")), AGE], &[]),
+        Kind::ServiceCIDR => (&[("CIDRS", Text(".spec.cidrs[*]")), AGE], &[]),
         Kind::Sidecar | Kind::ClusterSidecar => (
             &[
                 ("READY", Share(".status.readyPods", ".status.pods")),
@@ -176,6 +198,31 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         ),
         _ => (&[AGE], &[]),
     }
+}
+
+/// The state of a ResourceClaim, such as `allocated,reserved`.
+fn claim_state(claim: &Json) -> String {
+    let is_deleted = !claim["metadata"]["deletionTimestamp"].is_null();
+    let is_allocated = !claim["status"]["allocation"].is_null();
+    let states = [
+        ("deleted", is_deleted),
+        ("pending", !is_deleted && !is_allocated),
+        ("allocated", is_allocated),
+        ("reserved", is_allocated && elements(&claim["status"]["reservedFor"]).next().is_some()),
+    ];
+    states.iter().filter(|(_, holds)| *holds).map(|(word, _)| *word).collect::<Vec<_>>().join(",")
+}
+
+fn access_modes(volume: &Json) -> String {
+    let all =
+        [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
+    let own = all.iter().filter(|(mode, _)| elements(&volume["spec"]["accessModes"]).any(|it| it == mode));
+    own.map(|(_, short)| *short).collect::<Vec<_>>().join(",")
+}
+
+fn claim_of_volume(volume: &Json) -> String {
+    let claim = &volume["spec"]["claimRef"];
+    [&claim["namespace"], &claim["name"]].into_iter().filter_map(Json::as_str).collect::<Vec<_>>().join("/")
 }
 
 fn external_addresses(service: &Json) -> String {

@@ -3,7 +3,7 @@
 //! | name, below the cluster's domain | records |
 //! |---|---|
 //! | `SERVICE.NAMESPACE.svc` | the cluster IP, the ready endpoints of a headless Service, or the external name |
-//! | `HOST.SERVICE.NAMESPACE.svc` | an endpoint of a headless Service, by its hostname or its address with hyphens |
+//! | `HOST.SERVICE.NAMESPACE.svc` | a ready endpoint of the Service, by its hostname or its address with hyphens |
 //! | `_PORT._tcp.SERVICE.NAMESPACE.svc` | SRV |
 //! | `10-42-0-5.NAMESPACE.pod` | that address |
 //!
@@ -12,7 +12,10 @@
 //! The parents of these names exist too, without records. If the server answered `NXDomain` for a parent, a resolver
 //! could conclude that no name below it exists (RFC 8020).
 
-use std::{collections::HashMap, net::Ipv4Addr};
+use std::{
+    collections::{BTreeSet, HashMap},
+    net::Ipv4Addr,
+};
 
 use hickory_proto::rr::{
     Name, RData,
@@ -40,6 +43,9 @@ struct ServiceNames {
     records: HashMap<String, Vec<RData>>,
     /// Each reverse name with its host.
     pointers: Vec<(String, Name)>,
+    /// The ready endpoints behind a cluster IP, each with its hostname. Few clients ask for their names, so they get no
+    /// records, which would take ten times the memory.
+    endpoints: Vec<(Ipv4Addr, Box<str>)>,
 }
 
 fn full(name: &str) -> Option<Name> {
@@ -103,7 +109,10 @@ impl Zone {
             ["svc" | "pod"] | [_, "pod"] => Some(Vec::new()),
             [address, _, "pod"] => Some(vec![RData::A(address.replace('-', ".").parse::<Ipv4Addr>().ok()?.into())]),
             [namespace, "svc"] => self.namespaces.contains_key(namespace).then(Vec::new),
-            [.., service, namespace, "svc"] => self.namespaces.get(namespace)?.get(service)?.records.get(name).cloned(),
+            [ref below @ .., service, namespace, "svc"] => {
+                let names = self.namespaces.get(namespace)?.get(service)?;
+                names.records.get(name).cloned().or_else(|| names.endpoint(below))
+            }
             _ => None,
         }
     }
@@ -116,6 +125,8 @@ impl ServiceNames {
         if let Ok(ip) = service.cluster_ip.parse() {
             names.add_host(own, ip);
             names.add_ports(service, own, own, service.ports.iter().map(|port| port.port));
+            let ready = service.endpoints.iter().filter(|endpoint| !endpoint.is_ending);
+            names.endpoints = ready.filter_map(|it| Some((it.ip.parse().ok()?, it.hostname.as_str().into()))).collect();
         } else if service.cluster_ip.is_empty() {
             // An address is no name that a resolver could find, so it becomes the record itself, as with CoreDNS.
             if let Ok(ip) = service.external_name.parse::<Ipv4Addr>() {
@@ -137,6 +148,15 @@ impl ServiceNames {
             }
         }
         names
+    }
+
+    /// The records of an endpoint behind the cluster IP. `labels` come before the Service's DNS name.
+    fn endpoint(&self, labels: &[&str]) -> Option<Vec<RData>> {
+        let [label] = *labels else { return None };
+        let address = label.replace('-', ".").parse::<Ipv4Addr>().ok();
+        let named = self.endpoints.iter().filter(|(ip, hostname)| Some(*ip) == address || **hostname == *label);
+        let addresses: BTreeSet<Ipv4Addr> = named.map(|(ip, _)| *ip).collect();
+        (!addresses.is_empty()).then(|| addresses.into_iter().map(|ip| RData::A(ip.into())).collect())
     }
 
     fn add(&mut self, name: &str, record: RData) {

@@ -29,7 +29,8 @@ const FIELDS: &str = "/spec/replicas /revision /spec/template/spec/containers/0/
     /metadata/annotations/batch.kubernetes.io~1job-index-failure-count /metadata/annotations/deployment.kubernetes.io~1revision \
     /metadata/annotations/deployment.kubernetes.io~1revision-history /metadata/annotations/note /ports /subsets/0/ports";
 /// The fields of a status that are not compared.
-const VARYING: &str = "startTime completionTime observedGeneration currentRevision updateRevision conditions";
+const VARYING: &str =
+    "startTime completionTime observedGeneration currentRevision updateRevision conditions terminatingReplicas";
 
 /// The namespace of one scenario at one server.
 struct Scene<'a> {

@@ -55,7 +55,9 @@ fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
     let objects = json(&read("objects.json"));
     for (kind, old) in objects.as_object().expect("kinds") {
         let mut new = json(&stdout_of(&["get", kind, "-A", "-o", "json"]))["items"].take();
-        new.as_array_mut().expect("items").retain(|item| item["metadata"]["name"] != "kube-root-ca.crt");
+        let is_built_in =
+            |name: &str| ["kube-", "system-", "extension-apiserver-"].iter().any(|it| name.starts_with(it));
+        new.as_array_mut().expect("items").retain(|item| !item["metadata"]["name"].as_str().is_some_and(is_built_in));
         if kind == "namespaces" {
             remove_switch_of_service_links(&mut new, old);
         }

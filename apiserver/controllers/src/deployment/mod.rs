@@ -20,7 +20,7 @@ use crate::{
     kinds::{
         deployment::{Deployment, StrategyType},
         replica_set::ReplicaSet,
-        template::Template,
+        template::{self, Template},
     },
     owner::{at_most, created_ms, document, letters, name_with},
 };
@@ -59,7 +59,7 @@ pub(crate) fn plan(deployment: &Deployment, context: &Context, plan: &mut Plan) 
         NewSet::Missing(_) => None,
     };
     let old = || sets.iter().enumerate().filter(|(index, _)| Some(*index) != new).map(|(_, set)| set);
-    let next_revision = old().map(|set| number(set, REVISION)).max().unwrap_or(0) + 1;
+    let next_revision = old().map(|set| number(set, REVISION)).max().unwrap_or(0).saturating_add(1);
     let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
     let limits = Limits::of(spec);
     let alteration = new.filter(|_| matches!(found, NewSet::Altered(_))).map(|index| {
@@ -106,8 +106,8 @@ pub(crate) fn plan(deployment: &Deployment, context: &Context, plan: &mut Plan) 
     }
 }
 
-/// Finds the new ReplicaSet by its template, or else by its name. Without the second way, a webhook that changes the
-/// template of each ReplicaSet would make the Deployment create ever more of them.
+/// Finds the new ReplicaSet by its template, by its name, or by the meaning of its template. Without the second way, a
+/// webhook that changes the template of each ReplicaSet would make the Deployment create ever more of them.
 fn find_new(deployment: &Deployment, sets: &[ReplicaSet], context: &Context) -> NewSet {
     let template = deployment.template();
     let wanted = without_hash(template);
@@ -122,7 +122,9 @@ fn find_new(deployment: &Deployment, sets: &[ReplicaSet], context: &Context) -> 
         if let Some(index) = sets.iter().position(|set| set.name() == name) {
             return NewSet::Altered(index);
         } else if context.view.get(Kind::ReplicaSet, &deployment.key_of(&name)).is_none() {
-            return NewSet::Missing(hash);
+            let meaning = template::meaning(&wanted);
+            let equal = sets.iter().position(|set| template::meaning(&without_hash(set.template())) == meaning);
+            return equal.map_or(NewSet::Missing(hash), NewSet::Equal);
         }
         attempt += 1;
     }
@@ -148,13 +150,14 @@ fn without_hash(template: &Json) -> Json {
 
 /// The number in an annotation; 0 if there is none.
 fn number(set: &ReplicaSet, annotation: &str) -> i64 {
-    set.meta().annotations.get(annotation).and_then(|text| text.parse::<i32>().ok()).map_or(0, i64::from)
+    set.meta().annotations.get(annotation).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 fn size(set: &ReplicaSet) -> Size {
     let replicas = set.spec.replicas;
     // The status of a ReplicaSet still counts the pods that it is about to delete.
-    Size { replicas, available: set.status.available_replicas.min(replicas), former_max: number(set, MAX) }
+    let available = set.status.available_replicas.min(replicas);
+    Size { replicas, available, former_max: i32::try_from(number(set, MAX)).map_or(0, i64::from) }
 }
 
 /// Whether processes of a ReplicaSet may still run.

@@ -54,6 +54,7 @@ pub(super) fn write(
         "readyReplicas": ready,
         "availableReplicas": available,
         "unavailableReplicas": (wanted - available).max(0),
+        "terminatingReplicas": sets.iter().map(|set| set.status.terminating_replicas).sum::<i64>(),
     });
 
     let mut conditions = Conditions::of(deployment.status(), context.now, Some("lastUpdateTime"));

@@ -73,3 +73,26 @@ fn an_edit_of_the_replica_set_is_reported_until_the_next_update() {
     cluster.patch("Deployment a", NEW_IMAGE).set_phase("", "Ready");
     assert_eq!(cluster.column("Deployment", "/status/conditions/2/type"), "");
 }
+
+#[test]
+fn a_revision_has_64_bits() {
+    for (adopted, next) in [(3_000_000_000, 3_000_000_001), (i64::MAX, i64::MAX)] {
+        let meta = format!("{{name: r, labels: {{app: a}}, annotations: {{{}: '{adopted}'}}}}", super::REVISION);
+        let set = format!("kind: ReplicaSet\nmetadata: {meta}\nspec: {{{}}}", TEMPLATE.replace("old", "older"));
+        let deployment = format!("kind: Deployment\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}");
+        let cluster = Cluster::with(&format!("{set}\n---\n{deployment}"));
+        assert_eq!(cluster.all("Deployment")[0]["metadata"]["annotations"][super::REVISION], next.to_string());
+    }
+}
+
+#[test]
+fn pods_that_are_stopping_have_their_own_count() {
+    let mut cluster = Cluster::with(&format!("kind: Deployment\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}"));
+    let pod = format!("Pod {}", cluster.names("Pod"));
+    let counts =
+        |cluster: &Cluster| ["ReplicaSet", "Deployment"].map(|it| cluster.column(it, "/status/terminatingReplicas"));
+    assert_eq!(counts(&cluster), ["0", "0"]);
+    cluster.patch(&pod, "{metadata: {finalizers: [a/b]}, spec: {nodeName: n}}").delete(&pod);
+    assert_eq!(counts(&cluster), ["1", "1"]);
+    assert_eq!(counts(cluster.patch(&pod, "metadata: {finalizers: null}")), ["0", "0"]);
+}

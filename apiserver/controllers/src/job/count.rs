@@ -100,7 +100,7 @@ impl<'a> Tally<'a> {
         let stored_failed = indexes::parse(&status.failed_indexes, spec.index_count());
         let mut tally = Tally {
             active: pods::pods(owned).filter(|(_, pod)| pods::is_active(pod)).collect(),
-            terminating: count(pods::pods(owned).filter(|(_, pod)| pod.is_terminating() && !pod.is_terminal())),
+            terminating: count(pods::pods(owned).filter(|(_, pod)| pods::is_stopping(pod))),
             succeeded: Counter::of(status.succeeded, &status.uncounted_terminated_pods.succeeded, &tracked),
             failed: Counter::of(status.failed, &status.uncounted_terminated_pods.failed, &tracked),
             is_indexed: spec.is_indexed(),

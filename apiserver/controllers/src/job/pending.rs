@@ -10,7 +10,7 @@ use minipod_proto::{
 use super::count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, waits_for_stop};
 use crate::{
     Change, Context, Plan, SharedObject,
-    kinds::job::Job,
+    kinds::job::{Action, Job},
     owner::{at_most, count, created_ms, letters, name_with},
     pods::{self, BURST},
 };
@@ -48,14 +48,15 @@ pub(super) fn adjust(job: &Job, owned: &[SharedObject], tally: &Tally, context: 
     let is_free = |name: &String| context.view.get(Kind::Pod, &job.key_of(name)).is_none();
     // The names are derived from the Job's state. So if two controllers briefly run together, both try to create the
     // same pod, and no duplicate arises.
+    let seed = &name_seed(job, tally);
     let names = |index: Option<i64>, first: i64| {
         let index = index.map(|index| format!("{index}-")).unwrap_or_default();
-        let end = move |serial: i64| format!("{index}{}", letters(&format!("{serial} {index}{}", job.meta().uid), 5));
+        let end = move |serial: i64| format!("{index}{}", letters(&format!("{serial} {index}{seed}"), 5));
         (first..i64::MAX).map(move |serial| name_with(job.name(), &end(serial), 63)).filter(is_free)
     };
     let mut new = Vec::new();
     if !spec.is_indexed() {
-        new.extend(names(None, tally.successes() + tally.failed.total()).take(room).map(|name| named(&model, name)));
+        new.extend(names(None, tally.successes()).take(room).map(|name| named(&model, name)));
     } else {
         let occupies = |pod: &Pod| !pod.is_terminal() && (!pod.is_terminating() || waits_for_stop(job));
         let busy: BTreeSet<i64> =
@@ -78,6 +79,15 @@ pub(super) fn adjust(job: &Job, owned: &[SharedObject], tally: &Tally, context: 
         }
     }
     plan.create_pods(new.into_iter().map(Object::from), "the job has work left");
+}
+
+/// The text from which the names of new pods are derived. It changes when a pod has to be replaced, because a client
+/// may wait for the old name to go. An ignored failure changes no count, but it changes the Job's status.
+fn name_seed(job: &Job, tally: &Tally) -> String {
+    let meta = job.meta();
+    let ignores_failures = job.spec.pod_failure_policy.rules.iter().any(|rule| rule.action == Action::Ignore);
+    let version = if ignores_failures { meta.resource_version.as_str() } else { "" };
+    format!("{} {} {} {version}", meta.uid, meta.generation, tally.failed.total())
 }
 
 /// The active pods to delete: those with an invalid or duplicate index, and those beyond the `wanted` number.

@@ -46,3 +46,20 @@ fn a_deleted_pod_without_a_node_fails_and_is_replaced() {
     assert_eq!((cluster.column("Job", "/status/failed").as_str(), cluster.all("Pod").len()), ("1", 1));
     assert_ne!(cluster.names("Pod"), first);
 }
+
+#[test]
+fn a_replacement_never_has_the_name_of_an_earlier_pod() {
+    let ignore = "podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: Ready, status: 'False'}]}]}";
+    for mode in ["NonIndexed", "Indexed"] {
+        for policy in ["backoffLimit: 9", ignore] {
+            let mut cluster = Cluster::with(&job(&format!("completions: 1, completionMode: {mode}, {policy}")));
+            let mut names = Vec::new();
+            for _ in 0..4 {
+                let name = cluster.names("Pod");
+                assert!(!name.is_empty() && !names.contains(&name), "{mode} {policy}: {name} after {names:?}");
+                cluster.set_phase("", "Failed").delete(&format!("Pod {name}")).pass(100);
+                names.push(name);
+            }
+        }
+    }
+}

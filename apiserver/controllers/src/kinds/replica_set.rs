@@ -21,4 +21,5 @@ pub(crate) struct Status {
     pub replicas: i64,
     pub ready_replicas: i64,
     pub available_replicas: i64,
+    pub terminating_replicas: i64,
 }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use minipod_kube_schema::defaults;
+use minipod_proto::{Kind, v1::ObjectMeta};
 use serde::Deserialize;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -38,4 +40,12 @@ pub(crate) enum RestartPolicy {
     #[default]
     #[serde(other)]
     Always,
+}
+
+/// A template with today's defaults, and without unset fields. Two templates have the same meaning if these forms are
+/// equal, also if another version or Kubernetes has written one of them.
+pub(crate) fn meaning(template: &Json) -> Json {
+    let mut content = json!({"template": template});
+    defaults::apply_to_json(Kind::PodTemplate, &mut ObjectMeta::default(), &mut content);
+    content
 }

@@ -10,8 +10,8 @@ use minipod_proto::{
 
 use crate::registry::Registry;
 
-/// Priority classes that exist without an object, and their values (as in Kubernetes).
-const BUILT_IN_CLASSES: [(&str, i32); 2] =
+/// Kubernetes' priority classes and their values. They hold also while their objects are missing.
+pub const BUILT_IN_CLASSES: [(&str, i32); 2] =
     [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
 /// The `preemptionPolicy` of pods that end no others to get a node.

@@ -1,5 +1,5 @@
-//! The cluster roles and bindings that every cluster has. Names, labels and rules are those of Kubernetes 1.33, without
-//! the features that are off there by default.
+//! The cluster roles and bindings that every cluster has. Names, labels and rules are those of Kubernetes 1.35, without
+//! the features that are off there by default, and without the roles of its single controllers.
 //!
 //! The roles for people are `view`, `edit`, `admin` and `cluster-admin`. The first three collect the rules of roles
 //! with labels such as `rbac.authorization.k8s.io/aggregate-to-edit: "true"`.
@@ -37,7 +37,7 @@ use super::{
     escalation::everything,
     types::{AggregationRule, ClusterObjects, ClusterRole, ClusterRoleBinding, PolicyRule, Subject},
 };
-use crate::user::{AUTHENTICATED, MASTERS, SCHEDULER, UNAUTHENTICATED};
+use crate::user::{AUTHENTICATED, MASTERS, SCHEDULER, SERVICE_ACCOUNTS, UNAUTHENTICATED};
 
 /// The label that every default role and binding has: key and value.
 pub const BOOTSTRAPPING: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-defaults");
@@ -51,7 +51,7 @@ const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
 
 /// A short form of a `PolicyRule`. Verbs, resources and paths are lists of words, separated by spaces.
 #[derive(Clone, Copy)]
-enum Rule {
+pub(super) enum Rule {
     /// Verbs, API group, resources.
     On(&'static str, &'static str, &'static str),
     /// Verbs, API group, resource, and the name of one object.
@@ -64,6 +64,7 @@ use Rule::{Named, On, Paths};
 const READ: &str = "get list watch";
 const WRITE: &str = "create delete deletecollection patch update";
 const READ_WRITE: &str = "create delete deletecollection get list patch update watch";
+const READ_UPDATE: &str = "get list patch update watch";
 const EVENTS: &str = "create patch update";
 
 const CORE: &str = "";
@@ -71,6 +72,8 @@ const AUTHENTICATION: &str = "authentication.k8s.io";
 const AUTHORIZATION: &str = "authorization.k8s.io";
 const CERTIFICATES: &str = "certificates.k8s.io";
 const COORDINATION: &str = "coordination.k8s.io";
+const DEVICES: &str = "resource.k8s.io";
+const EVENTS_V1: &str = "events.k8s.io";
 const MINIPOD: &str = "minipod.dev";
 const NETWORKING: &str = "networking.k8s.io";
 const STORAGE: &str = "storage.k8s.io";
@@ -87,6 +90,8 @@ const VIEW: &[Rule] = &[
     On(READ, "autoscaling", "horizontalpodautoscalers horizontalpodautoscalers/status"),
     On(READ, "batch", "cronjobs cronjobs/status jobs jobs/status"),
     On(READ, "discovery.k8s.io", "endpointslices"),
+    On(READ, DEVICES, "resourceclaims resourceclaims/status resourceclaimtemplates"),
+    On(READ, EVENTS_V1, "events"),
     On(READ, "extensions", "daemonsets daemonsets/status deployments deployments/scale deployments/status"),
     On(READ, "extensions", "ingresses ingresses/status networkpolicies replicasets replicasets/scale"),
     On(READ, "extensions", "replicasets/status replicationcontrollers/scale"),
@@ -109,6 +114,8 @@ const EDIT: &[Rule] = &[
     On(WRITE, "autoscaling", "horizontalpodautoscalers"),
     On(WRITE, "batch", "cronjobs jobs"),
     On(READ_WRITE, COORDINATION, "leases"),
+    On(WRITE, DEVICES, "resourceclaims resourceclaimtemplates"),
+    On(WRITE, EVENTS_V1, "events"),
     On(WRITE, "extensions", "daemonsets deployments deployments/rollback deployments/scale ingresses"),
     On(WRITE, "extensions", "networkpolicies replicasets replicasets/scale replicationcontrollers/scale"),
     On(WRITE, NETWORKING, "ingresses networkpolicies"),
@@ -138,6 +145,9 @@ const NODE: &[Rule] = &[
     On("patch update", CORE, "nodes/status pods/status"),
     On("create delete get list watch", CORE, "pods"),
     On("create", CORE, "pods/eviction serviceaccounts/token"),
+    On("get", DEVICES, "resourceclaims"),
+    On("deletecollection", DEVICES, "resourceslices"),
+    On(EVENTS, EVENTS_V1, "events"),
     On(READ, "node.k8s.io", "runtimeclasses"),
     On(READ, STORAGE, "csidrivers"),
     On("create delete get patch update", STORAGE, "csinodes"),
@@ -156,6 +166,9 @@ const KUBE_SCHEDULER: &[Rule] = &[
     On("create", CORE, "bindings pods/binding"),
     On("patch update", CORE, "pods/status"),
     On(READ, "apps", "replicasets statefulsets"),
+    On(READ, DEVICES, "deviceclasses resourceslices"),
+    On(READ_UPDATE, DEVICES, "resourceclaims resourceclaims/status"),
+    On(EVENTS, EVENTS_V1, "events"),
     On(READ, "extensions", "replicasets"),
     On(READ, "policy", "poddisruptionbudgets"),
     On(READ, STORAGE, "csidrivers csinodes csistoragecapacities volumeattachments"),
@@ -168,6 +181,7 @@ const KUBE_CONTROLLER_MANAGER: &[Rule] = &[
     On("create", COORDINATION, "leases"),
     Named("get update", COORDINATION, "leases", "kube-controller-manager"),
     On(EVENTS, CORE, "events"),
+    On(EVENTS, EVENTS_V1, "events"),
     On("get", CORE, "configmaps namespaces"),
     On("create delete get update", CORE, "secrets"),
     On("create get update", CORE, "serviceaccounts"),
@@ -190,6 +204,46 @@ const DISCOVERY: &[Rule] =
 
 const PUBLIC_INFO_VIEWER: &[Rule] = &[Paths("/healthz /livez /readyz /version /version/")];
 
+const ISSUER_DISCOVERY: &[Rule] =
+    &[Paths("/.well-known/openid-configuration /.well-known/openid-configuration/ /openid/v1/jwks /openid/v1/jwks/")];
+
+const KUBELET_API_ADMIN: &[Rule] = &[
+    On("get list proxy watch", CORE, "nodes"),
+    On("*", CORE, "nodes/configz nodes/healthz nodes/log nodes/metrics nodes/pods nodes/proxy nodes/stats"),
+];
+
+const MONITORING: &[Rule] = &[
+    Paths("/healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/*"),
+    On("get", CORE, "nodes/metrics"),
+];
+
+const NODE_PROBLEM_DETECTOR: &[Rule] = &[
+    On("get", CORE, "nodes"),
+    On("patch", CORE, "nodes/status"),
+    On(EVENTS, CORE, "events"),
+    On(EVENTS, EVENTS_V1, "events"),
+];
+
+const NODE_PROXIER: &[Rule] = &[
+    On("list watch", CORE, "endpoints services"),
+    On(READ, CORE, "nodes"),
+    On(EVENTS, CORE, "events"),
+    On("list watch", "discovery.k8s.io", "endpointslices"),
+    On(EVENTS, EVENTS_V1, "events"),
+    On("list watch", NETWORKING, "servicecidrs"),
+];
+
+const VOLUME_PROVISIONER: &[Rule] = &[
+    On("create delete get list watch", CORE, "persistentvolumes"),
+    On("get list update watch", CORE, "persistentvolumeclaims"),
+    On("create patch update watch", CORE, "events"),
+    On(EVENTS, EVENTS_V1, "events"),
+    On(READ, STORAGE, "storageclasses"),
+];
+
+const VOLUME_SCHEDULER: &[Rule] =
+    &[On(READ_UPDATE, CORE, "persistentvolumeclaims persistentvolumes"), On(READ, STORAGE, "storageclasses")];
+
 /// The default roles that have their own rules. Each entry has the role's name, the name of the role that collects its
 /// rules (empty if there is none), and the rules.
 const ROLES: &[(&str, &str, &[Rule])] = &[
@@ -205,6 +259,30 @@ const ROLES: &[(&str, &str, &[Rule])] = &[
     ("system:node", "", NODE),
     ("system:node-bootstrapper", "", NODE_BOOTSTRAPPER),
     ("system:public-info-viewer", "", PUBLIC_INFO_VIEWER),
+];
+
+/// Default roles that version 0.1.1 lacked, each with the group that a default binding gives it to (empty: none).
+/// [`super::due_defaults`] decides whether a cluster gets them.
+pub(super) const LATER_ROLES: &[(&str, &str, &[Rule])] = &[
+    (
+        "system:certificates.k8s.io:kube-apiserver-client-approver",
+        "",
+        &[Named("approve", CERTIFICATES, "signers", "kubernetes.io/kube-apiserver-client")],
+    ),
+    (
+        "system:certificates.k8s.io:kubelet-serving-approver",
+        "",
+        &[Named("approve", CERTIFICATES, "signers", "kubernetes.io/kubelet-serving")],
+    ),
+    ("system:kube-aggregator", "", &[On(READ, CORE, "endpoints services")]),
+    ("system:kube-dns", "", &[On("list watch", CORE, "endpoints services")]),
+    ("system:kubelet-api-admin", "", KUBELET_API_ADMIN),
+    ("system:monitoring", "system:monitoring", MONITORING),
+    ("system:node-problem-detector", "", NODE_PROBLEM_DETECTOR),
+    ("system:node-proxier", "", NODE_PROXIER),
+    ("system:persistent-volume-provisioner", "", VOLUME_PROVISIONER),
+    ("system:service-account-issuer-discovery", SERVICE_ACCOUNTS, ISSUER_DISCOVERY),
+    ("system:volume-scheduler", "", VOLUME_SCHEDULER),
 ];
 
 /// The roles that collect rules. In each pair, the first role is such a collector, and the second role in turn collects
@@ -242,6 +320,12 @@ pub fn defaults() -> ClusterObjects {
         same_name("system:kube-scheduler", vec![Subject::user(SCHEDULER)]),
         same_name("system:public-info-viewer", everyone()),
     ];
+    for (name, group, rules) in LATER_ROLES {
+        roles.push(ClusterRole::new(name, rules.iter().copied().map(policy_rule).collect()));
+        if !group.is_empty() {
+            bindings.push(same_name(name, vec![Subject::group(group)]));
+        }
+    }
     let metadata = roles.iter_mut().map(|role| &mut role.metadata);
     for metadata in metadata.chain(bindings.iter_mut().map(|binding| &mut binding.metadata)) {
         metadata.labels.insert(BOOTSTRAPPING.0.to_owned(), BOOTSTRAPPING.1.to_owned());

@@ -63,6 +63,10 @@ const PEOPLE: &str = "
     create rolebindings.rbac.authorization.k8s.io -    -    own   own
     escalate roles.rbac.authorization.k8s.io      -    -    -     own
     create localsubjectaccessreviews.authorization.k8s.io - - own own
+    list events.events.k8s.io                     own  own  own   own
+    list resourceclaims.resource.k8s.io           own  own  own   own
+    create resourceclaims.resource.k8s.io         -    own  own   own
+    update resourceclaims.resource.k8s.io/status  -    -    -     own
     list nodes                                    -    -    -     own
 ";
 
@@ -91,6 +95,17 @@ const CLUSTER: &[(&str, &str, &str)] = &[
         "get /api, get /api/v1, get /apis/apps/v1, get /openapi/v3, get /version, get /readyz",
         "get /metrics, get /readyz/etcd, post /api, get pods",
     ),
+    ("system:certificates.k8s.io:kube-apiserver-client-approver", "", "approve signers.certificates.k8s.io"),
+    ("system:certificates.k8s.io:kubelet-serving-approver", "", "approve signers.certificates.k8s.io"),
+    ("system:kube-aggregator", "get services, watch endpoints", "get pods"),
+    ("system:kube-dns", "list services, watch endpoints", "get pods"),
+    ("system:kubelet-api-admin", "list nodes, create nodes/proxy", "update nodes, create pods/exec"),
+    ("system:monitoring", "get /metrics, get /readyz/etcd, get nodes/metrics", "get nodes, get /api"),
+    ("system:node-problem-detector", "patch nodes/status, create events", "patch nodes"),
+    ("system:node-proxier", "watch endpointslices.discovery.k8s.io, get nodes", "get pods"),
+    ("system:persistent-volume-provisioner", "create persistentvolumes", "delete persistentvolumeclaims"),
+    ("system:service-account-issuer-discovery", "get /openid/v1/jwks", "get /metrics"),
+    ("system:volume-scheduler", "update persistentvolumeclaims", "create persistentvolumes"),
     ("minipod:external-ips", "use externalips.minipod.dev", "create services, get pods"),
     ("system:public-info-viewer", "get /version, get /livez, get /readyz", "get /api, get /metrics, get pods"),
     (

@@ -15,6 +15,7 @@
 pub mod aggregate;
 pub mod defaults;
 mod denial;
+mod due;
 pub mod escalation;
 pub mod policy;
 pub mod reconcile;
@@ -29,6 +30,7 @@ mod testing;
 
 pub use aggregate::aggregate;
 pub use defaults::{defaults, external_ips_for_all};
+pub use due::due_defaults;
 pub use escalation::Escalation;
 pub use policy::{Decision, PathRequest, Policy, Request};
 pub use reconcile::{Changes, reconcile};

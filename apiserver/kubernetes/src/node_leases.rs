@@ -1,0 +1,166 @@
+//! Shows a Lease in the namespace `kube-node-lease` for each node that has had an agent. Heartbeats are not stored, so
+//! these Leases are made for each request from the time of the last contact. A stored Lease of the same name wins.
+//!
+//! Such a Lease has no revision of its own. Its resourceVersion is a revision up to which the client has all stored
+//! Leases, so a watch can resume there.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant, SystemTime},
+};
+
+use minipod_apiserver_cache::{Cache, Delivery, Filter, entry::Entry, wire::EncodedList};
+use minipod_apiserver_tunnels::sessions::Sessions;
+use minipod_proto::{
+    Kind,
+    node_loss::is_marked_silent,
+    v1::{Document, MicroTime, Object, ObjectMeta, OwnerReference, Time, watch_event::Type},
+};
+use serde_json::json;
+
+const NAMESPACE: &str = "kube-node-lease";
+/// The longest pause between two renewals that a watch shows. Kubernetes' nodes renew their Leases this often.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// The source of the nodes' Leases.
+#[derive(Clone)]
+pub struct NodeLeases {
+    /// Has the nodes, and the stored Leases.
+    pub cache: Arc<Cache>,
+    /// Knows the last contact with each node.
+    pub sessions: Arc<Sessions>,
+    /// How long a node may be silent.
+    pub grace: Duration,
+}
+
+impl NodeLeases {
+    /// The Lease of a node, if `key` names one.
+    pub(super) fn get(&self, kind: Kind, key: &str) -> Option<Object> {
+        let name = key.strip_prefix(NAMESPACE)?.strip_prefix('/').filter(|_| kind == Kind::Lease)?;
+        let node = self.cache.get(Kind::Node, name)?;
+        Some(self.of_node(&node, self.cache.revision())?.object.peek().into_owned())
+    }
+
+    /// Adds the Leases that a filter selects to the last page of a list.
+    pub(super) fn complete(&self, list: &mut EncodedList, filter: &Filter) {
+        if may_select(list.kind, filter) && list.next.is_empty() {
+            list.items.extend(self.select(filter, list.revision));
+            list.items.sort_by(|a, b| a.key.cmp(&b.key));
+        }
+    }
+
+    /// The events for a watch of a client that has all stored Leases up to `revision`.
+    pub(super) fn watch(&self, kind: Kind, filter: Filter, revision: i64) -> Renewals {
+        let source = may_select(kind, &filter).then(|| (self.clone(), filter));
+        let all = source.iter().flat_map(|(leases, filter)| leases.select(filter, revision));
+        let shown = all.map(|entry| (entry.key.clone(), entry)).collect();
+        Renewals { source, shown, revision, due: Instant::now() + self.pause() }
+    }
+
+    fn pause(&self) -> Duration {
+        (self.grace / 4).clamp(Duration::from_secs(1), LONGEST_PAUSE)
+    }
+
+    fn select(&self, filter: &Filter, revision: i64) -> Vec<Arc<Entry>> {
+        let nodes = self.cache.all(Kind::Node);
+        let leases = nodes.iter().filter_map(|node| self.of_node(node, revision));
+        leases.filter(|lease| filter.matches(lease)).map(Arc::new).collect()
+    }
+
+    fn of_node(&self, entry: &Entry, revision: i64) -> Option<Entry> {
+        let key = format!("{NAMESPACE}/{}", entry.key);
+        if self.cache.session_of(&entry.key).is_none() || self.cache.has(Kind::Lease, &key) {
+            return None;
+        }
+        let object = entry.object.peek();
+        let node = object.as_node()?;
+        let grace_s = i64::try_from(self.grace.as_secs()).ok()?.max(1);
+        // A server that has just started counts every node as just heard, but a silent node keeps its mark.
+        let renewed_s = match node.condition("Ready").filter(|_| is_marked_silent(node)) {
+            Some(ready) => ready.last_transition_time?.seconds - grace_s,
+            None => Time::from(SystemTime::now() - self.sessions.silence(&entry.key, Instant::now())).seconds,
+        };
+        Entry::decode(Kind::Lease, &key, &lease(object.meta(), renewed_s, grace_s).encode_inner(), revision).ok()
+    }
+}
+
+fn may_select(kind: Kind, filter: &Filter) -> bool {
+    kind == Kind::Lease && ["", NAMESPACE].contains(&filter.namespace.as_str())
+}
+
+fn lease(node: &ObjectMeta, renewed_s: i64, duration_s: i64) -> Object {
+    let owner = OwnerReference {
+        api_version: Kind::Node.api_version().into(),
+        kind: Kind::Node.name().into(),
+        name: node.name.clone(),
+        uid: node.uid.clone(),
+        ..OwnerReference::default()
+    };
+    let meta = ObjectMeta {
+        namespace: NAMESPACE.into(),
+        name: node.name.clone(),
+        // The uid must be the same on all servers, and differ from the node's.
+        uid: format!("00000000{}", node.uid.get(8..).unwrap_or_default()),
+        creation_timestamp: node.creation_timestamp,
+        owner_references: vec![owner],
+        ..ObjectMeta::default()
+    };
+    let renewed = MicroTime { seconds: renewed_s, nanos: 0 }.to_string();
+    let mut document = Document { metadata: Some(meta), ..Document::empty(Kind::Lease) };
+    let spec = json!({"holderIdentity": node.name, "leaseDurationSeconds": duration_s, "renewTime": renewed});
+    document.set_content(json!({"spec": spec}));
+    document.into()
+}
+
+/// The events of the nodes' Leases for one watch.
+pub(super) struct Renewals {
+    /// `None` if the watch selects none of these Leases.
+    source: Option<(NodeLeases, Filter)>,
+    /// The Leases as the client has them, by their keys.
+    shown: BTreeMap<String, Arc<Entry>>,
+    revision: i64,
+    due: Instant,
+}
+
+impl Renewals {
+    /// The events for the Leases that exist at the start of the watch.
+    pub fn initial_events(&self) -> impl Iterator<Item = Delivery> {
+        self.shown.values().map(|entry| event(Type::Added, entry))
+    }
+
+    /// Notes an event of a stored Lease, or a bookmark, that the client gets.
+    pub fn note(&mut self, delivery: &Delivery) {
+        self.revision = self.revision.max(delivery.revision);
+        if let Some(stored) = &delivery.entry {
+            self.shown.remove(&stored.key);
+        }
+    }
+
+    /// Waits for the next look at the nodes, and returns the changes, perhaps none. Cancel safe.
+    pub async fn next(&mut self) -> Vec<Delivery> {
+        let Some((leases, filter)) = &self.source else { return std::future::pending().await };
+        tokio::time::sleep_until(self.due.into()).await;
+        self.due = Instant::now() + leases.pause();
+        let mut former = std::mem::take(&mut self.shown);
+        let mut events = Vec::new();
+        for entry in leases.select(filter, self.revision) {
+            match former.remove(&entry.key) {
+                None => events.push(event(Type::Added, &entry)),
+                Some(old) if content(&old) != content(&entry) => events.push(event(Type::Modified, &entry)),
+                Some(_) => {}
+            }
+            self.shown.insert(entry.key.clone(), entry);
+        }
+        events.extend(former.values().map(|gone| event(Type::Deleted, gone)));
+        events
+    }
+}
+
+fn content(entry: &Entry) -> Option<&str> {
+    Some(&entry.object.as_document()?.content)
+}
+
+fn event(kind: Type, entry: &Arc<Entry>) -> Delivery {
+    Delivery { kind, entry: Some(Arc::clone(entry)), revision: entry.revision }
+}

@@ -1,0 +1,79 @@
+//! The objects that every cluster has, apart from roles and from objects that follow the API servers' keys and
+//! addresses. An API server creates the missing ones at its start.
+
+use minipod_apiserver_write::{BUILT_IN_CLASSES, settings::ServiceRange};
+use minipod_controllers::Conditions;
+use minipod_proto::{
+    Kind, claims,
+    v1::{Object, Time},
+};
+use serde_json::{Value as Json, json};
+
+/// The name of the ServiceCIDR that shows the range of Services.
+pub(super) const SERVICE_CIDR: &str = "kubernetes";
+/// The address at which pods reach the DNS server of their node.
+const NAMESERVER: &str = "169.254.76.53";
+
+/// The built-in objects of a cluster with this range of Services.
+pub(super) fn objects(services: ServiceRange) -> Vec<Object> {
+    let mut all = vec![
+        (Kind::Service, api_service()),
+        (Kind::Service, dns_service()),
+        (Kind::StorageClass, storage_class()),
+        (Kind::ServiceCIDR, json!({"metadata": {"name": SERVICE_CIDR}, "spec": {"cidrs": [services.to_string()]}})),
+    ];
+    for name in ["kube-system", "kube-public", "kube-node-lease"] {
+        all.push((Kind::Namespace, json!({"metadata": {"name": name}})));
+    }
+    for (name, value) in BUILT_IN_CLASSES {
+        let description = "For pods that the cluster or a node needs to work.";
+        all.push((
+            Kind::PriorityClass,
+            json!({"metadata": {"name": name}, "value": value, "description": description}),
+        ));
+    }
+    let read = |(kind, mut json): (Kind, Json)| {
+        json["kind"] = kind.name().into();
+        Object::from_json(kind, json).ok()
+    };
+    all.into_iter().filter_map(read).collect()
+}
+
+fn api_service() -> Json {
+    let labels = json!({"component": "apiserver", "provider": "kubernetes"});
+    json!({
+        "metadata": {"namespace": "default", "name": "kubernetes", "labels": labels},
+        "spec": {"ports": [{"name": "https", "port": 443, "targetPort": 6443}]},
+    })
+}
+
+/// Charts use this Service's name as their nameserver. Each node has its own DNS server, so the name leads straight to
+/// that server, and takes no cluster IP.
+fn dns_service() -> Json {
+    let ports = json!([{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "dns-tcp", "port": 53}]);
+    json!({
+        "metadata": {"namespace": "kube-system", "name": "kube-dns", "labels": {"k8s-app": "kube-dns"}},
+        "spec": {"type": "ExternalName", "externalName": NAMESERVER, "ports": ports},
+    })
+}
+
+/// The default class, for volumes on nodes.
+fn storage_class() -> Json {
+    json!({
+        "metadata": {"name": claims::CLASS, "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+        "provisioner": "minipod.dev/local-path",
+        "volumeBindingMode": "WaitForFirstConsumer",
+    })
+}
+
+/// The stored ServiceCIDR with this range, and with the condition `Ready`.
+pub(super) fn ready_service_cidr(stored: &Object, services: ServiceRange, now: Time) -> Object {
+    let mut conditions = Conditions::of(&stored.to_json()["status"], now, None);
+    conditions.set("Ready", "True", "InUse", "Services get their addresses from this range");
+    let content = json!({"spec": {"cidrs": [services.to_string()]}, "status": {"conditions": conditions.into_json()}});
+    let mut object = stored.clone();
+    if let Some(document) = object.as_document_mut() {
+        document.set_content(content);
+    }
+    object
+}

@@ -1,0 +1,95 @@
+//! Decides which default roles an existing cluster gets. A binding may name a role that does not exist, for example
+//! because it came with a chart. Such a binding grants nothing, and an upgrade must not change that.
+
+use super::{
+    defaults::{BOOTSTRAPPING, LATER_ROLES, defaults},
+    types::{ClusterObjects, Objects},
+};
+
+/// The default roles and bindings that a cluster with these objects should have. Also returns a message for the log
+/// about each role that the cluster does not get.
+#[must_use]
+pub fn due_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) {
+    let mut due = defaults();
+    let mut notices = Vec::new();
+    let stored = |name: &str| existing.cluster.roles.iter().find(|role| role.metadata.name == name);
+    // Only an API server that has written the default roles before can have stored bindings without effect.
+    if stored("system:aggregate-to-edit").is_none() {
+        return (due, notices);
+    }
+    for (name, ..) in LATER_ROLES {
+        match stored(name) {
+            Some(role) if role.metadata.labels.contains_key(BOOTSTRAPPING.0) => continue,
+            // A user has made a role with this name.
+            Some(_) => {}
+            None => {
+                let Some(binding) = first_binding(existing, name) else { continue };
+                notices.push(format!(
+                    "the default ClusterRole {name:?} is not created, because the {binding} would then grant rights; \
+                     to get the role, delete the binding and restart the API server"
+                ));
+            }
+        }
+        due.roles.retain(|role| role.metadata.name != *name);
+        due.bindings.retain(|binding| binding.role_ref.name != *name);
+    }
+    (due, notices)
+}
+
+/// The kind and the name of a binding that refers to a ClusterRole. A default binding does not count, because a server
+/// may have stored it just before its role.
+fn first_binding(existing: &Objects, role: &str) -> Option<String> {
+    let mut of_cluster =
+        existing.cluster.bindings.iter().filter(|it| !it.metadata.labels.contains_key(BOOTSTRAPPING.0));
+    if let Some(binding) = of_cluster.find(|it| it.role_ref.name == role) {
+        return Some(format!("ClusterRoleBinding {}", binding.metadata.name));
+    }
+    let binding = existing.bindings.iter().find(|it| it.role_ref.kind == "ClusterRole" && it.role_ref.name == role)?;
+    Some(format!("RoleBinding {}/{}", binding.metadata.namespace, binding.metadata.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{ClusterRole, ClusterRoleBinding, RoleBinding, RoleRef, Subject},
+        *,
+    };
+
+    const ROLE: &str = "system:monitoring";
+
+    #[test]
+    fn an_upgrade_grants_nothing_through_a_stored_binding() {
+        let eve = || vec![Subject::user("eve")];
+        for (stored, gets_role, notice) in [
+            ("", true, ""),
+            ("binding of a Role", true, ""),
+            ("default binding", true, ""),
+            ("cluster binding, new cluster", true, ""),
+            ("cluster binding, default role", true, ""),
+            ("cluster binding", false, "ClusterRoleBinding b "),
+            ("binding of a ClusterRole", false, "RoleBinding n/b "),
+            ("own role", false, ""),
+        ] {
+            let mut existing = Objects { cluster: defaults(), ..Objects::default() };
+            existing.cluster.roles.retain(|role| role.metadata.name != ROLE || stored.contains("default role"));
+            existing.cluster.bindings.retain(|_| stored == "default binding");
+            if stored.contains("new cluster") {
+                existing.cluster.roles.clear();
+            }
+            match stored.split(',').next().unwrap() {
+                "cluster binding" => existing.cluster.bindings.push(ClusterRoleBinding::new("b", ROLE, eve())),
+                "binding of a Role" => existing.bindings.push(RoleBinding::new("n", "b", RoleRef::role(ROLE), eve())),
+                "binding of a ClusterRole" => {
+                    existing.bindings.push(RoleBinding::new("n", "b", RoleRef::cluster_role(ROLE), eve()));
+                }
+                "own role" => existing.cluster.roles.push(ClusterRole::new(ROLE, Vec::new())),
+                _ => {}
+            }
+            let (due, notices) = due_defaults(&existing);
+            assert_eq!(due.roles.iter().any(|role| role.metadata.name == ROLE), gets_role, "{stored}");
+            assert_eq!(due.bindings.iter().any(|binding| binding.role_ref.name == ROLE), gets_role, "{stored}");
+            assert_eq!(notices.is_empty(), notice.is_empty(), "{stored}");
+            assert!(notices.concat().contains(notice), "{stored}: {notices:?}");
+        }
+    }
+}
