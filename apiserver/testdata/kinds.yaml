@@ -39,7 +39,7 @@ MutatingWebhookConfiguration: &webhooks
     webhooks: [{name: a.example.com, sideEffects: None, admissionReviewVersions: [v1], clientConfig: {service: {namespace: a, name: a}}}]
 ValidatingWebhookConfiguration: *webhooks
 Service:
-  object: {spec: {clusterIP: 10.43.0.77, ports: [{port: 80}]}}
+  object: {spec: {type: LoadBalancer, loadBalancerClass: example.com/a, clusterIP: 10.43.0.77, ports: [{port: 80, nodePort: 30077}]}}
   change: {spec: {selector: {a: b}}}
   status: &balancer {loadBalancer: {ingress: [{hostname: example.com}]}}
 DaemonSet: &workload
@@ -83,7 +83,13 @@ APIService:
   name: v1.example.org
   object: {spec: {group: example.org, version: v1, groupPriorityMinimum: 1, versionPriority: 1}}
   change: {spec: {versionPriority: 2}}
-CertificateSigningRequest: {object: {spec: {request: YQ==, signerName: example.com/a}}, status: {certificate: YQ==}}
+CertificateSigningRequest:
+  object:
+    spec:
+      signerName: example.com/a
+      usages: [client auth]
+      request: LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUlHTE1EOENBUUF3RERFS01BZ0dBMVVFQXd3QllUQXFNQVVHQXl0bGNBTWhBTkZaUkQrWjNwdXpWQ3dBRUZ1UwpWSko4RDZxaG5OeDRhRkkzNTQyVk85Q0NvQUF3QlFZREsyVndBMEVBWnJDZkZDbis5QS9Id3JYcFFtK2cwanRNClpKdjNOeXZ1ekt2NG9WQlorS2pXd0l6ZW9VSFJSdHpTL1lhSG16eHB2Q2QvbC9yakg1eW9KTElkVVp3akFBPT0KLS0tLS1FTkQgQ0VSVElGSUNBVEUgUkVRVUVTVC0tLS0tCg==
+  status: {conditions: [{type: Seen, status: 'True'}]}
 FlowSchema: {object: {spec: {priorityLevelConfiguration: {name: a}}}, change: {spec: {matchingPrecedence: 7}}}
 PriorityLevelConfiguration: {object: {spec: {type: Exempt}}}
 ValidatingAdmissionPolicy:

@@ -1,23 +1,35 @@
 //! The strategies of Jobs and CronJobs.
 
+use std::collections::BTreeMap;
+
 use minipod_controllers::cron_job;
-use minipod_kube_schema::defaults;
+use minipod_kube_schema::{defaults, rules};
 use minipod_proto::{problem::Problem, v1::Document};
 use serde_json::{Value as Json, json};
 
 use crate::{WriteContext, document, strategy::Strategy};
+
+const UID: &str = "batch.kubernetes.io/controller-uid";
+const OLD_UID: &str = "controller-uid";
 
 pub struct JobStrategy;
 
 impl Strategy for JobStrategy {
     type Resource = Document;
 
-    fn prepare_create(&self, job: &mut Document, _: &WriteContext) {
-        select_own_pods(job);
+    fn prepare_create(&self, job: &mut Document, context: &WriteContext) {
+        // A client's own values stay, and validation refuses them. A stored CronJob may have them in its template.
+        if context.client.is_none() || foreign_selection(job).is_empty() {
+            select_own_pods(job);
+        }
     }
 
     fn prepare_update(&self, _: &Document, new: &mut Document, _: &WriteContext) {
         select_own_pods(new);
+    }
+
+    fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
+        if old.is_none() { foreign_selection(new) } else { Vec::new() }
     }
 }
 
@@ -33,19 +45,47 @@ impl Strategy for CronJobStrategy {
     }
 }
 
+fn own_labels(job: &Document) -> [(String, String); 4] {
+    let name = &job.meta().name;
+    let uid = &job.meta().uid;
+    let labels = [(UID, uid), (OLD_UID, uid), ("batch.kubernetes.io/job-name", name), ("job-name", name)];
+    labels.map(|(key, value)| (key.to_owned(), value.clone()))
+}
+
+/// Finds a selector or labels that [`select_own_pods`] would overwrite. Those of an exported Job do not count, so that
+/// a user can create it again.
+fn foreign_selection(job: &Document) -> Vec<Problem> {
+    let spec = document::field(job, "spec");
+    let selector = &spec["selector"];
+    let is_exported = [UID, OLD_UID].iter().any(|key| !selector["matchLabels"][key].is_null());
+    if spec["manualSelector"] == true || is_exported {
+        return Vec::new();
+    }
+    let own = BTreeMap::from(own_labels(job));
+    let mut problems = Vec::new();
+    if !selector.is_null() && !rules::selector(selector).is_ok_and(|selector| selector.matches(&own)) {
+        let rule = "`selector` not auto-generated: leave it out, or set manualSelector: true";
+        problems.push(Problem::invalid("spec.selector", selector, rule));
+    }
+    for (key, value) in &own {
+        if let Some(given) = spec["template"]["metadata"]["labels"].get(key).filter(|given| *given != value) {
+            let path = format!("spec.template.metadata.labels[{key}]");
+            problems.push(Problem::invalid(path, given, "the server sets this label: leave it out"));
+        }
+    }
+    problems
+}
+
 /// Gives a Job a selector that selects only its own pods, and gives its pods the labels for that.
 fn select_own_pods(job: &mut Document) {
-    const UID: &str = "batch.kubernetes.io/controller-uid";
     let mut json = job.to_json();
     let is_automatic = json["spec"]["manualSelector"] == false;
     let template = json.pointer_mut("/spec/template/metadata").and_then(Json::as_object_mut).filter(|_| is_automatic);
     let Some(Json::Object(labels)) = template.map(|meta| meta.entry("labels").or_insert_with(|| json!({}))) else {
         return;
     };
-    let (name, uid) = (job.meta().name.as_str(), job.meta().uid.as_str());
-    let own = [(UID, uid), ("controller-uid", uid), ("batch.kubernetes.io/job-name", name), ("job-name", name)];
-    labels.extend(own.map(|(key, value)| (key.to_owned(), value.into())));
-    json["spec"]["selector"] = json!({"matchLabels": {UID: uid}});
+    labels.extend(own_labels(job).into_iter().map(|(key, value)| (key, value.into())));
+    json["spec"]["selector"] = json!({"matchLabels": {UID: job.meta().uid}});
     job.set_content(json);
     defaults::apply(job);
 }

@@ -23,18 +23,27 @@ mod priority_class;
 mod rbac;
 mod service;
 mod sidecar;
+mod stateful_set;
 mod storage;
 mod strategy;
 mod subresource;
 #[cfg(test)]
 mod tests;
 mod update;
+#[cfg(test)]
+mod workload_tests;
 
 use std::marker::PhantomData;
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
-use minipod_proto::{Kind, defaults, v1::Object, validate};
+use minipod_kube_schema::rules;
+use minipod_proto::{
+    Kind, defaults,
+    problem::Problem,
+    v1::{Document, Object},
+    validate,
+};
 
 use self::strategy::AnyStrategy;
 pub use self::{
@@ -57,6 +66,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::PriorityClass => &priority_class::PriorityClassStrategy,
         Kind::PodDisruptionBudget => &disruption_budget::BudgetStrategy,
         Kind::Service => &service::ServiceStrategy,
+        Kind::StatefulSet => &stateful_set::StatefulSetStrategy,
         Kind::Job => &job::JobStrategy,
         Kind::CronJob => &job::CronJobStrategy,
         Kind::Role => &rbac::RbacStrategy::<Role>(PhantomData),
@@ -99,6 +109,23 @@ pub fn set_defaults(object: &mut Object, context: &WriteContext) {
 /// [`ApiError::Invalid`] with all problems of the first stage that finds any: the rules of minipod-proto, Kubernetes'
 /// schema, and the kind's strategy. Each stage relies on those before it.
 pub fn validate(old: Option<&Object>, new: &Object, subresource: Subresource) -> Result<(), ApiError> {
+    validate_with(rules::problems, old, new, subresource)
+}
+
+/// As [`validate()`], for a write of the cluster itself. See [`rules::basic_problems`].
+///
+/// # Errors
+/// As [`validate()`].
+pub fn validate_own(old: Option<&Object>, new: &Object, subresource: Subresource) -> Result<(), ApiError> {
+    validate_with(rules::basic_problems, old, new, subresource)
+}
+
+fn validate_with(
+    document_problems: fn(Option<&Document>, &Document) -> Vec<Problem>,
+    old: Option<&Object>,
+    new: &Object,
+    subresource: Subresource,
+) -> Result<(), ApiError> {
     let kind = kind_of(new)?;
     ApiError::unless_valid(match old {
         Some(old) => update::problems(old, new, subresource),
@@ -111,7 +138,7 @@ pub fn validate(old: Option<&Object>, new: &Object, subresource: Subresource) ->
             return Ok(());
         }
         if kind.is_open() {
-            ApiError::unless_valid(minipod_kube_schema::rules::problems(stored, document))?;
+            ApiError::unless_valid(document_problems(stored, document))?;
         }
     }
     ApiError::unless_valid(strategy_of(kind).validate(old, new))

@@ -12,7 +12,23 @@ pub struct ServiceStrategy;
 impl Strategy for ServiceStrategy {
     type Resource = Document;
 
-    /// Keeps the addresses that the new manifest leaves out, and drops those that the Service's new type cannot have.
+    /// Sets the `ipMode` of the addresses that a client writes. A stored address without one stays so, because the
+    /// built-in LoadBalancer tells the lists of other controllers from its own by that.
+    fn set_defaults(&self, service: &mut Document, context: &WriteContext) {
+        if context.client.is_none() || !service.content.contains("\"ingress\"") {
+            return;
+        }
+        document::edit_content(service, |content| {
+            let list = content.pointer_mut("/status/loadBalancer/ingress").and_then(Json::as_array_mut);
+            for entry in list.into_iter().flatten().filter_map(Json::as_object_mut) {
+                if entry.contains_key("ip") {
+                    entry.entry("ipMode").or_insert_with(|| "VIP".into());
+                }
+            }
+        });
+    }
+
+    /// Keeps the addresses that the new manifest leaves out, and drops the fields that the new type cannot have.
     fn prepare_update(&self, old: &Document, new: &mut Document, _: &WriteContext) {
         if let Some(record) = old.meta().annotations.get(ADDED_AT) {
             new.meta_mut().annotations.insert(ADDED_AT.to_owned(), record.clone());
@@ -22,8 +38,33 @@ impl Strategy for ServiceStrategy {
             if let Some(spec) = content["spec"].as_object_mut() {
                 keep_cluster_ip(&old_spec, spec);
                 keep_node_ports(&old_spec, spec);
+                drop_fields_of_old_type(&old_spec, spec);
             }
         });
+    }
+}
+
+/// A patch of the type keeps the other fields, and most of them are defaults that the user has never seen. A field that
+/// the same write changes stays, and validation refuses it.
+fn drop_fields_of_old_type(old_spec: &Json, spec: &mut Map<String, Json>) {
+    let kind = spec.get("type").map_or("", text);
+    let is_balancer = kind == "LoadBalancer";
+    let is_external = is_balancer || kind == "NodePort" || (kind == "ClusterIP" && spec.contains_key("externalIPs"));
+    let is_local = spec.get("externalTrafficPolicy").is_some_and(|policy| policy == "Local");
+    // Only a Service without a selector can have both families.
+    let gains_selector = old_spec["selector"].is_null() && spec.contains_key("selector");
+    let keeps_families = kind != "ExternalName" && !(gains_selector && elements(&old_spec["ipFamilies"]).len() > 1);
+    for (field, is_possible) in [
+        ("ipFamilies", keeps_families),
+        ("ipFamilyPolicy", keeps_families),
+        ("externalTrafficPolicy", is_external),
+        ("healthCheckNodePort", is_balancer && is_local),
+        ("allocateLoadBalancerNodePorts", is_balancer),
+        ("loadBalancerClass", is_balancer),
+    ] {
+        if !is_possible && spec.get(field) == old_spec.get(field) {
+            spec.shift_remove(field);
+        }
     }
 }
 

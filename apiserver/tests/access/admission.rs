@@ -197,8 +197,11 @@ async fn a_certificate_request_names_its_sender() {
     const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
     let secure = Secure::start().await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
-    let forged =
-        "{metadata: {name: a}, spec: {request: YQ==, signerName: example.com/a, username: forged, groups: [forged]}}";
+    let request = include_str!("../../testdata/request.base64").trim();
+    let garbage = "{metadata: {name: a}, spec: {request: YQ==, signerName: example.com/a, usages: [client auth], \
+        username: forged, groups: [forged]}}";
+    admin.expect(&format!("POST {REQUESTS}"), garbage, 422).await;
+    let forged = &garbage.replace("YQ==", request);
     let created = admin.expect(&format!("POST {REQUESTS}"), forged, 201).await;
     assert_eq!(created["spec"]["username"], "system:serviceaccount:default:cluster-admin");
     assert!(!created["spec"].to_string().contains("forged"), "{created}");

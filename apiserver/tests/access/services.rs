@@ -46,8 +46,8 @@ async fn a_service_gets_no_address_or_port_that_is_known_to_be_taken() {
     for (address, why) in [
         ("10.42.200.7", "found 10.42.200.7: want an address outside of 10.42.0.0/16, the range of pods"),
         ("10.43.200.7", "found 10.43.200.7: want an address outside of 10.43.0.0/16, the range of Services"),
-        ("169.254.76.53", "no loopback, link-local or multicast address"),
-        ("224.0.0.251", "no loopback, link-local or multicast address"),
+        ("169.254.76.53", "may not be in the link-local range"),
+        ("224.0.0.251", "may not be in the link-local range"),
     ] {
         let new = service("new", &format!("externalIPs: [{address}], ports: [{{port: 80}}]"));
         refused(admin.create_object(new.clone(), true).await, why);

@@ -6,7 +6,7 @@
 use minipod_proto::{
     Kind,
     defaults::pull_policy,
-    quantity,
+    quantity::{self, Quantity},
     v1::{Document, MicroTime, ObjectMeta, Time},
 };
 use serde_json::{Map, Value as Json, json};
@@ -106,6 +106,10 @@ fn computed(message: &str, fields: &mut Fields) {
         "DeploymentStrategy" | "DaemonSetUpdateStrategy" if matches!(text(get("type")), "" | "RollingUpdate") => {
             json!({"rollingUpdate": {}})
         }
+        "ResourceRequirements" => return round_cpu(fields),
+        "LimitRangeItem" if get("type") == "Container" => return container_limits(fields),
+        "SessionAffinityConfig" => json!({"clientIP": {}}),
+        "ClientIPConfig" => json!({"timeoutSeconds": 10_800}),
         "StatefulSetUpdateStrategy" if get("type").is_null() => json!({"rollingUpdate": {}}),
         "Job" | "ReplicationController" => return workload(message, fields),
         // Kubernetes sets this default in a Job, but not in the template of a CronJob, from which `facts.txt` is made.
@@ -114,7 +118,7 @@ fn computed(message: &str, fields: &mut Fields) {
             return;
         }
         "ServiceSpec" => service(fields),
-        "ServicePort" if get("targetPort").is_null() || get("targetPort") == 0 => {
+        "ServicePort" if get("targetPort").is_null() || get("targetPort") == 0 || get("targetPort") == "" => {
             fields.insert("targetPort".into(), get("port").as_i64().unwrap_or(0).into());
             return;
         }
@@ -173,22 +177,55 @@ fn workload(kind: &str, fields: &mut Fields) {
     add_missing(spec, defaults);
 }
 
-fn service(spec: &Fields) -> Json {
+/// Rounds amounts of CPU up to thousandths. Other amounts keep their fractions, which count for a template's hash.
+fn round_cpu(resources: &mut Fields) {
+    for amount in resources.values_mut().filter_map(|amounts| amounts.get_mut("cpu")) {
+        let given = amount.as_str().map_or_else(|| amount.to_string(), str::to_owned);
+        if let Some(cpu) = given.parse::<Quantity>().ok().filter(|cpu| !cpu.is_whole_in(1_000)) {
+            *amount = Quantity::from_milli(cpu.milli_value_ceil()).to_string().into();
+        }
+    }
+}
+
+/// Derives the default limits and requests of containers from the other amounts of a LimitRange.
+fn container_limits(item: &mut Fields) {
+    for (list, source) in [("default", "max"), ("defaultRequest", "default"), ("defaultRequest", "min")] {
+        if let Some(amounts) = item.get(source).cloned()
+            && let Some(list) = below(item, list)
+        {
+            add_missing(list, amounts);
+        }
+    }
+}
+
+/// Removes the fields of a Service that have no meaning, and returns its defaults.
+fn service(spec: &mut Fields) -> Json {
+    let has_affinity = spec.get("sessionAffinity").is_some_and(|affinity| affinity == "ClientIP");
+    if !has_affinity {
+        spec.shift_remove("sessionAffinityConfig");
+    }
+    let mut defaults = json!({
+        "clusterIPs": spec.get("clusterIP").map(|address| [address]),
+        "sessionAffinityConfig": has_affinity.then(|| json!({})),
+    });
+    if spec.get("type").is_some_and(|kind| kind == "ExternalName") {
+        spec.shift_remove("internalTrafficPolicy");
+        return defaults;
+    }
     let get = |name: &str| spec.get(name).unwrap_or(&Json::Null);
     let kind = text(get("type"));
-    if kind == "ExternalName" {
-        return Json::Null;
-    }
     let is_external = matches!(kind, "NodePort" | "LoadBalancer") || !elements(get("externalIPs")).is_empty();
-    json!({
-        "internalTrafficPolicy": "Cluster",
-        "ipFamilies": ["IPv4"],
-        "ipFamilyPolicy": "SingleStack",
-        "clusterIPs": spec.get("clusterIP").map(|address| [address]),
-        "externalTrafficPolicy": is_external.then_some("Cluster"),
-        "allocateLoadBalancerNodePorts": (kind == "LoadBalancer").then_some(true),
-        "sessionAffinityConfig": (get("sessionAffinity") == "ClientIP").then(|| json!({"clientIP": {"timeoutSeconds": 10_800}})),
-    })
+    // The user lists the endpoints of a headless Service without a selector, and they may be of both families.
+    let has_both_families = get("clusterIP") == "None"
+        && get("selector").is_null()
+        && get("ipFamilyPolicy") != "SingleStack"
+        && elements(get("ipFamilies")).len() != 1;
+    defaults["internalTrafficPolicy"] = "Cluster".into();
+    defaults["ipFamilies"] = if has_both_families { json!(["IPv4", "IPv6"]) } else { json!(["IPv4"]) };
+    defaults["ipFamilyPolicy"] = if has_both_families { "RequireDualStack" } else { "SingleStack" }.into();
+    defaults["externalTrafficPolicy"] = is_external.then_some("Cluster").into();
+    defaults["allocateLoadBalancerNodePorts"] = (kind == "LoadBalancer").then_some(true).into();
+    defaults
 }
 
 /// Sets the default rates at which an autoscaler adds and removes pods.

@@ -1,10 +1,13 @@
 //! Finds changes of the fields that are fixed when an object is created.
 
-use minipod_proto::Kind;
+use minipod_proto::{Kind, problem::Problem};
 use serde_json::Value as Json;
 
-use crate::{Message, Trail, meaning::is_same_at};
+use crate::{Message, meaning::is_same_at};
 
+/// The fields of a StatefulSet's spec that may change.
+const STATEFUL_SET_FIELDS: &str = "'replicas', 'ordinals', 'template', 'updateStrategy', 'revisionHistoryLimit', \
+    'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds'";
 /// The parts of a Job's template that a queue may change until the Job starts, as JSON pointers to their parents.
 const SCHEDULING_DIRECTIVES: [(&str, &str); 6] = [
     ("/spec/template/metadata", "labels"),
@@ -15,14 +18,22 @@ const SCHEDULING_DIRECTIVES: [(&str, &str); 6] = [
     ("/spec/template/spec/affinity", "nodeAffinity"),
 ];
 
-/// Records each immutable field whose meaning differs between `old` and `new`. Both have their defaults.
-pub(crate) fn check(trail: &mut Trail, kind: Kind, old: &Json, new: &Json) {
-    let Some(message) = Message::of(kind) else { return };
-    for path in paths(kind) {
-        if !is_same_at(message, path, old, new) && !may_change(kind, path, old, new) {
-            trail.field(path, |trail| trail.problem("field is immutable: to change it, create the object again"));
-        }
-    }
+/// Finds each immutable field whose meaning differs between `old` and `new`. Both have their defaults.
+pub(crate) fn problems(kind: Kind, old: &Json, new: &Json) -> Vec<Problem> {
+    let Some(message) = Message::of(kind) else { return Vec::new() };
+    let has_changed = |path: &&&str| !is_same_at(message, path, old, new) && !may_change(kind, path, old, new);
+    let problem = |path: &&str| match kind {
+        // Tools that replace a StatefulSet look for the beginning of this message.
+        Kind::StatefulSet => Problem::forbidden(
+            "spec",
+            format!(
+                "updates to statefulset spec for fields other than {STATEFUL_SET_FIELDS} are forbidden: keep {path}, \
+                 or delete the StatefulSet with --cascade=orphan and create it again"
+            ),
+        ),
+        _ => Problem::immutable(*path, path.split('.').fold(new, |json, name| &json[name])),
+    };
+    paths(kind).iter().filter(has_changed).map(problem).collect()
 }
 
 fn paths(kind: Kind) -> &'static [&'static str] {
@@ -41,7 +52,9 @@ fn paths(kind: Kind) -> &'static [&'static str] {
             "spec.backoffLimitPerIndex",
             "spec.managedBy",
         ],
-        Kind::Service => &["spec.clusterIP"],
+        Kind::IngressClass => &["spec.controller"],
+        Kind::IPAddress => &["spec.parentRef"],
+        Kind::RuntimeClass => &["handler"],
         Kind::ControllerRevision => &["data"],
         Kind::CustomResourceDefinition => &["spec.group", "spec.scope", "spec.names.plural", "spec.names.kind"],
         Kind::EndpointSlice => &["addressType"],
@@ -54,8 +67,6 @@ fn paths(kind: Kind) -> &'static [&'static str] {
 fn may_change(kind: Kind, path: &str, old: &Json, new: &Json) -> bool {
     let spec = &new["spec"];
     match (kind, path) {
-        // A Service gains or loses its address when its type changes from or to ExternalName.
-        (Kind::Service, _) => old["spec"]["clusterIP"].is_null() || spec["clusterIP"].is_null(),
         (Kind::Job, "spec.completions") => {
             spec["completionMode"] == "Indexed" && spec["completions"] == spec["parallelism"]
         }

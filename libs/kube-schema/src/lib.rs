@@ -26,7 +26,6 @@ pub mod defaults;
 mod immutable;
 pub mod meaning;
 pub mod namespace;
-mod network;
 pub mod openapi;
 pub mod owners;
 pub mod protobuf;
@@ -37,12 +36,17 @@ pub mod rules;
 mod schema;
 pub mod strategic;
 mod table;
+mod template;
 pub mod three_way;
 mod trail;
+mod validation;
 
 pub use schema::Schema;
 pub use table::Message;
 pub use trail::Trail;
+
+/// The annotation that names the class of an Ingress, from the time before `spec.ingressClassName`.
+pub const INGRESS_CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
 /// The elements of a JSON list. Any other value gives an empty slice.
 pub fn elements(list: &serde_json::Value) -> &[serde_json::Value] {

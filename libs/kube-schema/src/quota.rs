@@ -6,15 +6,15 @@
 use minipod_proto::v1::Document;
 use serde_json::Value as Json;
 
-use crate::{Trail, elements, text};
+use crate::elements;
 
 /// The scope of pods whose affinity or anti-affinity names other namespaces.
 pub const CROSS_NAMESPACE: &str = "CrossNamespacePodAffinity";
 /// The annotation that gives [`CROSS_NAMESPACE`] its effect.
 const ENFORCED: &str = "minipod.dev/enforced-scope";
-const PRIORITY_CLASS: &str = "PriorityClass";
-/// The scopes that minipod enforces. Kubernetes also has `VolumeAttributesClass`, but minipod has no such classes.
-const KNOWN: [&str; 6] =
+pub(crate) const PRIORITY_CLASS: &str = "PriorityClass";
+/// The scopes that minipod enforces. Kubernetes also has `VolumeAttributesClass`, but these classes have no effect.
+pub(crate) const SCOPES: [&str; 6] =
     ["BestEffort", "NotBestEffort", "Terminating", "NotTerminating", PRIORITY_CLASS, CROSS_NAMESPACE];
 
 fn expressions(spec: &Json) -> &[Json] {
@@ -40,58 +40,4 @@ pub fn is_dormant(quota: &Document) -> bool {
     !quota.meta().annotations.contains_key(ENFORCED)
         && quota.content.contains(CROSS_NAMESPACE)
         && has_cross_namespace_scope(quota)
-}
-
-/// Finds the scopes that would have no effect, or another effect than they state.
-pub(crate) fn check(trail: &mut Trail, spec: &Json) {
-    let mut check_name = |path: &str, name: &Json| {
-        trail.expect(KNOWN.contains(&text(name)), path, name, format_args!("one of {}", KNOWN.join(", ")));
-    };
-    for (index, name) in elements(&spec["scopes"]).iter().enumerate() {
-        check_name(&format!("scopes[{index}]"), name);
-    }
-    let path = |index: usize, field: &str| format!("scopeSelector.matchExpressions[{index}].{field}");
-    for (index, rule) in expressions(spec).iter().enumerate() {
-        check_name(&path(index, "scopeName"), &rule["scopeName"]);
-    }
-    for (index, rule) in expressions(spec).iter().enumerate() {
-        let operator = &rule["operator"];
-        let is_allowed = rule["scopeName"] == PRIORITY_CLASS || operator == "Exists";
-        trail.expect(is_allowed, &path(index, "operator"), operator, "Exists: only PriorityClass has other operators");
-        let needs_values = matches!(text(operator), "In" | "NotIn");
-        let wanted = if needs_values { "at least one value" } else { "none with this operator" };
-        trail.expect(
-            needs_values != elements(&rule["values"]).is_empty(),
-            &path(index, "values"),
-            &rule["values"],
-            wanted,
-        );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use minipod_proto::manifest;
-
-    use super::*;
-
-    #[test]
-    fn a_scope_without_its_effect_is_refused() {
-        let rule = |fields: &str| format!("scopeSelector: {{matchExpressions: [{{{fields}}}]}}");
-        for (spec, want) in [
-            ("scopes: [BestEffort, CrossNamespacePodAffinity]".to_owned(), ""),
-            ("scopes: [BestEffort, VolumeAttributesClass]".to_owned(), "scopes[1]"),
-            ("scopes: ['']".to_owned(), "scopes[0]"),
-            (rule("scopeName: PriorityClass, operator: In, values: [a]"), ""),
-            (rule("scopeName: PriorityClass, operator: In"), "values"),
-            (rule("scopeName: PriorityClass, operator: Exists, values: [a]"), "values"),
-            (rule("scopeName: VolumeAttributesClass, operator: Exists"), "scopeName"),
-            (rule("scopeName: CrossNamespacePodAffinity, operator: DoesNotExist"), "operator"),
-        ] {
-            let mut trail = Trail::default();
-            check(&mut trail, &manifest::parse_value(&spec).expect("YAML"));
-            let fields: Vec<&str> = trail.problems.iter().filter_map(|it| it.path.rsplit('.').next()).collect();
-            assert_eq!(fields.join(" "), want, "{spec}");
-        }
-    }
 }

@@ -48,7 +48,7 @@ pub fn read_in_namespace(
     namespace: &str,
     is_fixed: bool,
 ) -> Result<Vec<Object>, CliError> {
-    parse_texts(&read_texts(files, recursive)?, files, namespace, is_fixed, check_fields)
+    parse_texts(&read_texts(files, recursive)?, files, namespace, is_fixed, check_basics)
 }
 
 /// Same as [`read_with_custom`], but the manifest of an existing object need not be valid by itself. It may have only a
@@ -109,6 +109,11 @@ fn parse_texts(
 /// Checks an object of one of Kubernetes' kinds against the official schema.
 fn check_fields(object: &Object) -> Vec<Problem> {
     as_checked(object).map(|document| rules::problems(None, &document)).unwrap_or_default()
+}
+
+/// The part of [`check_fields`] that also holds for the manifest of a stored object, which may be older than a rule.
+fn check_basics(object: &Object) -> Vec<Problem> {
+    as_checked(object).map(|document| rules::basic_problems(None, &document)).unwrap_or_default()
 }
 
 /// The part of [`check_fields`] that holds for a manifest with only some of an object's fields.

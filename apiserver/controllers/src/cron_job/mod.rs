@@ -48,10 +48,7 @@ impl Timetable {
     fn of(spec: &Json) -> Result<Timetable, Problem> {
         let timing: Timing = lenient::read(spec);
         let schedule = timing.schedule.as_str();
-        let wrong = |why: &str| {
-            let message = format!("found {schedule:.60?}: want five fields such as \"*/5 * * * *\" ({why})");
-            Problem::new("spec.schedule", message)
-        };
+        let wrong = |why: &str| wrong_schedule(schedule, why);
         if schedule.len() > SCHEDULE_BYTES || !schedule.is_ascii() {
             return Err(wrong(&format!("at most {SCHEDULE_BYTES} ASCII characters")));
         }
@@ -67,7 +64,7 @@ impl Timetable {
             "" | "UTC" | "Etc/UTC" => TimeZone::UTC,
             name => TimeZone::get(name).map_err(|_| {
                 let wanted = "a zone such as Europe/Berlin, from the package tzdata on the API server's machine";
-                Problem::new("spec.timeZone", format!("found {name:.60?}: want {wanted}"))
+                Problem::invalid("spec.timeZone", name, format!("unknown time zone: want {wanted}"))
             })?,
         };
         Ok(Timetable { rule, zone })
@@ -93,10 +90,16 @@ impl Timetable {
     }
 }
 
-/// Checks the schedule and the time zone in the spec of a CronJob, and returns the first problem.
+/// Checks the schedule and the time zone in the spec of a CronJob, and returns the first problem. An extended
+/// schedule is a problem too, although a stored CronJob runs by it.
 #[must_use]
 pub fn problem(spec: &Json) -> Option<Problem> {
-    Timetable::of(spec).err()
+    let Timing { schedule, .. } = lenient::read(spec);
+    Timetable::of(spec).err().or_else(|| Schedule::parse(&schedule).err().map(|why| wrong_schedule(&schedule, &why)))
+}
+
+fn wrong_schedule(schedule: &str, why: &str) -> Problem {
+    Problem::invalid("spec.schedule", schedule, format!("want five fields such as \"*/5 * * * *\" ({why})"))
 }
 
 fn job_name(cron: &CronJob, due: Time) -> String {

@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, net::Ipv4Addr, ops::Range};
 
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_kube_schema::{elements, text};
-use minipod_proto::{Kind, v1::Object};
+use minipod_proto::{Kind, problem::Problem, v1::Object};
+use serde_json::Value as Json;
 
 use super::exposure;
 use crate::registry::{
@@ -30,7 +31,7 @@ pub async fn assign(registry: &Registry, old: Option<&Object>, service: &mut Obj
     let services = registry.settings.known().await?.services;
     let format_ip = |number: u32| Ipv4Addr::from_bits(number).to_string();
     let range = services.others();
-    let requested = spec["clusterIP"].as_str().or(spec["clusterIPs"][0].as_str()).map(str::to_owned);
+    let requested = spec["clusterIP"].as_str().map(str::to_owned);
     let address = match requested {
         _ if spec["type"] == "ExternalName" => None,
         Some(requested) if requested == "None" || old_addresses.contains(&requested) => Some(requested),
@@ -57,7 +58,7 @@ pub async fn assign(registry: &Registry, old: Option<&Object>, service: &mut Obj
             taken.insert(number.to_string());
             port["nodePort"] = number.into();
         } else if !port["nodePort"].is_null() && !is_external {
-            return Err(ApiError::Invalid(format!("{field}: found {requested}: want none, or the type NodePort")));
+            return Err(ApiError::invalid(vec![Problem::forbidden(field, "want none, or the type NodePort")]));
         } else if !port["nodePort"].is_null() && !old_addresses.contains(&requested) {
             check_free(registry, &field, &requested, requested.parse().ok(), NODE_PORTS, |it| it.to_string()).await?;
         }
@@ -78,13 +79,21 @@ async fn check_free(
     range: Range<u32>,
     format_address: fn(u32) -> String,
 ) -> Result<u32, ApiError> {
-    let wrong = |wanted: String| ApiError::Invalid(format!("{field}: found {requested:.64}: {wanted}"));
-    let number = number.filter(|number| range.contains(number));
-    let number = number
-        .ok_or_else(|| wrong(format!("want {} to {}", format_address(range.start), format_address(range.end - 1))))?;
+    // Programs look for Kubernetes' words, which differ for an IP and a port.
+    let (what, value) = match requested.parse::<u32>() {
+        Ok(port) => ("port", Json::from(port)),
+        Err(_) => ("IP", Json::from(requested)),
+    };
+    let wrong =
+        |why: String| ApiError::invalid(vec![Problem::invalid(field, &value, format!("provided {what} {why}"))]);
+    let Some(number) = number.filter(|number| range.contains(number)) else {
+        let first = format_address(range.start);
+        return Err(wrong(format!("is not in the valid range: want {first} to {}", format_address(range.end - 1))));
+    };
     match registry.storage.get(keys::service_address(&format_address(number))).await?.0 {
         Some(holder) => {
-            Err(wrong(format!("service {} has it: want another one, or none", String::from_utf8_lossy(&holder.value))))
+            let holder = String::from_utf8_lossy(&holder.value);
+            Err(wrong(format!("is already allocated: service {holder} has it: want another one, or none")))
         }
         None => Ok(number),
     }

@@ -16,8 +16,10 @@ use super::{
     steps::{self, Step},
 };
 use crate::{
-    admission::{addresses, exposure, helpers, limit_range, pod_security, priority, quota, service_account},
-    admission::{pod_additions, service_links},
+    admission::{
+        addresses, exposure, helpers, ingress_class, limit_range, pod_additions, pod_security, priority, quota,
+        service_account, service_links,
+    },
     extensions::{Payload, validate_custom},
     registry::OBJECT_LIMIT_BYTES,
     request::{Origin, WriteRequest},
@@ -75,6 +77,7 @@ impl<'a> Admission<'a> {
                 (Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks, _)
                     if !self.has_admission_rules => {}
                 (Step::MutatingWebhooks, _) => Box::pin(chain.extensions.mutate(request, old, new)).await?,
+                (Step::IngressClass, _) => ingress_class::set_default(&registry.cache, new),
                 (Step::LimitDefaults, _) => limit_range::apply_to_new(&registry.cache, new)?,
                 (Step::InjectHelpers, _) => {
                     if let Some(pod) = new.as_pod_mut() {
@@ -111,7 +114,8 @@ impl<'a> Admission<'a> {
                 (Step::Prepare, None) => kinds::prepare_create(new, &context)?,
                 (Step::Prepare, Some(old)) => kinds::prepare_update(old, new, request.subresource, &context)?,
                 (Step::Validate, _) => {
-                    kinds::validate(old, new, request.subresource)?;
+                    let validate = if context.client.is_some() { kinds::validate } else { kinds::validate_own };
+                    validate(old, new, request.subresource)?;
                     if let Some(pod) = new.as_pod().filter(|_| old.is_none() && context.client.is_some()) {
                         kinds::pod::check_pod_of_client(pod)?;
                     }

@@ -17,6 +17,8 @@ pub enum Step {
     Lifecycle,
     /// Records the sender as the owner of the fields that it changes.
     FieldOwners,
+    /// Gives a new Ingress the default class.
+    IngressClass,
     /// Gives a new pod the helpers of the Sidecars that select it.
     InjectHelpers,
     /// Gives a new pod the default tolerations and the token's volume, for the webhooks.
@@ -76,6 +78,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::Lifecycle, operations: &[Create], skipped_by: NOBODY },
     // Before the webhooks, as in Kubernetes: the sender does not own the fields that they add.
     Row { step: Step::FieldOwners, operations: &[Create, Update], skipped_by: NOBODY },
+    Row { step: Step::IngressClass, operations: &[Create], skipped_by: NOBODY },
     // Before the webhooks, so that a helper gets the same changes in a new pod as in a running one.
     Row { step: Step::InjectHelpers, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::EarlyAdditions, operations: &[Create], skipped_by: &[Trial] },

@@ -73,29 +73,27 @@ pub fn warnings(rules: &[PolicyRule]) -> Vec<Problem> {
     problems
 }
 
-fn missing(path: impl Into<String>, wanted: &str) -> Problem {
-    Problem::new(path, format!("is missing: {wanted}"))
-}
-
 fn rules(problems: &mut Vec<Problem>, rules: &[PolicyRule], namespaced: bool) {
     for (index, rule) in rules.iter().enumerate() {
         let path = |field: &str| format!("rules[{index}].{field}");
         if rule.verbs.is_empty() {
-            problems.push(missing(path("verbs"), "want at least one, such as get, or * for all"));
+            problems.push(Problem::required(path("verbs"), "want at least one, such as get, or * for all"));
         }
         if rule.non_resource_urls.is_empty() {
             if rule.api_groups.is_empty() {
-                problems
-                    .push(missing(path("apiGroups"), "want at least one, \"\" for pods and others of the core group"));
+                problems.push(Problem::required(
+                    path("apiGroups"),
+                    "want at least one, \"\" for pods and others of the core group",
+                ));
             }
             if rule.resources.is_empty() {
-                problems.push(missing(path("resources"), "want at least one, such as pods, or * for all"));
+                problems.push(Problem::required(path("resources"), "want at least one, such as pods, or * for all"));
             }
             continue;
         }
         let urls = rule.non_resource_urls.join(",");
         if namespaced {
-            problems.push(Problem::found(
+            problems.push(Problem::invalid(
                 path("nonResourceURLs"),
                 &urls,
                 "want none, only a ClusterRole can have them",
@@ -103,7 +101,7 @@ fn rules(problems: &mut Vec<Problem>, rules: &[PolicyRule], namespaced: bool) {
         }
         if !(rule.api_groups.is_empty() && rule.resources.is_empty() && rule.resource_names.is_empty()) {
             let wanted = "want a rule of their own, without apiGroups, resources and resourceNames";
-            problems.push(Problem::found(path("nonResourceURLs"), &urls, wanted));
+            problems.push(Problem::invalid(path("nonResourceURLs"), &urls, wanted));
         }
     }
 }
@@ -111,7 +109,7 @@ fn rules(problems: &mut Vec<Problem>, rules: &[PolicyRule], namespaced: bool) {
 fn aggregation(problems: &mut Vec<Problem>, rule: &AggregationRule) {
     let path = "aggregationRule.clusterRoleSelectors";
     if rule.cluster_role_selectors.is_empty() {
-        problems.push(missing(path, "want at least one label selector"));
+        problems.push(Problem::required(path, "want at least one label selector"));
     }
     for (index, selector) in rule.cluster_role_selectors.iter().enumerate() {
         if let Err(error) = LabelSelector::from_message(selector) {
@@ -122,22 +120,22 @@ fn aggregation(problems: &mut Vec<Problem>, rule: &AggregationRule) {
 
 fn role_ref(problems: &mut Vec<Problem>, old: Option<&RoleRef>, new: &RoleRef, kinds: &[&str]) {
     if !matches!(new.api_group.as_str(), "" | GROUP) {
-        problems.push(Problem::found("roleRef.apiGroup", &new.api_group, format!("want {GROUP}")));
+        problems.push(Problem::not_supported("roleRef.apiGroup", &new.api_group, &[GROUP]));
     }
     if !kinds.contains(&new.kind.as_str()) {
-        problems.push(Problem::found("roleRef.kind", &new.kind, format!("want {}", kinds.join(" or "))));
+        problems.push(Problem::not_supported("roleRef.kind", &new.kind, kinds));
     }
     if new.name.is_empty() {
-        problems.push(missing("roleRef.name", "want the name of a role"));
+        problems.push(Problem::required("roleRef.name", "want the name of a role"));
     } else if let Err(wanted) = path_segment(&new.name) {
-        problems.push(Problem::found("roleRef.name", &new.name, wanted));
+        problems.push(Problem::invalid("roleRef.name", &new.name, wanted));
     }
     let words = |role: &RoleRef| format!("{} {}", role.kind, role.name);
     if let Some(old) = old
         && words(old) != words(new)
     {
-        let wanted = format!("want {}, it does not change; delete the binding and create a new one", words(old));
-        problems.push(Problem::found("roleRef", words(new), wanted));
+        let wanted = format!("cannot change roleRef: keep {}, or delete the binding and create a new one", words(old));
+        problems.push(Problem::invalid("roleRef", words(new), wanted));
     }
 }
 
@@ -146,28 +144,28 @@ fn subjects(problems: &mut Vec<Problem>, subjects: &[Subject], namespaced: bool)
         let path = |field: &str| format!("subjects[{index}].{field}");
         let group = subject.api_group.as_str();
         if subject.name.is_empty() {
-            problems.push(missing(path("name"), "want the name of a user, a group or a service account"));
+            problems.push(Problem::required(path("name"), "want the name of a user, a group or a service account"));
         }
         match subject.kind.as_str() {
             "ServiceAccount" => {
                 if let Err(wanted) = dns_subdomain(&subject.name)
                     && !subject.name.is_empty()
                 {
-                    problems.push(Problem::found(path("name"), &subject.name, wanted));
+                    problems.push(Problem::invalid(path("name"), &subject.name, wanted));
                 }
                 if !group.is_empty() {
-                    problems.push(Problem::found(path("apiGroup"), group, "want \"\" for a ServiceAccount"));
+                    problems.push(Problem::not_supported(path("apiGroup"), group, &[""]));
                 }
                 if subject.namespace.is_empty() && !namespaced {
-                    problems.push(missing(path("namespace"), "want the namespace of the ServiceAccount"));
+                    problems.push(Problem::required(path("namespace"), "want the namespace of the ServiceAccount"));
                 }
             }
             "User" | "Group" => {
                 if !matches!(group, "" | GROUP) {
-                    problems.push(Problem::found(path("apiGroup"), group, format!("want {GROUP}")));
+                    problems.push(Problem::not_supported(path("apiGroup"), group, &[GROUP]));
                 }
             }
-            kind => problems.push(Problem::found(path("kind"), kind, "want User, Group or ServiceAccount")),
+            kind => problems.push(Problem::not_supported(path("kind"), kind, &["ServiceAccount", "User", "Group"])),
         }
     }
 }

@@ -29,16 +29,16 @@ fn roles() {
         &[
             (
                 |role| role.rules[0].verbs.clear(),
-                "rules[0].verbs: is missing: want at least one, such as get, or * for all",
+                "rules[0].verbs: Required value: want at least one, such as get, or * for all",
             ),
             (
                 |role| role.rules.push(rule("get /metrics")),
-                "rules[1].nonResourceURLs: found \"/metrics\": want none, only a ClusterRole can have them",
+                "rules[1].nonResourceURLs: Invalid value: \"/metrics\": want none, only a ClusterRole can have them",
             ),
             (
                 |role| role.rules[0] = PolicyRule { verbs: vec!["get".into()], ..PolicyRule::default() },
-                "rules[0].apiGroups: is missing: want at least one, \"\" for pods and others of the core group\n\
-                 rules[0].resources: is missing: want at least one, such as pods, or * for all",
+                "rules[0].apiGroups: Required value: want at least one, \"\" for pods and others of the core group\n\
+                 rules[0].resources: Required value: want at least one, such as pods, or * for all",
             ),
         ],
     );
@@ -52,12 +52,12 @@ fn cluster_roles() {
         &[
             (
                 |role| role.rules[0].resources = vec!["pods".into()],
-                "rules[0].nonResourceURLs: found \"/metrics\": want a rule of their own, without apiGroups, resources \
-                 and resourceNames",
+                "rules[0].nonResourceURLs: Invalid value: \"/metrics\": want a rule of their own, without apiGroups, \
+                 resources and resourceNames",
             ),
             (
                 |role| role.aggregation_rule = Some(AggregationRule::default()),
-                "aggregationRule.clusterRoleSelectors: is missing: want at least one label selector",
+                "aggregationRule.clusterRoleSelectors: Required value: want at least one label selector",
             ),
             (
                 |role| {
@@ -81,33 +81,37 @@ fn role_bindings() {
         &valid,
         role_binding,
         &[
-            (|binding| binding.role_ref.kind = "role".into(), "roleRef.kind: found \"role\": want Role or ClusterRole"),
-            (|binding| binding.role_ref.name.clear(), "roleRef.name: is missing: want the name of a role"),
+            (
+                |binding| binding.role_ref.kind = "role".into(),
+                "roleRef.kind: Unsupported value: \"role\": supported values: \"Role\", \"ClusterRole\"",
+            ),
+            (|binding| binding.role_ref.name.clear(), "roleRef.name: Required value: want the name of a role"),
             (
                 |binding| binding.role_ref.api_group = "apps".into(),
-                "roleRef.apiGroup: found \"apps\": want rbac.authorization.k8s.io",
+                "roleRef.apiGroup: Unsupported value: \"apps\": supported values: \"rbac.authorization.k8s.io\"",
             ),
             (|binding| binding.role_ref.api_group.clear(), ""),
             (
                 |binding| binding.subjects[0].kind = "Users".into(),
-                "subjects[0].kind: found \"Users\": want User, Group or ServiceAccount",
+                "subjects[0].kind: Unsupported value: \"Users\": supported values: \"ServiceAccount\", \
+                 \"User\", \"Group\"",
             ),
             (
                 |binding| binding.subjects[1].api_group = "v1".into(),
-                "subjects[1].apiGroup: found \"v1\": want rbac.authorization.k8s.io",
+                "subjects[1].apiGroup: Unsupported value: \"v1\": supported values: \"rbac.authorization.k8s.io\"",
             ),
             (
                 |binding| binding.subjects[1].name.clear(),
-                "subjects[1].name: is missing: want the name of a user, a group or a service account",
+                "subjects[1].name: Required value: want the name of a user, a group or a service account",
             ),
             (
                 |binding| binding.subjects[2].api_group = GROUP.into(),
-                "subjects[2].apiGroup: found \"rbac.authorization.k8s.io\": want \"\" for a ServiceAccount",
+                "subjects[2].apiGroup: Unsupported value: \"rbac.authorization.k8s.io\": supported values: \"\"",
             ),
             (
                 |binding| binding.subjects[2].name = "Bot".into(),
-                "subjects[2].name: found \"Bot\": want at most 253 lower case letters, digits, '-' and '.', each part \
-                 between dots beginning and ending with a letter or digit",
+                "subjects[2].name: Invalid value: \"Bot\": want at most 253 lower case letters, digits, '-' and '.', \
+                 each part between dots beginning and ending with a letter or digit",
             ),
         ],
     );
@@ -115,8 +119,8 @@ fn role_bindings() {
     changed.role_ref.api_group.clear();
     assert_eq!(text(role_binding(Some(&valid), &changed)), "");
     changed.role_ref = RoleRef::cluster_role("r");
-    let expected = "roleRef: found \"ClusterRole r\": want Role r, it does not change; delete the binding and create a \
-                    new one";
+    let expected = "roleRef: Invalid value: \"ClusterRole r\": cannot change roleRef: keep Role r, or delete the \
+                    binding and create a new one";
     assert_eq!(text(role_binding(Some(&valid), &changed)), expected);
 }
 
@@ -126,10 +130,13 @@ fn cluster_role_bindings() {
         &ClusterRoleBinding::new("a", "r", vec![Subject::service_account("ci", "bot")]),
         cluster_role_binding,
         &[
-            (|binding| binding.role_ref = RoleRef::role("r"), "roleRef.kind: found \"Role\": want ClusterRole"),
+            (
+                |binding| binding.role_ref = RoleRef::role("r"),
+                "roleRef.kind: Unsupported value: \"Role\": supported values: \"ClusterRole\"",
+            ),
             (
                 |binding| binding.subjects[0].namespace.clear(),
-                "subjects[0].namespace: is missing: want the namespace of the ServiceAccount",
+                "subjects[0].namespace: Required value: want the namespace of the ServiceAccount",
             ),
         ],
     );
