@@ -1,11 +1,11 @@
 //! The strategy of CertificateSigningRequests. An approver trusts the user in the spec, so the server writes it.
 
-use minipod_kube_schema::text;
+use minipod_kube_schema::{elements, text};
 use minipod_proto::{base64, problem::Problem, v1::Document};
-use serde_json::json;
+use serde_json::{Value as Json, json};
 use x509_parser::{certification_request::X509CertificationRequest, pem::Pem, prelude::FromDer};
 
-use crate::{WriteContext, document, strategy::Strategy};
+use crate::{Subresource, WriteContext, document, strategy::Strategy};
 
 pub struct CertificateRequestStrategy;
 
@@ -40,8 +40,55 @@ impl Strategy for CertificateRequestStrategy {
     }
 }
 
+/// Keeps the rights to approve and to sign apart: `approval` writes only the conditions, and `status` decides nothing.
+/// Also gives new conditions their times.
+pub(crate) fn prepare_status(old: &Document, new: &mut Document, subresource: Subresource, context: &WriteContext) {
+    let stored = document::field(old, "status");
+    let mut status = document::field(new, "status");
+    let Some(fields) = status.as_object_mut() else { return };
+    let conditions = fields.get("conditions").unwrap_or(&Json::Null);
+    if subresource == Subresource::Approval {
+        fields.insert("certificate".into(), stored["certificate"].clone());
+    } else if !decisions(conditions).eq(decisions(&stored["conditions"])) {
+        fields.insert("conditions".into(), stored["conditions"].clone());
+    }
+    let conditions = fields.get_mut("conditions").and_then(Json::as_array_mut);
+    for condition in conditions.into_iter().flatten().filter_map(Json::as_object_mut) {
+        for time in ["lastUpdateTime", "lastTransitionTime"] {
+            condition.entry(time).or_insert_with(|| context.now.to_string().into());
+        }
+    }
+    document::set_status(new, status);
+}
+
+fn decisions(conditions: &Json) -> impl Iterator<Item = (&str, &str)> {
+    let all = elements(conditions).iter().map(|condition| (text(&condition["type"]), text(&condition["status"])));
+    all.filter(|(name, _)| matches!(*name, "Approved" | "Denied"))
+}
+
 fn is_request(pem: &[u8]) -> bool {
     Pem::iter_from_buffer(pem).next().and_then(Result::ok).is_some_and(|block| {
         block.label == "CERTIFICATE REQUEST" && X509CertificationRequest::from_der(&block.contents).is_ok()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_approver_does_not_sign_and_a_signer_does_not_approve() {
+        let request = |status: Json| {
+            Document::from_json(json!({"kind": "CertificateSigningRequest", "status": status})).expect("an object")
+        };
+        for (subresource, approves) in [(Subresource::Approval, true), (Subresource::Status, false)] {
+            let mut new =
+                request(json!({"certificate": "YQ==", "conditions": [{"type": "Approved", "status": "True"}]}));
+            prepare_status(&request(json!({})), &mut new, subresource, &WriteContext::default());
+            let status = document::field(&new, "status");
+            assert_eq!(status["conditions"][0]["lastUpdateTime"].is_string(), approves, "{status}");
+            assert_eq!(status["conditions"].is_null(), !approves, "{status}");
+            assert_eq!(status["certificate"].is_null(), approves, "{status}");
+        }
+    }
 }

@@ -4,7 +4,9 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::meaning::keep_spelling;
 use minipod_proto::{Kind, claim_class, problem::Problem, v1::Object, validate};
 
-use crate::{Subresource, WriteContext, document, generation, kind_of, managed_fields, strategy_of};
+use crate::{
+    Subresource, WriteContext, certificate_request, document, generation, kind_of, managed_fields, strategy_of,
+};
 
 /// Turns `new`, the object as it was sent, into the object that replaces `old`. The fields that a write of this
 /// subresource cannot change get their stored values. `new` must have its defaults.
@@ -36,6 +38,11 @@ pub fn prepare_update(
         }
         document::copy_status(&sent, new);
         strategy_of(kind).prepare_subresource(subresource, new, &sent)?;
+        if let (Kind::CertificateSigningRequest, Some(old), Some(new)) =
+            (kind, old.as_document(), new.as_document_mut())
+        {
+            certificate_request::prepare_status(old, new, subresource, context);
+        }
     }
     if kind == Kind::StatefulSet {
         claim_class::mark_set(Some(old), new);

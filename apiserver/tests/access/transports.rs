@@ -209,6 +209,7 @@ fn comparable(object: &Object) -> Json {
     if let Some(Json::Array(conditions)) = json.pointer_mut("/status/conditions") {
         for condition in conditions {
             condition["lastTransitionTime"].take();
+            condition["lastUpdateTime"].take();
         }
     }
     if let Some(Json::Array(revisions)) = json.pointer_mut("/status/revisions") {
