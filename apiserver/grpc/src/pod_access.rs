@@ -25,6 +25,22 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+/// The outputs that the client of an exec or attach has asked for. Webhooks and policies get them.
+#[derive(Clone, Copy, Default)]
+#[expect(missing_docs, reason = "the names are those of Kubernetes' parameters")]
+pub struct Outputs {
+    pub stdout: bool,
+    pub stderr: bool,
+    pub tty: bool,
+}
+
+impl Outputs {
+    /// A client of gRPC gets all output. A terminal has only one.
+    fn all(tty: bool) -> Outputs {
+        Outputs { stdout: true, stderr: !tty, tty }
+    }
+}
+
 /// The service PodAccess.
 pub struct PodAccessApi {
     chain: Arc<WriteChain>,
@@ -42,6 +58,7 @@ impl PodAccessApi {
         &self,
         user: &User,
         mut start: ExecStart,
+        outputs: Outputs,
         input: impl Input<ExecFrame>,
     ) -> Result<Output<ExecFrame>, ApiError> {
         if start.command.is_empty() {
@@ -49,7 +66,7 @@ impl PodAccessApi {
         }
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
         start.container = container;
-        Ok(connect(self.enter(user, &pod, &node, RequestKind::Exec(start)).await?, input))
+        Ok(connect(self.enter(user, &pod, &node, RequestKind::Exec(start), outputs).await?, input))
     }
 
     /// Connects to the input and output of a container's main process.
@@ -57,11 +74,12 @@ impl PodAccessApi {
         &self,
         user: &User,
         mut start: AttachStart,
+        outputs: Outputs,
         input: impl Input<ExecFrame>,
     ) -> Result<Output<ExecFrame>, ApiError> {
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
         start.container = container;
-        Ok(connect(self.enter(user, &pod, &node, RequestKind::Attach(start)).await?, input))
+        Ok(connect(self.enter(user, &pod, &node, RequestKind::Attach(start), outputs).await?, input))
     }
 
     /// Connects to a port of a pod.
@@ -76,16 +94,23 @@ impl PodAccessApi {
             return Err(ApiError::Invalid(format!("start.port: {port} is not between 1 and 65535")));
         }
         let (pod, node) = self.find_pod(&start.namespace, &start.pod).await?;
-        Ok(connect(self.enter(user, &pod, &node, RequestKind::Port(start)).await?, input))
+        Ok(connect(self.enter(user, &pod, &node, RequestKind::Port(start), Outputs::default()).await?, input))
     }
 
     /// Opens a tunnel for a request, if the pod has not ended and the webhooks allow it.
-    async fn enter(&self, user: &User, pod: &Pod, node: &str, request: RequestKind) -> Result<Tunnel, ApiError> {
+    async fn enter(
+        &self,
+        user: &User,
+        pod: &Pod,
+        node: &str,
+        request: RequestKind,
+        outputs: Outputs,
+    ) -> Result<Tunnel, ApiError> {
         let phase = &pod.status().phase;
         if phase != "Running" && phase != "Pending" {
             return Err(ApiError::Precondition(format!("pod {} has ended: {phase}", pod.key())));
         }
-        let (subresource, mut options) = for_webhooks(&request);
+        let (subresource, mut options) = for_webhooks(&request, outputs);
         options["apiVersion"] = "v1".into();
         let connect = WriteRequest::by_client(user, Operation::Connect, Kind::Pod)
             .with_subresource(Subresource::Action(subresource));
@@ -115,16 +140,29 @@ impl PodAccessApi {
 }
 
 /// The subresource and the options that webhooks see for a request. A copy counts as exec, as it does with kubectl.
-fn for_webhooks(request: &RequestKind) -> (&'static str, serde_json::Value) {
-    let exec = |container: &str, command: &[String]| {
-        ("exec", json!({"kind": "PodExecOptions", "container": container, "command": command}))
+fn for_webhooks(request: &RequestKind, outputs: Outputs) -> (&'static str, serde_json::Value) {
+    let with_streams = |mut options: serde_json::Value, stdin: bool| {
+        let Outputs { stdout, stderr, tty } = outputs;
+        // Go leaves out those that are false.
+        for (name, is_on) in [("stdin", stdin), ("stdout", stdout), ("stderr", stderr), ("tty", tty)] {
+            if is_on {
+                options[name] = true.into();
+            }
+        }
+        options
+    };
+    let exec = |container: &str, command: &[String], stdin: bool| {
+        ("exec", with_streams(json!({"kind": "PodExecOptions", "container": container, "command": command}), stdin))
     };
     match request {
-        RequestKind::Exec(start) => exec(&start.container, &start.command),
+        RequestKind::Exec(start) => exec(&start.container, &start.command, start.stdin),
         RequestKind::Copy(start) => {
-            exec(&start.container, &["tar".to_owned(), String::from_utf8_lossy(&start.path).into_owned()])
+            exec(&start.container, &["tar".to_owned(), String::from_utf8_lossy(&start.path).into_owned()], start.upload)
         }
-        RequestKind::Attach(start) => ("attach", json!({"kind": "PodAttachOptions", "container": start.container})),
+        RequestKind::Attach(start) => {
+            ("attach", with_streams(json!({"kind": "PodAttachOptions", "container": start.container}), start.stdin))
+        }
+        RequestKind::Port(start) => ("portforward", json!({"kind": "PodPortForwardOptions", "ports": [start.port]})),
         _ => ("portforward", json!({"kind": "PodPortForwardOptions"})),
     }
 }
@@ -174,7 +212,8 @@ impl pod_access_server::PodAccess for PodAccessApi {
             Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Start(start)) }))) => start,
             _ => return Err(ApiError::Invalid("frame: an exec begins with start".into()).into()),
         };
-        Ok(Response::new(self.open_exec(&user, start, inbound).await?))
+        let outputs = Outputs::all(start.tty);
+        Ok(Response::new(self.open_exec(&user, start, outputs, inbound).await?))
     }
 
     async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::AttachStream>, Status> {
@@ -184,7 +223,8 @@ impl pod_access_server::PodAccess for PodAccessApi {
             Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Attach(start)) }))) => start,
             _ => return Err(ApiError::Invalid("frame: an attach begins with attach".into()).into()),
         };
-        Ok(Response::new(self.open_attach(&user, start, inbound).await?))
+        let outputs = Outputs::all(start.size.is_some());
+        Ok(Response::new(self.open_attach(&user, start, outputs, inbound).await?))
     }
 
     async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<Self::CopyStream>, Status> {
@@ -199,7 +239,10 @@ impl pod_access_server::PodAccess for PodAccessApi {
         }
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
         start.container = container;
-        Ok(Response::new(connect(self.enter(&user, &pod, &node, RequestKind::Copy(start)).await?, inbound)))
+        Ok(Response::new(connect(
+            self.enter(&user, &pod, &node, RequestKind::Copy(start), Outputs::all(false)).await?,
+            inbound,
+        )))
     }
 
     async fn port_forward(
@@ -213,5 +256,24 @@ impl pod_access_server::PodAccess for PodAccessApi {
             _ => return Err(ApiError::Invalid("frame: a connection begins with start".into()).into()),
         };
         Ok(Response::new(self.open_port(&user, start, inbound).await?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn webhooks_get_the_streams_that_a_client_asks_for() {
+        let attach = AttachStart { container: "a".into(), stdin: true, ..AttachStart::default() };
+        let exec = ExecStart { container: "a".into(), command: vec!["ls".into()], ..ExecStart::default() };
+        assert_eq!(
+            for_webhooks(&RequestKind::Attach(attach), Outputs::all(true)).1,
+            json!({"kind": "PodAttachOptions", "container": "a", "stdin": true, "stdout": true, "tty": true})
+        );
+        assert_eq!(
+            for_webhooks(&RequestKind::Exec(exec), Outputs { stderr: true, ..Outputs::default() }).1,
+            json!({"kind": "PodExecOptions", "container": "a", "command": ["ls"], "stderr": true})
+        );
     }
 }

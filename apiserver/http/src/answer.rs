@@ -111,7 +111,8 @@ pub fn code_and_reason(code: Code) -> (u16, &'static str) {
 pub struct Failure {
     /// The HTTP code.
     pub code: u16,
-    reason: &'static str,
+    /// A webhook chooses its own word, or none.
+    reason: std::borrow::Cow<'static, str>,
     /// The text for the user.
     pub message: String,
     /// Kubernetes' `details`: the object that the request is about, and the causes.
@@ -121,7 +122,7 @@ pub struct Failure {
 impl Failure {
     /// A failure with an HTTP code, and Kubernetes' word for the reason.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Failure {
-        Failure { code, reason, message: message.into(), details: None }
+        Failure { code, reason: reason.into(), message: message.into(), details: None }
     }
 
     /// The request is malformed.
@@ -136,7 +137,7 @@ impl Failure {
 
     /// The body has a media type that this server does not read.
     pub fn media_type(found: &str, wanted: &str) -> Failure {
-        Failure { code: 415, reason: "UnsupportedMediaType", ..Failure::found("Content-Type", found, wanted) }
+        Failure { code: 415, reason: "UnsupportedMediaType".into(), ..Failure::found("Content-Type", found, wanted) }
     }
 
     /// This server has nothing at a path.
@@ -154,7 +155,7 @@ impl Failure {
         let mut details = details(group, kind, name);
         details["causes"] = json!(causes);
         let message = format!("{} {name:?} is invalid: {}", with_group(kind, group), causes::joined(&causes));
-        Failure { code: 422, reason: "Invalid", message, details: Some(Box::new(details)) }
+        Failure { code: 422, reason: "Invalid".into(), message, details: Some(Box::new(details)) }
     }
 
     /// The options of a request do not go together. `kind` is their kind in Kubernetes, such as `ListOptions`.
@@ -170,6 +171,8 @@ impl Failure {
         let object = if name.is_empty() { resource } else { format!("{resource} {name:?}") };
         self.message = match self.code {
             _ if self.details.is_some() || self.message.contains(" is forbidden: ") => return self,
+            // A webhook words its refusal itself.
+            _ if self.message.starts_with("admission webhook ") => return self,
             403 => format!("{object} is forbidden: {}", self.message),
             409 => format!("Operation cannot be fulfilled on {object}: {}", self.message),
             _ => return self,
@@ -200,14 +203,14 @@ impl Failure {
             _ => format!("Apply failed with {} conflicts: {}", conflicts.len(), lines.collect::<Vec<_>>().join("\n")),
         };
         let details = json!({"causes": conflicts.iter().map(cause).collect::<Json>()});
-        Failure { code: 409, reason: "Conflict", message, details: Some(Box::new(details)) }
+        Failure { code: 409, reason: "Conflict".into(), message, details: Some(Box::new(details)) }
     }
 
     /// Kubernetes' controllers look for this cause, and then stop trying.
     fn of_terminating_namespace(namespace: &str) -> Failure {
         let message = format!("unable to create new content in namespace {namespace} because it is being terminated");
         let cause = json!({"reason": "NamespaceTerminating", "message": message, "field": "metadata.namespace"});
-        Failure { code: 403, reason: "Forbidden", message, details: Some(Box::new(json!({"causes": [cause]}))) }
+        Failure { code: 403, reason: "Forbidden".into(), message, details: Some(Box::new(json!({"causes": [cause]}))) }
     }
 
     /// The object of the kind `Status`.
@@ -218,6 +221,9 @@ impl Failure {
             "kind": "Status", "apiVersion": "v1", "metadata": {},
             "status": "Failure", "message": message, "reason": reason,
         });
+        if let Some(fields) = status.as_object_mut().filter(|_| reason.is_empty()) {
+            fields.shift_remove("reason");
+        }
         if let Some(details) = details {
             status["details"] = Json::clone(details);
         }
@@ -250,7 +256,7 @@ impl From<ApiError> for Failure {
                 _ => (kind.group(), kind.plural()),
             };
             let message = format!("{} {name:?} {words}", with_group(plural, group));
-            Failure { code, reason, message, details: Some(Box::new(details(group, plural, name))) }
+            Failure::new(code, reason, message).with_details(details(group, plural, name))
         };
         let (code, reason) = match &error {
             ApiError::NotFound { kind, key } => return about(*kind, key, (404, "NotFound"), "not found"),
@@ -274,6 +280,11 @@ impl From<ApiError> for Failure {
                 let message =
                     format!("Cannot evict pod as it would violate the pod's disruption budget. Pod {pod}: {detail}");
                 return Failure::new(429, "TooManyRequests", message).with_cause("DisruptionBudget", detail);
+            }
+            ApiError::Denied(denial) => {
+                let details = serde_json::from_str(&denial.details_json).ok();
+                let reason = denial.reason.clone().into();
+                return Failure { code: denial.code, reason, message: error.to_string(), details };
             }
             ApiError::Refused { code: 400, .. } => (400, "BadRequest"),
             ApiError::Refused { code: 403, .. } => (403, "Forbidden"),

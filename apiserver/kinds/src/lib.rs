@@ -75,6 +75,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::ClusterRoleBinding => &rbac::RbacStrategy::<ClusterRoleBinding>(PhantomData),
         Kind::ResourceQuota => &policy::QuotaStrategy,
         Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding => &policy::AdmissionPolicyStrategy,
+        Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => &policy::WebhookStrategy,
         Kind::CertificateSigningRequest => &certificate_request::CertificateRequestStrategy,
         Kind::CustomResourceDefinition => &definition::DefinitionStrategy,
         Kind::Sidecar | Kind::ClusterSidecar => &sidecar::SidecarStrategy,

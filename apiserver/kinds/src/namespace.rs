@@ -1,13 +1,15 @@
 //! The strategy of namespaces.
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_kube_schema::namespace::{enforce_finalizers, is_dormant};
-use minipod_proto::{Resource, defaults, v1::Namespace};
+use minipod_kube_schema::namespace::{CONTENTS, enforce_finalizers, is_dormant};
+use minipod_proto::{Resource, defaults, names, problem::Problem, v1::Namespace};
 
 use crate::{Subresource, WriteContext, strategy::Strategy};
 
 /// The namespaces that nobody can delete, as in Kubernetes.
 const PROTECTED: [&str; 3] = ["default", "kube-system", "kube-public"];
+/// The only finalizers without a domain.
+const STANDARD_FINALIZERS: [&str; 3] = [CONTENTS, "orphan", "foregroundDeletion"];
 
 pub struct NamespaceStrategy;
 
@@ -18,6 +20,10 @@ impl Strategy for NamespaceStrategy {
         namespace.status.insert(Default::default()).phase = "Active".into();
         // The defaults could not know a generated name.
         defaults::label_namespace(namespace);
+        let finalizers = &mut namespace.spec.get_or_insert_default().finalizers;
+        if !finalizers.iter().any(|name| name == CONTENTS) {
+            finalizers.push(CONTENTS.to_owned());
+        }
         enforce_finalizers(namespace);
     }
 
@@ -33,10 +39,37 @@ impl Strategy for NamespaceStrategy {
         }
     }
 
-    fn prepare_subresource(&self, _: Subresource, stored: &mut Namespace, sent: &Namespace) -> Result<(), ApiError> {
-        stored.spec.clone_from(&sent.spec);
+    fn prepare_subresource(
+        &self,
+        subresource: Subresource,
+        stored: &mut Namespace,
+        sent: &Namespace,
+    ) -> Result<(), ApiError> {
+        if subresource == Subresource::Status {
+            stored.status.clone_from(&sent.status);
+        } else {
+            stored.spec.clone_from(&sent.spec);
+        }
         enforce_finalizers(stored);
         Ok(())
+    }
+
+    fn validate(&self, old: Option<&Namespace>, new: &Namespace) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let stored = old.map(finalizers).unwrap_or_default();
+        for (index, name) in finalizers(new).iter().enumerate().filter(|(_, name)| !stored.contains(name)) {
+            if let Err(wanted) = finalizer_name(name) {
+                problems.push(Problem::invalid(format!("spec.finalizers[{index}]"), name, wanted));
+            }
+        }
+        let (wanted, why) = match new.meta().deletion_timestamp {
+            None => ("Active", "may only be 'Active' if `deletionTimestamp` is empty"),
+            Some(_) => ("Terminating", "may only be 'Terminating' if `deletionTimestamp` is not empty"),
+        };
+        if phase(new) != wanted && old.map(phase) != Some(phase(new)) {
+            problems.push(Problem::invalid("status.phase", phase(new), why));
+        }
+        problems
     }
 
     /// The objects in the namespace go first.
@@ -50,5 +83,59 @@ impl Strategy for NamespaceStrategy {
         }
         namespace.status.get_or_insert_default().phase = "Terminating".into();
         Ok(())
+    }
+}
+
+fn finalizers(namespace: &Namespace) -> &[String] {
+    namespace.spec.as_ref().map_or(&[], |spec| &spec.finalizers)
+}
+
+fn phase(namespace: &Namespace) -> &str {
+    namespace.status.as_ref().map_or("", |status| &status.phase)
+}
+
+fn finalizer_name(name: &str) -> names::Check {
+    names::qualified_name(name)?;
+    if name.contains('/') || STANDARD_FINALIZERS.contains(&name) {
+        return Ok(());
+    }
+    Err("name is neither a standard finalizer name nor is it fully qualified: want a name such as example.com/cleanup")
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::{Kind, manifest, v1::Object};
+    use serde_json::json;
+
+    use crate::{Subresource, WriteContext, prepare_create, prepare_update, set_defaults, validate};
+
+    fn namespace(fields: &str) -> Object {
+        let json = manifest::parse_value(&format!("{{metadata: {{name: a}}, {fields}}}")).expect("YAML");
+        let mut object = manifest::from_request(Kind::Namespace, json).expect("a namespace");
+        set_defaults(&mut object, &WriteContext::default());
+        object
+    }
+
+    #[test]
+    fn each_subresource_writes_its_part() {
+        let mut old = namespace("");
+        prepare_create(&mut old, &WriteContext::default()).expect("prepared");
+        let both = "spec: {finalizers: [example.com/a]}, status: {conditions: [{type: A, status: 'True'}]}";
+        for (subresource, sent, want) in [
+            (Subresource::None, both, json!([["kubernetes"], null])),
+            (Subresource::Status, both, json!([["kubernetes"], "A"])),
+            (Subresource::Finalize, both, json!([["example.com/a"], null])),
+            (Subresource::Finalize, "spec: {finalizers: [cleanup]}", json!("spec.finalizers[0]")),
+            (Subresource::Status, "status: {phase: Terminating}", json!("status.phase")),
+        ] {
+            let mut new = namespace(sent);
+            prepare_update(&old, &mut new, subresource, &WriteContext::default()).expect("prepared");
+            let json = new.to_json();
+            let found = match validate(Some(&old), &new, subresource) {
+                Ok(()) => json!([json["spec"]["finalizers"], json["status"]["conditions"][0]["type"]]),
+                Err(error) => json!(error.to_string().split(':').next()),
+            };
+            assert_eq!(found, want, "{subresource:?} {sent}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The strategies of ResourceQuotas, ValidatingAdmissionPolicies and their bindings.
+//! The strategies of ResourceQuotas, webhook configurations, ValidatingAdmissionPolicies and their bindings.
 //!
 //! An earlier release stored some of them without effect. The write of a client gives them their effect. The write of a
 //! controller does not, because nobody has looked at the object then.
@@ -31,16 +31,26 @@ impl Strategy for AdmissionPolicyStrategy {
     type Resource = Document;
 
     fn prepare_create(&self, new: &mut Document, _: &WriteContext) {
-        policies::prepare(new);
+        policies::prepare(None, new);
     }
 
-    fn prepare_update(&self, _: &Document, new: &mut Document, context: &WriteContext) {
+    fn prepare_update(&self, old: &Document, new: &mut Document, context: &WriteContext) {
         if context.client.is_some() {
-            policies::prepare(new);
+            policies::prepare(Some(old), new);
         }
     }
 
-    fn validate(&self, _: Option<&Document>, new: &Document) -> Vec<Problem> {
-        policies::validate(new)
+    fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
+        policies::validate(old, new)
+    }
+}
+
+pub struct WebhookStrategy;
+
+impl Strategy for WebhookStrategy {
+    type Resource = Document;
+
+    fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
+        policies::validate_webhooks(old, new)
     }
 }

@@ -6,6 +6,7 @@ use minipod_apiserver_write::{registry::delete::DeleteOptions, request::Operatio
 use minipod_controllers::Propagation;
 use minipod_proto::{
     Kind,
+    problem::Problem,
     v1::{DeleteResponse, EvictRequest},
 };
 use serde::Deserialize;
@@ -55,13 +56,30 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
     let options = Option::<Options>::deserialize(options);
     let options = options.map_err(|error| Failure::bad_request(format!("body: {error}")))?.unwrap_or_default();
     let Preconditions { uid, resource_version } = options.preconditions.unwrap_or_default();
+    for (field, value) in [("UID", &uid), ("ResourceVersion", &resource_version)] {
+        // The chain takes an empty text for no precondition, and would delete any object.
+        if value.as_deref() == Some("") {
+            let message = format!("the {field} in the precondition () does not match that of any object: leave it out");
+            return Err(Failure::new(409, "Conflict", message));
+        }
+    }
     let dry_run = options.dry_run.unwrap_or_default();
     if let Some(other) = dry_run.iter().find(|value| *value != "All") {
         return Err(Failure::found("dryRun", other, "All"));
     }
-    let policy = options.propagation_policy.as_deref().unwrap_or(query.text("propagationPolicy"));
-    let in_query = (!query.text("orphanDependents").is_empty()).then(|| query.is_on("orphanDependents"));
-    let orphan_dependents = options.orphan_dependents.or(in_query);
+    let (policy, orphan_dependents) = match (options.propagation_policy.as_deref(), options.orphan_dependents) {
+        (None, None) => {
+            let orphans = (!query.text("orphanDependents").is_empty()).then(|| query.is_on("orphanDependents"));
+            (query.text("propagationPolicy"), orphans)
+        }
+        (policy, orphans) => (policy.unwrap_or_default(), orphans),
+    };
+    let invalid =
+        |problem: Problem| Failure::of_write(ApiError::invalid([problem]), ("meta.k8s.io", "DeleteOptions"), "");
+    if !policy.is_empty() && orphan_dependents.is_some() {
+        let why = "orphanDependents and deletionPropagation cannot be both set: leave orphanDependents out";
+        return Err(invalid(Problem::invalid("propagationPolicy", policy, why)));
+    }
     // In Kubernetes, these two kinds orphan their dependents by default.
     let orphans = orphan_dependents.unwrap_or(matches!(kind, Kind::Job | Kind::ReplicationController));
     let propagation = match policy {
@@ -69,7 +87,10 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
         "Orphan" => Propagation::Orphan,
         "" | "Background" => Propagation::Background,
         "Foreground" => Propagation::Foreground,
-        other => return Err(Failure::found("propagationPolicy", other, "Background, Foreground or Orphan")),
+        other => {
+            let policies = ["Foreground", "Background", "Orphan"];
+            return Err(invalid(Problem::not_supported("propagationPolicy", other, &policies)));
+        }
     };
     let dry_run = query.is_dry_run()? || !dry_run.is_empty();
     notes::audit(|facts| facts.is_dry_run = dry_run);

@@ -31,7 +31,7 @@ const SUBRESOURCES: [(Kind, &str, &str, &str); 18] = [
     (Kind::Pod, "status", EDIT, ""),
     (Kind::Node, "status", EDIT, ""),
     (Kind::Namespace, "finalize", "update", ""),
-    (Kind::Namespace, "status", "get", ""),
+    (Kind::Namespace, "status", EDIT, ""),
     (Kind::PersistentVolumeClaim, "status", EDIT, ""),
     (Kind::PodDisruptionBudget, "status", EDIT, ""),
     (Kind::Service, "proxy", PROXY, "ServiceProxyOptions"),

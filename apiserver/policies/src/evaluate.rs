@@ -66,6 +66,8 @@ pub struct Verdict {
 pub struct Denial {
     /// The HTTP code.
     pub code: u16,
+    /// Kubernetes' word for the code, such as `Invalid`.
+    pub reason: String,
     /// Names the policy, the binding and the reason.
     pub message: String,
 }
@@ -139,7 +141,7 @@ impl Verdict {
 
     fn deny(&mut self, policy: &Policy, binding: &Binding, reason: Reason, why: &str) {
         let message = format!("{} denied request: {why}", names(policy, binding));
-        self.denial.get_or_insert(Denial { code: reason as u16, message });
+        self.denial.get_or_insert(Denial { code: reason as u16, reason: format!("{reason:?}"), message });
     }
 
     /// Different values of one key, from several bindings or parameters, are joined with commas.

@@ -35,7 +35,7 @@ pub struct Rule {
     pub(crate) api_groups: Vec<String>,
     pub(crate) api_versions: Vec<String>,
     pub(crate) resources: Vec<String>,
-    resource_names: Vec<String>,
+    pub(crate) resource_names: Vec<String>,
     pub(crate) scope: Option<String>,
 }
 

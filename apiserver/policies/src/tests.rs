@@ -115,14 +115,85 @@ fn only_valid_objects_get_their_effect() {
         (policy("validations: [{expression: 'true'}]"), ""),
         (policy("validations: [{expression: '1 +'}]"), "spec.validations[0].expression"),
         (policy("validations: [{expression: params.a}]"), "spec.validations[0].expression"),
-        (policy("variables: [{name: a-b, expression: '1'}]"), "spec.validations spec.variables[0].name"),
+        (
+            policy("variables: [{name: a-b, expression: '1'}]"),
+            "spec.variables[0].name spec.validations spec.auditAnnotations",
+        ),
         (binding("validationActions: [Deny, Audit]"), ""),
         (binding("validationActions: [Deny, Warn]"), "spec.validationActions"),
         (binding("validationActions: [Deny], paramRef: {}"), "spec.paramRef.parameterNotFoundAction spec.paramRef"),
     ] {
-        let paths: Vec<String> = validate(&document).into_iter().map(|problem| problem.path).collect();
+        let paths: Vec<String> = validate(None, &document).into_iter().map(|problem| problem.path).collect();
         assert_eq!(paths.join(" "), want, "{}", document.content);
-        prepare(&mut document);
+        prepare(None, &mut document);
         assert_eq!(is_dormant(&document), !want.is_empty());
+    }
+}
+
+fn configuration(webhook: &str) -> Document {
+    let webhooks = manifest::parse_value(&format!("[{{{webhook}}}]")).expect("YAML");
+    Document::from_json(json!({"kind": "ValidatingWebhookConfiguration", "webhooks": webhooks})).expect("an object")
+}
+
+const WEBHOOK: &str = "name: a.example.com, sideEffects: None, admissionReviewVersions: [v1], timeoutSeconds: 10, \
+    clientConfig: {service: {namespace: a, name: a, port: 443, path: /a/b}}, objectSelector: {}, \
+    rules: [{operations: [CREATE], apiGroups: [''], apiVersions: [v1], resources: [pods]}], \
+    matchConditions: [{name: c, expression: 'true'}]";
+
+#[test]
+fn the_problems_of_a_webhook_have_their_field_and_reason() {
+    let service = "service: {namespace: a, name: a, port: 443, path: /a/b}";
+    for (from, to, want) in [
+        ("", "", ""),
+        ("a.example.com", "example.com", "name: Invalid value"),
+        ("None", "Some", "sideEffects: Unsupported value"),
+        ("10", "31", "timeoutSeconds: Invalid value"),
+        ("[v1], t", "[v2], t", "admissionReviewVersions: Invalid value"),
+        ("[v1], t", "[v1, v1], t", "admissionReviewVersions[1]: Duplicate value"),
+        ("Selector: {}", "Selector: {matchExpressions: [{key: a, operator: In}]}", "objectSelector: Invalid value"),
+        ("443", "0", "clientConfig.service.port: Invalid value"),
+        ("/a/b", "a", "clientConfig.service.path: Invalid value"),
+        ("/a/b", "/a//b", "clientConfig.service.path: Invalid value"),
+        ("/a/b", "/a/", ""),
+        (service, "", "clientConfig: Required value"),
+        (service, "url: 'https://[::1]/a@b'", ""),
+        (service, "url: 'http://a'", "clientConfig.url: Invalid value"),
+        (service, "url: 'https://a:b/c'", "clientConfig.url: Invalid value"),
+        (service, "url: 'https:///c'", "clientConfig.url: Invalid value"),
+        ("[CREATE]", "['*', CREATE]", "rules[0].operations: Invalid value"),
+        ("[pods]", "[]", "rules[0].resources: Required value"),
+        ("[pods]", "['*', pods]", "rules[0].resources: Invalid value"),
+        ("[pods]", "['*/*', pods/log]", "rules[0].resources: Invalid value"),
+        ("[pods]", "[pods/*, pods/log]", "rules[0].resources[1]: Invalid value"),
+        ("[pods]", "['*', pods/log]", ""),
+        ("[pods]", "[pods], scope: All", "rules[0].scope: Unsupported value"),
+        ("'true'", "'1 +'", "matchConditions[0].expression: Invalid value: \"1 +\": compilation failed"),
+        ("'true'", "params.a", "matchConditions[0].expression: Invalid value"),
+        ("'true'", "' '", "matchConditions[0].expression: Required value"),
+        ("'true'", "'true'}, {name: c, expression: 'true'", "matchConditions[1].name: Duplicate value"),
+    ] {
+        let found = validate_webhooks(None, &configuration(&WEBHOOK.replacen(from, to, 1)));
+        assert_eq!(found.len(), usize::from(!want.is_empty()), "{to}: {found:?}");
+        assert!(found.iter().all(|one| one.to_string().starts_with(&format!("webhooks[0].{want}"))), "{to}: {found:?}");
+    }
+}
+
+#[test]
+fn an_update_may_keep_a_stored_problem() {
+    let stored = WEBHOOK.replace("a.example.com", "a");
+    let count = |new: String| validate_webhooks(Some(&configuration(&stored)), &configuration(&new)).len();
+    assert_eq!([count(stored.replace("10", "11")), count(stored.replacen("name: a", "name: b", 1))], [0, 1]);
+
+    let binding = |action: &str| {
+        document(Kind::ValidatingAdmissionPolicyBinding, &format!("policyName: P, validationActions: [{action}]"))
+    };
+    for is_in_effect in [true, false] {
+        let mut old = binding("Deny");
+        if is_in_effect {
+            minipod_kube_schema::admission_policy::enforce(&mut old);
+        }
+        let mut new = binding("Warn");
+        prepare(Some(&old), &mut new);
+        assert_eq!([validate(Some(&old), &new).is_empty(), !is_dormant(&new)], [is_in_effect; 2]);
     }
 }

@@ -1,169 +1,178 @@
 //! Finds the problems of a policy or a binding that a client writes.
 
 use minipod_apiserver_cel::on_large_stack;
-use minipod_kube_schema::admission_policy;
-use minipod_proto::{Kind, names, problem::Problem, v1::Document};
+use minipod_kube_schema::admission_policy::{enforce, is_dormant};
+use minipod_proto::{
+    Kind, names,
+    problem::{Problem, Reason},
+    v1::Document,
+};
+use serde_json::Value as Json;
 
 use crate::{
+    checks::{Found, label_with_letter, new_problems},
     rules::MatchResources,
-    types::{Action, Binding, Policy, Source},
+    types::{Action, Binding, ParamKind, ParamRef, Policy, Validation},
+    typing::{Scope, Wanted},
 };
 
-/// Maximum number of a policy's `matchConditions`, as in Kubernetes.
-const MAX_CONDITIONS: usize = 64;
+/// Maximum number of a policy's `auditAnnotations`, as in Kubernetes.
+const MAX_ANNOTATIONS: usize = 20;
+/// Maximum size of the `valueExpression` of an audit annotation, as in Kubernetes.
+const MAX_VALUE_EXPRESSION_BYTES: usize = 5 << 10;
+/// The words of CEL that cannot be the name of a variable.
+const RESERVED: &str = "as break const continue else false for function if import in let loop namespace null package \
+    return true var void while";
 
-/// Gives a policy or a binding its effect. An invalid one, which an earlier release has stored, stays without effect.
-pub fn prepare(document: &mut Document) {
-    if admission_policy::is_dormant(document) && validate(document).is_empty() {
-        admission_policy::enforce(document);
+/// Gives a policy or a binding its effect. An invalid one, which an earlier release has stored without effect, stays
+/// without it. `old` is the stored object of an update.
+pub fn prepare(old: Option<&Document>, new: &mut Document) {
+    if is_dormant(new) && (old.is_some_and(|old| !is_dormant(old)) || validate(None, new).is_empty()) {
+        enforce(new);
     }
 }
 
-/// The problems of a policy or a binding.
-pub fn validate(document: &Document) -> Vec<Problem> {
-    let json = document.to_json();
-    let mut found = Found::default();
-    let read = if document.kind_of() == Some(Kind::ValidatingAdmissionPolicy) {
-        let policy = Policy::read(&json).map_err(|error| error.to_string());
-        policy.and_then(|policy| on_large_stack(|| found.policy(&policy)))
-    } else {
-        Binding::read(&json).map(|binding| found.binding(&binding)).map_err(|error| error.to_string())
+/// The problems of a policy or a binding. An update may keep the problems of an `old` object that is in effect.
+pub fn validate(old: Option<&Document>, new: &Document) -> Vec<Problem> {
+    let is_policy = new.kind_of() == Some(Kind::ValidatingAdmissionPolicy);
+    let find = |json: &Json| {
+        let mut found = Found::default();
+        let read = if is_policy {
+            let policy = Policy::read(json).map_err(|error| error.to_string());
+            policy.and_then(|policy| on_large_stack(|| found.policy(&policy)))
+        } else {
+            Binding::read(json).map(|binding| found.binding(&binding)).map_err(|error| error.to_string())
+        };
+        match read {
+            Ok(()) => found.0,
+            Err(why) => vec![Problem::with_reason("spec", Reason::Invalid, why)],
+        }
     };
-    match read {
-        Ok(()) => found.0,
-        Err(why) => vec![Problem::new("spec", format!("Invalid value: {why}"))],
-    }
+    let old = old.filter(|old| !is_dormant(old)).map(Document::to_json);
+    new_problems(old.as_ref(), &new.to_json(), find)
 }
-
-#[derive(Default)]
-struct Found(Vec<Problem>);
 
 impl Found {
     fn policy(&mut self, policy: &Policy) {
-        self.require("matchConstraints.resourceRules", !policy.match_constraints.resource_rules.is_empty());
-        self.rules("matchConstraints", &policy.match_constraints);
+        let has_rules = !policy.match_constraints.resource_rules.is_empty();
+        self.require("spec.matchConstraints.resourceRules".into(), has_rules, "say which requests the policy checks");
+        self.match_resources("spec.matchConstraints", &policy.match_constraints);
         if let Some(kind) = &policy.param_kind {
-            self.require("paramKind.apiVersion", !kind.api_version.is_empty());
-            self.require("paramKind.kind", !kind.kind.is_empty());
+            self.param_kind(kind);
         }
-        if policy.validations.is_empty() && policy.audit_annotations.is_empty() {
-            self.add("validations", "Required value: validations or auditAnnotations must contain at least one item");
+        let scope =
+            Scope { has_params: policy.param_kind.is_some(), has_authorizer: true, variables: &policy.variables };
+        self.conditions("spec.matchConditions", &policy.match_conditions, scope);
+        let path_of = |index: usize| format!("spec.variables[{index}].name");
+        self.keys(policy.variables.iter().map(|one| &one.name), path_of, identifier);
+        for (index, one) in policy.variables.iter().enumerate() {
+            let earlier = Scope { variables: &policy.variables[..index], ..scope };
+            self.expression(format!("spec.variables[{index}].expression"), &one.expression, earlier, Wanted::Any);
         }
-        if policy.match_conditions.len() > MAX_CONDITIONS {
-            self.add("matchConditions", &format!("Too many: must have at most {MAX_CONDITIONS} items"));
-        }
-        self.keys(
-            "matchConditions",
-            "name",
-            policy.match_conditions.iter().map(|one| &one.name),
-            names::qualified_name,
-        );
-        self.keys("variables", "name", policy.variables.iter().map(|one| &one.name), identifier);
-        self.keys("auditAnnotations", "key", policy.audit_annotations.iter().map(|one| &one.key), names::label_value);
-        for (list, all) in [("matchConditions", &policy.match_conditions), ("variables", &policy.variables)] {
-            for (index, one) in all.iter().enumerate() {
-                self.expression(&format!("{list}[{index}].expression"), &one.expression, policy);
-            }
+        let has_work = !policy.validations.is_empty() || !policy.audit_annotations.is_empty();
+        for field in ["spec.validations", "spec.auditAnnotations"] {
+            self.require(field.into(), has_work, "validations or auditAnnotations must contain at least one item");
         }
         for (index, one) in policy.validations.iter().enumerate() {
-            self.expression(&format!("validations[{index}].expression"), &one.expression, policy);
-            if !one.message_expression.text.is_empty() {
-                self.expression(&format!("validations[{index}].messageExpression"), &one.message_expression, policy);
-            }
-            if one.message.trim().contains('\n') {
-                self.invalid(&format!("validations[{index}].message"), &one.message, "must not contain line breaks");
-            }
+            self.validation(&format!("spec.validations[{index}]"), one, scope);
         }
-        for (index, one) in policy.audit_annotations.iter().enumerate() {
-            self.expression(&format!("auditAnnotations[{index}].valueExpression"), &one.value_expression, policy);
+        self.audit_annotations(policy, scope);
+    }
+
+    fn param_kind(&mut self, wanted: &ParamKind) {
+        self.name("spec.paramKind.apiVersion".into(), &wanted.api_version, |api_version| {
+            let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+            let is_valid =
+                (group.is_empty() || names::dns_subdomain(group).is_ok()) && label_with_letter(version).is_ok();
+            if is_valid { Ok(()) } else { Err("want VERSION or GROUP/VERSION, such as apps/v1") }
+        });
+        self.name("spec.paramKind.kind".into(), &wanted.kind, |kind| {
+            label_with_letter(&kind.to_ascii_lowercase()).map_err(|_| "want the name of a kind, such as ConfigMap")
+        });
+    }
+
+    fn validation(&mut self, path: &str, validation: &Validation, scope: Scope) {
+        let Validation { expression, message, message_expression, .. } = validation;
+        self.expression(format!("{path}.expression"), expression, scope, Wanted::Bool);
+        if !message_expression.text.is_empty() {
+            let scope = Scope { has_authorizer: false, ..scope };
+            self.expression(format!("{path}.messageExpression"), message_expression, scope, Wanted::Text);
+        }
+        if !message.is_empty() && message.trim().is_empty() {
+            self.add(Problem::invalid(format!("{path}.message"), message, "must be non-empty if specified"));
+        } else if message.trim().contains(['\n', '\r']) {
+            self.add(Problem::invalid(format!("{path}.message"), message, "must not contain line breaks"));
+        }
+    }
+
+    fn audit_annotations(&mut self, policy: &Policy, scope: Scope) {
+        let all = &policy.audit_annotations;
+        if all.len() > MAX_ANNOTATIONS {
+            let why = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");
+            self.add(Problem::invalid("spec.auditAnnotations", all.len(), why));
+        }
+        let path_of = |index: usize| format!("spec.auditAnnotations[{index}].key");
+        self.keys(all.iter().map(|one| &one.key), path_of, names::label_value);
+        for (index, one) in all.iter().enumerate() {
+            let path = format!("spec.auditAnnotations[{index}].valueExpression");
+            if one.value_expression.text.trim().len() > MAX_VALUE_EXPRESSION_BYTES {
+                self.add(Problem::required(path, format!("must not exceed {MAX_VALUE_EXPRESSION_BYTES} bytes")));
+            } else {
+                self.expression(path, &one.value_expression, scope, Wanted::TextOrNull);
+            }
         }
     }
 
     fn binding(&mut self, binding: &Binding) {
-        self.require("policyName", !binding.policy_name.is_empty());
-        self.rules("matchResources", &binding.match_resources);
+        const ACTIONS: &str = "spec.validationActions";
+        self.name("spec.policyName".into(), &binding.policy_name, names::dns_subdomain);
+        self.match_resources("spec.matchResources", &binding.match_resources);
         let actions = &binding.validation_actions;
-        self.require("validationActions", !actions.is_empty());
+        self.require(ACTIONS.into(), !actions.is_empty(), "want Deny, Warn or Audit");
         if actions.contains(&Action::Deny) && actions.contains(&Action::Warn) {
-            self.add("validationActions", "Invalid value: must not contain both Deny and Warn");
+            self.add(Problem::invalid(ACTIONS, actions, "must not contain both Deny and Warn"));
         }
         for (index, action) in actions.iter().enumerate() {
             if actions[..index].contains(action) {
-                self.add(&format!("validationActions[{index}]"), &format!("Duplicate value: \"{action:?}\""));
+                self.add(Problem::duplicate(format!("{ACTIONS}[{index}]"), action));
             }
         }
         if let Some(reference) = &binding.param_ref {
-            self.require("paramRef.parameterNotFoundAction", reference.parameter_not_found_action.is_some());
-            if reference.name.is_empty() == reference.selector.is_none() {
-                self.add("paramRef", "Invalid value: want either name or selector");
-            }
+            self.param_ref(reference);
         }
     }
 
-    fn rules(&mut self, path: &str, of: &MatchResources) {
-        for (list, rules) in
-            [("resourceRules", &of.resource_rules), ("excludeResourceRules", &of.exclude_resource_rules)]
-        {
-            for (index, rule) in rules.iter().enumerate() {
-                let path = |field: &str| format!("{path}.{list}[{index}].{field}");
-                self.require(&path("operations"), !rule.operations.is_empty());
-                self.require(&path("apiGroups"), !rule.api_groups.is_empty());
-                self.require(&path("apiVersions"), !rule.api_versions.is_empty());
-                self.require(&path("resources"), !rule.resources.is_empty());
-                if let Some(scope) = rule.scope.as_deref().filter(|it| !matches!(*it, "*" | "Cluster" | "Namespaced")) {
-                    self.invalid(&path("scope"), scope, "want *, Cluster or Namespaced");
+    fn param_ref(&mut self, reference: &ParamRef) {
+        let has_action = reference.parameter_not_found_action.is_some();
+        self.require("spec.paramRef.parameterNotFoundAction".into(), has_action, "want Allow or Deny");
+        match (reference.name.as_str(), &reference.selector) {
+            ("", None) => self.add(Problem::required("spec.paramRef", "one of name or selector must be specified")),
+            ("", Some(_)) => {}
+            (name, None) => self.name("spec.paramRef.name".into(), name, names::path_segment),
+            (_, Some(_)) => {
+                for path in ["spec.paramRef.name", "spec.paramRef.selector"] {
+                    self.add(Problem::forbidden(path, "name and selector are mutually exclusive"));
                 }
             }
         }
     }
 
-    /// Checks the field that tells the elements of a list apart.
-    fn keys<'a>(
-        &mut self,
-        list: &str,
-        field: &str,
-        keys: impl Iterator<Item = &'a String>,
-        check: fn(&str) -> names::Check,
-    ) {
-        let mut seen = std::collections::HashSet::new();
-        for (index, key) in keys.enumerate() {
-            let path = format!("{list}[{index}].{field}");
-            if let Err(wanted) = check(key) {
-                self.invalid(&path, key, wanted);
-            } else if !seen.insert(key) {
-                self.add(&path, &format!("Duplicate value: {key:?}"));
+    fn match_resources(&mut self, path: &str, of: &MatchResources) {
+        for (list, rules) in
+            [("resourceRules", &of.resource_rules), ("excludeResourceRules", &of.exclude_resource_rules)]
+        {
+            for (index, rule) in rules.iter().enumerate() {
+                self.rule(&format!("{path}.{list}[{index}]"), rule);
             }
         }
-    }
-
-    fn expression(&mut self, path: &str, source: &Source, policy: &Policy) {
-        match source.compiled() {
-            Err(why) => self.invalid(path, &source.text, &why),
-            Ok(expression) if expression.uses("params") && policy.param_kind.is_none() => {
-                let why = "compilation failed: undeclared reference to 'params': want spec.paramKind";
-                self.invalid(path, &source.text, why);
-            }
-            Ok(_) => {}
-        }
-    }
-
-    fn require(&mut self, path: &str, is_present: bool) {
-        if !is_present {
-            self.add(path, "Required value");
-        }
-    }
-
-    fn invalid(&mut self, path: &str, value: &str, why: &str) {
-        self.add(path, &format!("Invalid value: {:?}: {why}", format!("{value:.200}")));
-    }
-
-    fn add(&mut self, path: &str, message: &str) {
-        self.0.push(Problem::new(format!("spec.{path}"), message));
     }
 }
 
 fn identifier(name: &str) -> names::Check {
     let has_start = name.starts_with(|first: char| !first.is_ascii_digit());
-    let is_valid = has_start && name.chars().all(|one| one == '_' || one.is_ascii_alphanumeric());
-    if is_valid { Ok(()) } else { Err("want letters, digits and _, and no digit first") }
+    let has_form = has_start && name.chars().all(|one| one == '_' || one.is_ascii_alphanumeric());
+    if has_form && !RESERVED.split(' ').any(|word| word == name) {
+        return Ok(());
+    }
+    Err("must be a valid CEL identifier: want letters, digits and _, no digit first, and no word of CEL")
 }

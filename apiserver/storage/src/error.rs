@@ -47,7 +47,10 @@ pub enum ApiError {
     /// rights that the caller lacks.
     #[error("{0}")]
     Forbidden(String),
-    /// A webhook has refused the request or has failed, or the request is malformed.
+    /// A webhook or a policy has refused the request.
+    #[error("{}", .0.message)]
+    Denied(Box<Denial>),
+    /// A webhook has failed, or the request is malformed.
     #[error("{message}")]
     Refused {
         /// The HTTP code.
@@ -122,6 +125,19 @@ pub enum ApiError {
     Store(#[from] StoreError),
 }
 
+/// The refusal of a webhook or a policy, which chooses the fields of Kubernetes' `Status` itself.
+#[derive(Debug)]
+pub struct Denial {
+    /// The HTTP code.
+    pub code: u16,
+    /// The word for the reason; may be empty.
+    pub reason: String,
+    /// The text for the user.
+    pub message: String,
+    /// The field `details` as JSON; empty if there are none.
+    pub details_json: String,
+}
+
 impl ApiError {
     /// The error for the problems of an object. The text has one line for each problem.
     pub fn invalid<P: ToString>(problems: impl IntoIterator<Item = P>) -> ApiError {
@@ -142,8 +158,9 @@ impl ApiError {
             ApiError::NotFound { .. } => Code::NotFound,
             ApiError::Exists { .. } => Code::AlreadyExists,
             ApiError::Forbidden(_) | ApiError::Refused { code: 401 | 403, .. } => Code::PermissionDenied,
+            ApiError::Denied(denial) if matches!(denial.code, 401 | 403) => Code::PermissionDenied,
             // Not UNAVAILABLE, because a client would then retry the request at other servers.
-            ApiError::Refused { .. } | ApiError::Conflicts(_) => Code::FailedPrecondition,
+            ApiError::Denied(_) | ApiError::Refused { .. } | ApiError::Conflicts(_) => Code::FailedPrecondition,
             ApiError::Precondition(_)
             | ApiError::NamespaceTerminating { .. }
             | ApiError::NamespaceProtected { .. }

@@ -241,3 +241,18 @@ async fn a_refused_write_costs_no_quota() {
         admin.expect(&format!("POST {CORE}/secrets"), &format!("{{metadata: {{{metadata}}}}}"), code).await;
     }
 }
+
+#[tokio::test]
+async fn contradictory_options_delete_nothing() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    secure.add(object("Secret", "name: a", "")).await;
+    for (options, code) in [
+        ("{propagationPolicy: Foreground, orphanDependents: true}", 422),
+        ("{propagationPolicy: Later}", 422),
+        ("{preconditions: {uid: ''}}", 409),
+        ("{preconditions: {}}", 200),
+    ] {
+        admin.expect(&format!("DELETE {CORE}/secrets/a"), options, code).await;
+    }
+}

@@ -65,6 +65,7 @@ impl Reviews {
             let mut stream = BufReader::new(tls.accept(stream).await.expect("TLS"));
             let mut head = String::new();
             while stream.read_line(&mut head).await.is_ok_and(|bytes| bytes > 2) {}
+            assert!(head.starts_with("POST /?timeout=10s "), "{head}");
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
             let mut body = vec![0; length.expect("a length")];
             stream.read_exact(&mut body).await.expect("a body");
@@ -149,4 +150,43 @@ async fn the_garbage_collector_asks_about_a_custom_resource() {
     admin.expect(&format!("POST {BACKUPS}"), orphan, 201).await;
     admin.until_shown(&format!("{BACKUPS}/a"), "NotFound").await;
     assert_eq!(reviews.take()[0]["userInfo"]["username"], "system:kube-controller-manager");
+}
+
+#[tokio::test]
+async fn a_webhook_sees_a_new_pod_as_in_kubernetes_and_may_choose_its_class() {
+    let secure = Secure::start().await;
+    let reviews = Reviews::default();
+    secure.add(object("PriorityClass", "name: high", "value: 7")).await;
+    let patch = "[{op: test, path: /spec/priority, value: 0}, {op: test, path: /status, value: {}}, \
+        {op: add, path: /spec/priorityClassName, value: high}, \
+        {op: add, path: /spec/containers/0/resources/limits, value: {cpu: '1'}}]";
+    reviews.add_webhook(&secure, "a", ["CREATE", "", "pods"], Some(patch)).await;
+    let pod = secure.add(object("Pod", "name: a", "spec: {containers: [{name: a, image: a}]}")).await.to_json();
+    assert_eq!(pod["spec"]["priority"], 7);
+    assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"]["cpu"], "1");
+    assert_eq!(pod["status"]["phase"], "Pending");
+}
+
+#[tokio::test]
+async fn a_webhook_that_fails_names_the_cause() {
+    const CONFIGURATIONS: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("https://{}/slow", silent.local_addr().expect("an address"));
+    let bundle = base64::encode(secure.authority.certificate().as_bytes());
+    let configuration = |condition: &str| {
+        format!(
+            "{{metadata: {{name: a}}, webhooks: [{{name: a.example.com, sideEffects: None, timeoutSeconds: 1, \
+             admissionReviewVersions: [v1], clientConfig: {{url: '{url}', caBundle: '{bundle}'}}, \
+             rules: [{{operations: [CREATE], apiGroups: [''], apiVersions: [v1], resources: [secrets]}}], \
+             matchConditions: [{{name: a, expression: '{condition}'}}]}}]}}"
+        )
+    };
+    admin.expect(&format!("POST {CONFIGURATIONS}"), &configuration("1 +"), 422).await;
+    admin.expect(&format!("POST {CONFIGURATIONS}"), &configuration("size(object.metadata.labels) > 0"), 201).await;
+    admin.expect(&format!("POST {CORE}/secrets"), "{metadata: {name: a}}", 403).await;
+    let status = admin.expect(&format!("POST {CORE}/secrets"), "{metadata: {name: a, labels: {a: b}}}", 500).await;
+    let message = status["message"].as_str().expect("a message");
+    assert!(message.contains(&format!("{url}?timeout=1s\": context deadline exceeded")), "{message}");
 }

@@ -10,20 +10,22 @@
 //! - [`decodable`] finds the values that Go's types cannot decode.
 //! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
 //! - [`meaning`] keeps the stored spelling of what an update does not change. [`readable`] mends stored times.
-//! - [`review`] chooses the version in which a webhook is asked.
+//! - [`review`] chooses the version in which a webhook is asked. [`go_form`] adds the empty members that it expects.
 //! - [`quota`] says which scopes of a ResourceQuota have an effect.
 //! - [`admission_policy`] says whether a stored ValidatingAdmissionPolicy has an effect.
 //! - [`namespace`] says whether a stored namespace's finalizers have an effect.
 //! - [`strategic`] applies strategic merge patches. [`three_way`] makes the patch of `kubectl apply`.
 //! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
-//! - [`openapi`] describes objects for `kubectl explain`.
+//! - [`openapi`] describes objects for `kubectl explain`, and [`inlined`] for the type checks of policies.
 #![forbid(unsafe_code)]
 
 pub mod admission_policy;
 pub mod check;
 pub mod decodable;
 pub mod defaults;
+pub mod go_form;
 mod immutable;
+pub mod inlined;
 pub mod meaning;
 pub mod namespace;
 pub mod openapi;

@@ -10,7 +10,7 @@ use minipod_proto::{
 
 const ENFORCED: &str = "minipod.dev/enforced";
 /// This finalizer stands for the objects in the namespace. A deletion waits for them with or without it.
-const CONTENTS: &str = "kubernetes";
+pub const CONTENTS: &str = "kubernetes";
 
 fn has_finalizers(namespace: &Namespace) -> bool {
     namespace.spec.iter().flat_map(|spec| &spec.finalizers).any(|name| name != CONTENTS)

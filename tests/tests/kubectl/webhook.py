@@ -21,7 +21,7 @@ def mutate(request):
 def validate(request):
     subject = request["object"] or request["oldObject"]
     if "forbidden" in json.dumps(subject) or (request["operation"] == "DELETE" and request["name"] == "precious"):
-        return {"allowed": False, "status": {"code": 403, "message": f"no {request['operation']} of {request['kind']['kind']}"}}
+        return {"allowed": False, "status": {"code": 403, "reason": "Forbidden", "message": f"no {request['operation']} of {request['kind']['kind']}"}}
     return {"allowed": True, "warnings": [f"seen with {subject.get('metadata', {}).get('labels')}"]}
 
 
@@ -36,8 +36,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         request = review.pop("request")
-        answer = {"/mutate": mutate, "/validate": validate, "/convert": convert}[self.path](request)
-        if review["apiVersion"] != VERSIONS[self.path]:
+        path, _, query = self.path.partition("?")
+        answer = {"/mutate": mutate, "/validate": validate, "/convert": convert}[path](request)
+        if review["apiVersion"] != VERSIONS[path] or not query.startswith("timeout="):
             return self.send_error(400)
         # Only v1 wants the uid back.
         if review["apiVersion"].endswith("/v1"):

@@ -54,16 +54,23 @@ impl KubernetesApi {
         let (namespace, pod, container) =
             (call.namespace.clone(), call.name.clone(), call.query.text("container").into());
         let (to_node, input) = to_node();
+        let outputs = minipod_apiserver_grpc::pod_access::Outputs { stdout, stderr, tty };
         let output = if call.subresource == "exec" {
             let command = call.query.all("command").map(str::to_owned).collect();
             self.pods
-                .open_exec(&user, ExecStart { namespace, pod, container, command, stdin, tty, size: None }, input)
+                .open_exec(
+                    &user,
+                    ExecStart { namespace, pod, container, command, stdin, tty, size: None },
+                    outputs,
+                    input,
+                )
                 .await?
         } else {
             self.pods
                 .open_attach(
                     &user,
                     AttachStart { namespace, pod, container, stdin, size: None, from_start: true },
+                    outputs,
                     input,
                 )
                 .await?

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use minipod_controllers::Conditions;
+use minipod_kube_schema::namespace::CONTENTS;
 use minipod_proto::{
     Kind,
     v1::{Namespace, NamespaceCondition, Object, ObjectMeta, Time, object},
@@ -68,8 +69,13 @@ impl Remains {
     }
 
     fn write_into_namespace(&self, namespace: &mut Namespace, now: Time) {
+        // The owners of the other finalizers learn from this that the namespace is empty.
+        if let Some(spec) = namespace.spec.as_mut().filter(|_| self.kinds.is_empty()) {
+            spec.finalizers.retain(|name| name != CONTENTS);
+        }
         let status = namespace.status.get_or_insert_default();
-        let old = std::mem::take(&mut status.conditions);
+        let old = status.conditions.clone();
+        status.conditions.retain(|condition| CONDITIONS.iter().all(|row| row.kind != condition.r#type));
         let problems =
             [None, None, self.failure.clone(), self.kinds_message(), self.finalizers_message(" in the namespace")];
         for (row, problem) in CONDITIONS.iter().zip(problems) {

@@ -140,10 +140,13 @@ pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result
 
 /// Adds to the refusal of a new pod where its helpers come from. The pod's author may not know of them.
 pub(crate) fn name_sources(mut error: ApiError, refused: &Object) -> ApiError {
-    if let ApiError::Forbidden(message) | ApiError::Refused { message, .. } = &mut error {
-        for helper in refused.as_pod().iter().flat_map(|pod| pod.spec().current_helpers()) {
-            *message += &format!("; container {:?} comes from {}", helper.name(), helper.source);
-        }
+    let message = match &mut error {
+        ApiError::Forbidden(message) | ApiError::Refused { message, .. } => message,
+        ApiError::Denied(denial) => &mut denial.message,
+        _ => return error,
+    };
+    for helper in refused.as_pod().iter().flat_map(|pod| pod.spec().current_helpers()) {
+        *message += &format!("; container {:?} comes from {}", helper.name(), helper.source);
     }
     error
 }

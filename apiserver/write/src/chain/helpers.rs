@@ -113,6 +113,7 @@ fn obstacle_of(error: &ApiError) -> Obstacle {
         ApiError::NoRoom { .. } => Reason::NoRoom,
         ApiError::Forbidden(message) if message.starts_with(minipod_controllers::quota::EXCEEDED) => Reason::NoRoom,
         ApiError::Forbidden(_) | ApiError::Refused { code: ..500, .. } => Reason::Refused,
+        ApiError::Denied(denial) if denial.code < 500 => Reason::Refused,
         ApiError::Invalid(_) | ApiError::TooLarge(_) => Reason::Invalid,
         _ => Reason::Delayed,
     };

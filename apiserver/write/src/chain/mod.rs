@@ -7,12 +7,14 @@
 //! | `run_steps.rs` | performs the steps |
 //! | `create.rs`, `update.rs`, `delete.rs` | run the steps, commit, and begin again after a conflict |
 //! | `helpers.rs` | changes the helpers of an existing pod |
+//! | `pod_preview.rs` | shows a new pod to the mutating webhooks |
 //! | `own_objects.rs` | writes the objects that the server itself provides |
 
 mod create;
 mod delete;
 mod helpers;
 mod own_objects;
+mod pod_preview;
 mod run_steps;
 mod steps;
 mod update;

@@ -13,6 +13,7 @@ use prost::Message;
 
 use super::{
     WriteChain,
+    pod_preview::PodPreview,
     steps::{self, Step},
 };
 use crate::{
@@ -76,7 +77,7 @@ impl<'a> Admission<'a> {
                 }
                 (Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks, _)
                     if !self.has_admission_rules => {}
-                (Step::MutatingWebhooks, _) => Box::pin(chain.extensions.mutate(request, old, new)).await?,
+                (Step::MutatingWebhooks, _) => Box::pin(self.mutate(old, new)).await?,
                 (Step::IngressClass, _) => ingress_class::set_default(&registry.cache, new),
                 (Step::LimitDefaults, _) => limit_range::apply_to_new(&registry.cache, new)?,
                 (Step::InjectHelpers, _) => {
@@ -155,6 +156,20 @@ impl<'a> Admission<'a> {
         }
         if !request.is_apply {
             drop_owners_if_too_large(new);
+        }
+        Ok(())
+    }
+
+    async fn mutate(&self, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
+        let preview = match new.as_pod_mut() {
+            Some(pod) if old.is_none() && self.trial.is_none() => {
+                Some(PodPreview::begin(&self.chain.registry, pod).await)
+            }
+            _ => None,
+        };
+        self.chain.extensions.mutate(self.request, old, new).await?;
+        if let (Some(preview), Some(pod)) = (preview, new.as_pod_mut()) {
+            preview.end(pod);
         }
         Ok(())
     }

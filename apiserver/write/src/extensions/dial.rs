@@ -63,8 +63,11 @@ impl Extensions {
         let uid = uuid::Uuid::new_v4().to_string();
         request["uid"] = uid.as_str().into();
         let review = json!({"apiVersion": api_version, "kind": kind, "request": request}).to_string();
-        let answer = tokio::time::timeout(timeout, self.post(config, review)).await;
-        let mut answer = answer.map_err(|_| format!("no answer within {} s", timeout.as_secs()))??;
+        let seconds = timeout.as_secs();
+        let url = format!("{}?timeout={seconds}s", url_of(config));
+        let answer = tokio::time::timeout(timeout, self.post(config, &url, review)).await;
+        let answer = answer.unwrap_or_else(|_| Err(format!("context deadline exceeded: no answer within {seconds} s")));
+        let mut answer = answer.map_err(|why| format!("failed to call webhook: Post {url:?}: {why}"))?;
         // As in Kubernetes, only a review of v1 must come back with its uid.
         let is_ours =
             |response: &Json| response["uid"] == uid || (api_version.ends_with("/v1beta1") && response.is_object());
@@ -72,19 +75,14 @@ impl Extensions {
         response.ok_or_else(|| "its answer lacks a response with the uid of the request".to_owned())
     }
 
-    async fn post(&self, config: &Json, body: String) -> Result<Json, String> {
+    async fn post(&self, config: &Json, url: &str, body: String) -> Result<Json, String> {
         let (service, authorities) = (&config["service"], text(&config["caBundle"]));
-        let [namespace, name, path] = ["namespace", "name", "path"].map(|field| text(&service[field]));
-        let url = config["url"].as_str().map_or_else(|| format!("https://{name}.{namespace}.svc{path}"), str::to_owned);
-        let url: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
+        let [namespace, name] = ["namespace", "name"].map(|field| text(&service[field]));
+        let url: Uri = url.parse().map_err(|error| format!("it is no URL: {error}"))?;
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
         let connection: Box<dyn Connection> = if service.is_null() {
             let connected = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await;
-            Box::new(
-                connected
-                    .and_then(|it| it.set_nodelay(true).map(|()| it))
-                    .map_err(|error| format!("{url}: {error}"))?,
-            )
+            Box::new(connected.and_then(|it| it.set_nodelay(true).map(|()| it)).map_err(|error| error.to_string())?)
         } else {
             Box::new(
                 self.to_service(Party::webhook(namespace, name), namespace, name, &service["port"].to_string())
@@ -92,11 +90,12 @@ impl Extensions {
                     .map_err(|error| error.to_string())?,
             )
         };
-        let request = Request::post(url.path()).header(header::HOST, url.authority().map_or(host, |it| it.as_str()));
+        let target = format!("{}?{}", url.path(), url.query().unwrap_or_default());
+        let request = Request::post(target).header(header::HOST, url.authority().map_or(host, |it| it.as_str()));
         let request = request.header(header::CONTENT_TYPE, JSON).header(header::ACCEPT, JSON);
         let request = request.body(Body::new(body)).map_err(|error| error.to_string())?;
         let answer = send(secure(connection, host, &trust(authorities), None).await?, request).await?;
-        read_json(&url.to_string(), answer).await
+        read_json("the webhook", answer).await
     }
 
     /// Connects to a ready pod of a Service. `port` is the number or the name of one of its ports; empty: the first.
@@ -161,6 +160,14 @@ impl Extensions {
         tokio::spawn(futures_util::future::select(Box::pin(output), closed));
         Ok(near)
     }
+}
+
+/// The URL that a webhook's `clientConfig` stands for.
+fn url_of(config: &Json) -> String {
+    let service = &config["service"];
+    let [namespace, name, path] = ["namespace", "name", "path"].map(|field| text(&service[field]));
+    let port = service["port"].as_u64().unwrap_or(443);
+    config["url"].as_str().map_or_else(|| format!("https://{name}.{namespace}.svc:{port}{path}"), str::to_owned)
 }
 
 /// Writes the data from a pod, until the pod has no more.

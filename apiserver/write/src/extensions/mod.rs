@@ -6,6 +6,7 @@
 //! | `aggregated.rs` | passes requests on to the servers of APIServices |
 //! | `webhook_rules.rs` | decides which webhooks get a request |
 //! | `webhooks.rs` | calls these webhooks |
+//! | `webhook_response.rs` | reads the response of a webhook |
 //! | `review.rs` | describes a write for webhooks and policies |
 //! | `policies.rs` | runs the ValidatingAdmissionPolicies |
 //! | `scale.rs` | shows an object as a `Scale` |
@@ -17,6 +18,7 @@ pub mod dial;
 mod policies;
 mod review;
 pub mod scale;
+mod webhook_response;
 mod webhook_rules;
 mod webhooks;
 
@@ -47,6 +49,14 @@ pub const KINDS: [Kind; 5] = [
     Kind::ValidatingWebhookConfiguration,
     Kind::ValidatingAdmissionPolicy,
     Kind::ValidatingAdmissionPolicyBinding,
+];
+
+/// No webhook and no policy sees a write of these kinds, so that an operator can always remove a broken one.
+const EXEMPT: [Kind; 4] = [
+    Kind::ValidatingAdmissionPolicy,
+    Kind::ValidatingAdmissionPolicyBinding,
+    Kind::MutatingWebhookConfiguration,
+    Kind::ValidatingWebhookConfiguration,
 ];
 
 /// The extensions of the API. It reads them from the cache.

@@ -15,19 +15,11 @@ use minipod_kube_schema::admission_policy::is_dormant;
 use minipod_proto::{Kind, v1::Object};
 use serde_json::Value as Json;
 
-use super::{Extensions, Payload, run_blocking};
+use super::{EXEMPT, Extensions, Payload, review::forbidden, run_blocking};
 use crate::{
     request::WriteRequest,
     resource::{ApiResource, CustomVersion},
 };
-
-/// No policy sees a write of these kinds, so that an operator can always remove a policy or a webhook.
-const EXEMPT: [Kind; 4] = [
-    Kind::ValidatingAdmissionPolicy,
-    Kind::ValidatingAdmissionPolicyBinding,
-    Kind::MutatingWebhookConfiguration,
-    Kind::ValidatingWebhookConfiguration,
-];
 
 /// A policy and one of its bindings, whose rules both match a request.
 struct BoundPolicy {
@@ -84,7 +76,7 @@ impl Extensions {
                 |earlier: &&Evaluation| earlier.bound.resource.api_version() == bound.resource.api_version();
             let request = match evaluations.iter().find(is_same_version) {
                 Some(earlier) => Arc::clone(&earlier.request),
-                None => Arc::new(self.admission_request(request, &bound.resource, payload).await?),
+                None => Arc::new(self.admission_request(request, &bound.resource, payload).await?.request),
             };
             let params = self.params(&bound, &meta.namespace).await;
             evaluations.push(Evaluation { bound, request, params });
@@ -242,9 +234,6 @@ fn carry_out(verdict: Verdict, request: &WriteRequest, name: &str) -> Result<(),
     }
     notes::add(|notes| notes.warnings.extend(warnings));
     notes::audit(|facts| facts.annotations.extend(annotations));
-    let Some(Denial { code, message }) = denial else { return Ok(()) };
-    let group = request.resource.group();
-    let plural = request.resource.plural();
-    let dot = if group.is_empty() { "" } else { "." };
-    Err(ApiError::Refused { code, message: format!("{plural}{dot}{group} {name:?} is forbidden: {message}") })
+    let Some(Denial { code, reason, message }) = denial else { return Ok(()) };
+    Err(forbidden(request, name, code, &reason, &message))
 }

@@ -2,9 +2,12 @@
 
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_policies::Labels;
-use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_storage::error::{ApiError, Denial};
 use minipod_controllers::Propagation;
-use minipod_kube_schema::text;
+use minipod_kube_schema::{
+    go_form::{AddedMembers, add_empty_members},
+    text,
+};
 use minipod_proto::{Kind, v1::Object};
 use serde_json::{Value as Json, json};
 
@@ -50,6 +53,13 @@ impl<'a> Payload<'a> {
     }
 }
 
+/// An `AdmissionRequest`.
+pub(super) struct Review {
+    pub request: Json,
+    /// The members that `request.object` has only because Go would write them.
+    pub added: AddedMembers,
+}
+
 impl Extensions {
     /// The labels that a `namespaceSelector` is matched against: those of the object's namespace, or of the object
     /// itself if it is a Namespace. `None` for other cluster-scoped objects.
@@ -66,16 +76,16 @@ impl Extensions {
         request: &WriteRequest<'_>,
         resource: &ApiResource,
         payload: Payload<'_>,
-    ) -> Result<Json, ApiError> {
+    ) -> Result<Review, ApiError> {
         let encode_for_review = |object| self.encode_for_review(resource, request.subresource, object);
         let old_object = match payload {
-            Payload::Object { old: Some(old), .. } | Payload::Deletion { old, .. } => encode_for_review(old).await?,
+            Payload::Object { old: Some(old), .. } | Payload::Deletion { old, .. } => encode_for_review(old).await?.0,
             _ => Json::Null,
         };
-        let object = match payload {
+        let (object, added) = match payload {
             Payload::Object { new, .. } => encode_for_review(new).await?,
-            Payload::Action { body, .. } => body.clone(),
-            Payload::Deletion { .. } => Json::Null,
+            Payload::Action { body, .. } => (body.clone(), AddedMembers::default()),
+            Payload::Deletion { .. } => Default::default(),
         };
         let has_own_kind = matches!(request.subresource, Subresource::Scale | Subresource::Action(_));
         let kind_in = |resource: &ApiResource| match has_own_kind {
@@ -102,7 +112,7 @@ impl Extensions {
         review["options"] = options(request, payload);
         review["object"] = object;
         review["oldObject"] = old_object;
-        Ok(review)
+        Ok(Review { request: review, added })
     }
 
     async fn encode_for_review(
@@ -110,13 +120,29 @@ impl Extensions {
         resource: &ApiResource,
         subresource: Subresource,
         object: &Object,
-    ) -> Result<Json, ApiError> {
+    ) -> Result<(Json, AddedMembers), ApiError> {
         let object = self.convert_one(resource.custom(), object.clone()).await?;
-        Ok(match subresource {
-            Subresource::Scale => scale::of(&object, resource),
-            _ => resource.encode_with_managed_fields(&object),
-        })
+        if subresource == Subresource::Scale {
+            return Ok((scale::of(&object, resource), AddedMembers::default()));
+        }
+        let mut json = resource.encode_with_managed_fields(&object);
+        let added = resource.built_in_schema().map(|schema| add_empty_members(schema, &mut json));
+        Ok((json, added.unwrap_or_default()))
     }
+}
+
+/// The refusal of a request about the object `name`, in Kubernetes' form.
+pub(super) fn forbidden(request: &WriteRequest, name: &str, code: u16, reason: &str, why: &str) -> ApiError {
+    let group = request.resource.group();
+    let plural = request.resource.plural();
+    let dot = if group.is_empty() { "" } else { "." };
+    let details = json!({"name": name, "group": group, "kind": plural, "causes": [{"message": why}]});
+    ApiError::Denied(Box::new(Denial {
+        code,
+        reason: reason.to_owned(),
+        message: format!("{plural}{dot}{group} {name:?} is forbidden: {why}"),
+        details_json: without_unset(details).to_string(),
+    }))
 }
 
 /// The `CreateOptions`, `UpdateOptions` or `DeleteOptions` of a request.

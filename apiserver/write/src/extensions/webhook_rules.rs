@@ -8,7 +8,7 @@ use minipod_proto::{Kind, v1::Object};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::Extensions;
+use super::{EXEMPT, Extensions, webhook_response::Patches};
 use crate::{request::WriteRequest, resource::ApiResource};
 
 pub(super) const MUTATING: Kind = Kind::MutatingWebhookConfiguration;
@@ -23,6 +23,8 @@ pub(super) struct Webhook {
     pub match_conditions: Vec<Named>,
     pub failure_policy: FailurePolicy,
     pub reinvocation_policy: ReinvocationPolicy,
+    #[serde(skip)]
+    is_mutating: bool,
     admission_review_versions: Json,
     timeout_seconds: Option<i64>,
     rules: Vec<Rule>,
@@ -51,8 +53,9 @@ pub(super) enum ReinvocationPolicy {
 
 impl Webhook {
     fn read_all(configuration: &Json) -> Option<Vec<Arc<Webhook>>> {
+        let is_mutating = configuration["kind"] == MUTATING.name();
         let read = |json: &Json| {
-            let webhook = Webhook::deserialize(json);
+            let webhook = Webhook::deserialize(json).map(|webhook| Webhook { is_mutating, ..webhook });
             webhook
                 .inspect_err(|error| tracing::error!(%error, webhook = %json["name"], "a webhook cannot be read"))
                 .ok()
@@ -63,6 +66,14 @@ impl Webhook {
     /// The `apiVersion` of the `AdmissionReview` that the webhook gets.
     pub fn review_api_version(&self) -> String {
         format!("admission.k8s.io/{}", review::version(&self.admission_review_versions).unwrap_or("v1"))
+    }
+
+    pub fn patches(&self) -> Patches {
+        match review::version(&self.admission_review_versions) {
+            _ if self.is_mutating => Patches::Allowed,
+            Some("v1beta1") => Patches::Ignored,
+            _ => Patches::Refused,
+        }
     }
 
     pub fn timeout(&self) -> Duration {
@@ -91,11 +102,10 @@ impl Webhook {
 
 impl Extensions {
     /// The [`MUTATING`] or [`VALIDATING`] webhooks with a rule for a request, ordered by the name of their
-    /// configuration. No webhook gets a request about a configuration, so that an operator can always delete a broken
-    /// one.
+    /// configuration.
     pub(super) fn webhooks_for(&self, configuration_kind: Kind, request: &WriteRequest) -> Vec<Arc<Webhook>> {
         let entries = self.registry.cache.all(configuration_kind);
-        if entries.is_empty() || matches!(request.resource.kind(), MUTATING | VALIDATING) {
+        if entries.is_empty() || EXEMPT.contains(&request.resource.kind()) {
             return Vec::new();
         }
         let parsed = if configuration_kind == MUTATING { &self.mutating } else { &self.validating };

@@ -9,12 +9,15 @@ use minipod_apiserver_kinds::{self as kinds, Subresource, WriteContext};
 use minipod_apiserver_policies::{Input, conditions_hold};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::User;
-use minipod_proto::{base64, v1::Object};
-use serde::Deserialize;
+use minipod_kube_schema::{go_form::AddedMembers, text};
+use minipod_proto::v1::Object;
 use serde_json::Value as Json;
 
 use super::{
-    Extensions, Payload, run_blocking, scale,
+    Extensions, Payload,
+    review::{Review, forbidden},
+    run_blocking, scale,
+    webhook_response::Response,
     webhook_rules::{FailurePolicy, MUTATING, ReinvocationPolicy, VALIDATING, Webhook},
 };
 use crate::{
@@ -22,30 +25,14 @@ use crate::{
     resource::ApiResource,
 };
 
-/// A webhook's answer.
-#[derive(Deserialize)]
-struct AdmissionResponse {
-    allowed: Option<bool>,
-    status: Option<DenialStatus>,
-    /// A JSON patch, in base64.
-    patch: Option<String>,
-    warnings: Option<Vec<String>>,
-}
-
-#[derive(Default, Deserialize)]
-struct DenialStatus {
-    /// Read as any value, so that a malformed code cannot turn a denial into a failure that is ignored.
-    code: Option<Json>,
-    message: Option<String>,
-    reason: Option<String>,
-}
-
 /// A webhook has got a request, and has not refused it.
 struct Allowed {
     /// The version in which the webhook has seen the object.
     resource: ApiResource,
     sent_object: Json,
-    patch: Option<String>,
+    added: AddedMembers,
+    /// The operations of its JSON patch.
+    patch: Vec<Json>,
 }
 
 impl Extensions {
@@ -128,68 +115,79 @@ impl Extensions {
         if !webhook.selects(self.namespace_labels(payload.object()).await?.as_ref(), payload.states()) {
             return Ok(None);
         }
-        let review = self.admission_request(request, &resource, payload).await?;
+        let Review { request: review, added } = self.admission_request(request, &resource, payload).await?;
+        let (is_wanted, review) = self.check_conditions(webhook, request.user, review).await?;
         let sent_object = review["object"].clone();
-        let response = match self.send(webhook, request.user, review).await {
-            Ok(Some(response)) => response,
-            Ok(None) => return Ok(None),
-            Err(why) if webhook.failure_policy == FailurePolicy::Ignore => {
-                tracing::warn!(webhook = webhook.name, why, "a webhook has failed, and is ignored");
+        let answer = match is_wanted {
+            Ok(true) => self.send(webhook, review).await.map_err(|why| failed(webhook, &why)),
+            Ok(false) => return Ok(None),
+            Err(why) => Err(forbidden(request, &payload.object().meta().name, 403, "Forbidden", &why)),
+        };
+        let (mut response, patch) = match answer {
+            Err(error) if webhook.failure_policy == FailurePolicy::Ignore => {
+                tracing::warn!(webhook = webhook.name, %error, "a webhook has failed, and is ignored");
                 return Ok(None);
             }
-            Err(why) => return Err(failed(webhook, &why)),
+            answer => answer?,
         };
-        notes::add(|notes| notes.warnings.extend(response.warnings.unwrap_or_default()));
-        if response.allowed != Some(true) {
-            return Err(denied(webhook, response.status.unwrap_or_default()));
+        notes::add(|notes| notes.warnings.extend(response.warnings.take().unwrap_or_default()));
+        let annotations = response.audit_annotations.iter().flatten();
+        let annotations = annotations.map(|(key, value)| (format!("{}/{key}", webhook.name), text(value).to_owned()));
+        notes::audit(|facts| facts.annotations.extend(annotations));
+        if let Some(denial) = response.denial(&webhook.name) {
+            return Err(denial);
         }
-        Ok(Some(Allowed { resource, sent_object, patch: response.patch.filter(|patch| !patch.is_empty()) }))
+        if matches!(payload, Payload::Deletion { .. }) && !patch.is_empty() {
+            return Err(failed(webhook, "it attempted to modify the object of a deletion: want no patch for DELETE"));
+        }
+        Ok(Some(Allowed { resource, sent_object, added, patch }))
     }
 
-    /// Sends a review to a webhook and returns the response; `None` if one of the webhook's `matchConditions` is false.
-    async fn send(
+    /// Whether a review meets the webhook's `matchConditions`, or the error of a condition. Gives the review back.
+    async fn check_conditions(
         &self,
         webhook: &Arc<Webhook>,
         user: &User,
-        mut review: Json,
-    ) -> Result<Option<AdmissionResponse>, String> {
-        if !webhook.match_conditions.is_empty() {
-            let webhook = Arc::clone(webhook);
-            let authorize = self.authorizer(user);
-            let check = move || {
-                let input = || Input { request: &review, namespace: &Json::Null, authorize: &authorize };
-                (on_large_stack(|| conditions_hold(&webhook.match_conditions, &input())), review)
-            };
-            let is_met;
-            (is_met, review) = run_blocking(check).await.map_err(|error| error.to_string())?;
-            if !is_met?? {
-                return Ok(None);
-            }
+        review: Json,
+    ) -> Result<(Result<bool, String>, Json), ApiError> {
+        if webhook.match_conditions.is_empty() {
+            return Ok((Ok(true), review));
         }
+        let webhook = Arc::clone(webhook);
+        let authorize = self.authorizer(user);
+        run_blocking(move || {
+            let input = || Input { request: &review, namespace: &Json::Null, authorize: &authorize };
+            let is_met = on_large_stack(|| conditions_hold(&webhook.match_conditions, &input()));
+            (is_met.and_then(|is_met| is_met), review)
+        })
+        .await
+    }
+
+    /// Sends a review to a webhook. Returns the response and the operations of its patch.
+    async fn send(&self, webhook: &Webhook, review: Json) -> Result<(Response, Vec<Json>), String> {
         let api_version = webhook.review_api_version();
         let response =
             self.ask(&webhook.client_config, (&api_version, "AdmissionReview"), review, webhook.timeout()).await?;
-        serde_json::from_value(response).map_err(|error| format!("its response: {error}"))
+        let invalid = |why: String| format!("received invalid webhook response: {why}");
+        let response: Response = serde_json::from_value(response).map_err(|error| invalid(error.to_string()))?;
+        let patch = response.operations(webhook.patches()).map_err(invalid)?;
+        Ok((response, patch))
     }
 }
 
 fn failed(webhook: &Webhook, why: &str) -> ApiError {
-    ApiError::Refused { code: 500, message: format!("failed calling webhook {:?}: {why}", webhook.name) }
-}
-
-fn denied(webhook: &Webhook, status: DenialStatus) -> ApiError {
-    let code = status.code.and_then(|code| u16::try_from(code.as_u64()?).ok()).filter(|code| (400..600).contains(code));
-    let why = status.message.or(status.reason).unwrap_or_else(|| "no reason given".to_owned());
-    let message = format!("admission webhook {:?} denied the request: {why:.2000}", webhook.name);
-    ApiError::Refused { code: code.unwrap_or(400), message }
+    let message = format!("Internal error occurred: failed calling webhook {:?}: {why}", webhook.name);
+    ApiError::Refused { code: 500, message }
 }
 
 /// The object after a webhook's patch, with its defaults; `None` if nothing changes.
 fn patched(request: &WriteRequest, object: &Object, allowed: Allowed) -> Result<Option<Object>, String> {
-    let Allowed { mut resource, sent_object, patch: Some(patch) } = allowed else { return Ok(None) };
-    let patch = base64::decode(&patch).ok_or("it is no base64")?;
-    let patch: Option<Vec<_>> = serde_json::from_slice(&patch).map_err(|error| error.to_string())?;
-    let mut json = operations::run(&patch.unwrap_or_default(), sent_object.clone())?;
+    let Allowed { mut resource, sent_object, added, patch } = allowed;
+    if patch.is_empty() {
+        return Ok(None);
+    }
+    let patch: Vec<_> = serde_json::from_value(patch.into()).map_err(|error| error.to_string())?;
+    let mut json = operations::run(&patch, sent_object.clone())?;
     if json == sent_object {
         return Ok(None);
     }
@@ -202,6 +200,7 @@ fn patched(request: &WriteRequest, object: &Object, allowed: Allowed) -> Result<
         resource = request.resource.clone();
         scale::with_replicas(object, &resource, scale::replicas(&json).map_err(|error| error.to_string())?)
     } else {
+        added.remove_unused(&mut json);
         // A webhook that was built for a newer Kubernetes may add fields that this server does not know.
         resource.remove_unknown_fields(&mut json);
         resource.decode(json).map_err(|problems| problems.to_string())?

@@ -1,0 +1,148 @@
+//! The checks that policies, bindings and webhook configurations share: rules, conditions and names.
+
+use std::collections::HashSet;
+
+use minipod_proto::{
+    names,
+    problem::{MAX_PROBLEMS, Problem, Reason},
+    validate,
+};
+use serde_json::Value as Json;
+
+use crate::{
+    rules::Rule,
+    types::{Named, Source},
+    typing::{Scope, Wanted},
+};
+
+/// Maximum number of `matchConditions`, as in Kubernetes.
+const MAX_CONDITIONS: usize = 64;
+const SCOPES: [&str; 3] = ["*", "Cluster", "Namespaced"];
+
+/// The problems of `new`, without those that the stored object `old` has in fields that stay the same.
+pub(crate) fn new_problems(old: Option<&Json>, new: &Json, find: impl Fn(&Json) -> Vec<Problem>) -> Vec<Problem> {
+    let mut found = find(new);
+    if let Some(old) = old.filter(|_| !found.is_empty()) {
+        validate::ratchet(&mut found, &find(old), old, new);
+    }
+    found
+}
+
+/// The problems of one object, at most [`MAX_PROBLEMS`].
+#[derive(Default)]
+pub(crate) struct Found(pub Vec<Problem>);
+
+impl Found {
+    pub fn add(&mut self, problem: Problem) {
+        if self.0.len() < MAX_PROBLEMS {
+            self.0.push(problem);
+        }
+    }
+
+    pub fn require(&mut self, path: String, is_present: bool, advice: &str) {
+        if !is_present {
+            self.add(Problem::required(path, advice));
+        }
+    }
+
+    /// Checks a text that must be present and have a form.
+    pub fn name(&mut self, path: String, name: &str, form: impl Fn(&str) -> names::Check) {
+        if name.is_empty() {
+            self.add(Problem::required(path, ""));
+        } else if let Err(wanted) = form(name) {
+            self.add(Problem::invalid(path, name, wanted));
+        }
+    }
+
+    /// Checks the names that tell the elements of a list apart. `path_of` gives the path of the name at an index.
+    pub fn keys<'a>(
+        &mut self,
+        keys: impl Iterator<Item = &'a String>,
+        path_of: impl Fn(usize) -> String,
+        form: impl Fn(&str) -> names::Check,
+    ) {
+        let mut seen = HashSet::new();
+        for (index, key) in keys.enumerate() {
+            if seen.insert(key) {
+                self.name(path_of(index), key, &form);
+            } else {
+                self.add(Problem::duplicate(path_of(index), key));
+            }
+        }
+    }
+
+    pub fn rule(&mut self, path: &str, rule: &Rule) {
+        for (field, list, others) in [
+            ("operations", &rule.operations, "operations"),
+            ("apiGroups", &rule.api_groups, "API groups"),
+            ("apiVersions", &rule.api_versions, "API versions"),
+        ] {
+            self.require(format!("{path}.{field}"), !list.is_empty(), "name at least one, or '*' for all");
+            if list.len() > 1 && list.iter().any(|one| one == "*") {
+                let why = format!("if '*' is present, must not specify other {others}");
+                self.add(Problem::invalid(format!("{path}.{field}"), list, why));
+            }
+        }
+        for (index, version) in rule.api_versions.iter().enumerate() {
+            self.require(format!("{path}.apiVersions[{index}]"), !version.is_empty(), "");
+        }
+        self.resources(&format!("{path}.resources"), &rule.resources);
+        self.keys(rule.resource_names.iter(), |index| format!("{path}.resourceNames[{index}]"), names::path_segment);
+        if let Some(scope) = rule.scope.as_deref().filter(|scope| !SCOPES.contains(scope)) {
+            self.add(Problem::not_supported(format!("{path}.scope"), scope, &SCOPES));
+        }
+    }
+
+    /// Refuses an entry that a wildcard covers already. As in Kubernetes, the order of the entries counts.
+    fn resources(&mut self, path: &str, resources: &[String]) {
+        self.require(path.to_owned(), !resources.is_empty(), "name at least one, or '*' for all");
+        let mut earlier = HashSet::new();
+        for (index, entry) in resources.iter().enumerate() {
+            self.require(format!("{path}[{index}]"), !entry.is_empty(), "");
+            let Some((resource, subresource)) = entry.split_once('/') else { continue };
+            let wildcards = [format!("{resource}/*"), format!("*/{subresource}")];
+            if let Some(wildcard) = wildcards.iter().find(|wildcard| earlier.contains(wildcard)) {
+                let why = format!("if '{wildcard}' is present, must not specify {entry}");
+                self.add(Problem::invalid(format!("{path}[{index}]"), entry, why));
+            }
+            earlier.insert(entry);
+        }
+        let has = |wanted: &str| resources.iter().any(|entry| entry == wanted);
+        if resources.len() > 1 && has("*/*") {
+            self.add(Problem::invalid(path, resources, "if '*/*' is present, must not specify other resources"));
+        }
+        let last_whole = resources.iter().rfind(|entry| !entry.is_empty() && !entry.contains('/'));
+        if has("*") && last_whole.is_some_and(|entry| entry != "*") {
+            let why = "if '*' is present, must not specify other resources without subresources";
+            self.add(Problem::invalid(path, resources, why));
+        }
+    }
+
+    /// Call it within `on_large_stack`.
+    pub fn conditions(&mut self, path: &str, conditions: &[Named], scope: Scope) {
+        if conditions.len() > MAX_CONDITIONS {
+            let details = format!("{}: must have at most {MAX_CONDITIONS} items", conditions.len());
+            return self.add(Problem::with_reason(path, Reason::TooMany, details));
+        }
+        let path_of = |index: usize| format!("{path}[{index}].name");
+        self.keys(conditions.iter().map(|one| &one.name), path_of, names::qualified_name);
+        for (index, one) in conditions.iter().enumerate() {
+            self.expression(format!("{path}[{index}].expression"), &one.expression, scope, Wanted::Bool);
+        }
+    }
+
+    /// Call it within `on_large_stack`.
+    pub fn expression(&mut self, path: String, source: &Source, scope: Scope, wanted: Wanted) {
+        if source.text.trim().is_empty() {
+            self.add(Problem::required(path, "want an expression in CEL"));
+        } else if let Err(why) = source.compiled().and_then(|expression| scope.check(expression, wanted)) {
+            self.add(Problem::invalid(path, &source.text, why));
+        }
+    }
+}
+
+/// Checks the name of a version or of a kind, which is a DNS label that begins with a letter (RFC 1035).
+pub(crate) fn label_with_letter(text: &str) -> names::Check {
+    names::dns_label(text)?;
+    if text.starts_with(|first: char| first.is_ascii_digit()) { Err("want a letter first") } else { Ok(()) }
+}

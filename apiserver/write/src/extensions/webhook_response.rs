@@ -1,0 +1,148 @@
+//! Reads the response of an admission webhook.
+
+use std::collections::BTreeMap;
+
+use minipod_apiserver_storage::error::{ApiError, Denial};
+use minipod_proto::base64;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+/// Kubernetes' `AdmissionResponse`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Response {
+    allowed: Option<bool>,
+    status: Option<Status>,
+    /// A JSON patch, in base64.
+    patch: Option<String>,
+    patch_type: Option<String>,
+    pub warnings: Option<Vec<String>>,
+    pub audit_annotations: Option<BTreeMap<String, Json>>,
+}
+
+/// `code` and `details` are read as any value, so that a malformed one cannot turn a denial into a failure that is
+/// ignored.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Status {
+    code: Json,
+    details: Json,
+    message: Option<String>,
+    reason: Option<String>,
+}
+
+/// Kubernetes' `StatusDetails`. Clients get only the details that have this form, because Go cannot decode others.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Details {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kind: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    causes: Option<Vec<BTreeMap<String, Option<String>>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_after_seconds: Option<i32>,
+}
+
+/// The changes that a webhook may ask for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Patches {
+    Allowed,
+    /// A validating webhook that speaks `v1`.
+    Refused,
+    /// A validating webhook that speaks `v1beta1`.
+    Ignored,
+}
+
+impl Response {
+    /// The operations of the response's patch. A denial has none.
+    ///
+    /// # Errors
+    /// When the patch cannot be read, or the webhook must not send one.
+    pub fn operations(&self, patches: Patches) -> Result<Vec<Json>, String> {
+        let patch = self.patch.as_deref().unwrap_or_default();
+        if patch.is_empty() || patches == Patches::Ignored || self.allowed != Some(true) {
+            return Ok(Vec::new());
+        }
+        if patches == Patches::Refused {
+            return Err("validating webhook may not return response.patch: register it as a mutating one".into());
+        }
+        if let Some(other) = self.patch_type.as_deref().filter(|name| *name != "JSONPatch") {
+            return Err(format!("response.patchType: found {other:.60}: want JSONPatch"));
+        }
+        let patch = base64::decode(patch).ok_or("response.patch is no base64")?;
+        let operations: Option<Vec<Json>> =
+            serde_json::from_slice(&patch).map_err(|error| format!("response.patch is no JSON patch: {error}"))?;
+        Ok(operations.unwrap_or_default())
+    }
+
+    /// The error for the client, unless the webhook allows the request.
+    pub fn denial(self, webhook: &str) -> Option<ApiError> {
+        if self.allowed == Some(true) {
+            return None;
+        }
+        let Status { code, details, message, reason } = self.status.unwrap_or_default();
+        let reason = format!("{:.2000}", reason.unwrap_or_default());
+        let ending = match message.as_deref().unwrap_or_default() {
+            "" if reason.is_empty() => " without explanation".to_owned(),
+            "" => format!(": {reason}"),
+            message => format!(": {message:.20000}"),
+        };
+        let code = code.as_u64().and_then(|code| u16::try_from(code).ok()).filter(|code| (400..600).contains(code));
+        let details = Details::deserialize(details).ok().and_then(|details| serde_json::to_string(&details).ok());
+        Some(ApiError::Denied(Box::new(Denial {
+            code: code.unwrap_or(400),
+            reason,
+            message: format!("admission webhook {webhook:?} denied the request{ending}"),
+            details_json: details.unwrap_or_default(),
+        })))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_denial_keeps_the_code_the_reason_and_the_details() {
+        let details = json!({"name": "a", "causes": [{"field": "b"}]});
+        for (status, want) in [
+            (json!(null), json!([400, "", " without explanation", ""])),
+            (json!({"code": 200, "reason": "Late"}), json!([400, "Late", ": Late", ""])),
+            (json!({"code": "a", "message": "no", "details": {"name": 1}}), json!([400, "", ": no", ""])),
+            (
+                json!({"code": 422, "reason": "Invalid", "message": "no", "details": details}),
+                json!([422, "Invalid", ": no", details.to_string()]),
+            ),
+        ] {
+            let response = Response::deserialize(json!({"status": status})).expect("a response");
+            let Some(ApiError::Denied(denial)) = response.denial("w") else { panic!("{status} is no denial") };
+            let ending = denial.message.strip_prefix("admission webhook \"w\" denied the request");
+            assert_eq!(json!([denial.code, denial.reason, ending, denial.details_json]), want);
+        }
+    }
+
+    #[test]
+    fn only_a_mutating_webhook_sends_a_patch() {
+        for (patch, patch_type, patches, want) in [
+            ("[{}]", "JSONPatch", Patches::Allowed, Some(1)),
+            ("null", "JSONPatch", Patches::Allowed, Some(0)),
+            ("", "JSONPatch", Patches::Refused, Some(0)),
+            ("[{}]", "JSONPatch", Patches::Ignored, Some(0)),
+            ("[{}]", "JSONPatch", Patches::Refused, None),
+            ("[{}]", "Merge", Patches::Allowed, None),
+            ("{}", "JSONPatch", Patches::Allowed, None),
+        ] {
+            let response = json!({"allowed": true, "patch": base64::encode(patch.as_bytes()), "patchType": patch_type});
+            let operations = Response::deserialize(response).expect("a response").operations(patches);
+            assert_eq!(operations.ok().map(|all| all.len()), want, "{patch} {patch_type}");
+        }
+    }
+}

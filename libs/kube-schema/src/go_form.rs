@@ -1,0 +1,69 @@
+//! Adds the empty members that Go writes for every object, such as the `resources` of a container. Webhooks and
+//! policies rely on them: a patch adds `resources/limits` without asking whether `resources` is there.
+
+use serde_json::{Value as Json, json};
+
+use crate::table::{Message, Shape};
+
+/// The JSON pointers of the members that [`add_empty_members`] has added, each parent before its children.
+#[derive(Debug, Default)]
+pub struct AddedMembers(Vec<String>);
+
+/// Adds each missing member whose default is the empty object.
+pub fn add_empty_members(message: &'static Message, json: &mut Json) -> AddedMembers {
+    let mut added = AddedMembers::default();
+    added.walk(message, json, "");
+    added
+}
+
+impl AddedMembers {
+    fn walk(&mut self, message: &'static Message, json: &mut Json, pointer: &str) {
+        let Json::Object(fields) = json else { return };
+        for field in &message.members {
+            if field.facts.default == "{}" && !fields.contains_key(field.name) {
+                fields.insert(field.name.to_owned(), json!({}));
+                self.0.push(format!("{pointer}/{}", field.name));
+            }
+            let Some(value) = fields.get_mut(field.name) else { continue };
+            let Some(inner) = field.message() else { continue };
+            match (field.shape, value) {
+                (Shape::One, one) => self.walk(inner, one, &format!("{pointer}/{}", field.name)),
+                (Shape::List, Json::Array(list)) => {
+                    for (index, one) in list.iter_mut().enumerate() {
+                        self.walk(inner, one, &format!("{pointer}/{}/{index}", field.name));
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Removes the added members that are still empty, so that a patch changes only the fields that it names.
+    pub fn remove_unused(&self, json: &mut Json) {
+        for (parent, name) in self.0.iter().rev().filter_map(|pointer| pointer.rsplit_once('/')) {
+            if let Some(Json::Object(fields)) = json.pointer_mut(parent)
+                && fields.get(name).and_then(Json::as_object).is_some_and(|member| member.is_empty())
+            {
+                fields.swap_remove(name);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::Kind;
+
+    use super::*;
+
+    #[test]
+    fn only_the_members_that_a_patch_fills_stay() {
+        let mut pod = json!({"spec": {"containers": [{"name": "a"}, {"name": "b"}]}});
+        let added = add_empty_members(Message::of(Kind::Pod).expect("a message"), &mut pod);
+        assert_eq!([&pod["spec"]["containers"][0]["resources"], &pod["spec"]["securityContext"]], [&json!({}); 2]);
+        pod["spec"]["containers"][1]["resources"]["limits"] = json!({"cpu": "1"});
+        added.remove_unused(&mut pod);
+        let limited = json!({"name": "b", "resources": {"limits": {"cpu": "1"}}});
+        assert_eq!(pod, json!({"spec": {"containers": [{"name": "a"}, limited]}}));
+    }
+}
