@@ -73,7 +73,9 @@ impl Subresource {
             Self::None => true,
             Self::Scale => kind.has_scale() || kind == Kind::Custom,
             Self::Status if matches!(kind, Kind::PersistentVolumeClaim | Kind::PodDisruptionBudget) => true,
-            Self::Status => kind.has_status() || matches!(kind, Kind::Pod | Kind::Node | Kind::Namespace | Kind::Custom),
+            Self::Status => {
+                kind.has_status() || matches!(kind, Kind::Pod | Kind::Node | Kind::Namespace | Kind::Custom)
+            }
             Self::Approval => kind == Kind::CertificateSigningRequest,
             Self::EphemeralContainers | Self::Resize => kind == Kind::Pod,
             Self::Finalize => kind == Kind::Namespace,

@@ -74,8 +74,7 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
         }
         (policy, orphans) => (policy.unwrap_or_default(), orphans),
     };
-    let invalid =
-        |problem: Problem| Failure::of_write(ApiError::invalid([problem]), ("meta.k8s.io", "DeleteOptions"), "");
+    let invalid = |problem: Problem| Failure::of_options("DeleteOptions", &problem);
     if !policy.is_empty() && orphan_dependents.is_some() {
         let why = "orphanDependents and deletionPropagation cannot be both set: leave orphanDependents out";
         return Err(invalid(Problem::invalid("propagationPolicy", policy, why)));

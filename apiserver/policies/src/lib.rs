@@ -25,5 +25,6 @@ mod webhook_validation;
 pub use evaluate::{AUDIT_KEY, Denial, Input, Verdict, conditions_hold};
 pub use rules::{Attributes, Labels, MatchPolicy, MatchResources, Rule, Selector};
 pub use types::{Binding, Named, NotFoundAction, ParamKind, ParamRef, Policy};
+pub use typing::{CheckedKind, ExpressionWarning, type_warnings};
 pub use validation::{prepare, validate};
 pub use webhook_validation::validate_webhooks;

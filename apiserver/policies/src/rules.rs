@@ -93,6 +93,15 @@ pub struct MatchResources {
 }
 
 impl MatchResources {
+    /// Whether a rule names this resource without any wildcard.
+    pub fn names(&self, group: &str, version: &str, resource: &str) -> bool {
+        let has = |list: &[String], wanted: &str| list.iter().any(|one| one == wanted);
+        let names_it = |rule: &Rule| {
+            has(&rule.api_groups, group) && has(&rule.api_versions, version) && has(&rule.resources, resource)
+        };
+        self.resource_rules.iter().any(names_it)
+    }
+
     /// The position of the first of `versions` that the rules are about. `versions` has the request as the client sent
     /// it, and then the same request in the other versions of its kind. No rules stand for all requests.
     pub fn matching_version<'a>(&self, versions: impl Iterator<Item = Attributes<'a>> + Clone) -> Option<usize> {

@@ -1,13 +1,19 @@
-//! Says which variables an expression may read, and which result it must have.
+//! Says which variables an expression may read, and which result it must have. Call these functions within
+//! `on_large_stack`.
 
-use minipod_apiserver_cel::Expression;
+use minipod_apiserver_cel::{Declaration, Expression};
+use serde::Serialize;
+use serde_json::{Map, Value as Json, json};
 
-use crate::types::Named;
+use crate::types::{Named, Policy};
 
-/// The variables that only some expressions have.
+/// The variables that differ from one expression to another.
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
-    pub has_params: bool,
+    /// The schema of `object` and `oldObject`; null allows any value.
+    pub object: &'a Json,
+    /// The same for `params`; `None` if there is no such variable.
+    pub params: Option<&'a Json>,
     pub has_authorizer: bool,
     /// The members of `variables`.
     pub variables: &'a [Named],
@@ -18,21 +24,100 @@ pub(crate) struct Scope<'a> {
 pub(crate) enum Wanted {
     Any,
     Bool,
+    /// Or null, whose type the check does not tell.
     Text,
-    TextOrNull,
 }
 
-impl Scope<'_> {
-    pub fn check(self, expression: &Expression, _wanted: Wanted) -> Result<(), String> {
-        for (name, is_declared) in [
-            ("params", self.has_params),
-            ("authorizer", self.has_authorizer),
-            ("variables", !self.variables.is_empty()),
-        ] {
-            if !is_declared && expression.uses(name) {
-                return Err(format!("compilation failed: undeclared reference to '{name}'"));
+impl<'a> Scope<'a> {
+    pub const OF_WEBHOOK: Scope<'static> =
+        Scope { object: &Json::Null, params: None, has_authorizer: true, variables: &[] };
+
+    pub fn of(policy: &'a Policy) -> Scope<'a> {
+        let params = policy.param_kind.as_ref().map(|_| &Json::Null);
+        Scope { params, variables: &policy.variables, ..Scope::OF_WEBHOOK }
+    }
+
+    /// Returns the first mistake of an expression.
+    pub fn check(self, expression: &Expression, wanted: Wanted) -> Result<(), String> {
+        let members: Map<_, _> = self.variables.iter().map(|one| (one.name.clone(), json!({}))).collect();
+        let variables = json!({"type": "object", "properties": members});
+        let request = request_schema();
+        let declared = [
+            ("object", Some(self.object)),
+            ("oldObject", Some(self.object)),
+            ("request", Some(&request)),
+            ("namespaceObject", Some(&Json::Null)),
+            ("params", self.params),
+            ("authorizer", self.has_authorizer.then_some(&Json::Null)),
+            ("variables", Some(&variables)),
+        ];
+        let declared: Vec<Declaration> = declared
+            .into_iter()
+            .filter_map(|(name, schema)| Some(Declaration { schema: schema?, ..Declaration::any(name) }))
+            .collect();
+        let checked = expression.check(&declared).map_err(|why| format!("compilation failed: {why}"))?;
+        let wanted = match wanted {
+            Wanted::Any => return Ok(()),
+            Wanted::Bool => "bool",
+            Wanted::Text => "string",
+        };
+        match checked.result {
+            Some(found) if found != wanted => Err(format!("must evaluate to {wanted} but got {found}")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The schema of Kubernetes' `AdmissionRequest`, without the objects.
+fn request_schema() -> Json {
+    let text = json!({"type": "string"});
+    let object = |properties: Json| json!({"type": "object", "properties": properties});
+    let kind = object(json!({"group": text, "version": text, "kind": text}));
+    let resource = object(json!({"group": text, "version": text, "resource": text}));
+    let user = object(json!({"username": text, "uid": text, "groups": {"type": "array", "items": text}, "extra": {}}));
+    object(json!({
+        "kind": kind, "requestKind": kind, "resource": resource, "requestResource": resource,
+        "subResource": text, "requestSubResource": text, "name": text, "namespace": text, "operation": text,
+        "userInfo": user, "dryRun": {"type": "boolean"}, "options": {},
+    }))
+}
+
+/// One version of a kind that a policy checks.
+pub struct CheckedKind {
+    /// For example `apps/v1, Kind=Deployment`.
+    pub name: String,
+    /// The OpenAPI schema of a whole object, without references.
+    pub schema: Json,
+}
+
+/// An element of a policy's `status.typeChecking.expressionWarnings`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ExpressionWarning {
+    field_ref: String,
+    warning: String,
+}
+
+/// The mistakes that the validations of a policy have with objects of these kinds. `params` is the schema of the
+/// parameters, or null.
+pub fn type_warnings(policy: &Policy, kinds: &[CheckedKind], params: &Json) -> Vec<ExpressionWarning> {
+    let untyped = Scope::of(policy);
+    let mut warnings = Vec::new();
+    for (index, validation) in policy.validations.iter().enumerate() {
+        for (field, source) in
+            [("expression", &validation.expression), ("messageExpression", &validation.message_expression)]
+        {
+            let Ok(expression) = source.compiled() else { continue };
+            let mistake = |kind: &CheckedKind| {
+                let scope = Scope { object: &kind.schema, params: untyped.params.map(|_| params), ..untyped };
+                scope.check(expression, Wanted::Any).err().map(|why| format!("{}: {why}", kind.name))
+            };
+            let mistakes: Vec<String> = kinds.iter().filter_map(mistake).collect();
+            if !mistakes.is_empty() {
+                let field_ref = format!("spec.validations[{index}].{field}");
+                warnings.push(ExpressionWarning { field_ref, warning: mistakes.join("\n") });
             }
         }
-        Ok(())
     }
+    warnings
 }

@@ -60,8 +60,7 @@ impl Found {
         if let Some(kind) = &policy.param_kind {
             self.param_kind(kind);
         }
-        let scope =
-            Scope { has_params: policy.param_kind.is_some(), has_authorizer: true, variables: &policy.variables };
+        let scope = Scope::of(policy);
         self.conditions("spec.matchConditions", &policy.match_conditions, scope);
         let path_of = |index: usize| format!("spec.variables[{index}].name");
         self.keys(policy.variables.iter().map(|one| &one.name), path_of, identifier);
@@ -118,7 +117,7 @@ impl Found {
             if one.value_expression.text.trim().len() > MAX_VALUE_EXPRESSION_BYTES {
                 self.add(Problem::required(path, format!("must not exceed {MAX_VALUE_EXPRESSION_BYTES} bytes")));
             } else {
-                self.expression(path, &one.value_expression, scope, Wanted::TextOrNull);
+                self.expression(path, &one.value_expression, scope, Wanted::Text);
             }
         }
     }

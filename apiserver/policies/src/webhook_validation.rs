@@ -96,8 +96,7 @@ impl Found {
             }
         }
         self.client_config(&format!("{path}.clientConfig"), &webhook.client_config);
-        let scope = Scope { has_params: false, has_authorizer: true, variables: &[] };
-        self.conditions(&format!("{path}.matchConditions"), &webhook.match_conditions, scope);
+        self.conditions(&format!("{path}.matchConditions"), &webhook.match_conditions, Scope::OF_WEBHOOK);
         self.review_versions(&format!("{path}.admissionReviewVersions"), &webhook.admission_review_versions);
     }
 

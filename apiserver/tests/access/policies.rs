@@ -74,3 +74,26 @@ async fn a_policy_guards_scales_and_deletions_but_not_itself() {
     expect(&admin, format!("DELETE {policies}/a"), json!({}), 200).await;
     expect(&admin, format!("DELETE {DEPLOYMENTS}/web"), json!({}), 200).await;
 }
+
+#[tokio::test]
+async fn the_status_of_a_policy_names_its_type_mistakes() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let example = manifest::parse_all(include_str!("../../../deploy/extensions/backups.yaml"), |_| Vec::new());
+    secure.add(example.expect("the example").remove(0)).await;
+    for (group, resource, expression, want) in [
+        ("apps", "deployments", "object.spec.replicas > 1 && object.metadata.namespace != ''", ""),
+        ("apps", "deployments", "object.spec.replicas > '1'", "'_>_' applied to '(int, string)'"),
+        ("*", "deployments", "object.spec.replicas > '1'", ""),
+        ("example.com", "backups", "object.spec.claim in object.metadata.labels", ""),
+        ("example.com", "backups", "object.spec.tries < 10", "undefined field 'tries'"),
+    ] {
+        let rule = json!({"operations": ["*"], "apiGroups": [group], "apiVersions": ["v1"], "resources": [resource]});
+        let spec = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": expression}]});
+        let policy = json!({"metadata": {"generateName": "a"}, "spec": spec});
+        let (_, stored) = admin.ask(&format!("POST {ADMISSION}/validatingadmissionpolicies"), policy).await;
+        assert!(stored["status"]["typeChecking"].is_object(), "{stored}");
+        let warning = stored["status"]["typeChecking"]["expressionWarnings"][0]["warning"].as_str().unwrap_or_default();
+        assert!(warning.contains(want) && warning.is_empty() == want.is_empty(), "{expression}: {warning}");
+    }
+}

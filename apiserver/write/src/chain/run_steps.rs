@@ -139,6 +139,14 @@ impl<'a> Admission<'a> {
                 (Step::LimitBounds, Some(old)) => limit_range::check_update(&registry.cache, old, new)?,
                 (Step::PodSecurity, None) => pod_security::check_create(registry, new).await?,
                 (Step::PodSecurity, Some(old)) => pod_security::check_update(registry, old, new)?,
+                (Step::TypeChecking, _) => {
+                    if request.resource.kind() == Kind::ValidatingAdmissionPolicy
+                        && old.is_none_or(|old| old.meta().generation != new.meta().generation)
+                        && let Some(policy) = new.as_document_mut()
+                    {
+                        Box::pin(chain.extensions.check_types(policy)).await?;
+                    }
+                }
                 (Step::Policies, _) => {
                     Box::pin(chain.extensions.check_policies(request, Payload::Object { old, new })).await?
                 }

@@ -47,6 +47,8 @@ pub enum Step {
     LimitBounds,
     /// Checks a pod or a template against the Pod Security Standard of its namespace.
     PodSecurity,
+    /// Writes the warnings about the types in its expressions into the status of a ValidatingAdmissionPolicy.
+    TypeChecking,
     /// Runs the ValidatingAdmissionPolicies.
     Policies,
     /// Lets the users' webhooks refuse the write.
@@ -98,6 +100,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
+    Row { step: Step::TypeChecking, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Policies, operations: ALL, skipped_by: BOOTSTRAP },
     Row { step: Step::ValidatingWebhooks, operations: ALL, skipped_by: BOOTSTRAP },
     // The garbage collector must finish even if the conversion webhook is uninstalled.

@@ -9,6 +9,7 @@
 //! | `webhook_response.rs` | reads the response of a webhook |
 //! | `review.rs` | describes a write for webhooks and policies |
 //! | `policies.rs` | runs the ValidatingAdmissionPolicies |
+//! | `type_checking.rs` | checks the types in the expressions of a policy |
 //! | `scale.rs` | shows an object as a `Scale` |
 //! | `dial.rs` | sends HTTP requests to a URL, or to a pod through the tunnel of its node |
 
@@ -18,6 +19,7 @@ pub mod dial;
 mod policies;
 mod review;
 pub mod scale;
+mod type_checking;
 mod webhook_response;
 mod webhook_rules;
 mod webhooks;
