@@ -9,7 +9,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Message, Trail, check, defaults, elements, immutable, template, text, validation};
+use crate::{Message, Trail, check, defaults, immutable, template, text, validation};
 
 /// Finds the problems of the document `new`, whose defaults must already be applied. `old` is the stored document that
 /// `new` replaces; its problems do not count in fields that stay the same. If `new` violates the schema, only those
@@ -78,17 +78,10 @@ fn spec_fields(object: &Json) -> impl Iterator<Item = (&String, &Json)> {
 
 /// `old` is null for a new object.
 fn of_kind(rules: Rules, kind: Kind, old: &Json, new: &Json) -> Vec<Problem> {
-    let mut trail = Trail::default();
-    trail.problems = match rules {
+    match rules {
         Rules::Basic => validation::of_pods(kind, new),
         Rules::All => validation::of_spec(kind, old, new),
-    };
-    if matches!(kind, Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration) {
-        for (index, hook) in elements(&new["webhooks"]).iter().enumerate() {
-            trail.field("webhooks", |trail| trail.element(index, |trail| webhook(trail, hook)));
-        }
     }
-    trail.problems
 }
 
 /// The value at a path such as `spec.selector`.
@@ -124,23 +117,6 @@ pub fn example_pod(workload: &Document) -> Option<Object> {
         workload.kind_of().filter(|kind| *kind != Kind::Custom && kind.is_in_all()).map(|_| workload.to_json())?;
     let owner = json["spec"]["jobTemplate"].get("spec").unwrap_or(&json["spec"]);
     template::pod_of(owner.get("template")?, &owner["volumeClaimTemplates"]).ok()
-}
-
-fn webhook(trail: &mut Trail, hook: &Json) {
-    trail.field("clientConfig", |trail| client_config(trail, &hook["clientConfig"]));
-    let (effects, versions, seconds) =
-        (&hook["sideEffects"], &hook["admissionReviewVersions"], &hook["timeoutSeconds"]);
-    trail.expect(matches!(text(effects), "None" | "NoneOnDryRun"), "sideEffects", effects, "None or NoneOnDryRun");
-    crate::review::check_versions(trail, "admissionReviewVersions", versions);
-    trail.expect(
-        seconds.as_u64().is_some_and(|seconds| (1..=30).contains(&seconds)),
-        "timeoutSeconds",
-        seconds,
-        "1 to 30",
-    );
-    for name in ["namespaceSelector", "objectSelector"] {
-        selector(&hook[name]).err().into_iter().for_each(|why| trail.field(name, |trail| trail.problem(why)));
-    }
 }
 
 /// Checks the address of a webhook.
