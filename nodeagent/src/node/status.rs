@@ -80,8 +80,6 @@ pub fn node_status(
         conditions: conditions(measured, previous, now_wall_ms),
         addresses: vec![address("InternalIP", node_ip.to_string()), address("Hostname", machine.hostname.clone())],
         node_info: Some(machine.info.clone()),
-        declared_features: Vec::new(),
-        refused_ports: Vec::new(),
         images: images
             .iter()
             .take(MAX_LISTED_IMAGES)
@@ -90,6 +88,7 @@ pub fn node_status(
                 size_bytes: i64::try_from(image.size_bytes).unwrap_or(i64::MAX),
             })
             .collect(),
+        ..NodeStatus::default()
     }
 }
 
