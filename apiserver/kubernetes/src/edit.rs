@@ -10,6 +10,7 @@ use minipod_apiserver_kinds::{Subresource, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::{
     decodable,
+    go_form::{AddedMembers, add_empty_members},
     owners::{Owners, Refusal, Writer},
     strategic,
 };
@@ -100,7 +101,16 @@ impl Edit {
         decoding: &Decoding,
         old: &Object,
     ) -> Result<Object, ApiError> {
-        let mut new = self.change(scope, || scope.resource.encode_with_managed_fields(old))?;
+        let mut added = AddedMembers::default();
+        let mut new = self.change(scope, || {
+            let mut json = scope.resource.encode_with_managed_fields(old);
+            // The paths of a JSON patch rely on the empty members that Kubernetes' objects always have.
+            if let (Edit::Operations(_), Some(schema)) = (self, scope.resource.built_in_schema()) {
+                added = add_empty_members(schema, &mut json);
+            }
+            json
+        })?;
+        added.remove_unused(&mut new);
         decoding.check(&scope.resource, &mut new, Some(old))?;
         let new = scope.object(new, call)?;
         let ObjectMeta { uid, deletion_timestamp, .. } = new.meta();

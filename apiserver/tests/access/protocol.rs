@@ -34,6 +34,7 @@ async fn answers_have_the_codes_and_phrases_of_kubernetes() {
         (format!("PATCH {MAPS}/a?force=true"), "{}", 422, "force: Forbidden"),
         (format!("PATCH {MAPS}/a"), r#"{"metadata": {"resourceVersion": "1"}}"#, 409, "the object has been modified"),
         (format!("PUT {MAPS}/a"), r#"{"metadata": {"name": "a", "resourceVersion": "0"}}"#, 200, ""),
+        (format!("PATCH {MAPS}/a"), r#"{"metadata": {"uid": "1"}}"#, 422, "field is immutable"),
         (format!("PUT {MAPS}/b"), r#"{"metadata": {"name": "b"}}"#, 404, ""),
         (lease.into(), r#"{"metadata": {"name": "a", "uid": "1"}}"#, 409, "Precondition failed"),
         (lease.into(), r#"{"metadata": {"name": "a"}}"#, 201, ""),
@@ -50,6 +51,10 @@ async fn answers_have_the_codes_and_phrases_of_kubernetes() {
         let (found, lines) = admin.lines(&request.replace("APPLY", "PATCH"), media_type, body.into()).await;
         assert!(found == code && lines[0].to_string().contains(words), "{request} {body}: {found} {}", lines[0]);
     }
+
+    secure.add(object("Pod", "name: a", "spec: {containers: [{name: a, image: a}]}")).await;
+    let patch = json!([{"op": "test", "path": "/spec/containers/0/resources", "value": {}}]).to_string();
+    assert_eq!(admin.lines(&format!("PATCH {CORE}/pods/a"), "application/json-patch+json", patch).await.0, 200);
 
     let rules = "rules: [{verbs: [update], apiGroups: [''], resources: [endpoints]}]";
     secure.add(object("ClusterRole", "name: updater", rules)).await;
