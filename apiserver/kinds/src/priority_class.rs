@@ -1,5 +1,6 @@
 //! The strategy of PriorityClasses.
 
+use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{Resource, problem::Problem, v1::PriorityClass};
 
 use crate::strategy::Strategy;
@@ -20,5 +21,18 @@ impl Strategy for PriorityClassStrategy {
         }
         let rule = "priority class names with 'system-' prefix are reserved for system use only: choose another name";
         vec![Problem::forbidden("metadata.name", rule)]
+    }
+
+    /// An object that needs no cleanup is removed without [`Strategy::prepare_delete`].
+    fn needs_cleanup(&self, class: &PriorityClass) -> bool {
+        SYSTEM_CLASSES.contains(&(class.name(), class.value))
+    }
+
+    fn prepare_delete(&self, class: &mut PriorityClass) -> Result<(), ApiError> {
+        if SYSTEM_CLASSES.contains(&(class.name(), class.value)) {
+            let name = class.name();
+            return Err(ApiError::Forbidden(format!("{name} is a system priority class and cannot be deleted")));
+        }
+        Ok(())
     }
 }

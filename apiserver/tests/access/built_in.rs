@@ -43,6 +43,7 @@ async fn a_new_cluster_has_the_objects_of_every_cluster() {
     ] {
         admin.until_shown(path, text).await;
     }
+    admin.expect("DELETE /apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical", "{}", 403).await;
     admin.expect(&format!("DELETE {SLICE}"), "{}", 200).await;
     admin.until_shown(SLICE, &port).await;
 

@@ -13,8 +13,8 @@ use minipod_proto::{
 use super::WriteChain;
 use crate::request::{Operation, WriteRequest};
 
-/// The namespaces that every cluster of Kubernetes has. Charts and controllers rely on them, so a missing one is created
-/// when an object is put into it.
+/// The namespaces that every cluster of Kubernetes has. Charts and controllers rely on them, so a missing one is
+/// created when an object is put into it.
 const WELL_KNOWN_NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 
 impl WriteChain {
