@@ -72,6 +72,16 @@ fn script(kind: Kind, sample: &Sample) -> Vec<(Verb, Json, Outcome)> {
         (Update, json!({"metadata": {"resourceVersion": "1"}}), Refused(409)),
         (Update, json!({"metadata": {"uid": "other"}}), Refused(409)),
     ];
+    // Over HTTP, an update creates a missing object of these kinds.
+    let is_role = matches!(kind, Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding);
+    if is_role
+        || matches!(
+            kind,
+            Kind::Endpoints | Kind::Event | Kind::Lease | Kind::LimitRange | Kind::RuntimeClass | Kind::Service
+        )
+    {
+        writes.remove(0);
+    }
     if let Some(status) = &sample.status {
         writes.push((Update, json!({"status": status}), Unchanged));
         writes.push((UpdateStatus, json!({"status": status}), Changed));
@@ -155,8 +165,29 @@ impl Subject<'_> {
         }
     }
 
-    /// The error has the HTTP code and the answer.
+    /// The error has the HTTP code and the answer. If the kind's updates need a resourceVersion, it sends the stored one.
     async fn write_by_http(&self, verb: Verb, patch: &Json) -> Result<(), (u16, Json)> {
+        let says = |answer: &Result<(), (u16, Json)>, words: &str| {
+            answer.as_ref().is_err_and(|(_, status)| status["message"].to_string().contains(words))
+        };
+        let answer = self.send(verb, patch).await;
+        if !says(&answer, "must be specified for an update") {
+            return answer;
+        }
+        loop {
+            let request = support::get(self.kind.name(), self.namespace(), self.name());
+            let stored = ObjectsClient::new(self.channel.clone()).get(request).await.expect("it exists").into_inner();
+            let mut patch = patch.clone();
+            patch["metadata"]["resourceVersion"] = stored.meta().resource_version.as_str().into();
+            let answer = self.send(verb, &patch).await;
+            // A task of the server may have written the status meanwhile.
+            if !says(&answer, "the object has been modified") {
+                return answer;
+            }
+        }
+    }
+
+    async fn send(&self, verb: Verb, patch: &Json) -> Result<(), (u16, Json)> {
         let whole = self.manifest(patch);
         let (method, suffix, body) = match verb {
             Verb::Create => ("POST", "", whole),
