@@ -288,6 +288,7 @@ impl From<ApiError> for Failure {
             }
             ApiError::Refused { code: 400, .. } => (400, "BadRequest"),
             ApiError::Refused { code: 403, .. } => (403, "Forbidden"),
+            ApiError::Refused { code: 405, .. } => (405, "MethodNotAllowed"),
             ApiError::Refused { code: 422, .. } => (422, "Invalid"),
             ApiError::Refused { code: 500, .. } => (500, "InternalError"),
             ApiError::Refused { code, .. } => (*code, ""),

@@ -27,6 +27,8 @@ struct Place {
     is_in_metadata: bool,
     /// Whether the API server can find the stored value that a new value replaces.
     has_old_value: bool,
+    /// Whether the schema is within the values of a map. Kubernetes does not check the defaults there.
+    is_in_map: bool,
     /// The greatest number of values that one object can have here; `None` if there is no limit.
     count: Option<u64>,
 }
@@ -34,7 +36,8 @@ struct Place {
 /// The problems of the schema of one version. Call it on CEL's large stack.
 pub fn problems(at: Path, root: &Json) -> Vec<Problem> {
     let mut walk = Walk { compiled: Compiled::default(), problems: Vec::new() };
-    walk.schema(at, root, Place { is_root: true, is_in_metadata: false, has_old_value: true, count: Some(1) });
+    let place = Place { is_root: true, is_in_metadata: false, has_old_value: true, is_in_map: false, count: Some(1) };
+    walk.schema(at, root, place);
     walk.problems
 }
 
@@ -60,10 +63,11 @@ impl Walk {
             if schema[keyword].is_object() {
                 let count = place.count.zip(schema[limit].as_u64()).map(|(outer, own)| outer.saturating_mul(own));
                 let has_old_value = place.has_old_value && (keyword != "items" || schema[LIST_TYPE] == "map");
-                self.schema(at.field(keyword), &schema[keyword], Place { has_old_value, count, ..inner });
+                let is_in_map = place.is_in_map || keyword != "items";
+                self.schema(at.field(keyword), &schema[keyword], Place { has_old_value, is_in_map, count, ..inner });
             }
         }
-        if self.problems.len() == before && !schema["default"].is_null() {
+        if self.problems.len() == before && !place.is_in_map && !schema["default"].is_null() {
             self.default(at.field("default"), schema, place);
         }
     }
