@@ -81,7 +81,8 @@ async fn updated(run: &Run, app: &str, count: usize, round: u32) -> Result<Vec<P
 async fn converged(run: &Run, round: u32) -> Result<(), String> {
     updated(run, "db", 1, round).await?;
     let web = updated(run, "web", REPLICAS, round).await?;
-    let slices = documents(run, Kind::EndpointSlice).await?;
+    let mut slices = documents(run, Kind::EndpointSlice).await?;
+    slices.retain(|slice| slice["metadata"]["labels"]["kubernetes.io/service-name"] != "kubernetes");
     let endpoints = slices.iter().filter_map(|slice| slice["endpoints"].as_array()).flatten();
     let listed: BTreeSet<_> =
         endpoints.map(|one| (one["addresses"][0].as_str(), one["conditions"]["ready"].as_bool())).collect();
