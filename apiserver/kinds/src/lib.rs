@@ -140,6 +140,11 @@ fn validate_with(
         }
         if kind.is_open() {
             ApiError::unless_valid(document_problems(stored, document))?;
+        } else if kind == Kind::Lease {
+            // A Lease is stored with its unset fields, and the rules expect a document without them.
+            let mut lease = document.clone();
+            minipod_kube_schema::defaults::apply(&mut lease);
+            ApiError::unless_valid(document_problems(stored, &lease))?;
         }
     }
     ApiError::unless_valid(strategy_of(kind).validate(old, new))

@@ -1,4 +1,4 @@
-//! Tests of the strategies of Services and workloads.
+//! Tests of the writes of Services, workloads and Leases.
 
 use minipod_identity::User;
 use minipod_proto::manifest;
@@ -108,4 +108,11 @@ fn a_stateful_set_has_the_form_that_kubernetes_shows() {
     let spec = create(Kind::StatefulSet, &fields).expect("valid").to_json()["spec"].take();
     assert_eq!(spec["volumeClaimTemplates"][0]["kind"], "PersistentVolumeClaim");
     assert_eq!(spec["updateStrategy"]["rollingUpdate"], json!({"partition": 0}));
+}
+
+#[test]
+fn a_lease_lasts_some_time() {
+    create(Kind::Lease, "spec: {holderIdentity: '', leaseDurationSeconds: 1, leaseTransitions: 0}").expect("valid");
+    let refusal = create(Kind::Lease, "spec: {leaseDurationSeconds: 0}").expect_err("no time");
+    assert!(refusal.contains("spec.leaseDurationSeconds"), "{refusal}");
 }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use minipod_proto::{names, problem::Reason};
 
-use super::{field::Field, forms};
+use super::{field::Field, forms, workload};
 
 /// The most completions of an indexed Job, and the most pods that it runs at once.
 const MAX_INDEXES: i64 = 100_000;
@@ -57,6 +57,7 @@ fn job_spec(spec: &Field) {
     ] {
         spec.get(count).at_least(0);
     }
+    workload::runtime_class(spec);
     let manager = spec.get("managedBy");
     manager.form(forms::domain_prefixed_path);
     manager.at_most_bytes(63);

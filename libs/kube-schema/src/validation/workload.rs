@@ -82,6 +82,13 @@ pub(super) fn replicated(kind: Kind, spec: &Field) {
     spec.get("minReadySeconds").at_least(0);
     let rule = format!("activeDeadlineSeconds in {kind} is not Supported: use a Job for pods that end");
     spec.get("template.spec.activeDeadlineSeconds").forbid(rule);
+    runtime_class(spec);
+}
+
+/// The rules for pods miss an empty name, because the type of a pod does not tell it from none.
+pub(super) fn runtime_class(spec: &Field) {
+    let class = spec.get("template.spec.runtimeClassName");
+    class.check(!class.is(""), "want the name of a RuntimeClass, or leave the field out");
 }
 
 pub(super) fn deployment(spec: &Field) {
