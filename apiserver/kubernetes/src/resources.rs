@@ -178,6 +178,10 @@ pub fn check(call: &Call, served: Option<&CustomVersion>, path: &str) -> Result<
     } else {
         resource.is_namespaced
     };
+    if !is_right_scope && call.namespace.is_empty() && call.verb == "deletecollection" {
+        let message = format!("{} belong to a namespace: delete them in one namespace at a time", resource.plural);
+        return Err(Failure::new(405, "MethodNotAllowed", message));
+    }
     if !is_right_scope {
         let mut failure = Failure::nothing_at(path);
         let scope = if resource.is_namespaced { "a namespace" } else { "no namespace" };

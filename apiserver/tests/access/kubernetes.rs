@@ -282,7 +282,7 @@ async fn wrong_input_gets_a_clear_error() {
         (&format!("GET {MAPS}?labelSelector=a+b"), JSON, String::new(), 400, "abelSelector"),
         (&format!("GET {MAPS}?continue=x"), JSON, String::new(), 400, "continue"),
         (&format!("PUT {MAPS}"), JSON, "{}".into(), 405, "verbs"),
-        ("DELETE /api/v1/configmaps", JSON, String::new(), 404, "belong to a namespace"),
+        ("DELETE /api/v1/configmaps", JSON, String::new(), 405, "belong to a namespace"),
         ("DELETE /api/v1/namespaces", JSON, String::new(), 405, "verbs"),
         ("GET /apis/example.com/v1/widgets", JSON, String::new(), 404, "nothing at"),
         ("GET /api/v1/namespaces/default/pods/a/exec", JSON, String::new(), 400, "websocket"),
