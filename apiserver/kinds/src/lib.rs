@@ -12,6 +12,7 @@ mod custom_resource;
 mod definition;
 mod disruption_budget;
 mod document;
+mod finalizers;
 mod generation;
 mod job;
 pub mod managed_fields;
@@ -110,7 +111,8 @@ pub fn set_defaults(object: &mut Object, context: &WriteContext) {
 /// [`ApiError::Invalid`] with all problems of the first stage that finds any: the rules of minipod-proto, Kubernetes'
 /// schema, and the kind's strategy. Each stage relies on those before it.
 pub fn validate(old: Option<&Object>, new: &Object, subresource: Subresource) -> Result<(), ApiError> {
-    validate_with(rules::problems, old, new, subresource)
+    validate_with(rules::problems, old, new, subresource)?;
+    ApiError::unless_valid(finalizers::problems(old, new))
 }
 
 /// As [`validate()`], for a write of the cluster itself. See [`rules::basic_problems`].
