@@ -97,7 +97,9 @@ impl Decoding {
         if undeclared.is_empty() {
             return Ok(());
         }
-        Err(bad_request(format!("failed to create typed patch object: {}", undeclared.join("; "))))
+        // Kubernetes has this code here, although the mistake is the client's.
+        let message = format!("failed to create typed patch object: {}", undeclared.join("; "));
+        Err(ApiError::Refused { code: 500, message })
     }
 
     fn remove_unknown(&self, resource: &ApiResource, json: &mut Json) -> Vec<Problem> {

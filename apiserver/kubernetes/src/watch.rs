@@ -49,7 +49,9 @@ impl KubernetesApi {
         let seconds = query.number("timeoutSeconds")?.filter(|seconds| *seconds > 0);
         let timeout = seconds.map_or(LONGEST, |seconds| Duration::from_secs(seconds.unsigned_abs()).min(LONGEST));
         let marks_initial_events = query.is_on("sendInitialEvents");
-        let resumed = query.number("resourceVersion")?.filter(|_| !marks_initial_events).unwrap_or(0);
+        // Kubernetes has this code here, although the mistake is the client's.
+        let resumed = query.number("resourceVersion").map_err(|wrong| Failure::new(500, "", wrong.message))?;
+        let resumed = resumed.filter(|_| !marks_initial_events).unwrap_or(0);
         let from = if resumed == 0 && !marks_initial_events && !query.text("sendInitialEvents").is_empty() {
             self.registry.storage.revision().await.map_err(ApiError::from)?
         } else {
