@@ -135,6 +135,13 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
 async fn of_two_servers_that_make_the_same_names_at_once_one_makes_each() {
     let cluster = Cluster::start().await;
     let other = Server::start(config(&cluster.etcd)).await;
+    // Otherwise each request would first try to create the namespace.
+    for server in [&cluster.server, &other] {
+        eventually("the namespace", || async {
+            server.objects().await.get(get("Namespace", "", "default")).await.map_err(|status| status.to_string())
+        })
+        .await;
+    }
     // Each server gets each name once and in the same order, so that their transactions conflict.
     let names = in_default((0..300).map(|index| format!("pod-{}", index / 2)));
     let outcomes = create_all(&[&cluster.server, &other], &names).await;

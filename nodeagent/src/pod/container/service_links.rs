@@ -2,8 +2,14 @@
 
 use minipod_proto::v1::ServiceRoute;
 
+/// The Service of the API. Pods get its variables only if they can reach the API, and in every namespace.
+const API_SERVICE: &str = "default/kubernetes";
+
 /// The variables of one Service. A Service without a cluster IP has none.
 pub(super) fn variables(service: &ServiceRoute) -> Vec<(String, String)> {
+    if service.key == API_SERVICE {
+        return Vec::new();
+    }
     let host = &service.cluster_ip;
     let Some(first) = service.ports.first().filter(|_| !matches!(host.as_str(), "" | "None")) else {
         return Vec::new();
