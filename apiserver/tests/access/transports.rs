@@ -258,6 +258,10 @@ fn comparable(object: &Object) -> Json {
     {
         json["status"].take();
     }
+    // A task also takes the finalizer `kubernetes` from a deleted namespace.
+    if object.kind_of() == Some(Kind::Namespace) && meta.deletion_timestamp.is_some() {
+        json["spec"].take();
+    }
     json
 }
 
