@@ -30,6 +30,7 @@ impl Worker {
         let changed = !same_but_status(&self.pod, &desired.pod);
         let deadline_s = desired.pod.spec().active_deadline_seconds;
         let same_deadline = self.pod.spec().active_deadline_seconds == deadline_s;
+        self.reports.note_images(&self.pod, &desired.pod);
         self.pod = desired.pod;
         self.reports.is_from_server = desired.is_from_server;
         if changed {

@@ -23,6 +23,9 @@ use crate::pod::status::{ContainerFacts, StatusFacts, pod_status};
 
 /// How long the worker delays a report of changes that nobody waits for, so that one report covers several changes.
 const MINOR_REPORT_DELAY_MS: u64 = 50;
+/// For this long after a change of an image, the worker does not report that the pod is no longer ready. The kubelet
+/// reports nothing between the end of the old container and the start of the new one, and clients rely on that.
+const IMAGE_CHANGE_MS: u64 = 2_000;
 /// The shortest time between a report and a correction. Within this time, a different status from the API server may
 /// just be older than the report. This delay also limits the rate of corrections.
 const CORRECTION_DELAY_MS: u64 = 1_000;
@@ -38,6 +41,8 @@ pub(super) struct Reports {
     pub minor_at_ms: Option<u64>,
     /// The time at which to report the status again, because somebody has overwritten it in the API server.
     pub correction_at_ms: Option<u64>,
+    /// The time until which a loss of readiness is not reported, see [`IMAGE_CHANGE_MS`].
+    pub stays_ready_until_ms: u64,
     /// Whether the worker has reported that nothing of the pod is left.
     pub has_reported_end: bool,
     /// Whether the API server has sent the pod since this agent started.
@@ -50,6 +55,14 @@ pub(super) struct Reports {
 }
 
 impl Reports {
+    /// Call this when the API server has sent a new state of the pod.
+    pub(super) fn note_images(&mut self, old: &Pod, new: &Pod) {
+        let mut pairs = old.spec().containers.iter().zip(&new.spec().containers);
+        if pairs.any(|(old, new)| old.image != new.image) {
+            self.stays_ready_until_ms = boot_ms() + IMAGE_CHANGE_MS;
+        }
+    }
+
     /// The time at which the next report is due.
     pub(super) fn wake_at_ms(&self) -> Option<u64> {
         [self.minor_at_ms, self.correction_at_ms].into_iter().flatten().min()
@@ -85,6 +98,8 @@ impl Worker {
         }
         let status = self.status(plan);
         let due = self.reports.minor_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
+        let is_ending = self.spec.shutdown_ms.is_some() || self.spec.deletion.is_some();
+        let stays_ready = now_ms < self.reports.stays_ready_until_ms && !is_ending;
         match &self.reports.last {
             _ if plan.finished => {}
             _ if self.reports.was_terminal_on_arrival => return,
@@ -99,8 +114,13 @@ impl Worker {
                 self.reports.minor_at_ms = None;
                 return;
             }
+            Some(last) if stays_ready && loses_readiness(last, &status) => {
+                self.reports.minor_at_ms = Some(self.reports.stays_ready_until_ms);
+                return;
+            }
             last if !due && self.is_minor(last.as_ref(), &status) => {
-                self.reports.minor_at_ms.get_or_insert(now_ms + MINOR_REPORT_DELAY_MS);
+                let soon_ms = now_ms + MINOR_REPORT_DELAY_MS;
+                self.reports.minor_at_ms = Some(self.reports.minor_at_ms.map_or(soon_ms, |at_ms| at_ms.min(soon_ms)));
                 return;
             }
             _ => {}
@@ -198,6 +218,12 @@ fn conditions_of_node(status: &PodStatus) -> BTreeSet<(&str, &str, &str)> {
     all.filter(|(kind, _, _)| is_for_node(kind) && *kind != DISRUPTION_TARGET).collect()
 }
 
+/// Whether a pod stops being ready and keeps its phase.
+fn loses_readiness(old: &PodStatus, new: &PodStatus) -> bool {
+    let is_ready = |status: &PodStatus| status.conditions.iter().any(|it| it.r#type == "Ready" && it.status == "True");
+    old.phase == new.phase && is_ready(old) && !is_ready(new)
+}
+
 /// Whether somebody may be waiting for this change: a change of the phase, of the `Ready` condition, or of the
 /// condition which says that all containers restart.
 fn is_urgent_change(old: &PodStatus, new: &PodStatus) -> bool {
@@ -214,6 +240,27 @@ mod tests {
     use minipod_proto::v1::PodCondition;
 
     use super::*;
+
+    #[test]
+    fn only_a_new_image_hides_a_loss_of_readiness() {
+        let mut old = Pod::default();
+        old.spec_mut().containers.push(minipod_proto::v1::Container::default());
+        let mut new = old.clone();
+        let mut reports = Reports::default();
+        reports.note_images(&old, &new);
+        assert_eq!(reports.stays_ready_until_ms, 0);
+        new.spec_mut().containers[0].image = "other".into();
+        reports.note_images(&old, &new);
+        assert!(reports.stays_ready_until_ms >= IMAGE_CHANGE_MS);
+
+        let status = |phase: &str, ready: &str| {
+            let condition = PodCondition { r#type: "Ready".into(), status: ready.into(), ..PodCondition::default() };
+            PodStatus { phase: phase.into(), conditions: vec![condition], ..PodStatus::default() }
+        };
+        assert!(loses_readiness(&status("Running", "True"), &status("Running", "False")));
+        assert!(!loses_readiness(&status("Running", "True"), &status("Failed", "False")));
+        assert!(!loses_readiness(&status("Running", "False"), &status("Running", "True")));
+    }
 
     #[test]
     fn only_what_is_the_nodes_to_say_is_overwritten() {
