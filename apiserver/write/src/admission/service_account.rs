@@ -40,9 +40,10 @@ pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError>
         }
         // Another API server may have created the account a moment ago.
         None => Box::pin(registry.read(Kind::ServiceAccount, &key)).await?.map(Arc::new).ok_or_else(|| {
+            // The dry run of `minictl apply` looks for the words "has no ServiceAccount".
             ApiError::Forbidden(format!(
-                "error looking up service account {key}: serviceaccount {name:?} not found; create it first: minictl \
-                 create serviceaccount {name} -n {namespace}"
+                "error looking up service account {key}: serviceaccount {name:?} not found; namespace {namespace} has \
+                 no ServiceAccount of that name, create it first: minictl create serviceaccount {name} -n {namespace}"
             ))
         })?,
     };
