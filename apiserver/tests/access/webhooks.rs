@@ -65,7 +65,7 @@ impl Reviews {
             let mut stream = BufReader::new(tls.accept(stream).await.expect("TLS"));
             let mut head = String::new();
             while stream.read_line(&mut head).await.is_ok_and(|bytes| bytes > 2) {}
-            assert!(head.starts_with("POST /?timeout=10s "), "{head}");
+            assert!(head.starts_with("POST / "), "{head}");
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
             let mut body = vec![0; length.expect("a length")];
             stream.read_exact(&mut body).await.expect("a body");

@@ -36,9 +36,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         request = review.pop("request")
-        path, _, query = self.path.partition("?")
-        answer = {"/mutate": mutate, "/validate": validate, "/convert": convert}[path](request)
-        if review["apiVersion"] != VERSIONS[path] or not query.startswith("timeout="):
+        answer = {"/mutate": mutate, "/validate": validate, "/convert": convert}[self.path](request)
+        if review["apiVersion"] != VERSIONS[self.path]:
             return self.send_error(400)
         # Only v1 wants the uid back.
         if review["apiVersion"].endswith("/v1"):

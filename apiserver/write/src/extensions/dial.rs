@@ -64,10 +64,18 @@ impl Extensions {
         request["uid"] = uid.as_str().into();
         let review = json!({"apiVersion": api_version, "kind": kind, "request": request}).to_string();
         let seconds = timeout.as_secs();
-        let url = format!("{}?timeout={seconds}s", url_of(config));
-        let answer = tokio::time::timeout(timeout, self.post(config, &url, review)).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("context deadline exceeded: no answer within {seconds} s")));
-        let mut answer = answer.map_err(|why| format!("failed to call webhook: Post {url:?}: {why}"))?;
+        let url = url_of(config);
+        // Kubernetes adds the timeout to the URL, and programs look for that form in the error. The call itself has no
+        // query, because webhooks that were written for minipod may compare their whole path.
+        let mut answer = match tokio::time::timeout(timeout, self.post(config, &url, review)).await {
+            Ok(answer) => answer.map_err(|why| format!("failed to call webhook: Post {url:?}: {why}"))?,
+            Err(_) => {
+                return Err(format!(
+                    "failed to call webhook: Post \"{url}?timeout={seconds}s\": context deadline exceeded: no answer \
+                     within {seconds} s"
+                ));
+            }
+        };
         // As in Kubernetes, only a review of v1 must come back with its uid.
         let is_ours =
             |response: &Json| response["uid"] == uid || (api_version.ends_with("/v1beta1") && response.is_object());
@@ -90,8 +98,7 @@ impl Extensions {
                     .map_err(|error| error.to_string())?,
             )
         };
-        let target = format!("{}?{}", url.path(), url.query().unwrap_or_default());
-        let request = Request::post(target).header(header::HOST, url.authority().map_or(host, |it| it.as_str()));
+        let request = Request::post(url.path()).header(header::HOST, url.authority().map_or(host, |it| it.as_str()));
         let request = request.header(header::CONTENT_TYPE, JSON).header(header::ACCEPT, JSON);
         let request = request.body(Body::new(body)).map_err(|error| error.to_string())?;
         let answer = send(secure(connection, host, &trust(authorities), None).await?, request).await?;
