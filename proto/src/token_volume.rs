@@ -71,7 +71,8 @@ fn has_place(container: &Container, volumes: &[Volume], name: &str) -> bool {
         is_generated || volume.image.is_some() || volume.persistent_volume_claim.as_ref().is_some_and(|it| it.read_only)
     };
     !container.volume_mounts.iter().filter(|mount| !is_usual_mount(mount, name)).any(|mount| {
-        let target = Path::new(&mount.mount_path);
+        let rooted = Path::new("/").join(&mount.mount_path);
+        let target = rooted.as_path();
         is_in_way(target, true) && {
             let of_volume = volumes.iter().any(|volume| volume.name == mount.name && is_read_only(volume));
             is_in_way(target, mount.read_only || of_volume || mount.mount_propagation == "Bidirectional")
@@ -201,6 +202,7 @@ mod tests {
             ("{name: disk, mountPath: /var/run}", true),
             ("{name: disk, mountPath: /var/run, readOnly: true}", false),
             ("{name: files, mountPath: /run/secrets/}", false),
+            ("{name: files, mountPath: run/secrets}", false),
             ("{name: disk, mountPath: /var/run/secrets/kubernetes.io/serviceaccount}", false),
             ("{name: disk, mountPath: /run/secrets/kubernetes.io/serviceaccount/token}", false),
         ] {

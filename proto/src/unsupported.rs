@@ -55,7 +55,8 @@ impl Seen for Node {
     }
     fn is_unset(&self) -> bool {
         match &self.tree {
-            Tree::Map(map) => map.iter().all(|(_, value)| value.is_unset()),
+            // A switch that is off, such as `hostProcess: false`, asks for nothing.
+            Tree::Map(map) => map.iter().all(|(_, value)| value.is_unset() || value.tree == Tree::Bool(false)),
             _ => self.is_nothing(),
         }
     }

@@ -157,7 +157,9 @@ fn check_files(template: &Template, problems: &mut Vec<Problem>) {
     let is_name =
         |name: &str| !matches!(name, "" | "." | "..") && name.len() <= 255 && !name.contains(char::is_control);
     let mounts = || template.container.volume_mounts.iter().map(|mount| &mount.mount_path);
-    let contains = |outer: &str, inner: &str| std::path::Path::new(inner).starts_with(outer);
+    // A relative `mountPath` begins at the root.
+    let rooted = |path: &str| std::path::Path::new("/").join(path);
+    let contains = |outer: &str, inner: &str| rooted(inner).starts_with(rooted(outer));
     for path in files.keys() {
         let mut others = files.keys().filter(|other| *other != path).chain(mounts());
         if !path.strip_prefix('/').is_some_and(|names| names.split('/').all(is_name)) {

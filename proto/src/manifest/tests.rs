@@ -104,7 +104,7 @@ fn what_says_nothing_is_as_good_as_absent() {
     }
     for (spec, container) in [
         (
-            "securityContext: {seLinuxOptions: {}, windowsOptions: {}}",
+            "securityContext: {seLinuxOptions: {}, windowsOptions: {hostProcess: false}}",
             "securityContext: {seLinuxOptions: {level: null, role: ''}}",
         ),
         ("volumes: [{name: v, nfs: null, emptyDir: {}}]", "resources: {claims: [], limits: {cpu: null, memory: 1Gi}}"),

@@ -145,7 +145,8 @@ fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, container_k
             ("secretRef.name", source.secret_ref.as_ref().map(|secret| &secret.name)),
         ];
         for (field, name) in names.into_iter().filter_map(|(field, name)| Some((field, name?))) {
-            walk.form(field, name, dns_subdomain);
+            // Kubernetes checks this name as the beginning of one, so it may end with a dash.
+            walk.form(field, name, |name| dns_subdomain(name.trim_end_matches('-')));
         }
     });
     resources::container(walk, container);
@@ -324,10 +325,13 @@ fn mounts(walk: &mut Walk, container: &Container, spec: &PodSpec) {
 fn volume_mount(walk: &mut Walk, mount: &VolumeMount) {
     if mount.mount_path.is_empty() {
         walk.missing("mountPath", "want an absolute path in the container");
-    } else if mount.mount_path.trim_end_matches('/').is_empty() {
+    } else if mount.mount_path.split('/').all(|part| matches!(part, "" | ".")) {
         walk.bad("mountPath", &mount.mount_path, "want a place below the root, the root is the image's");
-    } else {
+    } else if mount.mount_path.starts_with('/') {
         walk.form("mountPath", &mount.mount_path, absolute);
+    } else {
+        // A relative path begins at the container's root.
+        walk.form("mountPath", &mount.mount_path, relative);
     }
     if mount.mount_path.contains(':') {
         walk.bad("mountPath", &mount.mount_path, "want no ':'");

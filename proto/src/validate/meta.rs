@@ -11,8 +11,8 @@ use crate::{
 
 /// Maximum size of all annotations of an object together, keys and values, in bytes. The limit is that of Kubernetes.
 pub const MAX_ANNOTATION_BYTES: usize = 256 << 10;
-/// Maximum length of generateName, in bytes. The API server appends 5 characters, and a name has at most 253.
-const MAX_GENERATE_BYTES: usize = 248;
+/// Maximum length of generateName, in bytes. The API server shortens it before it appends 5 characters.
+const MAX_GENERATE_BYTES: usize = 253;
 
 pub(super) fn object(walk: &mut Walk, object: &Object, kind: Kind) {
     let meta = object.meta();
