@@ -126,7 +126,7 @@ kinds! {
     Endpoints "endpoints" "ep" "v1" Namespaced Json;
     EndpointSlice "endpointslices" "" "discovery.k8s.io/v1" Namespaced Json;
     Ingress "ingresses" "ing" "networking.k8s.io/v1" Namespaced Json Status Idle;
-    IngressClass "ingressclasses" "" "networking.k8s.io/v1" Cluster Json Idle;
+    IngressClass "ingressclasses" "" "networking.k8s.io/v1" Cluster Json;
     IPAddress "ipaddresses" "ip" "networking.k8s.io/v1" Cluster Json Idle;
     NetworkPolicy "networkpolicies" "netpol" "networking.k8s.io/v1" Namespaced Json;
     ServiceCIDR "servicecidrs" "" "networking.k8s.io/v1" Cluster Json Status Idle;
@@ -136,7 +136,7 @@ kinds! {
     CSIDriver "csidrivers" "" "storage.k8s.io/v1" Cluster Json Idle;
     CSINode "csinodes" "" "storage.k8s.io/v1" Cluster Json Idle;
     CSIStorageCapacity "csistoragecapacities" "" "storage.k8s.io/v1" Namespaced Json Idle;
-    StorageClass "storageclasses" "sc" "storage.k8s.io/v1" Cluster Json Idle;
+    StorageClass "storageclasses" "sc" "storage.k8s.io/v1" Cluster Json;
     VolumeAttachment "volumeattachments" "" "storage.k8s.io/v1" Cluster Json Status Idle;
     RuntimeClass "runtimeclasses" "" "node.k8s.io/v1" Cluster Json;
     APIService "apiservices" "" "apiregistration.k8s.io/v1" Cluster Json Status;

@@ -37,12 +37,11 @@ pub struct Columns<'a> {
     pub api_servers: Option<&'a [String]>,
 }
 
-/// The warning that goes with objects of a kind that minipod only stores. Kinds that an ingress controller or a
-/// provisioner serves have none: a reader would get it also while that program works. The writer of such an
-/// object still gets it.
+/// The warning that goes with objects of a kind that minipod only stores. An Ingress has none: a reader would get it
+/// also while an ingress controller works. The writer of an Ingress still gets it.
 #[must_use]
 pub fn warning(kind: Kind) -> Option<String> {
-    kind.idle_warning().filter(|_| !matches!(kind, Kind::Ingress | Kind::IngressClass | Kind::StorageClass))
+    kind.idle_warning().filter(|_| kind != Kind::Ingress)
 }
 
 /// The titles of the columns for objects of a kind.

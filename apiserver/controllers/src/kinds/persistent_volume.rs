@@ -51,7 +51,7 @@ pub struct Spec {
     pub sources: Map<String, Json>,
 }
 
-/// What happens to a volume after the deletion of its claim.
+/// The fate of a volume after the deletion of its claim.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[allow(missing_docs)]
 pub enum ReclaimPolicy {
