@@ -94,8 +94,10 @@ impl Subresource {
         match kind {
             _ if !self.writes_status() => &[],
             Kind::Custom => &[],
-            // The annotations say where a claim's data is, and whether a volume has an effect.
-            Kind::PersistentVolumeClaim | Kind::PersistentVolume => &[Labels, Finalizers],
+            // The annotations say where a claim's data is.
+            Kind::PersistentVolumeClaim => &[Labels, Finalizers],
+            // An annotation says whether a volume has an effect, and a finalizer protects it while it is bound.
+            Kind::PersistentVolume => &[Labels],
             Kind::Deployment => &[Annotations, Finalizers],
             Kind::CustomResourceDefinition
             | Kind::APIService

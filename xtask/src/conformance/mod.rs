@@ -69,7 +69,7 @@ fn run_inside(options: &Options) -> Result<(), String> {
     });
     let counts = parallel?.plus(serial?);
     counts.failures.iter().for_each(|failure| println!("{failure}"));
-    println!("{} of {} specs passed; {} skipped themselves", counts.passed, counts.chosen, counts.skipped());
+    println!("{} of {} specs passed; {} did not run", counts.passed, counts.chosen, counts.skipped());
     verdict(&counts, options.focus.is_none())
 }
 

@@ -42,7 +42,7 @@ impl Counts {
         }
     }
 
-    /// How many of the chosen specs have skipped themselves.
+    /// How many of the chosen specs have skipped themselves, or were left out after an interruption.
     pub fn skipped(&self) -> usize {
         self.chosen.saturating_sub(self.passed + self.failed)
     }
