@@ -28,6 +28,8 @@ const CUT_AFTER_MS: [u64; 3] = [400, 1_500, 4_000];
 const MEMORY_MB: u32 = 2048;
 /// The machine's processors, one for each of the two test threads.
 const PROCESSORS: u32 = 2;
+/// With [`Time::Counted`], a busy machine's heartbeats come less often. This factor allows for that.
+const COUNTED_SLOWNESS: u32 = 5;
 /// Maximum number of console lines that wait to be printed.
 const LINES: usize = 1024;
 
@@ -39,6 +41,17 @@ pub struct Machine<'a> {
     pub disk: Disk<'a>,
     /// The time limit of each boot.
     pub time_limit: Duration,
+    pub time: Time,
+}
+
+/// The source of the machine's time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Time {
+    /// The machine's time passes as fast as the host's.
+    Real,
+    /// Each instruction takes 2 ns, however slow the emulation is. A whole cluster needs that: with the time of a slow
+    /// or busy host, its nodes lose their leases.
+    Counted,
 }
 
 /// The image of a root file system.
@@ -104,7 +117,8 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
             }
         }
     });
-    let end = follow(&lines, machine.time_limit, SILENCE_LIMIT);
+    let silence_limit = if machine.time == Time::Counted { SILENCE_LIMIT * COUNTED_SLOWNESS } else { SILENCE_LIMIT };
+    let end = follow(&lines, machine.time_limit, silence_limit);
     if end.is_err() {
         print_state(&mut input, &lines);
     }
@@ -180,7 +194,12 @@ fn command(machine: &Machine) -> Command {
     // CPU limit of a cgroup, and puts a breakpoint there meanwhile. With `thread=multi`, qemu 7.2 can keep its
     // translation of that breakpoint after Linux has removed it. The processors then trap there for ever, in silence.
     qemu.args(["-accel", "tcg,thread=single", "-cpu", "max"]);
-    qemu.args(["-smp", &PROCESSORS.to_string(), "-m", &MEMORY_MB.to_string()]);
+    match machine.time {
+        Time::Real => qemu.args(["-smp", &PROCESSORS.to_string()]),
+        // Processors share the counted time, so a second one would add no speed.
+        Time::Counted => qemu.args(["-smp", "1", "-icount", "shift=1"]),
+    };
+    qemu.args(["-m", &MEMORY_MB.to_string()]);
     qemu.arg("-kernel").arg(machine.kernel).arg("-initrd").arg(machine.initramfs);
     // When qemu is killed, a qcow2 image loses data that the machine has written but not flushed, because the tables
     // that locate the data are still in qemu's memory. So the image acts like a real disk with a write cache. A machine

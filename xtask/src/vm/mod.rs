@@ -12,6 +12,7 @@ use crate::{
     programs::{self, Program},
     run, setup,
 };
+use machine::Time;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -82,7 +83,6 @@ const SELECTION: &[Suite] = &[
     suite(PODSHIM, "life", &[]),
     suite(PODSHIM, "spare", &[]),
     suite(PODSHIM, "users", &[]),
-    CLOCK,
 ];
 
 /// The chaos test that sets the clock.
@@ -110,7 +110,8 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
 /// # Errors
 /// As [`test()`].
 pub fn quick() -> Result<(), String> {
-    suites(SELECTION, &[], Boot { time_limit: QUICK_TIME_LIMIT, ..FULL })
+    let node = suites(SELECTION, &[], Boot { time_limit: QUICK_TIME_LIMIT, ..FULL });
+    node.and(suites(&[CLOCK], &[], Boot { time_limit: QUICK_TIME_LIMIT, time: Time::Counted, ..FULL }))
 }
 
 /// Installs qemu and fetches the machine's kernel, if they are missing.
@@ -127,7 +128,7 @@ pub fn install() -> Result<(), String> {
 /// # Errors
 /// As [`test()`].
 pub fn clock(chaos_seed: u64) -> Result<(), String> {
-    suites(&[CLOCK], &[], Boot { chaos_seed, ..FULL })
+    suites(&[CLOCK], &[], Boot { chaos_seed, time: Time::Counted, ..FULL })
 }
 
 /// The settings of a machine.
@@ -136,13 +137,14 @@ struct Boot {
     /// Whether the tests cut the machine's power. The machine then gets a disk that loses unflushed data at each cut.
     has_power_cuts: bool,
     chaos_seed: u64,
+    time: Time,
 }
 
-const FULL: Boot = Boot { time_limit: FULL_TIME_LIMIT, has_power_cuts: false, chaos_seed: 1 };
+const FULL: Boot = Boot { time_limit: FULL_TIME_LIMIT, has_power_cuts: false, chaos_seed: 1, time: Time::Real };
 
 /// Runs suites in a new machine.
 fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> {
-    let Boot { time_limit, has_power_cuts, chaos_seed } = boot;
+    let Boot { time_limit, has_power_cuts, chaos_seed, time } = boot;
     setup::install(setup::BASE)?;
     setup::install(setup::MACHINE)?;
     let built = programs::build_everything()?;
@@ -192,7 +194,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     let image = disk::root(&kernel, &files, &script, has_power_cuts, &work.0)?;
     let overlay = if has_power_cuts { Some(disk::overlay(&image, &work.0)?) } else { None };
     let disk = overlay.as_deref().map_or(machine::Disk::Plain(&image), machine::Disk::Lossy);
-    machine::run(&machine::Machine { kernel: &kernel.image, initramfs: &initramfs, disk, time_limit })
+    machine::run(&machine::Machine { kernel: &kernel.image, initramfs: &initramfs, disk, time_limit, time })
 }
 
 /// The test program of a suite.
