@@ -270,10 +270,10 @@ fn no_expression_crashes() {
         let sources = (0..3_000)
             .map(|_| (0..random.usize(1..7)).map(|_| words[random.usize(..words.len())]).collect::<Vec<_>>().join(" "));
         let variables = [cel::Variable { name: "self", schema: &Json::Null, value: Some(&value), is_optional: false }];
-        let run = cel::Run::new();
+        // Each expression has its own time limit, so that a slow machine tries all of them too.
         sources
             .filter_map(|source| cel::Expression::compile(&source).ok())
-            .filter(|one| run.is_true(one, &variables).is_ok())
+            .filter(|one| cel::Run::new().is_true(one, &variables).is_ok())
             .count()
     };
     assert!(cel::on_large_stack(run).is_ok_and(|conditions| conditions > 0));
