@@ -17,6 +17,7 @@
 //! | [`shutdown`] | records the shutdown of a machine, and moves its pods |
 //! | [`labels`] | refuses the labels that a node may not give itself |
 //! | [`control_plane`] | labels the nodes of API servers |
+//! | `extended_resources` | keeps the resources that users add to a node's status |
 //! | [`copies`] | refuses a second machine with the name of a node |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
 //! | [`pressure`] | taints nodes that run short of memory, disk space or process ids |
@@ -25,6 +26,7 @@
 pub mod cidr;
 pub mod control_plane;
 pub mod copies;
+mod extended_resources;
 pub mod labels;
 mod lease;
 pub mod network;

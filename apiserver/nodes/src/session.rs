@@ -521,7 +521,10 @@ impl Session<'_> {
             was_shut_down = minipod_proto::node_loss::is_shut_down(old);
             let mut node = old.clone();
             let status = match reported {
-                Some(reported) => connected_status(reported.clone(), Some(old.status()), now),
+                Some(reported) => {
+                    let status = crate::extended_resources::with_stored(reported.clone(), old.status());
+                    connected_status(status, Some(old.status()), now)
+                }
                 // A session has begun. The node's last status still holds, but the node is not silent any more.
                 None => {
                     let mut status = old.status().clone();
