@@ -1,5 +1,5 @@
-//! Keeps `storageClassName: ""` apart from an absent class. A claim with an empty class gets no new volume: it waits for
-//! a PersistentVolume with existing data.
+//! Keeps `storageClassName: ""` apart from an absent class. A claim with an empty class gets no new volume. It waits
+//! for a PersistentVolume with existing data.
 //!
 //! In protobuf, an empty text and an absent one are the same. So the manifest parser sets the field
 //! `emptyStorageClassName`. It also gives the claim the annotation [`ANNOTATION`], which has the same meaning in

@@ -1,5 +1,5 @@
-//! PersistentVolumeClaims. A claim of the built-in class is a directory that outlives pods. The directory is on the node
-//! of the first pod that uses it. Any other claim waits for a PersistentVolume, and no pod can use it.
+//! PersistentVolumeClaims. A claim of the built-in class is a directory that outlives pods. The directory is on the
+//! node of the first pod that uses the claim. Any other claim waits for a PersistentVolume, and no pod can use it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -137,8 +137,8 @@ impl PersistentVolumeClaim {
         }
     }
 
-    /// Gives a new claim the class of its annotation [`claim_class::ANNOTATION`], unless the spec has one. The annotation
-    /// of a stored claim has no effect, because earlier releases gave such claims a directory.
+    /// Gives a new claim the class of its annotation [`claim_class::ANNOTATION`], unless the spec has a class. A
+    /// stored claim's annotation has no effect, because earlier releases gave such claims a directory.
     pub fn take_annotated_class(&mut self) {
         let Some(class) = self.meta().annotations.get(claim_class::ANNOTATION).cloned() else { return };
         let spec = self.spec.get_or_insert_default();

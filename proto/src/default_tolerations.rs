@@ -1,7 +1,7 @@
 //! The two tolerations that Kubernetes gives to every new pod, for nodes that are not ready or unreachable.
 //!
-//! Tools expect them in the spec. In minipod they have no effect: they would delay the replacement of a lost node's pods
-//! by five minutes. So the API server records in `spec.additions` that it has added them, and every decision uses
+//! Tools expect them in the spec. They would delay the replacement of a lost node's pods by five minutes, so minipod
+//! ignores them. The API server records in `spec.additions` that it has added them, and every decision uses
 //! [`PodSpec::effective_tolerations`].
 
 use crate::{

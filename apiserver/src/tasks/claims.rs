@@ -1,6 +1,6 @@
 //! Removes volume claims that users have deleted. First the pods that use the claim must end, and its finalizers must
-//! be removed. Then the claim's node deletes the data, unless the claim's PersistentVolume retains it. Then the claim is
-//! removed.
+//! be removed. Then the claim's node deletes the data, unless the claim's PersistentVolume has the policy `Retain`.
+//! At last this task removes the claim.
 //!
 //! Every API server does this. Each step may happen twice without harm.
 

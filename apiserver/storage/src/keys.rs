@@ -149,7 +149,7 @@ pub fn external_ips_decided() -> Vec<u8> {
     format!("{PREFIX}upgrades/external-ips").into_bytes()
 }
 
-/// Key that exists once the namespaces of an upgraded cluster have the annotation that keeps variables of Services away.
+/// An API server writes this key when it has given all old namespaces the annotation `minipod.dev/service-links`.
 pub fn service_links_decided() -> Vec<u8> {
     format!("{PREFIX}upgrades/service-links").into_bytes()
 }

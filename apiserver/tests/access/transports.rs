@@ -165,7 +165,8 @@ impl Subject<'_> {
         }
     }
 
-    /// The error has the HTTP code and the answer. If the kind's updates need a resourceVersion, it sends the stored one.
+    /// The error has the HTTP code and the answer. If the server demands a resourceVersion, this function sends the
+    /// request again with the stored version.
     async fn write_by_http(&self, verb: Verb, patch: &Json) -> Result<(), (u16, Json)> {
         let says = |answer: &Result<(), (u16, Json)>, words: &str| {
             answer.as_ref().is_err_and(|(_, status)| status["message"].to_string().contains(words))

@@ -10,7 +10,7 @@
 //! - [`decodable`] finds the values that Go's types cannot decode.
 //! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
 //! - [`meaning`] keeps the stored spelling of what an update does not change. [`readable`] mends stored times.
-//! - [`review`] chooses the version in which a webhook is asked. [`go_form`] adds the empty members that it expects.
+//! - [`review`] chooses the version of a webhook's request. [`go_form`] adds the empty members that webhooks expect.
 //! - [`quota`] says which scopes of a ResourceQuota have an effect.
 //! - [`admission_policy`] says whether a stored ValidatingAdmissionPolicy has an effect.
 //! - [`namespace`] says whether a stored namespace's finalizers have an effect.

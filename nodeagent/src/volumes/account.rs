@@ -1,6 +1,7 @@
-//! The volume of a pod's service account, with the files `token`, `ca.crt` and `namespace`. It stands in for the projected
-//! volume that the API server puts into the spec, and older pods get it although their spec lacks that. Pods that an
-//! agent of version 0.1.0 has started never get the volume, not even when their containers restart.
+//! The volume of a pod's service account, with the files `token`, `ca.crt` and `namespace`. The agent makes it in
+//! place of the projected volume in the pod's spec. The agent also makes it for older pods, whose spec has no such
+//! volume. Pods that an agent of version 0.1.0 has started never get the volume, not even when their containers
+//! restart.
 
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;

@@ -1,9 +1,9 @@
 //! Handles exports: objects that come from a running cluster (`kubectl get -o yaml`). They contain more than their
 //! author wrote, because the server has added fields.
 //!
-//! A server adds a volume with the service account's token to each pod's spec. That of another cluster may not work here,
-//! so this module removes the volume. It recognises the volume by its generated name, such as `kube-api-access-x7k2p`.
-//! A token volume with another name comes from the author, and stays.
+//! A server adds a volume with the service account's token to each pod's spec. Another cluster's volume may not work
+//! here, so this module removes it. The module recognises the volume by its generated name, such as
+//! `kube-api-access-x7k2p`. A token volume with another name comes from the author, and stays.
 
 use super::tree::{self, Map, Node, Tree};
 use crate::{accounts::TOKEN_PATH, v1::Object};

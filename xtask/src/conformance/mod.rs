@@ -1,5 +1,5 @@
-//! `cargo xtask conformance`: runs Kubernetes' own test suite against clusters of minipod. The user brings the suite and
-//! its images; `docs/conformance.md` describes them.
+//! `cargo xtask conformance`: runs Kubernetes' own test suite against clusters of minipod. The user brings the suite
+//! and its images. `docs/conformance.md` describes them.
 //!
 //! Everything runs in a new network namespace without a route, so that no spec and no pod reaches another machine.
 

@@ -1,8 +1,9 @@
 //! The rules that Kubernetes' Pod Security Standard `restricted` adds to `baseline`.
 //!
-//! Kubernetes exempts pods for Windows from some of these rules. minipod runs no such pods. Kubernetes also has an alpha
-//! feature (`UserNamespacesPodSecurityStandards`) that exempts pods with `hostUsers: false` from the rules about users.
-//! That feature is off by default, and minipod does not have it.
+//! Kubernetes exempts pods for Windows from some of these rules. minipod runs no such pods.
+//!
+//! Kubernetes' alpha feature `UserNamespacesPodSecurityStandards` exempts pods with `hostUsers: false` from the rules
+//! about users. That feature is off by default, and minipod does not have it.
 
 use std::collections::BTreeSet;
 
