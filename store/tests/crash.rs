@@ -61,9 +61,20 @@ async fn every_acknowledged_write_survives_kill_9() {
             *acknowledged = value;
             written = written.max(value);
         }
+        // Snapshots have a low priority, so a busy machine completes none within a round. The later rounds must start
+        // from one nevertheless.
+        if round == rounds / 2 {
+            server.write_until_two_snapshots("filler").await;
+        }
+        let acknowledged = || progress.lock().expect("the lock").get("k/0").map_or(0, |(value, _)| *value);
+        let before = acknowledged();
         let writers: Vec<_> = (0..16)
             .map(|number| tokio::spawn(write(client.clone(), format!("k/{number}"), Arc::clone(&progress))))
             .collect();
+        // The time until the kill begins when the writes flow, however slow the machine is.
+        while acknowledged() < before + 2 && !writers[0].is_finished() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
         tokio::time::sleep(Duration::from_millis(20 + rng.below(250))).await;
         server.kill();
         for writer in writers {

@@ -8,7 +8,6 @@ use minipod_store::snapshot::{Snapshots, parse_name};
 use minipod_store::state::{Kind, StateMachine, request_command};
 use minipod_store::wire::put_bytes;
 use std::sync::Arc;
-use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_that_contradict_each_other_are_found() {
@@ -16,31 +15,16 @@ async fn snapshots_that_contradict_each_other_are_found() {
     let mut server = Server::new(root.path(), "only");
     server.args = ["--snapshot-count", "40"].map(str::to_owned).to_vec();
     server.start();
-    let mut client = server.client().await;
-    // Writes keys until two snapshots are on disk and the initial snapshot (index 1) has been removed.
-    let deadline = std::time::Instant::now() + Duration::from_secs(60);
-    let snap = server.dir.join("snap");
-    let snapshots = || -> Vec<std::path::PathBuf> {
-        let names = std::fs::read_dir(&snap).expect("snapshots").map(|entry| entry.expect("an entry").path());
-        let mut paths: Vec<_> = names.filter(|path| path.extension().is_some_and(|end| end == "snap")).collect();
-        paths.sort();
-        paths
-    };
-    let mut number = 0;
-    while snapshots().len() < 2 || snapshots()[0].ends_with("0000000000000001-0000000000000001.snap") {
-        assert!(std::time::Instant::now() < deadline, "no snapshots: {}", server.log());
-        client.put(format!("k/{}", number % 7), number.to_string(), None).await.expect("put");
-        number += 1;
-    }
+    server.write_until_two_snapshots("k").await;
     server.terminate();
     let report = minipod_store::admin::verify(&server.dir).expect("it is whole");
     assert_eq!(report.keys, 7);
 
     // Replaces the newest snapshot by one with an additional key. The file itself is valid, but replaying the log on
     // top of the older snapshot gives a state without that key.
-    let newest = snapshots().pop().expect("a snapshot");
+    let newest = server.snapshots().pop().expect("a snapshot");
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let files = Snapshots::new(disk, &snap, report.identity.cluster_id).expect("snapshots");
+    let files = Snapshots::new(disk, &server.dir.join("snap"), report.identity.cluster_id).expect("snapshots");
     let name = newest.file_name().and_then(|name| name.to_str()).expect("a name").to_owned();
     let (index, term) = parse_name(&name).expect("index and term");
     let reader = files.open(index, term).expect("whole");

@@ -138,6 +138,28 @@ impl Server {
         panic!("{} does not answer: {last}; its log: {}", self.name, self.log());
     }
 
+    /// The files of the complete snapshots, the oldest first.
+    pub fn snapshots(&self) -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(self.dir.join("snap")).expect("snapshots");
+        let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|end| end == "snap"));
+        paths.sort();
+        paths
+    }
+
+    /// Writes seven keys below `prefix` again and again, until two snapshots have replaced the initial one.
+    pub async fn write_until_two_snapshots(&mut self, prefix: &str) {
+        const INITIAL: &str = "0000000000000001-0000000000000001.snap";
+        let mut client = self.client().await;
+        let deadline = Instant::now() + Duration::from_secs(120);
+        let mut number = 0;
+        while !matches!(&self.snapshots()[..], [oldest, _, ..] if !oldest.ends_with(INITIAL)) {
+            assert!(Instant::now() < deadline, "no snapshots: {}", self.log());
+            client.put(format!("{prefix}/{}", number % 7), number.to_string(), None).await.expect("put");
+            number += 1;
+        }
+    }
+
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.with_extension("log")).unwrap_or_default()
     }
