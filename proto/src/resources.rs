@@ -17,6 +17,11 @@ pub const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 /// Resource name of the number of pods.
 pub const PODS: &str = "pods";
 
+/// Whether a resource has a domain other than Kubernetes' own, such as `example.com/dongle`. It comes in whole pieces.
+pub fn is_extended(name: &str) -> bool {
+    name.contains('/') && !name.contains("kubernetes.io/") && !name.starts_with("requests.")
+}
+
 /// An amount of every resource. Absent extended resources are 0.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resources {

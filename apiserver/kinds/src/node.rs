@@ -3,6 +3,7 @@
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     node_loss,
+    resources::is_extended,
     v1::{Node, NodeStatus},
 };
 
@@ -27,7 +28,47 @@ impl Strategy for NodeStrategy {
     fn prepare_subresource(&self, _: Subresource, stored: &mut Node, sent: &Node) -> Result<(), ApiError> {
         // JSON lacks this field, and the agent reports it only when it changes.
         let refused_ports = stored.status().refused_ports.clone();
-        stored.status = sent.status.clone().map(|status| NodeStatus { refused_ports, ..status });
+        let status = sent.status.clone().map(|status| follow_capacity(stored.status(), status));
+        stored.status = status.map(|status| NodeStatus { refused_ports, ..status });
         Ok(())
+    }
+}
+
+/// If a write changes only the capacity of an extended resource, the allocatable amount follows. In Kubernetes, the
+/// kubelet does that.
+fn follow_capacity(old: &NodeStatus, mut new: NodeStatus) -> NodeStatus {
+    for name in old.capacity.keys().chain(new.capacity.keys()).filter(|name| is_extended(name)) {
+        if old.capacity.get(name) != new.capacity.get(name) && old.allocatable.get(name) == new.allocatable.get(name) {
+            match new.capacity.get(name) {
+                Some(amount) => new.allocatable.insert(name.clone(), amount.clone()),
+                None => new.allocatable.remove(name),
+            };
+        }
+    }
+    new
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `amounts` has the capacity and the allocatable amount. 0 stands for none.
+    fn status(name: &str, amounts: [u8; 2]) -> NodeStatus {
+        let [capacity, allocatable] =
+            amounts.map(|amount| (amount > 0).then(|| (name.to_owned(), amount.to_string())).into_iter().collect());
+        NodeStatus { capacity, allocatable, ..NodeStatus::default() }
+    }
+
+    #[test]
+    fn pods_may_use_the_capacity_that_a_user_adds() {
+        for (name, old, sent, want) in [
+            ("example.com/a", [0, 0], [4, 0], [4, 4]),
+            ("example.com/a", [4, 4], [0, 4], [0, 0]),
+            ("example.com/a", [4, 4], [6, 5], [6, 5]),
+            ("example.com/a", [4, 3], [4, 3], [4, 3]),
+            ("cpu", [4, 3], [6, 3], [6, 3]),
+        ] {
+            assert_eq!(follow_capacity(&status(name, old), status(name, sent)), status(name, want), "{old:?} {sent:?}");
+        }
     }
 }

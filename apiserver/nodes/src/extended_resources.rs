@@ -1,14 +1,37 @@
 //! Keeps the resources that users add to a node's status, such as `example.com/dongle`, when the agent reports.
 
-use minipod_proto::v1::NodeStatus;
+use minipod_proto::{
+    Resource,
+    resources::is_extended,
+    v1::{Node, NodeStatus},
+};
 
-/// The reported status, with the extended resources that only the stored status has.
-///
-/// This is for reports within a session only. A registration drops such resources, because the agent may have started
-/// with fewer of them in `--allocatable`.
+/// The annotation of a Node with the extended resources that its agent has registered, separated by commas.
+const OF_AGENT: &str = "minipod.dev/agent-resources";
+
+/// Notes in the node of a registration that all its extended resources come from the agent.
+pub(crate) fn mark(given: &mut Node) {
+    let names = given.status().allocatable.keys().map(String::as_str).filter(|name| is_extended(name));
+    let names = names.collect::<Vec<_>>().join(",");
+    given.meta_mut().annotations.insert(OF_AGENT.to_owned(), names);
+}
+
+/// The status of a registration, with the extended resources that users have added. Those of the last registration go,
+/// because the agent may have started with fewer of them. In a node of an earlier release, all count as the agent's.
+pub(crate) fn with_added(given: NodeStatus, stored: &Node) -> NodeStatus {
+    let Some(of_agent) = stored.meta().annotations.get(OF_AGENT) else { return given };
+    let mut added = stored.status().clone();
+    for name in of_agent.split(',') {
+        added.capacity.remove(name);
+        added.allocatable.remove(name);
+    }
+    with_stored(given, &added)
+}
+
+/// The status that an agent reports, with the extended resources that only the stored status has.
 pub(crate) fn with_stored(mut reported: NodeStatus, stored: &NodeStatus) -> NodeStatus {
     for (new, old) in [(&mut reported.capacity, &stored.capacity), (&mut reported.allocatable, &stored.allocatable)] {
-        for (name, amount) in old.iter().filter(|(name, _)| name.contains('/')) {
+        for (name, amount) in old.iter().filter(|(name, _)| is_extended(name)) {
             new.entry(name.clone()).or_insert_with(|| amount.clone());
         }
     }
@@ -32,5 +55,14 @@ mod tests {
         let reported = status(&[("cpu", "2"), ("example.com/b", "1")]);
         let wanted = status(&[("cpu", "2"), ("example.com/a", "5"), ("example.com/b", "1")]);
         assert_eq!(with_stored(reported, &stored), wanted);
+    }
+
+    #[test]
+    fn a_registration_drops_only_the_resources_of_the_last_one() {
+        let mut node = Node { status: Some(status(&[("example.com/agent", "1")])), ..Node::default() };
+        assert_eq!(with_added(status(&[]), &node), status(&[]));
+        mark(&mut node);
+        node.status = Some(status(&[("example.com/agent", "1"), ("example.com/user", "2")]));
+        assert_eq!(with_added(status(&[]), &node), status(&[("example.com/user", "2")]));
     }
 }

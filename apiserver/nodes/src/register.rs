@@ -168,8 +168,8 @@ impl Registrar {
                 node.spec_mut().pod_cidrs = vec![range.to_owned()];
             }
             mark_if_outside(&mut node, self.registry.settings.get().pods);
-            node.status =
-                Some(connected_status(given.status.clone().unwrap_or_default(), Some(old_node.status()), now));
+            let status = crate::extended_resources::with_added(given.status().clone(), old_node);
+            node.status = Some(connected_status(status, Some(old_node.status()), now));
             minipod_proto::node_loss::clear_unreachable(&mut node);
             follow_pressure(&mut node, now);
             let object = Object::from(self.with_role(node));
@@ -288,6 +288,7 @@ fn mark_if_outside(node: &mut Node, pods: ClusterCidr) {
 /// The agent cannot know that yet, so this function marks the node as not ready.
 fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> Node {
     let mut node = request.node.clone().unwrap_or_default();
+    crate::extended_resources::mark(&mut node);
     if !request.agent_id.is_empty() {
         node.meta_mut().annotations.insert(copies::AGENT.to_owned(), request.agent_id.clone());
     }

@@ -6,6 +6,7 @@ use minipod_proto::{
     names::{self, Check},
     problem::Reason,
     quantity::Quantity,
+    resources::is_extended,
 };
 use serde_json::Value as Json;
 
@@ -41,11 +42,6 @@ fn quota_resource(name: &str) -> Check {
         return Ok(());
     }
     Err("must be a standard resource type or fully qualified, such as requests.cpu or count/jobs.batch")
-}
-
-/// Whether the resource comes in whole pieces, such as devices.
-fn is_extended(name: &str) -> bool {
-    name.contains('/') && !name.contains("kubernetes.io/") && !name.starts_with("requests.")
 }
 
 fn resource_name(amount: &Field, name: &str, form: fn(&str) -> Check) {
