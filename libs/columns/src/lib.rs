@@ -72,7 +72,9 @@ pub fn titles(kind: Kind, columns: Columns<'_>) -> Vec<String> {
             &["NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE"],
             &["HEALTHY", "DESIRED", "EXPECTED", "SELECTOR"],
         ),
-        Kind::PersistentVolumeClaim => (&["NAME", "STATUS", "NODE", "CAPACITY", "ACCESS MODES", "AGE"], &[]),
+        Kind::PersistentVolumeClaim => {
+            (&["NAME", "STATUS", "NODE", "CAPACITY", "ACCESS MODES", "AGE"], &["VOLUME", "STORAGECLASS"])
+        }
         _ => (&["NAME"], &[]),
     };
     header.extend(narrow);
@@ -153,7 +155,7 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
             let (node, size) = (claim.node().unwrap_or_default(), claims::size(claim).unwrap_or_default());
             let modes = modes.collect::<Vec<_>>().join(",");
             cells.extend([name, claim_status(claim), or_none(node), size.to_owned(), modes, old]);
-            Vec::new()
+            vec![or_none(claim.volume_name()), or_none(claim.class())]
         }
         Some(object::Kind::Document(document)) => {
             cells.push(name);

@@ -38,7 +38,8 @@ fn new_volume(claim: &Claim) -> Option<Volume> {
     volume.meta.annotations.insert(PROVISIONED_BY.to_owned(), claims::PROVISIONER.to_owned());
     volume.spec.access_modes.clone_from(&claim.spec.as_ref()?.access_modes);
     volume.spec.claim_ref = Some(reference_to(claim));
-    volume.spec.persistent_volume_reclaim_policy = ReclaimPolicy::Delete;
+    volume.spec.persistent_volume_reclaim_policy =
+        if super::keeps_directory(claim, None) { ReclaimPolicy::Retain } else { ReclaimPolicy::Delete };
     claims::CLASS.clone_into(&mut volume.spec.storage_class_name);
     claims::FILESYSTEM.clone_into(&mut volume.spec.volume_mode);
     volume.spec.node_affinity = Some(json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}}));

@@ -63,9 +63,11 @@ pub fn reserved_for(claim: &PersistentVolumeClaim, view: &dyn View) -> Option<St
     volumes.find(|volume| claim::takes_reserved(claim, volume)).map(|volume| volume.meta.name)
 }
 
-/// Whether the directory of a deleted claim must stay. `volume` is the PersistentVolume of that directory.
+/// Whether the directory of a deleted claim must stay. `volume` is the PersistentVolume of that directory. If a
+/// user has removed the volume by force, its policy is unknown, and the directory stays.
 #[must_use]
-pub fn keeps_directory(volume: &Object) -> bool {
+pub fn keeps_directory(claim: &PersistentVolumeClaim, volume: Option<&Object>) -> bool {
+    let Some(volume) = volume else { return claim.volume_name() == claim.own_volume_name() };
     read(volume).is_none_or(|volume| volume.spec.persistent_volume_reclaim_policy != ReclaimPolicy::Delete)
 }
 

@@ -197,23 +197,38 @@ fn a_provisioner_is_asked_unless_its_class_waits_for_a_pod() {
     }
 }
 
+/// A cluster in which the claim `c` has a directory and its volume, and that claim before it had the volume.
+fn with_directory() -> (Cluster, PersistentVolumeClaim) {
+    let mut cluster = Cluster::default();
+    cluster.add(Kind::PersistentVolumeClaim, "c", "");
+    let stored = cluster.get(Kind::PersistentVolumeClaim, "default/c").expect("a claim");
+    let mut claim = stored.as_claim().expect("a claim").clone();
+    claim.bind("node-a");
+    claim.mark_found("/claims/default_c_uid-c");
+    cluster.put(claim.clone().into());
+    assert_eq!(cluster.settle(), "c>pvc-uid-c:Bound pvc-uid-c:Bound");
+    (cluster, claim)
+}
+
 #[test]
 fn the_volume_of_a_directory_goes_with_its_claim_unless_it_is_retained() {
     for (policy, want) in [(ReclaimPolicy::Delete, ""), (ReclaimPolicy::Retain, "pvc-uid-c:Released")] {
-        let mut cluster = Cluster::default();
-        cluster.add(Kind::PersistentVolumeClaim, "c", "");
-        let stored = cluster.get(Kind::PersistentVolumeClaim, "default/c").expect("a claim");
-        let mut claim = stored.as_claim().expect("a claim").clone();
-        claim.bind("node-a");
-        claim.mark_found("/claims/default_c_uid-c");
-        cluster.put(claim.into());
-        assert_eq!(cluster.settle(), "c>pvc-uid-c:Bound pvc-uid-c:Bound");
+        let (mut cluster, claim) = with_directory();
         let mut volume = read(cluster.volume("pvc-uid-c")).expect("a volume");
         assert_eq!(volume.spec.sources["local"]["path"], "/claims/default_c_uid-c");
         volume.spec.persistent_volume_reclaim_policy = policy;
-        assert_eq!(keeps_directory(&volume.to_object()), policy == ReclaimPolicy::Retain);
+        assert_eq!(keeps_directory(&claim, Some(&volume.to_object())), policy == ReclaimPolicy::Retain);
         cluster.put(volume.to_object());
         cluster.remove_claim("c");
         assert_eq!(cluster.settle(), want);
     }
+}
+
+#[test]
+fn a_volume_that_was_removed_by_force_comes_back_retained() {
+    let (mut cluster, claim) = with_directory();
+    assert!(!keeps_directory(&claim, Some(cluster.volume("pvc-uid-c"))));
+    cluster.0.remove(&(Kind::PersistentVolume, "pvc-uid-c".to_owned()));
+    assert_eq!(cluster.settle(), "c>pvc-uid-c:Bound pvc-uid-c:Bound");
+    assert!(keeps_directory(&claim, Some(cluster.volume("pvc-uid-c"))));
 }
