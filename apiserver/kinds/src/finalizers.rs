@@ -7,6 +7,14 @@ const FOREGROUND: &str = "foregroundDeletion";
 /// The only finalizers that need no domain in the kinds of Kubernetes' oldest API groups.
 const STANDARD: [&str; 3] = ["kubernetes", ORPHAN, FOREGROUND];
 
+/// The rule that [`lacks_domain`] checks.
+pub(crate) const NEEDS_DOMAIN: &str =
+    "name is neither a standard finalizer name nor is it fully qualified: want a name such as example.com/cleanup";
+
+pub(crate) fn lacks_domain(name: &str) -> bool {
+    !name.contains('/') && !STANDARD.contains(&name)
+}
+
 /// The problems of the finalizers that `new` has and `old` lacks.
 pub(crate) fn problems(old: Option<&Object>, new: &Object) -> Vec<Problem> {
     let finalizers = &new.meta().finalizers;
@@ -21,9 +29,7 @@ pub(crate) fn problems(old: Option<&Object>, new: &Object) -> Vec<Problem> {
             ORPHAN | FOREGROUND if has(ORPHAN) && has(FOREGROUND) => {
                 "finalizer orphan and foregroundDeletion cannot be both set"
             }
-            other if !other.contains('/') && !STANDARD.contains(&other) && new.kind_of().is_some_and(needs_domain) => {
-                "name is neither a standard finalizer name nor is it fully qualified: want DOMAIN/NAME"
-            }
+            other if lacks_domain(other) && new.kind_of().is_some_and(needs_domain) => NEEDS_DOMAIN,
             _ => continue,
         };
         found.push(Problem::invalid(format!("metadata.finalizers[{index}]"), name, rule));

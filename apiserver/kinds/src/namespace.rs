@@ -4,12 +4,14 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::namespace::{CONTENTS, enforce_finalizers, is_dormant};
 use minipod_proto::{Resource, defaults, names, problem::Problem, v1::Namespace};
 
-use crate::{Subresource, WriteContext, strategy::Strategy};
+use crate::{
+    Subresource, WriteContext,
+    finalizers::{NEEDS_DOMAIN, lacks_domain},
+    strategy::Strategy,
+};
 
 /// The namespaces that nobody can delete, as in Kubernetes.
 const PROTECTED: [&str; 3] = ["default", "kube-system", "kube-public"];
-/// The only finalizers without a domain.
-const STANDARD_FINALIZERS: [&str; 3] = [CONTENTS, "orphan", "foregroundDeletion"];
 
 pub struct NamespaceStrategy;
 
@@ -96,10 +98,7 @@ fn phase(namespace: &Namespace) -> &str {
 
 fn finalizer_name(name: &str) -> names::Check {
     names::qualified_name(name)?;
-    if name.contains('/') || STANDARD_FINALIZERS.contains(&name) {
-        return Ok(());
-    }
-    Err("name is neither a standard finalizer name nor is it fully qualified: want a name such as example.com/cleanup")
+    if lacks_domain(name) { Err(NEEDS_DOMAIN) } else { Ok(()) }
 }
 
 #[cfg(test)]
