@@ -113,7 +113,10 @@ impl OutputFormat {
             OutputFormat::Whole if scope.resource.kind() == Kind::ControllerRevision => {
                 out.extend(as_go_writes(&object.to_json()).as_bytes())
             }
-            OutputFormat::Whole => write(out, &object),
+            OutputFormat::Whole => {
+                minipod_kube_schema::go_form::add_null_lists(&mut object);
+                write(out, &object);
+            }
             OutputFormat::Metadata => {
                 out.extend(br#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":"#);
                 write(out, object.meta());

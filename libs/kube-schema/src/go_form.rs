@@ -1,6 +1,7 @@
 //! Adds the empty members that Go writes for every object, such as the `resources` of a container. Webhooks and
 //! policies rely on them: a patch adds `resources/limits` without asking whether `resources` is there.
 
+use minipod_proto::{Kind, v1::Object};
 use serde_json::{Value as Json, json};
 
 use crate::table::{Message, Shape};
@@ -14,6 +15,31 @@ pub fn add_empty_members(message: &'static Message, json: &mut Json) -> AddedMem
     let mut added = AddedMembers::default();
     added.walk(message, json, "");
     added
+}
+
+/// Lists that Go writes as null when they are empty: the kind, the JSON pointer of the parent, and the name. Required
+/// lists are not among them, because Python's client refuses null there.
+const NULL_LISTS: [(Kind, &str, &str); 3] = [
+    (Kind::Role, "", "rules"),
+    (Kind::ClusterRole, "", "rules"),
+    (Kind::HorizontalPodAutoscaler, "/status", "currentMetrics"),
+];
+
+/// Sets an empty or missing list of [`NULL_LISTS`] to null in an object of an answer. It parses JSON only in that case.
+pub fn add_null_lists(object: &mut Object) {
+    let Some(document) = object.as_document_mut() else { return };
+    let own_kind = document.kind_of();
+    let Some((_, parent, name)) = NULL_LISTS.into_iter().find(|(kind, ..)| own_kind == Some(*kind)) else { return };
+    if document.content.contains(&format!(r#""{name}":[{{"#)) {
+        return;
+    }
+    let mut json = document.to_json();
+    if let Some(Json::Object(fields)) = json.pointer_mut(parent)
+        && fields.get(name).is_none_or(|list| crate::elements(list).is_empty())
+    {
+        fields.insert(name.to_owned(), Json::Null);
+        document.set_content(json);
+    }
 }
 
 impl AddedMembers {
@@ -52,8 +78,6 @@ impl AddedMembers {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::Kind;
-
     use super::*;
 
     #[test]
@@ -65,5 +89,20 @@ mod tests {
         added.remove_unused(&mut pod);
         let limited = json!({"name": "b", "resources": {"limits": {"cpu": "1"}}});
         assert_eq!(pod, json!({"spec": {"containers": [{"name": "a"}, limited]}}));
+    }
+
+    #[test]
+    fn an_empty_list_is_null_where_go_writes_it() {
+        for (kind, mut json, pointer, want) in [
+            (Kind::Role, json!({"rules": []}), "/rules", Some(Json::Null)),
+            (Kind::Role, json!({"rules": [{}]}), "/rules", Some(json!([{}]))),
+            (Kind::RoleBinding, json!({}), "/rules", None),
+            (Kind::HorizontalPodAutoscaler, json!({"status": {}}), "/status/currentMetrics", Some(Json::Null)),
+        ] {
+            json["kind"] = kind.name().into();
+            let mut object = Object::from_json(kind, json).expect("an object");
+            add_null_lists(&mut object);
+            assert_eq!(object.to_json().pointer(pointer), want.as_ref(), "{kind}");
+        }
     }
 }
