@@ -94,6 +94,10 @@ impl View for Cache {
         })
     }
 
+    fn custom_resources(&self, collection: &str, namespace: &str) -> Vec<SharedObject> {
+        self.shared_where(Kind::Custom, &format!("{collection}{namespace}"), |_| true)
+    }
+
     fn dependents(&self, uid: &str) -> Vec<SharedObject> {
         let state = self.read();
         let keys = state.dependents.0.get(uid).into_iter().flatten();

@@ -44,6 +44,12 @@ pub trait View {
         pods
     }
 
+    /// The objects of a custom kind in a namespace. `collection` is `GROUP/PLURAL/`.
+    fn custom_resources(&self, collection: &str, namespace: &str) -> Vec<SharedObject> {
+        let prefix = format!("{collection}{namespace}/");
+        self.list(Kind::Custom, "").into_iter().filter(|it| it.key().starts_with(&prefix)).collect()
+    }
+
     /// All objects of a kind in a namespace.
     fn list(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
         self.select(kind, namespace, &LabelSelector::default())

@@ -15,12 +15,12 @@ impl Strategy for QuotaStrategy {
     type Resource = Document;
 
     fn prepare_create(&self, new: &mut Document, _: &WriteContext) {
-        quota::enforce_scopes(new);
+        quota::enforce(new);
     }
 
     fn prepare_update(&self, _: &Document, new: &mut Document, context: &WriteContext) {
         if context.client.is_some() {
-            quota::enforce_scopes(new);
+            quota::enforce(new);
         }
     }
 }

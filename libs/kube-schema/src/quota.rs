@@ -1,9 +1,11 @@
-//! The scopes of a ResourceQuota.
-//!
-//! minipod 0.1.1 stored the scope [`CROSS_NAMESPACE`] without effect. An upgrade must not begin to refuse pods. So the
-//! scope takes effect only with an annotation, which the API server adds whenever somebody writes the quota.
+//! The parts of a ResourceQuota that minipod 0.1.1 stored without effect: the scope [`CROSS_NAMESPACE`], and counts of
+//! custom resources. An upgrade must not begin to refuse objects. So each part takes effect only with an annotation,
+//! which the API server adds whenever somebody writes the quota.
 
-use minipod_proto::v1::Document;
+use minipod_proto::{
+    Kind,
+    v1::{Document, ObjectMeta},
+};
 use serde_json::Value as Json;
 
 use crate::elements;
@@ -12,6 +14,8 @@ use crate::elements;
 pub const CROSS_NAMESPACE: &str = "CrossNamespacePodAffinity";
 /// The annotation that gives [`CROSS_NAMESPACE`] its effect.
 const ENFORCED: &str = "minipod.dev/enforced-scope";
+/// The annotation that gives the counts of custom resources their effect.
+const COUNTS_CUSTOM: &str = "minipod.dev/counts-custom-resources";
 pub(crate) const PRIORITY_CLASS: &str = "PriorityClass";
 /// The scopes that minipod enforces. Kubernetes also has `VolumeAttributesClass`, but these classes have no effect.
 pub(crate) const SCOPES: [&str; 6] =
@@ -27,10 +31,32 @@ fn has_cross_namespace_scope(quota: &Document) -> bool {
     elements(&spec["scopes"]).iter().chain(selected).any(|scope| scope == CROSS_NAMESPACE)
 }
 
-/// Gives all scopes of a quota their effect. The API server calls it when a client writes the quota.
-pub fn enforce_scopes(quota: &mut Document) {
+/// The plural and the API group in a name of `spec.hard` that counts custom resources, such as
+/// `count/backups.example.com`.
+#[must_use]
+pub fn custom_count(name: &str) -> Option<(&str, &str)> {
+    name.strip_prefix("count/")?.split_once('.').filter(|(_, group)| Kind::is_custom_group(group))
+}
+
+/// Whether a quota has a name that [`custom_count`] accepts.
+#[must_use]
+pub fn has_custom_count(quota: &Document) -> bool {
+    quota.to_json()["spec"]["hard"].as_object().is_some_and(|hard| hard.keys().any(|name| custom_count(name).is_some()))
+}
+
+/// Whether the quota with this metadata enforces its counts of custom resources.
+#[must_use]
+pub fn counts_custom(meta: &ObjectMeta) -> bool {
+    meta.annotations.contains_key(COUNTS_CUSTOM)
+}
+
+/// Gives all parts of a quota their effect. The API server calls it when a client writes the quota.
+pub fn enforce(quota: &mut Document) {
     if has_cross_namespace_scope(quota) {
         quota.meta_mut().annotations.insert(ENFORCED.to_owned(), CROSS_NAMESPACE.to_owned());
+    }
+    if has_custom_count(quota) {
+        quota.meta_mut().annotations.insert(COUNTS_CUSTOM.to_owned(), "true".to_owned());
     }
 }
 

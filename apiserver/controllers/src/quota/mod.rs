@@ -9,12 +9,15 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{quota::is_dormant, text};
+use minipod_kube_schema::{
+    quota::{counts_custom, custom_count, is_dormant},
+    text,
+};
 use minipod_proto::{
     Kind, claims,
     quantity::Quantity,
     resources::{self, CPU, MEMORY, QosClass},
-    v1::{Object, Pod, PodAffinityTerm, PodSpec, ResourceRequirements, WeightedPodAffinityTerm},
+    v1::{Object, ObjectMeta, Pod, PodAffinityTerm, PodSpec, ResourceRequirements, WeightedPodAffinityTerm},
 };
 use serde_json::{Value as Json, json};
 
@@ -62,6 +65,10 @@ fn kind_of(name: &str) -> Option<Kind> {
 fn usage(object: &Object, quota: &Spec) -> Usage {
     let (mut usage, one) = (Usage::new(), Quantity::from_units(1));
     let Some(kind) = object.kind_of().filter(|_| is_in_scope(object, quota)) else { return usage };
+    if let Some((group, plural)) = object.as_document().and_then(|it| it.collection.strip_suffix('/')?.split_once('/'))
+    {
+        return [(format!("count/{plural}.{group}"), one)].into();
+    }
     usage.insert(count_name(kind), one);
     usage.extend(is_counted(object).then(|| (kind.plural().to_owned(), one)));
     if let Some(pod) = object.as_pod().filter(|_| is_counted(object)) {
@@ -148,7 +155,8 @@ fn quantity(value: &Json) -> Quantity {
 }
 
 /// Computes the status of a quota from the objects that exist. `hard` is `spec.hard` as it is stored.
-fn counted(spec: &Spec, hard: &Json, namespace: &str, view: &dyn View) -> Json {
+fn counted(spec: &Spec, hard: &Json, meta: &ObjectMeta, view: &dyn View) -> Json {
+    let namespace = &meta.namespace;
     let names = spec.hard.keys();
     let mut used: Usage =
         names.filter(|name| kind_of(name).is_some()).map(|name| (name.clone(), Quantity::ZERO)).collect();
@@ -160,11 +168,17 @@ fn counted(spec: &Spec, hard: &Json, namespace: &str, view: &dyn View) -> Json {
             used.entry(name).and_modify(|sum| *sum = amount.checked_add(*sum).unwrap_or_else(|_| largest()));
         }
     }
+    for name in spec.hard.keys().filter(|_| counts_custom(meta)) {
+        if let Some((plural, group)) = custom_count(name) {
+            let objects = view.custom_resources(&format!("{group}/{plural}/"), namespace);
+            used.insert(name.clone(), Quantity::from_units(count(objects.iter().filter(|it| is_in_scope(it, spec)))));
+        }
+    }
     json!({"hard": hard, "used": used.into_iter().map(|(name, sum)| (name, sum.to_string())).collect::<Json>()})
 }
 
 pub(crate) fn plan(quota: &ResourceQuota, context: &Context, plan: &mut Plan) {
-    quota.set_status(counted(&quota.spec, &quota.spec()["hard"], &quota.meta().namespace, context.view), plan);
+    quota.set_status(counted(&quota.spec, &quota.spec()["hard"], quota.meta(), context.view), plan);
     plan.wake_at(context.now.plus_seconds(RECOUNT_S));
 }
 
@@ -174,7 +188,8 @@ pub(crate) fn plan(quota: &ResourceQuota, context: &Context, plan: &mut Plan) {
 /// # Errors
 /// The message for the user when the object does not fit.
 pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn View) -> Result<Option<Json>, String> {
-    if quota.as_document().is_some_and(is_dormant) {
+    let is_custom = new.kind_of() == Some(Kind::Custom);
+    if (is_custom && !counts_custom(quota.meta())) || quota.as_document().is_some_and(is_dormant) {
         return Ok(None);
     }
     let mut json = quota.to_json();
@@ -196,8 +211,8 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
     if more.is_empty() {
         return Ok(None);
     }
-    if status["hard"] != *stored_hard {
-        status = counted(spec, stored_hard, &quota.meta().namespace, view);
+    if status["hard"] != *stored_hard || more.keys().any(|name| status["used"][name].is_null()) {
+        status = counted(spec, stored_hard, quota.meta(), view);
     }
     for (resource, amount) in more {
         let used = quantity(&status["used"][&resource]);

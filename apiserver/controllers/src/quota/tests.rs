@@ -1,7 +1,10 @@
 //! Checks what objects use of a quota.
 
-use minipod_kube_schema::quota::enforce_scopes;
-use minipod_proto::{Kind, manifest, v1::Object};
+use minipod_kube_schema::quota::enforce;
+use minipod_proto::{
+    Kind, manifest,
+    v1::{Document, Object},
+};
 
 use super::charge;
 use crate::fake::Cluster;
@@ -65,7 +68,7 @@ fn a_service_uses_the_node_ports_that_it_gets() {
 fn affinity_to_other_namespaces_counts_once_the_quota_is_written() {
     let stored = object(Kind::ResourceQuota, "{hard: {pods: '0'}, scopes: [CrossNamespacePodAffinity]}");
     let mut written = stored.clone();
-    enforce_scopes(written.as_document_mut().expect("a document"));
+    enforce(written.as_document_mut().expect("a document"));
     let required = |term: &str| format!("requiredDuringSchedulingIgnoredDuringExecution: [{{{term}}}]");
     let preferred =
         |term: &str| format!("preferredDuringSchedulingIgnoredDuringExecution: [{{podAffinityTerm: {{{term}}}}}]");
@@ -93,4 +96,15 @@ fn an_update_is_charged_when_it_moves_a_pod_into_the_scope() {
         assert!(charged(&old, &new).is_err_and(|why| why.starts_with(want)), "{hard}");
         assert_eq!(charged(&new, &new), Ok(None), "{hard}");
     }
+}
+
+#[test]
+fn custom_resources_count_once_the_quota_is_written() {
+    let stored = object(Kind::ResourceQuota, "{hard: {count/backups.example.com: '1'}}");
+    let mut written = stored.clone();
+    enforce(written.as_document_mut().expect("a document"));
+    let custom = |collection: &str| Object::from(Document { collection: collection.to_owned(), ..Document::default() });
+    assert_eq!(used(&written, &custom("example.com/backups/")), "{count/backups.example.com:1}");
+    assert_eq!(used(&written, &custom("example.org/backups/")), "nothing");
+    assert_eq!(used(&stored, &custom("example.com/backups/")), "nothing");
 }

@@ -9,7 +9,7 @@ use crate::registry::{Registry, Verdict};
 
 /// The quotas that may limit the objects of a kind in a namespace.
 pub fn quotas_for(cache: &Cache, kind: Kind, namespace: &str) -> Vec<SharedObject> {
-    if kind.namespaced() && kind != Kind::Custom {
+    if kind.namespaced() && !namespace.is_empty() {
         View::list(cache, Kind::ResourceQuota, namespace)
     } else {
         Vec::new()

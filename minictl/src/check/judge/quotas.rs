@@ -1,16 +1,23 @@
 //! Finds the ResourceQuotas that an earlier version has stored without effect.
 
-use minipod_kube_schema::quota::{CROSS_NAMESPACE, is_dormant};
+use minipod_kube_schema::quota::{CROSS_NAMESPACE, counts_custom, has_custom_count, is_dormant};
 use minipod_proto::Kind;
 
 use crate::check::facts::Facts;
 use crate::check::finding::Judgement;
 
 pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
-    for quota in facts.objects_of(Kind::ResourceQuota).iter().filter(|it| it.as_document().is_some_and(is_dormant)) {
+    for quota in facts.objects_of(Kind::ResourceQuota) {
+        let gap = match quota.as_document() {
+            Some(it) if is_dormant(it) => format!("nothing, because it was stored when its scope {CROSS_NAMESPACE}"),
+            Some(it) if !counts_custom(it.meta()) && has_custom_count(it) => {
+                "no custom resources, because it was stored when their count".to_owned()
+            }
+            _ => continue,
+        };
         out.warnings.push(format!(
-            "quota {} limits nothing, because it was stored when its scope {CROSS_NAMESPACE} had no effect. To enforce \
-             it, write it again: minictl annotate quota {} -n {} reviewed=yes",
+            "quota {} limits {gap} had no effect. To enforce it, write it again: minictl annotate quota {} -n {} \
+             reviewed=yes",
             quota.key(),
             quota.meta().name,
             quota.meta().namespace,
@@ -20,7 +27,7 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
 
 #[cfg(test)]
 mod tests {
-    use minipod_kube_schema::quota::enforce_scopes;
+    use minipod_kube_schema::quota::enforce;
     use minipod_proto::v1::Document;
     use serde_json::json;
 
@@ -34,7 +41,7 @@ mod tests {
                 .expect("JSON")
         };
         let mut written = quota("written", CROSS_NAMESPACE);
-        enforce_scopes(&mut written);
+        enforce(&mut written);
         let all = [written, quota("stored", CROSS_NAMESPACE), quota("other", "BestEffort")];
         let mut facts = Facts::default();
         facts.objects.insert(Kind::ResourceQuota, Ok(all.map(Into::into).into()));
