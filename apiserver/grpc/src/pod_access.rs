@@ -7,7 +7,7 @@ use bytes::Bytes;
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_tunnels::streams::{FIRST_MESSAGE, Input, Output, READY, connect, pump_data};
+use minipod_apiserver_tunnels::streams::{FIRST_MESSAGE, Input, Output, READY, connect, connect_with_end, pump_data};
 use minipod_apiserver_tunnels::{Party, Tunnel, Tunnels};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
@@ -22,7 +22,7 @@ use minipod_proto::{
 };
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 
 /// The outputs that the client of an exec or attach has asked for. Webhooks and policies get them.
@@ -39,6 +39,15 @@ impl Outputs {
     fn all(tty: bool) -> Outputs {
         Outputs { stdout: true, stderr: !tty, tty }
     }
+}
+
+/// Says whether an attach may end before its container does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Detach {
+    /// Only the user ends it.
+    Never,
+    /// As in Kubernetes: it ends with the user's input, if the container's input stays open.
+    AfterInput,
 }
 
 /// The service PodAccess.
@@ -75,11 +84,22 @@ impl PodAccessApi {
         user: &User,
         mut start: AttachStart,
         outputs: Outputs,
+        detach: Detach,
         input: impl Input<ExecFrame>,
     ) -> Result<Output<ExecFrame>, ApiError> {
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
+        let spec = pod.spec();
+        let closes_input = spec.all_containers().any(|it| it.name == container && it.stdin_once)
+            || spec.ephemeral_containers.iter().any(|it| it.name == container && it.stdin_once);
+        let ends_with_input = detach == Detach::AfterInput && start.stdin && !closes_input;
         start.container = container;
-        Ok(connect(self.enter(user, &pod, &node, RequestKind::Attach(start), outputs).await?, input))
+        let tunnel = self.enter(user, &pod, &node, RequestKind::Attach(start), outputs).await?;
+        if !ends_with_input {
+            return Ok(connect(tunnel, input));
+        }
+        let input =
+            input.take_while(|next| !matches!(next, Ok(ExecFrame { frame: Some(exec_frame::Frame::StdinClosed(_)) })));
+        Ok(connect_with_end(tunnel, input, Some(ExecFrame { frame: Some(exec_frame::Frame::ExitCode(0)) })))
     }
 
     /// Connects to a port of a pod.
@@ -224,7 +244,7 @@ impl pod_access_server::PodAccess for PodAccessApi {
             _ => return Err(ApiError::Invalid("frame: an attach begins with attach".into()).into()),
         };
         let outputs = Outputs::all(start.size.is_some());
-        Ok(Response::new(self.open_attach(&user, start, outputs, inbound).await?))
+        Ok(Response::new(self.open_attach(&user, start, outputs, Detach::Never, inbound).await?))
     }
 
     async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<Self::CopyStream>, Status> {

@@ -5,7 +5,7 @@ use minipod_apiserver_http::{Answer, Failure};
 use tonic::body::Body;
 
 use super::{
-    framing::{Framing, UNNAMED},
+    framing::{Framing, OUTPUT_BYTES, UNNAMED},
     link::{Link, Upgrade, wants_websocket},
 };
 use crate::Request;
@@ -45,9 +45,11 @@ async fn send(mut body: Body, content: Content, Link { incoming, outgoing }: Lin
     while let Some(Ok(frame)) = body.frame().await {
         let mut piece = frame.into_data().unwrap_or_default();
         while !piece.is_empty() {
-            // A piece of a watch has only whole lines.
-            let end_of_line = || piece.iter().position(|byte| *byte == b'\n').map(|at| at + 1);
-            let length = (content == Content::Events).then(end_of_line).flatten().unwrap_or(piece.len());
+            let length = match content {
+                // A piece of a watch has only whole lines.
+                Content::Events => piece.iter().position(|byte| *byte == b'\n').map_or(piece.len(), |at| at + 1),
+                Content::Log => piece.len().min(OUTPUT_BYTES),
+            };
             if outgoing.send(piece.split_to(length)).await.is_err() {
                 return;
             }

@@ -6,6 +6,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use bytes::Bytes;
+use minipod_apiserver_grpc::pod_access::{Detach, Outputs};
 use minipod_apiserver_http::{Answer, Call, Failure, answer};
 use minipod_apiserver_tunnels::streams::Output;
 use minipod_proto::v1::{AttachStart, ExecFrame, ExecStart, TerminalSize, exec_frame::Frame};
@@ -16,7 +17,7 @@ use tokio_stream::StreamExt;
 
 use super::{
     ToNode,
-    framing::UNNAMED,
+    framing::{UNNAMED, on_channel},
     link::{Link, SpdyReader, Upgrade},
     to_node,
 };
@@ -54,7 +55,7 @@ impl KubernetesApi {
         let (namespace, pod, container) =
             (call.namespace.clone(), call.name.clone(), call.query.text("container").into());
         let (to_node, input) = to_node();
-        let outputs = minipod_apiserver_grpc::pod_access::Outputs { stdout, stderr, tty };
+        let outputs = Outputs { stdout, stderr, tty };
         let output = if call.subresource == "exec" {
             let command = call.query.all("command").map(str::to_owned).collect();
             self.pods
@@ -71,6 +72,7 @@ impl KubernetesApi {
                     &user,
                     AttachStart { namespace, pod, container, stdin, size: None, from_start: true },
                     outputs,
+                    Detach::AfterInput,
                     input,
                 )
                 .await?
@@ -131,7 +133,9 @@ impl Program {
                     bytes = serde_json::from_slice::<Failed>(&bytes).ok()?.message.into();
                 }
                 if channels.contains(&channel) {
-                    outgoing.send([&[channel as u8], &bytes[..]].concat().into()).await.ok()?;
+                    for message in on_channel(channel as u8, &bytes) {
+                        outgoing.send(message).await.ok()?;
+                    }
                 }
                 if channel == Channel::Outcome {
                     return Some(());

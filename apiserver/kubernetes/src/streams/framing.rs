@@ -7,6 +7,14 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 /// The protocol of a client that names none. Kubernetes takes it for the oldest binary protocol of the call.
 pub const UNNAMED: &str = "";
 
+/// The most output that one message carries, as in Kubernetes. Some clients refuse a message of over 64 KiB.
+pub const OUTPUT_BYTES: usize = 32 << 10;
+
+/// The messages that carry some output on a channel.
+pub fn on_channel(channel: u8, output: &[u8]) -> Vec<Bytes> {
+    output.chunks(OUTPUT_BYTES).map(|piece| [&[channel], piece].concat().into()).collect()
+}
+
 /// The way in which bytes become a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Framing {
@@ -65,5 +73,17 @@ mod tests {
         }
         let decoded = ["1aGk=", "", "!aGk=", "1a"].map(|text| Framing::Base64Channels.decode(text.into()));
         assert_eq!(decoded, [Some(bytes), None, None, None]);
+    }
+
+    #[test]
+    fn large_output_comes_in_messages_that_all_clients_take() {
+        let output: Vec<u8> = (0..=250).cycle().take(200_000).collect();
+        let mut received = Vec::new();
+        for message in on_channel(2, &output) {
+            assert_eq!(message[0], 2);
+            received.extend_from_slice(&message[1..]);
+            assert!(Framing::Base64Channels.encode(message).len() < 65_536);
+        }
+        assert_eq!(received, output);
     }
 }

@@ -17,7 +17,7 @@ use tokio_stream::StreamExt;
 
 use super::{
     ToNode,
-    framing::UNNAMED,
+    framing::{OUTPUT_BYTES, UNNAMED},
     link::{Link, SpdyReader, Upgrade},
     to_node,
 };
@@ -160,16 +160,19 @@ impl Pod {
         let start = PortStart { namespace: self.namespace.clone(), pod: self.name.clone(), port: port.into() };
         let mut output = self.api.pods.open_port(&self.user, start, input).await.map_err(|error| error.to_string())?;
         while let Some(next) = output.next().await {
-            let message = match next.map_err(|status| status.message().to_owned())?.frame {
-                Some(Frame::Data(data)) => encode(Some(&data)),
-                Some(Frame::Closed(_)) => encode(None).or_else(|| {
-                    // This protocol cannot close only one direction, so the whole connection ends.
-                    output.close();
-                    None
-                }),
-                _ => None,
+            let messages: Vec<Bytes> = match next.map_err(|status| status.message().to_owned())?.frame {
+                Some(Frame::Data(data)) => data.chunks(OUTPUT_BYTES).filter_map(|piece| encode(Some(piece))).collect(),
+                Some(Frame::Closed(_)) => {
+                    let Some(message) = encode(None) else {
+                        // This protocol cannot close only one direction, so the whole connection ends.
+                        output.close();
+                        continue;
+                    };
+                    vec![message]
+                }
+                _ => continue,
             };
-            if let Some(message) = message {
+            for message in messages {
                 outgoing.send(message).await.map_err(|_| "the client is gone")?;
             }
         }
