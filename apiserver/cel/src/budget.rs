@@ -9,6 +9,8 @@ use std::{
 pub const TIME_LIMIT: Duration = Duration::from_secs(1);
 /// The bytes that a run may copy in all: far more than the rules of the largest object need.
 const MAX_BYTES: usize = 256 << 20;
+/// Both phrases that Kubernetes has for this failure.
+const EXCEEDED: &str = "cost limit exceeded: call cost exceeds limit";
 /// The bytes that one element of a list or a map counts for.
 pub(crate) const ELEMENT_BYTES: usize = 32;
 
@@ -26,10 +28,10 @@ impl Budget {
     /// Fails if the budget is used up. All later calls then fail too.
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.spent_bytes.get() > MAX_BYTES {
-            return Err(format!("cost limit exceeded: the rules take more than {} MiB", MAX_BYTES >> 20));
+            return Err(format!("{EXCEEDED}: the rules take more than {} MiB", MAX_BYTES >> 20));
         }
         if Instant::now() > self.deadline {
-            return Err(format!("cost limit exceeded: the rules take more than {TIME_LIMIT:?}"));
+            return Err(format!("{EXCEEDED}: the rules take more than {TIME_LIMIT:?}"));
         }
         Ok(())
     }

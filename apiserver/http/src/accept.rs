@@ -35,6 +35,12 @@ pub fn prefers_yaml(headers: &HeaderMap) -> bool {
     offers(headers).map(|offer| offer.media_type).find(|name| [JSON, YAML, "*/*"].contains(name)) == Some(YAML)
 }
 
+/// Whether a client's first choice is Kubernetes' protobuf. Such a client decodes answers into Go's types.
+#[must_use]
+pub fn prefers_protobuf(headers: &HeaderMap) -> bool {
+    offers(headers).next().is_some_and(|offer| offer.media_type == "application/vnd.kubernetes.protobuf")
+}
+
 /// Checks that a client accepts the object itself, or one of the `kinds` that the server can convert it to.
 ///
 /// # Errors

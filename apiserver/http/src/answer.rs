@@ -242,7 +242,11 @@ impl Failure {
 impl From<Status> for Failure {
     fn from(status: Status) -> Failure {
         let (code, reason) = code_and_reason(status.code());
-        Failure::new(code, reason, status.message())
+        match status.code() {
+            // Kubernetes' whole message is this word, and clients look for it.
+            Code::Unauthenticated => Failure::new(code, reason, format!("{reason}: {}", status.message())),
+            _ => Failure::new(code, reason, status.message()),
+        }
     }
 }
 

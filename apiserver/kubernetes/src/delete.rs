@@ -12,7 +12,7 @@ use minipod_proto::{
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use crate::{KubernetesApi, Request, output::OutputFormat, scope::RequestScope, user, write::WriteParams};
+use crate::{KubernetesApi, Request, read::ListEncoding, scope::RequestScope, user, write::WriteParams};
 
 /// The kinds for which Kubernetes answers a deletion with the object. For the others it answers with a `Status`.
 const SHOWN_WHEN_GONE: [Kind; 12] = [
@@ -107,7 +107,7 @@ impl KubernetesApi {
     /// Deletes one object, or all objects that match the selectors.
     pub(super) async fn delete(&self, scope: RequestScope, call: Call, request: Request) -> Result<Answer, Failure> {
         let params = WriteParams::read(&call, &request)?;
-        let format = OutputFormat::wanted(request.headers(), &call.query);
+        let encoding = ListEncoding::wanted(&scope, &call, &request);
         let (deletion, dry_run) =
             read(scope.resource.kind(), &body::object(request, "DeleteOptions").await?, &call.query)?;
         let request = params.request(Operation::Delete, &scope).with_dry_run(dry_run);
@@ -121,7 +121,7 @@ impl KubernetesApi {
                 return Ok(answer::json(200, &status));
             }
             let object = self.extensions.convert_one(scope.resource.custom(), object).await?;
-            return Ok(format.answer(200, &scope, object, self.registry.now()));
+            return Ok(encoding.format.answer(200, &scope, object, self.registry.now()));
         }
         let list = self.select(&scope, &call).await?;
         let keys: Vec<String> = list.items.iter().map(|entry| entry.key.clone()).collect();
@@ -132,7 +132,7 @@ impl KubernetesApi {
                 return Err(error.into());
             }
         }
-        self.list_answer(scope, list, format, false).await
+        self.list_answer(scope, list, encoding).await
     }
 
     /// Deletes a pod if its disruption budgets allow that.

@@ -8,7 +8,7 @@
 //! | `discovery.rs` | tells clients about these resources, and about their fields |
 //! | `read.rs`, `watch.rs` | get, list and watch |
 //! | `converted_selector.rs` | field selectors for custom kinds with a conversion webhook |
-//! | `node_leases.rs` | the Leases of nodes, which are not stored |
+//! | `node_leases.rs`, `component_status.rs` | the Leases of nodes and the health of the store, which are not stored |
 //! | `output.rs` | shows objects whole, as a table, or by their metadata |
 //! | `write.rs`, `delete.rs` | create, update, patch and delete |
 //! | `options.rs` | checks the options of lists, watches and patches |
@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 mod actions;
+mod component_status;
 mod converted_selector;
 mod decoding;
 mod delete;

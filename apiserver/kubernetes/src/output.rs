@@ -31,6 +31,8 @@ pub enum OutputFormat {
     Table {
         api_version: &'static str,
         row_object: RowObject,
+        /// Whether the table describes its columns. In a streaming list, only the first one does.
+        has_columns: bool,
     },
 }
 
@@ -53,8 +55,10 @@ impl OutputFormat {
         let mut offers = accept::offers(headers).filter(|offer| [answer::JSON, YAML].contains(&offer.media_type));
         let format = offers.find_map(|offer| match (offer.kind, offer.version) {
             ("", _) => Some(OutputFormat::Whole),
-            ("Table", "v1") => Some(OutputFormat::Table { api_version: META, row_object }),
-            ("Table", "v1beta1") => Some(OutputFormat::Table { api_version: "meta.k8s.io/v1beta1", row_object }),
+            ("Table", "v1") => Some(OutputFormat::Table { api_version: META, row_object, has_columns: true }),
+            ("Table", "v1beta1") => {
+                Some(OutputFormat::Table { api_version: "meta.k8s.io/v1beta1", row_object, has_columns: true })
+            }
             ("PartialObjectMetadata" | "PartialObjectMetadataList", "v1") => Some(OutputFormat::Metadata),
             _ => None,
         });
@@ -81,6 +85,23 @@ impl OutputFormat {
         out.extend(END_OF_LIST);
     }
 
+    /// The object of a watch's bookmark.
+    pub fn bookmark(self, scope: &RequestScope, metadata: Json) -> Json {
+        match self {
+            OutputFormat::Whole => {
+                json!({"kind": scope.resource.kind_name(), "apiVersion": scope.resource.api_version(), "metadata": metadata})
+            }
+            OutputFormat::Metadata => {
+                json!({"kind": "PartialObjectMetadata", "apiVersion": META, "metadata": metadata})
+            }
+            OutputFormat::Table { api_version, .. } => json!({
+                "kind": "Table", "apiVersion": api_version, "metadata": {"resourceVersion": metadata["resourceVersion"]},
+                "columnDefinitions": null,
+                "rows": [{"cells": [], "object": OutputFormat::Metadata.bookmark(scope, metadata)}],
+            }),
+        }
+    }
+
     /// Writes what comes before the items of a list. Commas separate the items, and [`END_OF_LIST`] follows them.
     pub fn begin_list(self, out: &mut Vec<u8>, scope: &RequestScope, metadata: &Json) {
         let list = match self {
@@ -92,9 +113,9 @@ impl OutputFormat {
             OutputFormat::Metadata => {
                 json!({"kind": "PartialObjectMetadataList", "apiVersion": META, "metadata": metadata, "items": []})
             }
-            OutputFormat::Table { api_version, .. } => json!({
+            OutputFormat::Table { api_version, has_columns, .. } => json!({
                 "kind": "Table", "apiVersion": api_version, "metadata": metadata,
-                "columnDefinitions": columns(scope), "rows": [],
+                "columnDefinitions": has_columns.then(|| columns(scope)), "rows": [],
             }),
         };
         write(out, &list);
@@ -154,14 +175,28 @@ pub async fn as_yaml(answer: Answer) -> Answer {
     }
 }
 
+/// The beginning of an object's metadata. Only `apiVersion` and `kind` come before it.
+const METADATA: &[u8] = br#""metadata":{"#;
+
+/// The position of [`METADATA`] in the JSON of the object that begins at `out[start]`.
+fn find_metadata(out: &[u8], start: usize) -> Option<usize> {
+    out[start..].windows(METADATA.len()).position(|window| window == METADATA).map(|at| start + at)
+}
+
+/// Removes `apiVersion` and `kind` from the JSON of the object that begins at `out[start]`.
+pub fn remove_type(out: &mut Vec<u8>, start: usize) {
+    if let Some(at) = find_metadata(out, start) {
+        out.drain(start + 1..at);
+    }
+}
+
 /// Inserts `record` as `managedFields` into the JSON of the object that begins at `out[start]`. `record` is valid JSON,
 /// or empty if there is nothing to insert.
 fn add_owners(out: &mut Vec<u8>, start: usize, record: &str) {
-    // The first match is the right one, because only `apiVersion` and `kind` come before the metadata. The inserted
-    // comma is valid, because the metadata has at least a name.
-    const METADATA: &[u8] = br#""metadata":{"#;
-    let find = || out[start..].windows(METADATA.len()).position(|window| window == METADATA);
-    if let Some(at) = (!record.is_empty()).then(find).flatten().map(|at| start + at + METADATA.len()) {
+    if !record.is_empty()
+        && let Some(at) = find_metadata(out, start).map(|at| at + METADATA.len())
+    {
+        // The inserted comma is valid, because the metadata has at least a name.
         out.splice(at..at, format!(r#""managedFields":{record},"#).into_bytes());
     }
 }

@@ -5,9 +5,9 @@ use std::{io::Write, sync::Arc};
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use minipod_apiserver_cache::{entry::Entry, wire::EncodedList};
-use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_http::{Answer, Call, Failure, accept, answer};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::extensions::Extensions;
+use minipod_apiserver_write::{extensions::Extensions, resource::ApiResource};
 use minipod_proto::v1::{ListRequest, Object};
 use serde_json::json;
 use tonic::{
@@ -16,8 +16,8 @@ use tonic::{
 };
 
 use crate::{
-    KubernetesApi, Request, options,
-    output::{END_OF_LIST, OutputFormat},
+    KubernetesApi, Request, component_status, options,
+    output::{END_OF_LIST, OutputFormat, remove_type},
     scope::RequestScope,
 };
 
@@ -30,6 +30,34 @@ const COMPRESSED_BYTES: usize = 128 << 10;
 const PRESENT: &str = "present/";
 const TOO_LARGE: &str = "Too large resource version";
 
+/// The way in which a client wants a list.
+#[derive(Clone, Copy)]
+pub struct ListEncoding {
+    pub format: OutputFormat,
+    accepts_gzip: bool,
+    /// Whether the items lack `apiVersion` and `kind`, as in protobuf. Go's clients clear both in a single object, and
+    /// would find it unequal to the same object from a list.
+    omits_types: bool,
+}
+
+impl ListEncoding {
+    pub fn wanted(scope: &RequestScope, call: &Call, request: &Request) -> ListEncoding {
+        let headers = request.headers();
+        let format = OutputFormat::wanted(headers, &call.query);
+        let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+        let has_go_type = match format {
+            OutputFormat::Whole => matches!(scope.resource, ApiResource::BuiltIn(_)),
+            OutputFormat::Metadata => true,
+            OutputFormat::Table { .. } => false,
+        };
+        ListEncoding {
+            format,
+            accepts_gzip: accepted.is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip")),
+            omits_types: has_go_type && accept::prefers_protobuf(headers),
+        }
+    }
+}
+
 impl KubernetesApi {
     /// The object that a call names, in the client's version.
     pub(super) async fn read(&self, scope: &RequestScope, call: &Call) -> Result<Object, ApiError> {
@@ -41,7 +69,9 @@ impl KubernetesApi {
         let format = OutputFormat::wanted(request.headers(), &call.query);
         let object = match self.read(scope, call).await {
             Err(ApiError::NotFound { kind, key }) => {
-                self.node_leases.get(kind, &key).ok_or(ApiError::NotFound { kind, key })?
+                let made = self.node_leases.get(kind, &key);
+                made.or_else(|| component_status::get(&self.registry.cache, kind, &key))
+                    .ok_or(ApiError::NotFound { kind, key })?
             }
             read => read?,
         };
@@ -50,9 +80,7 @@ impl KubernetesApi {
     }
 
     pub(super) async fn list(&self, scope: RequestScope, call: Call, request: Request) -> Result<Answer, Failure> {
-        let format = OutputFormat::wanted(request.headers(), &call.query);
-        let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
-        let accepts_gzip = accepted.is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
+        let encoding = ListEncoding::wanted(&scope, &call, &request);
         let mut list = match (self.select(&scope, &call).await, call.query.text("continue").split_once('/')) {
             // As in Kubernetes, a client that needs no consistent list may go on after the last object that it has.
             (Err(expired), Some((_, key))) if expired.code == 410 => {
@@ -62,11 +90,13 @@ impl KubernetesApi {
             }
             (list, _) => list?,
         };
-        self.node_leases.complete(&mut list, &scope.filter(&call)?);
+        let filter = scope.filter(&call)?;
+        self.node_leases.complete(&mut list, &filter);
+        component_status::complete(&self.registry.cache, &mut list, &filter);
         if !list.items.is_empty() {
             scope.warn_reader();
         }
-        self.list_answer(scope, list, format, accepts_gzip).await
+        self.list_answer(scope, list, encoding).await
     }
 
     /// The objects that match the selectors of a call, up to the call's limit.
@@ -97,9 +127,9 @@ impl KubernetesApi {
         &self,
         scope: RequestScope,
         list: EncodedList,
-        format: OutputFormat,
-        accepts_gzip: bool,
+        encoding: ListEncoding,
     ) -> Result<Answer, Failure> {
+        let ListEncoding { format, accepts_gzip, .. } = encoding;
         let EncodedList { items, revision, next, remaining, .. } = list;
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if !next.is_empty() {
@@ -117,7 +147,7 @@ impl KubernetesApi {
             extensions: Arc::clone(&self.extensions),
             now: self.registry.now(),
             scope,
-            format,
+            encoding,
             items,
             written: 0,
         };
@@ -149,7 +179,7 @@ impl KubernetesApi {
 struct Pages {
     extensions: Arc<Extensions>,
     scope: RequestScope,
-    format: OutputFormat,
+    encoding: ListEncoding,
     now: minipod_proto::v1::Time,
     items: Vec<Arc<Entry>>,
     written: usize,
@@ -166,7 +196,11 @@ impl Pages {
         let piece = &rest[..piece_length(rest.iter().map(Some))];
         for object in objects(&self.extensions, &self.scope, piece).await? {
             out.extend((self.written > 0).then_some(b','));
-            self.format.write_item(&mut out, &self.scope, object, self.now);
+            let start = out.len();
+            self.encoding.format.write_item(&mut out, &self.scope, object, self.now);
+            if self.encoding.omits_types {
+                remove_type(&mut out, start);
+            }
             self.written += 1;
         }
         out.extend(if self.is_done() { END_OF_LIST } else { b"" });

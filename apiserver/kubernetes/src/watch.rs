@@ -99,7 +99,7 @@ impl KubernetesApi {
             waiting: renewals.initial_events().filter(|_| from == 0).collect(),
             renewals,
             known_revision: (resumed > 0).then_some(resumed),
-            has_bookmarks: query.is_on("allowWatchBookmarks") && !matches!(format, OutputFormat::Table { .. }),
+            has_bookmarks: query.is_on("allowWatchBookmarks"),
             marks_initial_events,
             end: end.boxed(),
         };
@@ -189,6 +189,10 @@ impl Watch {
                 out.extend(format!(r#"{{"type":"{}","object":"#, kind.as_str_name()).as_bytes());
                 self.format.write_one(out, &self.scope, object, self.api.registry.now());
                 out.extend(b"}\n");
+                // A client of a plain watch may rely on the columns of each event, which version 0.1.1 has sent.
+                if let (OutputFormat::Table { has_columns, .. }, true) = (&mut self.format, self.marks_initial_events) {
+                    *has_columns = false;
+                }
             }
         }
         Ok(())
@@ -213,13 +217,14 @@ impl Watch {
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if std::mem::take(&mut self.marks_initial_events) {
             metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
+        } else if matches!(self.format, OutputFormat::Table { .. }) {
+            // A client would show an empty row.
+            return;
         }
-        let (kind, version) = match self.format {
-            _ if !self.has_bookmarks => return,
-            OutputFormat::Metadata => ("PartialObjectMetadata", "meta.k8s.io/v1"),
-            _ => (self.scope.resource.kind_name(), self.scope.resource.api_version()),
-        };
-        let object = json!({"kind": kind, "apiVersion": version, "metadata": metadata});
+        if !self.has_bookmarks {
+            return;
+        }
+        let object = self.format.bookmark(&self.scope, metadata);
         write(out, &json!({"type": Type::Bookmark.as_str_name(), "object": object}));
         out.push(b'\n');
     }

@@ -70,12 +70,19 @@ async fn the_header_accept_chooses_the_form() {
     let secure = Secure::start().await;
     secure.add(object("ConfigMap", "name: a", "")).await;
     let table = "application/json;as=Table;v=v1beta1;g=meta.k8s.io";
+    let streaming =
+        "watch=1&timeoutSeconds=3&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
     let review = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
     for (method, path, accepted, code, words) in [
         ("GET", &*format!("{MAPS}/a"), "application/yaml", 200, "\nkind: ConfigMap\n"),
         ("GET", &format!("{MAPS}/a?includeObject=None"), table, 200, r#""cells":["a",0,"#),
         ("GET", MAPS, "application/json;as=Other;v=v1", 406, "NotAcceptable"),
         ("POST", review, table, 406, "NotAcceptable"),
+        ("GET", MAPS, "application/vnd.kubernetes.protobuf,*/*", 200, r#""items":[{"metadata":{"#),
+        ("GET", MAPS, JSON, 200, r#""kind":"ConfigMap","#),
+        ("GET", &format!("{MAPS}?{streaming}"), table, 200, r#""k8s.io/initial-events-end":"true"}}}}]"#),
+        ("GET", "/api/v1/componentstatuses", table, 200, r#"["etcd-0","Healthy","ok"]"#),
+        ("GET", "/api/v1/componentstatuses/other", JSON, 404, "not found"),
         ("HEAD", MAPS, JSON, 404, ""),
     ] {
         let request = http::Request::builder().method(method).uri(path).header("accept", accepted).body(Body::empty());

@@ -167,6 +167,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             ],
             &[("VOLUMEMODE", Text(".spec.volumeMode"))],
         ),
+        Kind::ComponentStatus => (&[("STATUS", With(health)), ("MESSAGE", Text(".conditions[0].message"))], &[]),
         Kind::VolumeAttributesClass => (&[("DRIVERNAME", Text(".driverName")), AGE], &[]),
         Kind::ResourceClaim => (&[("STATE", With(claim_state)), AGE], &[]),
         Kind::ResourceSlice => (
@@ -198,6 +199,10 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         ),
         _ => (&[AGE], &[]),
     }
+}
+
+fn health(component: &Json) -> String {
+    if component["conditions"][0]["status"] == "True" { "Healthy" } else { "Unhealthy" }.to_owned()
 }
 
 /// The state of a ResourceClaim, such as `allocated,reserved`.

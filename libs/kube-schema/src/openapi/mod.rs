@@ -106,8 +106,10 @@ impl Schemas {
         };
         if !self.by_name.contains_key(&name) {
             let properties: Json = message.members.iter().map(|field| (field.name, self.of(field))).collect();
-            let mut schema =
-                json!({"type": "object", "description": self.text(message.line), "properties": properties});
+            let mut schema = json!({"type": "object", "description": self.text(message.line)});
+            if !message.members.is_empty() {
+                schema["properties"] = properties;
+            }
             let required: Vec<&str> =
                 message.members.iter().filter(|field| field.facts.is_required).map(|field| field.name).collect();
             if !required.is_empty() {

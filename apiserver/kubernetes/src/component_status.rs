@@ -1,0 +1,33 @@
+//! Shows the health of the store for `kubectl get componentstatuses`. The object is made for each request.
+
+use std::sync::Arc;
+
+use minipod_apiserver_cache::{Cache, Filter, entry::Entry, wire::EncodedList};
+use minipod_proto::{
+    Kind,
+    v1::{Document, Object},
+};
+use serde_json::json;
+
+/// Kubernetes' name for the store.
+const STORE: &str = "etcd-0";
+
+/// The status of the store, if `key` names it.
+pub fn get(cache: &Cache, kind: Kind, key: &str) -> Option<Object> {
+    if kind != Kind::ComponentStatus || key != STORE {
+        return None;
+    }
+    let condition = match cache.trouble() {
+        None => json!({"type": "Healthy", "status": "True", "message": "ok"}),
+        Some(trouble) => json!({"type": "Healthy", "status": "False", "message": trouble}),
+    };
+    let status = json!({"kind": kind.name(), "metadata": {"name": STORE}, "conditions": [condition]});
+    Document::from_json(status).ok().map(Object::from)
+}
+
+/// Adds the status to a list of its kind, if the filter selects it.
+pub fn complete(cache: &Cache, list: &mut EncodedList, filter: &Filter) {
+    let Some(status) = get(cache, list.kind, STORE) else { return };
+    let entry = Entry::decode(list.kind, STORE, &status.encode_inner(), list.revision).ok();
+    list.items.extend(entry.filter(|entry| filter.matches(entry)).map(Arc::new));
+}
