@@ -25,8 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of bytes that are read from a connection at a time. They become one frame of the tunnel.
 const READ_BYTES: usize = 64 << 10;
 
-/// Connects to the port on the pod's loopback interface, and passes data on in both directions until both directions
-/// have ended.
+/// Connects to the port in the pod, and passes data on in both directions until both have ended.
 pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortStart) -> Result<(), Status> {
     let wrong = || Status::invalid_argument(format!("port: {} is not between 1 and 65535", start.port));
     let port = u16::try_from(start.port).ok().filter(|port| *port != 0).ok_or_else(wrong)?;
@@ -34,11 +33,12 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
     let netns = netns(pod.shim.as_ref().ok_or_else(not_running)?).await?.ok_or_else(not_running)?;
     let refused = |error: io::Error| match error.kind() {
         io::ErrorKind::ConnectionRefused => {
-            Status::failed_precondition(format!("port {port}: nothing in the pod listens there on localhost"))
+            Status::failed_precondition(format!("port {port}: nothing in the pod listens there"))
         }
         _ => Status::unavailable(format!("port {port}: connect in the pod: {error}")),
     };
-    let (reader, writer) = connect(netns, port).await.map_err(refused)?.into_split();
+    let pod_ip = pod.pod.status().pod_ip.parse().ok();
+    let (reader, writer) = connect(netns, pod_ip, port).await.map_err(refused)?.into_split();
     let Tunnel { sender, incoming } = tunnel;
     // Both directions run in one task and do not wait for each other, because a program may answer before it has read
     // everything.
@@ -63,17 +63,22 @@ async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
 
 /// Connects inside the pod's network namespace. The socket stays in that namespace, even if another thread uses it
 /// later.
-async fn connect(netns: Netns, port: u16) -> io::Result<TcpStream> {
+async fn connect(netns: Netns, pod_ip: Option<Ipv4Addr>, port: u16) -> io::Result<TcpStream> {
     let (v4, v6) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
-    let [first, second] = tokio::task::spawn_blocking(move || netns.run(|| [v4, v6].map(nobody::socket))).await??;
-    match connect_socket(first, SocketAddr::new(v4, port)).await {
-        // The program may listen only on IPv6, so the agent tries both addresses, as clients do with the name
-        // localhost.
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            connect_socket(second, SocketAddr::new(v6, port)).await.map_err(|_| error)
-        }
-        answer => answer,
+    let sockets = tokio::task::spawn_blocking(move || netns.run(|| [v4, v6, v4].map(nobody::socket)));
+    let [first, second, third] = sockets.await??;
+    let refusal = match connect_socket(first, SocketAddr::new(v4, port)).await {
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => error,
+        answer => return answer,
+    };
+    // The program may listen only on IPv6, or only on the pod's address.
+    if let Ok(stream) = connect_socket(second, SocketAddr::new(v6, port)).await {
+        return Ok(stream);
     }
+    let Some(pod_ip) = pod_ip else { return Err(refusal) };
+    // Users can write a pod's status. Binding fails unless the pod really has the address.
+    let bound = third.and_then(|socket| socket.bind((pod_ip, 0).into()).map(|()| socket));
+    connect_socket(bound, (pod_ip, port).into()).await.map_err(|_| refusal)
 }
 
 async fn connect_socket(socket: io::Result<TcpSocket>, to: SocketAddr) -> io::Result<TcpStream> {

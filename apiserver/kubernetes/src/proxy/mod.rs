@@ -56,9 +56,14 @@ impl KubernetesApi {
             Err(_) => self.extensions.to_service(Party::user(&user), &call.namespace, name, port).await?,
         };
         let path = format!("/{}", call.rest.strip_prefix('/').unwrap_or_default());
+        let own_path = HeaderValue::try_from(request.uri().path());
         let mut request = for_pod(request, &path)?;
+        request.headers_mut().extend(own_path.map(|path| (header::HeaderName::from_static("x-forwarded-uri"), path)));
         request.headers_mut().insert(header::HOST, HeaderValue::from_static(links::HOST));
-        let unreachable = |why| Failure::new(503, "ServiceUnavailable", format!("{kind} {key} does not answer: {why}"));
+        let unreachable = |why| {
+            let message = format!("{kind} {key} does not answer: {why}; check that its program runs and has this port");
+            Failure::new(503, "ServiceUnavailable", message)
+        };
         let connection: Box<dyn Connection> = match scheme {
             "https" => Box::new(tls::connect(connection).await.map_err(unreachable)?),
             _ => Box::new(connection),
