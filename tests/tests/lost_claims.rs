@@ -1,4 +1,5 @@
-//! A claim whose directory is gone is `Lost`, and its pod gets no empty directory.
+//! A claim whose directory is gone is `Lost`, and its pod gets no empty directory. A retained directory outlives its
+//! claim.
 
 use minipod_proto::claims::Directory;
 use minipod_proto::manifest;
@@ -62,5 +63,12 @@ async fn a_pod_waits_for_a_lost_directory_and_goes_on_with_its_data() {
     until_claim(&cluster, "the return", |claim| !claim.is_lost()).await;
     until_said(&cluster, &["logs", "visits"], "start 2").await;
     cluster.delete_completely("visits").await;
+
+    let volume = bound.own_volume_name();
+    let retain = "{spec: {persistentVolumeReclaimPolicy: Retain}}";
+    until_said(&cluster, &["patch", "pv", &volume, "-p", retain], "patched").await;
+    until_said(&cluster, &["delete", "pvc", "visits"], "deleted").await;
+    until_said(&cluster, &["get", "pv", &volume], "Released").await;
+    assert_ne!(std::fs::read_dir(path).expect("the retained directory").count(), 0);
     cluster.local.stop().expect("taken down");
 }

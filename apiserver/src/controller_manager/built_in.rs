@@ -61,7 +61,8 @@ fn dns_service() -> Json {
 fn storage_class() -> Json {
     json!({
         "metadata": {"name": claims::CLASS, "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
-        "provisioner": "minipod.dev/local-path",
+        "provisioner": claims::PROVISIONER,
+        "allowVolumeExpansion": true,
         "volumeBindingMode": "WaitForFirstConsumer",
     })
 }

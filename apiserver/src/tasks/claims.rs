@@ -74,7 +74,7 @@ fn is_held(meta: &ObjectMeta) -> bool {
 
 async fn is_retained(registry: &Registry, claim: &PersistentVolumeClaim) -> Result<bool, ApiError> {
     let volume = registry.read(Kind::PersistentVolume, &claim.own_volume_name()).await?;
-    Ok(volumes::keeps_directory(claim, volume.as_ref().map(|volume| &*volume.object)))
+    Ok(volumes::keeps_directory(claim, volume.as_ref().map(|volume| &*volume.object), &*registry.cache))
 }
 
 async fn remove_if_unused(registry: &Registry, tunnels: &Tunnels, entry: &Entry) -> Result<(), ApiError> {

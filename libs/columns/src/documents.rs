@@ -152,15 +152,19 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::ResourceQuota => (&[("USED", With(used)), AGE], &[]),
         Kind::IngressClass => (&[("CONTROLLER", Text(".spec.controller")), AGE], &[]),
         Kind::NetworkPolicy => (&[("POD-SELECTOR", Selector(".spec.podSelector")), AGE], &[]),
-        Kind::StorageClass => {
-            (&[("PROVISIONER", Text(".provisioner")), ("RECLAIMPOLICY", Text(".reclaimPolicy")), AGE], &[])
-        }
+        Kind::StorageClass => (
+            &[("PROVISIONER", Text(".provisioner")), ("RECLAIMPOLICY", Text(".reclaimPolicy")), AGE],
+            &[
+                ("VOLUMEBINDINGMODE", Text(".volumeBindingMode")),
+                ("ALLOWVOLUMEEXPANSION", Any(".allowVolumeExpansion")),
+            ],
+        ),
         Kind::PersistentVolume => (
             &[
                 ("CAPACITY", Text(".spec.capacity.storage")),
                 ("ACCESS MODES", With(access_modes)),
                 ("RECLAIM POLICY", Text(".spec.persistentVolumeReclaimPolicy")),
-                ("STATUS", Text(".status.phase")),
+                ("STATUS", With(volume_status)),
                 ("CLAIM", With(claim_of_volume)),
                 ("STORAGECLASS", Text(".spec.storageClassName")),
                 AGE,
@@ -223,6 +227,11 @@ fn access_modes(volume: &Json) -> String {
         [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
     let own = all.iter().filter(|(mode, _)| elements(&volume["spec"]["accessModes"]).any(|it| it == mode));
     own.map(|(_, short)| *short).collect::<Vec<_>>().join(",")
+}
+
+fn volume_status(volume: &Json) -> String {
+    let is_deleted = !volume["metadata"]["deletionTimestamp"].is_null();
+    if is_deleted { "Terminating" } else { volume["status"]["phase"].as_str().unwrap_or_default() }.to_owned()
 }
 
 fn claim_of_volume(volume: &Json) -> String {

@@ -39,6 +39,12 @@ fn cells_are_those_of_kubectl() {
         (Kind::ServiceCIDR, json!({"spec": {"cidrs": ["10.43.0.0/16"]}}), "CIDRS", "10.43.0.0/16"),
         (Kind::PersistentVolume, json!({"spec": {"claimRef": {"namespace": "n", "name": "c"}}}), "CLAIM", "n/c"),
         (Kind::PersistentVolume, json!({"spec": {"accessModes": ["ReadOnlyMany"]}}), "ACCESS MODES", "ROX"),
+        (
+            Kind::PersistentVolume,
+            json!({"metadata": {"deletionTimestamp": "1970-01-01T00:00:10Z"}}),
+            "STATUS",
+            "Terminating",
+        ),
         (Kind::CronJob, json!({}), "LAST SCHEDULE", "<none>"),
         (Kind::CronJob, json!({"status": {"lastScheduleTime": "1970-01-01T00:00:10Z"}}), "LAST SCHEDULE", "50s"),
         (Kind::Job, json!({"spec": {"parallelism": 3}}), "COMPLETIONS", "0/1"),
@@ -48,7 +54,7 @@ fn cells_are_those_of_kubectl() {
     ] {
         json["apiVersion"] = kind.api_version().into();
         json["kind"] = kind.name().into();
-        json["metadata"] = json!({"name": "x"});
+        json["metadata"]["name"] = "x".into();
         let object = Document::from_json(json).expect("a document").into();
         assert_eq!(cell(&object, Columns::default(), title).as_deref(), Some(expected), "{kind} {title}");
     }

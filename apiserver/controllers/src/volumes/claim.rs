@@ -8,9 +8,12 @@ use minipod_proto::{
     selector::LabelSelector,
     v1::{ObjectReference, PersistentVolumeClaim as Claim},
 };
-use serde::Deserialize;
 
-use super::{BOUND_BY_CONTROLLER, Step, get_volume};
+use super::{
+    BOUND_BY_CONTROLLER, Step,
+    class::{BindingMode, StorageClass},
+    get_volume,
+};
 use crate::{View, kinds::persistent_volume::Volume};
 
 /// Annotation of a claim that has had its volume. Without the volume it is `Lost`, and not `Pending`.
@@ -20,21 +23,6 @@ const PROVISIONER_ANNOTATIONS: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 /// The provisioner of a class whose volumes are made by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct StorageClass {
-    provisioner: String,
-    volume_binding_mode: BindingMode,
-}
-
-#[derive(Default, Deserialize, PartialEq)]
-enum BindingMode {
-    WaitForFirstConsumer,
-    #[default]
-    #[serde(other)]
-    Immediate,
-}
 
 /// The volumes that claims without a `volumeName` may get.
 pub(super) struct Offers<'a> {
@@ -105,9 +93,7 @@ fn find_volume(claim: &Claim, offers: &mut Offers, view: &dyn View) -> Option<St
     } else if claim.is_directory() {
         return None;
     } else {
-        let stored = view.get(Kind::StorageClass, claim.class());
-        let content = stored.as_ref().and_then(|class| class.as_document()).map(|class| class.content.as_str());
-        let class: StorageClass = content.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        let class = StorageClass::get(view, claim.class());
         if class.volume_binding_mode == BindingMode::Immediate {
             if let Some(volume) = offers.take_free(claim) {
                 return Some(reserve(volume, claim));

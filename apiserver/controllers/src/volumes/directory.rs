@@ -7,7 +7,7 @@ use minipod_proto::{
 };
 use serde_json::{Map, json};
 
-use super::{Step, claim::reference_to, get_volume};
+use super::{Step, claim::reference_to, class::StorageClass, get_volume};
 use crate::{
     View,
     kinds::persistent_volume::{PROVISIONED_BY, ReclaimPolicy, Volume},
@@ -16,7 +16,7 @@ use crate::{
 pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
     let Directory::At(path) = claim.directory() else { return None };
     let stored = get_volume(view, &claim.own_volume_name());
-    let mut volume = stored.clone().or_else(|| new_volume(claim))?;
+    let mut volume = stored.clone().or_else(|| new_volume(claim, view))?;
     volume.spec.capacity = [(claims::STORAGE.to_owned(), claims::size(claim)?.to_owned())].into();
     volume.spec.sources = Map::from_iter([("local".to_owned(), json!({"path": path}))]);
     let Some(stored) = stored else { return Some(Step::Create(volume.to_object())) };
@@ -31,15 +31,25 @@ pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
     (next != *claim).then(|| Step::Put(next.into()))
 }
 
-fn new_volume(claim: &Claim) -> Option<Volume> {
+/// The reclaim policy of a directory that has no volume. If a user has removed the volume by force, its policy is
+/// unknown, so the data stays.
+pub(super) fn first_policy(claim: &Claim, view: &dyn View) -> ReclaimPolicy {
+    let had_volume = claim.volume_name() == claim.own_volume_name();
+    if had_volume || StorageClass::get(view, claims::CLASS).reclaim_policy == Some(ReclaimPolicy::Retain) {
+        ReclaimPolicy::Retain
+    } else {
+        ReclaimPolicy::Delete
+    }
+}
+
+fn new_volume(claim: &Claim, view: &dyn View) -> Option<Volume> {
     let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [claim.node()?]});
     let mut volume = Volume::default();
     volume.meta.name = claim.own_volume_name();
     volume.meta.annotations.insert(PROVISIONED_BY.to_owned(), claims::PROVISIONER.to_owned());
     volume.spec.access_modes.clone_from(&claim.spec.as_ref()?.access_modes);
     volume.spec.claim_ref = Some(reference_to(claim));
-    volume.spec.persistent_volume_reclaim_policy =
-        if super::keeps_directory(claim, None) { ReclaimPolicy::Retain } else { ReclaimPolicy::Delete };
+    volume.spec.persistent_volume_reclaim_policy = first_policy(claim, view);
     claims::CLASS.clone_into(&mut volume.spec.storage_class_name);
     claims::FILESYSTEM.clone_into(&mut volume.spec.volume_mode);
     volume.spec.node_affinity = Some(json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}}));

@@ -5,6 +5,7 @@
 //! two of them reserve different volumes for one claim, the claim takes one, and the other becomes available again.
 
 mod claim;
+mod class;
 mod directory;
 #[cfg(test)]
 mod tests;
@@ -43,8 +44,9 @@ pub fn plan(view: &dyn View, now: Time) -> Vec<Step> {
     let mut offers = claim::Offers::new(&volumes);
     for object in view.list(Kind::PersistentVolumeClaim, "") {
         steps.extend(match object.as_claim() {
-            Some(claim) if claim.meta().deletion_timestamp.is_some() => None,
+            // A deleted claim gets its volume too, so that a user can still retain the data.
             Some(claim) if claim.node().is_some() => directory::next_step(claim, view),
+            Some(claim) if claim.meta().deletion_timestamp.is_some() => None,
             Some(claim) => claim::next_step(claim, &mut offers, view),
             None => None,
         });
@@ -63,11 +65,10 @@ pub fn reserved_for(claim: &PersistentVolumeClaim, view: &dyn View) -> Option<St
     volumes.find(|volume| claim::takes_reserved(claim, volume)).map(|volume| volume.meta.name)
 }
 
-/// Whether the directory of a deleted claim must stay. `volume` is the PersistentVolume of that directory. If a
-/// user has removed the volume by force, its policy is unknown, and the directory stays.
+/// Whether the directory of a deleted claim must stay. `volume` is the PersistentVolume of that directory.
 #[must_use]
-pub fn keeps_directory(claim: &PersistentVolumeClaim, volume: Option<&Object>) -> bool {
-    let Some(volume) = volume else { return claim.volume_name() == claim.own_volume_name() };
+pub fn keeps_directory(claim: &PersistentVolumeClaim, volume: Option<&Object>, view: &dyn View) -> bool {
+    let Some(volume) = volume else { return directory::first_policy(claim, view) == ReclaimPolicy::Retain };
     read(volume).is_none_or(|volume| volume.spec.persistent_volume_reclaim_policy != ReclaimPolicy::Delete)
 }
 

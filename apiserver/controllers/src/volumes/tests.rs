@@ -198,8 +198,13 @@ fn a_provisioner_is_asked_unless_its_class_waits_for_a_pod() {
 }
 
 /// A cluster in which the claim `c` has a directory and its volume, and that claim before it had the volume.
-fn with_directory() -> (Cluster, PersistentVolumeClaim) {
+fn with_directory(policy_of_class: &str) -> (Cluster, PersistentVolumeClaim) {
     let mut cluster = Cluster::default();
+    let class = format!(
+        "{{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {{name: local-path}}, provisioner: a, \
+         reclaimPolicy: {policy_of_class}}}"
+    );
+    cluster.put(manifest::parse(&class).expect("a class").remove(0));
     cluster.add(Kind::PersistentVolumeClaim, "c", "");
     let stored = cluster.get(Kind::PersistentVolumeClaim, "default/c").expect("a claim");
     let mut claim = stored.as_claim().expect("a claim").clone();
@@ -213,11 +218,11 @@ fn with_directory() -> (Cluster, PersistentVolumeClaim) {
 #[test]
 fn the_volume_of_a_directory_goes_with_its_claim_unless_it_is_retained() {
     for (policy, want) in [(ReclaimPolicy::Delete, ""), (ReclaimPolicy::Retain, "pvc-uid-c:Released")] {
-        let (mut cluster, claim) = with_directory();
+        let (mut cluster, claim) = with_directory("Delete");
         let mut volume = read(cluster.volume("pvc-uid-c")).expect("a volume");
         assert_eq!(volume.spec.sources["local"]["path"], "/claims/default_c_uid-c");
         volume.spec.persistent_volume_reclaim_policy = policy;
-        assert_eq!(keeps_directory(&claim, Some(&volume.to_object())), policy == ReclaimPolicy::Retain);
+        assert_eq!(keeps_directory(&claim, Some(&volume.to_object()), &cluster), policy == ReclaimPolicy::Retain);
         cluster.put(volume.to_object());
         cluster.remove_claim("c");
         assert_eq!(cluster.settle(), want);
@@ -226,9 +231,18 @@ fn the_volume_of_a_directory_goes_with_its_claim_unless_it_is_retained() {
 
 #[test]
 fn a_volume_that_was_removed_by_force_comes_back_retained() {
-    let (mut cluster, claim) = with_directory();
-    assert!(!keeps_directory(&claim, Some(cluster.volume("pvc-uid-c"))));
+    let (mut cluster, claim) = with_directory("Delete");
+    assert!(!keeps_directory(&claim, Some(&cluster.volume("pvc-uid-c").clone()), &cluster));
     cluster.0.remove(&(Kind::PersistentVolume, "pvc-uid-c".to_owned()));
     assert_eq!(cluster.settle(), "c>pvc-uid-c:Bound pvc-uid-c:Bound");
-    assert!(keeps_directory(&claim, Some(cluster.volume("pvc-uid-c"))));
+    assert!(keeps_directory(&claim, Some(&cluster.volume("pvc-uid-c").clone()), &cluster));
+}
+
+#[test]
+fn a_directory_has_the_policy_of_its_class_also_before_it_has_a_volume() {
+    for (policy, is_kept) in [("Delete", false), ("Retain", true)] {
+        let (mut cluster, claim) = with_directory(policy);
+        let volume = cluster.volume("pvc-uid-c").clone();
+        assert_eq!([None, Some(&volume)].map(|it| keeps_directory(&claim, it, &cluster)), [is_kept; 2], "{policy}");
+    }
 }
