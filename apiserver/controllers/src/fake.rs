@@ -77,6 +77,8 @@ pub struct Cluster {
     /// On average, one in this many writes of the controllers is lost. 0: no write is lost.
     pub loses_every: u32,
     pub webhook: Option<Webhook>,
+    /// The reasons of the normal events.
+    pub reasons: Vec<&'static str>,
     /// The messages of the warning events.
     pub warnings: Vec<String>,
     brakes: BTreeMap<Task, Brake>,
@@ -239,6 +241,7 @@ impl Cluster {
             counting = Counting::of(&subject);
         }
         self.timers.extend(plan.again_at.map(|time| (task.clone(), time)));
+        self.reasons.extend(plan.events.iter().map(|(reason, _)| *reason));
         self.warnings.extend(plan.warning.map(|(_, message)| message));
         let results = self.write(plan.writes, &counting, &brake);
         brake.learn(results.effects, self.now);

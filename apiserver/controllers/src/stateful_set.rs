@@ -133,7 +133,7 @@ impl Set<'_> {
                 // An object has only one controller, so the wrong owner must be removed first.
                 if let Some((wrong, _)) = owners.iter().find(|(owner, is_wanted)| !is_wanted && has(owner)) {
                     plan.change(&claim, Change::RemoveOwner(wrong.meta().uid.clone()));
-                } else if let Some((missing, _)) = owners.iter().find(|(owner, is_wanted)| *is_wanted && !has(owner))
+                } else if let Some((missing, _)) = owners.iter().find(|(_, is_wanted)| *is_wanted)
                     && claim.meta().controller().is_none()
                 {
                     plan.change(&claim, Change::AddOwner(reference_to(missing)));
@@ -455,5 +455,18 @@ mod tests {
         cluster.patch("Pod a-0", "spec: {nodeName: n}");
         cluster.delete("PersistentVolumeClaim data-a-0").delete("PersistentVolumeClaim data-a-1");
         assert_eq!(cluster.names("PersistentVolumeClaim"), "data-a-1");
+    }
+
+    #[test]
+    fn the_set_takes_control_of_a_claim_that_it_only_owns() {
+        let claims = "persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}, volumeClaimTemplates: \
+                      [{metadata: {name: d}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]";
+        let mut cluster =
+            Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{{claims}, {TEMPLATE}}}"));
+        let mut owners = cluster.all("PersistentVolumeClaim")[0]["metadata"]["ownerReferences"].clone();
+        owners[0]["controller"] = false.into();
+        cluster.patch("PersistentVolumeClaim d-a-0", &format!("metadata: {{ownerReferences: {owners}}}"));
+        cluster.set_phase("", "Ready");
+        assert_eq!(cluster.column("PersistentVolumeClaim", "/metadata/ownerReferences/0/controller"), "true");
     }
 }

@@ -3,6 +3,8 @@
 
 mod schedule;
 
+use std::collections::HashMap;
+
 use croner::{
     Cron,
     parser::{CronParser, Seconds, Year},
@@ -106,6 +108,15 @@ fn job_name(cron: &CronJob, due: Time) -> String {
     name_with(cron.name(), &(due.seconds / 60).to_string(), 63)
 }
 
+/// The event for a Job that the status lists as active; `None` if it still is.
+fn end_event(name: &str, jobs: &HashMap<&str, &Job>) -> Option<(&'static str, String)> {
+    let Some(found) = jobs.get(name) else {
+        return Some(("MissingJob", format!("the active job {name} is gone")));
+    };
+    let result = if job::end(&found.status)?.0 { "succeeded" } else { "failed" };
+    Some(("SawCompletedJob", format!("job {name} has {result}")))
+}
+
 pub(crate) fn plan(cron: &CronJob, context: &Context, plan: &mut Plan) {
     let Some(mut jobs) = Job::read_all(cron.children(context.view, Kind::Job), plan) else { return };
     jobs.sort_by_key(|job| created_ms(&job.object));
@@ -130,6 +141,8 @@ pub(crate) fn plan(cron: &CronJob, context: &Context, plan: &mut Plan) {
         "lastSuccessfulTime": latest(cron.status.last_successful_time, &|job| job.status.completion_time),
     });
     cron.set_status(status, plan);
+    let by_name: HashMap<&str, &Job> = jobs.iter().map(|job| (job.name(), job)).collect();
+    plan.events.extend(cron.status.active.iter().filter_map(|listed| end_event(&listed.name, &by_name)));
     // Write the status first. A Job may be deleted only after the status has recorded its scheduled time.
     if !plan.writes.is_empty() || cron.is_deleted() {
         return;
@@ -259,5 +272,15 @@ mod tests {
         let spec = format!("{{schedule: '0 0 L * *', jobTemplate: {{spec: {{{TEMPLATE}}}}}}}");
         let mut cluster = Cluster::with(&format!("kind: CronJob\nmetadata: {{name: a}}\nspec: {spec}"));
         assert_eq!(cluster.pass(20 * 86_400).column("CronJob", "/status/lastScheduleTime"), "2027-01-31T00:00:00Z");
+    }
+
+    #[test]
+    fn the_end_of_each_active_job_is_one_event() {
+        let spec = format!("{{schedule: '* * * * *', jobTemplate: {{spec: {{{TEMPLATE}}}}}}}");
+        let mut cluster = Cluster::with(&format!("kind: CronJob\nmetadata: {{name: a}}\nspec: {spec}"));
+        let first = cluster.pass(60).names("Job");
+        cluster.delete(&format!("Job {first}")).pass(60).set_phase("", "Succeeded").pass(1);
+        cluster.reasons.retain(|reason| reason.ends_with("Job"));
+        assert_eq!(cluster.reasons, ["MissingJob", "SawCompletedJob"]);
     }
 }

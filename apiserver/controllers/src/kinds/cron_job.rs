@@ -29,10 +29,17 @@ pub(crate) enum ConcurrencyPolicy {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Status {
+    pub active: Vec<ActiveJob>,
     #[serde(deserialize_with = "lenient_time")]
     pub last_schedule_time: Option<Time>,
     #[serde(deserialize_with = "lenient_time")]
     pub last_successful_time: Option<Time>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ActiveJob {
+    pub name: String,
 }
 
 /// The fields of the spec that give the times. Validation reads them from a spec that may be invalid.
