@@ -114,6 +114,7 @@ impl KubernetesApi {
         if call.subresource.is_empty() {
             accept::check(request.headers(), &output::CONVERSIONS)?;
         }
+        self.node_leases.check_write(scope.resource.kind(), &call)?;
         match (call.verb, call.subresource) {
             (_, "log") => Box::pin(streams::download(request, Content::Log, |request| self.logs(call, request))).await,
             (_, "exec" | "attach") => Box::pin(self.exec(&call, request)).await,

@@ -11,6 +11,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, Delivery, Filter, entry::Entry, wire::EncodedList};
+use minipod_apiserver_http::{Call, Failure};
 use minipod_apiserver_tunnels::sessions::Sessions;
 use minipod_proto::{
     Kind,
@@ -40,6 +41,16 @@ impl NodeLeases {
         let name = key.strip_prefix(NAMESPACE)?.strip_prefix('/').filter(|_| kind == Kind::Lease)?;
         let node = self.cache.get(Kind::Node, name)?;
         Some(self.of_node(&node, self.cache.revision())?.object.peek().into_owned())
+    }
+
+    /// Refuses to patch or delete such a Lease.
+    pub(super) fn check_write(&self, kind: Kind, call: &Call) -> Result<(), Failure> {
+        let is_change = call.namespace == NAMESPACE && matches!(call.verb, "patch" | "delete");
+        if is_change && self.get(kind, &format!("{NAMESPACE}/{}", call.name)).is_some() {
+            let message = format!("lease {} only shows the heartbeats of its node, and goes with that node", call.name);
+            return Err(Failure::new(405, "MethodNotAllowed", message));
+        }
+        Ok(())
     }
 
     /// Adds the Leases that a filter selects to the last page of a list.

@@ -75,6 +75,7 @@ async fn a_node_has_a_lease_that_is_not_stored() {
     let messages = messages.map(|it| AgentMessage { message: Some(it) }).throttle(Duration::from_millis(200));
     let _session = server.nodes().await.session(messages).await.expect("a session");
     admin.until_shown(&format!("{LEASES}/n1"), ".000000Z").await;
+    admin.expect(&format!("DELETE {LEASES}/n1"), "{}", 405).await;
     for (path, count) in [
         (LEASES.to_owned(), 1),
         ("/apis/coordination.k8s.io/v1/leases".to_owned(), 1),
