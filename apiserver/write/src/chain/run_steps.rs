@@ -116,13 +116,15 @@ impl<'a> Admission<'a> {
                 (Step::Prepare, Some(old)) => kinds::prepare_update(old, new, request.subresource, &context)?,
                 (Step::Validate, _) => {
                     let validate = if context.client.is_some() { kinds::validate } else { kinds::validate_own };
-                    validate(old, new, request.subresource)?;
+                    let checked = validate(old, new, request.subresource);
+                    match request.resource.custom() {
+                        Some(custom) => both(checked, Box::pin(validate_custom(custom, old, new)).await)?,
+                        None => checked?,
+                    }
                     if let Some(pod) = new.as_pod().filter(|_| old.is_none() && context.client.is_some()) {
                         kinds::pod::check_pod_of_client(pod)?;
                     }
-                    if let Some(custom) = request.resource.custom() {
-                        Box::pin(validate_custom(custom, old, new)).await?;
-                    } else if request.resource.kind() == Kind::CustomResourceDefinition {
+                    if request.resource.kind() == Kind::CustomResourceDefinition {
                         chain.extensions.accept_names(old, new);
                     }
                 }
@@ -266,5 +268,15 @@ impl WriteChain {
             }
         }
         Ok(())
+    }
+}
+
+/// Joins the results of two checks, so that a client gets all problems at once.
+fn both(first: Result<(), ApiError>, second: Result<(), ApiError>) -> Result<(), ApiError> {
+    match (first, second) {
+        (Err(ApiError::Invalid(first)), Err(ApiError::Invalid(second))) => {
+            Err(ApiError::Invalid(format!("{first}\n{second}")))
+        }
+        (first, second) => first.and(second),
     }
 }
