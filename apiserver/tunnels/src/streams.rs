@@ -19,8 +19,6 @@ pub const FIRST_MESSAGE: Duration = Duration::from_secs(10);
 /// Maximum number of bytes of a user's input that the agent has not passed on to the program yet. The agent's stream
 /// buffers more than this (1 MiB). So the end of the stream reaches the agent even if the program reads nothing.
 const INPUT_BYTES: usize = 256 << 10;
-/// If a request ends with its input, the program has this time to answer the last input.
-const LAST_OUTPUT: Duration = Duration::from_secs(1);
 
 /// The stream of messages from a user. An error ends the stream.
 pub trait Input<T>: Stream<Item = Result<T, Status>> + Send + Unpin + 'static {}
@@ -127,37 +125,17 @@ pub async fn pump_data<T>(mut tunnel: Tunnel, out: mpsc::Sender<Result<T, Status
 
 /// Starts a task that carries messages in both directions, until the agent or the user ends the request.
 pub fn connect<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>) -> Output<T> {
-    connect_with_end(tunnel, input, None)
-}
-
-/// As [`connect`]. If `end` is given, the user gets it soon after `input` has ended and the agent has passed it on.
-pub fn connect_with_end<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>, end: Option<T>) -> Output<T> {
     let (out, receiver) = mpsc::channel(READY);
-    tokio::spawn(pump(tunnel, input, out, end));
+    tokio::spawn(pump(tunnel, input, out));
     ReceiverStream::new(receiver)
 }
 
-async fn pump<T: TwoWay>(
-    mut tunnel: Tunnel,
-    inbound: impl Input<T>,
-    out: mpsc::Sender<Result<T, Status>>,
-    end: Option<T>,
-) {
+async fn pump<T: TwoWay>(mut tunnel: Tunnel, inbound: impl Input<T>, out: mpsc::Sender<Result<T, Status>>) {
     let to_agent = tunnel.outbound.clone();
     // The input has its own task, so that a process that does not read its input does not block its output. `credit`
     // counts the input bytes that may still be sent to the agent.
     let credit = Arc::new(Semaphore::new(INPUT_BYTES));
-    let input = tokio::spawn({
-        let credit = Arc::clone(&credit);
-        let out = out.clone();
-        async move {
-            pump_input(inbound, to_agent, &credit).await;
-            let end = end?;
-            drop(credit.acquire_many(u32::try_from(INPUT_BYTES).ok()?).await);
-            tokio::time::sleep(LAST_OUTPUT).await;
-            out.send(Ok(end)).await.ok()
-        }
-    });
+    let input = tokio::spawn(pump_input(inbound, to_agent, Arc::clone(&credit)));
     loop {
         // Both arms are cancel safe.
         let next = tokio::select! {
@@ -192,7 +170,7 @@ async fn pump<T: TwoWay>(
 async fn pump_input<T: TwoWay>(
     mut inbound: impl Input<T>,
     to_agent: mpsc::Sender<Result<TunnelFrame, Status>>,
-    credit: &Semaphore,
+    credit: Arc<Semaphore>,
 ) {
     while let Some(Ok(content)) = inbound.next().await {
         let weight = u32::try_from(content.weight().min(INPUT_BYTES)).unwrap_or(0);
