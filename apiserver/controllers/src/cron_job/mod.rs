@@ -184,7 +184,10 @@ fn start(cron: &CronJob, due: Time, active: &[&Job], context: &Context, plan: &m
             return plan.events.push(("JobAlreadyActive", format!("the job of {due} waits for {}", active[0].name())));
         }
         ConcurrencyPolicy::Replace => {
-            active.iter().filter(|job| !job.is_deleted()).for_each(|job| plan.delete(&job.object))
+            for job in active.iter().filter(|job| !job.is_deleted()) {
+                plan.delete(&job.object);
+                plan.events.push(("SuccessfulDelete", format!("deleted job {}: the next one replaces it", job.name())));
+            }
         }
         _ => {}
     }
