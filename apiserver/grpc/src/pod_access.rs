@@ -22,7 +22,7 @@ use minipod_proto::{
 };
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio_stream::{StreamExt, wrappers::ReceiverStream};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The outputs that the client of an exec or attach has asked for. Webhooks and policies get them.
@@ -88,18 +88,10 @@ impl PodAccessApi {
         input: impl Input<ExecFrame>,
     ) -> Result<Output<ExecFrame>, ApiError> {
         let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
-        let spec = pod.spec();
-        let closes_input = spec.all_containers().any(|it| it.name == container && it.stdin_once)
-            || spec.ephemeral_containers.iter().any(|it| it.name == container && it.stdin_once);
-        let ends_with_input = detach == Detach::AfterInput && start.stdin && !closes_input;
         start.container = container;
         let tunnel = self.enter(user, &pod, &node, RequestKind::Attach(start), outputs).await?;
-        if !ends_with_input {
-            return Ok(connect(tunnel, input));
-        }
-        let input =
-            input.take_while(|next| !matches!(next, Ok(ExecFrame { frame: Some(exec_frame::Frame::StdinClosed(_)) })));
-        Ok(connect_with_end(tunnel, input, Some(ExecFrame { frame: Some(exec_frame::Frame::ExitCode(0)) })))
+        let success = ExecFrame { frame: Some(exec_frame::Frame::ExitCode(0)) };
+        Ok(connect_with_end(tunnel, input, (detach == Detach::AfterInput).then_some(success)))
     }
 
     /// Connects to a port of a pod.

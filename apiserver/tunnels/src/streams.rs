@@ -19,6 +19,8 @@ pub const FIRST_MESSAGE: Duration = Duration::from_secs(10);
 /// Maximum number of bytes of a user's input that the agent has not passed on to the program yet. The agent's stream
 /// buffers more than this (1 MiB). So the end of the stream reaches the agent even if the program reads nothing.
 const INPUT_BYTES: usize = 256 << 10;
+/// If an attach ends with its input, the program has this time to answer the last input.
+const LAST_OUTPUT: Duration = Duration::from_secs(1);
 
 /// The stream of messages from a user. An error ends the stream.
 pub trait Input<T>: Stream<Item = Result<T, Status>> + Send + Unpin + 'static {}
@@ -125,12 +127,23 @@ pub async fn pump_data<T>(mut tunnel: Tunnel, out: mpsc::Sender<Result<T, Status
 
 /// Starts a task that carries messages in both directions, until the agent or the user ends the request.
 pub fn connect<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>) -> Output<T> {
+    connect_with_end(tunnel, input, None)
+}
+
+/// As [`connect`], for an attach. If the container's input stays open, the user gets `end` soon after the container has
+/// got all of the user's input.
+pub fn connect_with_end<T: TwoWay>(tunnel: Tunnel, input: impl Input<T>, end: Option<T>) -> Output<T> {
     let (out, receiver) = mpsc::channel(READY);
-    tokio::spawn(pump(tunnel, input, out));
+    tokio::spawn(pump(tunnel, input, out, end));
     ReceiverStream::new(receiver)
 }
 
-async fn pump<T: TwoWay>(mut tunnel: Tunnel, inbound: impl Input<T>, out: mpsc::Sender<Result<T, Status>>) {
+async fn pump<T: TwoWay>(
+    mut tunnel: Tunnel,
+    inbound: impl Input<T>,
+    out: mpsc::Sender<Result<T, Status>>,
+    mut end: Option<T>,
+) {
     let to_agent = tunnel.outbound.clone();
     // The input has its own task, so that a process that does not read its input does not block its output. `credit`
     // counts the input bytes that may still be sent to the agent.
@@ -143,6 +156,16 @@ async fn pump<T: TwoWay>(mut tunnel: Tunnel, inbound: impl Input<T>, out: mpsc::
             () = out.closed() => break,
         };
         let sent = match next {
+            Ok(Some(Frame::Taken(0))) => {
+                if let Some(end) = end.take() {
+                    let out = out.clone();
+                    tokio::spawn(async move {
+                        tokio::time::sleep(LAST_OUTPUT).await;
+                        out.send(Ok(end)).await.ok()
+                    });
+                }
+                Ok(())
+            }
             Ok(Some(Frame::Taken(bytes))) => {
                 // The credit never exceeds `INPUT_BYTES`, whatever the agent reports.
                 let missing = INPUT_BYTES.saturating_sub(credit.available_permits());

@@ -66,6 +66,7 @@ async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, 
                 Some(ExecOutput::Stderr(data)) => {
                     tunnel.send(exec_frame(exec_frame::Frame::Stderr(data.into()))).await?;
                 }
+                Some(ExecOutput::InputWritten) => tunnel.send(Frame::Taken(0)).await?,
                 Some(ExecOutput::Exited(code)) => {
                     return tunnel.send(exec_frame(exec_frame::Frame::ExitCode(code))).await;
                 }

@@ -85,7 +85,12 @@ impl KubernetesApi {
             (Channel::Resize, tty),
         ];
         let channels = channels.into_iter().filter_map(|(channel, is_used)| is_used.then_some(channel)).collect();
-        let program = Program { channels, output, input: Input { to_node, sizes: Vec::new() } };
+        let program = Program {
+            channels,
+            output,
+            is_attached: call.subresource == "attach",
+            input: Input { to_node, sizes: Vec::new() },
+        };
         Ok(match upgrade.websocket {
             Some(protocol) => upgrade.then(move |link| program.over_websocket(link, protocol)),
             None => upgrade.then(|link| program.over_spdy(link)),
@@ -104,13 +109,15 @@ struct Program {
     /// The channels that the client has asked for.
     channels: Vec<Channel>,
     output: Output<ExecFrame>,
+    /// Whether the program is the first process of its container.
+    is_attached: bool,
     input: Input,
 }
 
 impl Program {
     async fn over_websocket(self, Link { mut incoming, outgoing }: Link, protocol: &'static str) {
         let is_first_version = FIRST_VERSIONS.contains(&protocol);
-        let Program { channels, mut output, mut input } = self;
+        let Program { channels, mut output, is_attached, mut input } = self;
         let read = async {
             while let Some(message) = incoming.recv().await {
                 match message[..] {
@@ -128,7 +135,7 @@ impl Program {
                 outgoing.send(vec![*first as u8].into()).await.ok()?;
             }
             loop {
-                let (channel, mut bytes) = next_output(&mut output).await;
+                let (channel, mut bytes) = next_output(&mut output, is_attached).await;
                 if channel == Channel::Outcome && is_first_version {
                     bytes = serde_json::from_slice::<Failed>(&bytes).ok()?.message.into();
                 }
@@ -149,7 +156,7 @@ impl Program {
     }
 
     async fn over_spdy(self, link: Link) {
-        let Program { channels, mut output, mut input } = self;
+        let Program { channels, mut output, is_attached, mut input } = self;
         let (outgoing, mut reader) = (link.outgoing.clone(), SpdyReader::new(link));
         let Ok(Some(streams)) = tokio::time::timeout(OPEN_TIMEOUT, open_streams(&mut reader, &channels)).await else {
             return;
@@ -167,7 +174,7 @@ impl Program {
         };
         let write = async {
             loop {
-                let (channel, bytes) = next_output(&mut output).await;
+                let (channel, bytes) = next_output(&mut output, is_attached).await;
                 if let Some(stream) = streams.get(&channel) {
                     outgoing.send(spdy::data(*stream, &bytes, false)).await.ok()?;
                 }
@@ -208,11 +215,13 @@ async fn open_streams(reader: &mut SpdyReader, channels: &[Channel]) -> Option<H
 
 /// Waits for the next bytes for the client, and returns them with their channel. Nothing follows the bytes of
 /// [`Channel::Outcome`].
-async fn next_output(output: &mut Output<ExecFrame>) -> (Channel, Bytes) {
+async fn next_output(output: &mut Output<ExecFrame>, is_attached: bool) -> (Channel, Bytes) {
     let outcome = loop {
         match output.next().await.map(|next| next.map(|next| next.frame)) {
             Some(Ok(Some(Frame::Stdout(bytes)))) => return (Channel::Stdout, bytes),
             Some(Ok(Some(Frame::Stderr(bytes)))) => return (Channel::Stderr, bytes),
+            // `kubectl run` reads the exit code from the pod. After a failed attach, it would print the output again.
+            Some(Ok(Some(Frame::ExitCode(_)))) if is_attached => break answer::success(),
             Some(Ok(Some(Frame::ExitCode(code)))) => break exit_status(code),
             Some(Ok(Some(Frame::Error(why)))) => break Failure::new(500, "InternalError", why).status(),
             Some(Ok(_)) => {}

@@ -174,7 +174,8 @@ pub enum Input {
     /// Data for stdin, at most [`super::MAX_DATA_BYTES`].
     #[prost(bytes = "vec", tag = "1")]
     Stdin(Vec<u8>),
-    /// The end of stdin.
+    /// The end of stdin. If an attached container's stdin stays open, the supervisor answers with `Done` when it has
+    /// written all input. Supervisors of version 0.1.1 do not answer.
     #[prost(message, tag = "2")]
     StdinClosed(Empty),
     /// A signal, by its number.

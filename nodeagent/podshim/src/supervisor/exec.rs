@@ -7,7 +7,7 @@
 use std::os::fd::{AsFd, OwnedFd};
 
 use minipod_podshim::protocol::{
-    Exec, ExecInput, ExecOutput, Fault, Input, MAX_DATA_BYTES, Output, Refused, ResponseKind, Window,
+    Empty, Exec, ExecInput, ExecOutput, Fault, Input, MAX_DATA_BYTES, Output, Refused, ResponseKind, Window,
 };
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -355,7 +355,12 @@ impl Supervisor {
             (session.input, session.input_watched) = (None, false);
             session.waiting_input = Vec::new();
             if let Some(name) = session.attached.clone().filter(|_| session.input_ends && session.exited.is_none()) {
+                let request = session.request;
                 self.release_stdin(&name, true);
+                let stays_open = self.containers.get(&name).is_some_and(|container| !container.spec.stdin_once);
+                if let Some(client) = self.clients.get_mut(&number).filter(|_| stays_open) {
+                    client.respond(request, ResponseKind::Done(Empty {}));
+                }
             }
         }
     }

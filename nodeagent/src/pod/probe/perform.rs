@@ -100,6 +100,7 @@ async fn exec(target: &Target, action: &ExecAction, is_probe: bool) -> Outcome {
                 let room = MAX_OUTPUT_BYTES.saturating_sub(output.len());
                 output.extend(data.into_iter().take(room));
             }
+            Some(ExecOutput::InputWritten) => {}
             Some(ExecOutput::Exited(0)) => return Outcome::Success(String::new()),
             Some(ExecOutput::Exited(code)) => {
                 let text = String::from_utf8_lossy(&output);

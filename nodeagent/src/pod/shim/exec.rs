@@ -35,6 +35,8 @@ pub enum ExecOutput {
     Stdout(Vec<u8>),
     /// Bytes of its stderr.
     Stderr(Vec<u8>),
+    /// An attached container has got all input of this connection, and its stdin stays open.
+    InputWritten,
     /// The process has ended, and all of its output came before this. If a signal killed the process, the code is 128
     /// plus the signal's number.
     Exited(i32),
@@ -121,7 +123,11 @@ impl ExecOutputs {
     pub async fn next(&mut self) -> Option<ExecOutput> {
         loop {
             let response = self.frames.next().await.ok().flatten()?;
-            let Some(ResponseKind::ExecOutput(output)) = response.kind else { continue };
+            let output = match response.kind {
+                Some(ResponseKind::ExecOutput(output)) => output,
+                Some(ResponseKind::Done(_)) => return Some(ExecOutput::InputWritten),
+                _ => continue,
+            };
             match output.output? {
                 Output::Stdout(data) => return Some(ExecOutput::Stdout(data)),
                 Output::Stderr(data) => return Some(ExecOutput::Stderr(data)),
