@@ -460,7 +460,8 @@ mod tests {
     #[test]
     fn the_set_takes_control_of_a_claim_that_it_only_owns() {
         let claims = "persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}, volumeClaimTemplates: \
-                      [{metadata: {name: d}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]";
+                      [{metadata: {name: d}, spec: {accessModes: [ReadWriteOnce], \
+                      resources: {requests: {storage: 1Gi}}}}]";
         let mut cluster =
             Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{{claims}, {TEMPLATE}}}"));
         let mut owners = cluster.all("PersistentVolumeClaim")[0]["metadata"]["ownerReferences"].clone();

@@ -89,14 +89,15 @@ impl OutputFormat {
     pub fn bookmark(self, scope: &RequestScope, metadata: Json) -> Json {
         match self {
             OutputFormat::Whole => {
-                json!({"kind": scope.resource.kind_name(), "apiVersion": scope.resource.api_version(), "metadata": metadata})
+                let resource = &scope.resource;
+                json!({"kind": resource.kind_name(), "apiVersion": resource.api_version(), "metadata": metadata})
             }
             OutputFormat::Metadata => {
                 json!({"kind": "PartialObjectMetadata", "apiVersion": META, "metadata": metadata})
             }
             OutputFormat::Table { api_version, .. } => json!({
-                "kind": "Table", "apiVersion": api_version, "metadata": {"resourceVersion": metadata["resourceVersion"]},
-                "columnDefinitions": null,
+                "kind": "Table", "apiVersion": api_version,
+                "metadata": {"resourceVersion": metadata["resourceVersion"]}, "columnDefinitions": null,
                 "rows": [{"cells": [], "object": OutputFormat::Metadata.bookmark(scope, metadata)}],
             }),
         }
