@@ -38,7 +38,10 @@ fn user_mounts_and_stop_signal_are_those_of_the_process() {
         };
         app.volume_mounts.extend([mount("/ro", true, ""), mount("/deep", true, "Enabled")]);
         node.api.put(pod).await;
-        let status = node.wait_running(uid).await;
+        node.wait_running(uid).await;
+        // The first report of a running container may lack its user and its stop signal.
+        let status =
+            node.wait(uid, "the users", |status| status.container_statuses.iter().all(|it| it.user.is_some())).await;
         node.wait_log(uid, "app", "up").await;
 
         let linux = |name| container(&status, name).user.clone().and_then(|user| user.linux).expect("a user");

@@ -289,7 +289,13 @@ async fn a_server_without_the_key_empties_no_volume_and_starts_other_pods() {
     assert!(cluster.minictl(&[ROTATE[0], ROTATE[1]]).status.success());
     assert!(planted::apply(&planted::secret("one"), |apply| cluster.minictl(apply)).status.success());
     cluster.create(pod(&planted::pod("before", "node", "one"))).await;
-    let before = cluster.until_phase("before", "Running").await;
+    // The first report of a running container may lack its user and its stop signal.
+    let before = wait::until("the complete status", || async {
+        let pod = cluster.until_phase("before", "Running").await;
+        let statuses = &pod.status().container_statuses;
+        if statuses.iter().all(|status| status.user.is_some()) { Ok(pod) } else { Err(format!("{statuses:?}")) }
+    })
+    .await;
     let data_dir = if cluster.local.daemon("etcd").is_some() { "apiserver" } else { "store" };
     let file = cluster.local.names().expect("it is up").data().join(data_dir).join("pki/secrets.key");
     fs::rename(&file, file.with_extension("away")).expect("renamed");
