@@ -83,7 +83,15 @@ async fn faults_in_the_kernel_are_named() {
     run(&format!("nsenter -t {} -n ip address add {address}/32 dev eth0", app(&pods[1])));
     // A supervisor that stands still cannot report that its container has ended.
     let supervisor = kernel::processes_with_argument(&format!("--uid {}", pods[2].uid()))[0].pid;
-    run(&format!("kill -STOP {supervisor} && kill -KILL {}", app(&pods[2])));
+    // A signal takes effect when its process gets the CPU, and the container has only a small share of it.
+    for (signal, pid, state) in [("STOP", supervisor.to_string(), "(stopped)"), ("KILL", app(&pods[2]), "(zombie)")] {
+        run(&format!("kill -{signal} {pid}"));
+        wait::until(&format!("the state {state}"), || async {
+            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).map_err(|error| error.to_string())?;
+            if status.contains(state) { Ok(()) } else { Err(status) }
+        })
+        .await;
+    }
     // Node a has a directory and a mount of a pod that nobody knows.
     let forgotten = cluster.local.names().expect("a slot").node_data_dir(0).join("pods/forgotten");
     run(&format!("mkdir {0} && mount -t tmpfs tmpfs {0}", forgotten.display()));
