@@ -140,7 +140,7 @@ kinds! {
     VolumeAttachment "volumeattachments" "" "storage.k8s.io/v1" Cluster Json Status Idle;
     RuntimeClass "runtimeclasses" "" "node.k8s.io/v1" Cluster Json;
     APIService "apiservices" "" "apiregistration.k8s.io/v1" Cluster Json Status;
-    CertificateSigningRequest "certificatesigningrequests" "csr" "certificates.k8s.io/v1" Cluster Json Status Idle;
+    CertificateSigningRequest "certificatesigningrequests" "csr" "certificates.k8s.io/v1" Cluster Json Status;
     FlowSchema "flowschemas" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;
     PriorityLevelConfiguration "prioritylevelconfigurations" "" "flowcontrol.apiserver.k8s.io/v1" Cluster Json Status Idle;
     ValidatingAdmissionPolicy "validatingadmissionpolicies" "" "admissionregistration.k8s.io/v1" Cluster Json Status;
