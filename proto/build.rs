@@ -89,6 +89,8 @@ const ALWAYS: &[&str] = &[
     "Volume.name",
     "HostPathVolumeSource.path",
     "CSIVolumeSource.driver",
+    "NFSVolumeSource.server",
+    "NFSVolumeSource.path",
     "DaemonEndpoint.Port",
     "AttachedVolume.name",
     "AttachedVolume.devicePath",
@@ -176,6 +178,8 @@ const BOXED: &[&str] = &[
     "PodSpec.dnsConfig",
     "PodSpec.resources",
     "Volume.csi",
+    "Volume.nfs",
+    "Volume.ephemeral",
     "PodStatus.resources",
 ];
 
@@ -311,6 +315,9 @@ fn serde_attribute(message: &DescriptorProto, field: &FieldDescriptorProto) -> S
     let mut parts = vec![format!("rename = \"{}\"", field.name())];
     if !ALWAYS.contains(&format!("{}.{}", message.name(), field.name()).as_str()) {
         parts.push(format!("skip_serializing_if = \"{}\"", empty_test(&shape)));
+    }
+    if (message.name(), field.name()) == ("PersistentVolumeClaimTemplate", "spec") {
+        parts.push(r#"deserialize_with = "crate::claim_class::template_spec""#.to_owned());
     }
     let with = match (&shape.kind, shape.quantity, shape.map) {
         (_, true, true) => Some("crate::json::quantity_map"),

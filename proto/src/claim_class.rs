@@ -5,13 +5,13 @@
 //! `emptyStorageClassName`. It also gives the claim the annotation [`ANNOTATION`], which has the same meaning in
 //! Kubernetes, and which programs of earlier releases send and understand.
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::Value as Json;
 
 use crate::{
     Kind, claims,
     problem::Problem,
-    v1::{Object, ObjectMeta, object},
+    v1::{Object, ObjectMeta, PersistentVolumeClaimSpec, object},
 };
 
 /// Kubernetes' older form of `spec.storageClassName`.
@@ -58,6 +58,15 @@ pub(crate) fn is_stated_empty(kind: Kind, json: &Json) -> bool {
     kind == Kind::PersistentVolumeClaim && json.pointer("/spec/storageClassName").and_then(Json::as_str) == Some("")
 }
 
+/// Reads the spec of an ephemeral volume's claim, and keeps an empty class.
+pub(crate) fn template_spec<'de, D: Deserializer<'de>>(from: D) -> Result<Option<PersistentVolumeClaimSpec>, D::Error> {
+    let Some(json) = Option::<Json>::deserialize(from)? else { return Ok(None) };
+    let mut spec = PersistentVolumeClaimSpec::deserialize(&json).map_err(D::Error::custom)?;
+    let stated = TemplateSpec::deserialize(&json).map_err(D::Error::custom)?;
+    spec.empty_storage_class_name = stated.storage_class_name.filter(String::is_empty);
+    Ok(Some(spec))
+}
+
 /// Records in a claim that its manifest states an empty class.
 pub(crate) fn mark_empty(object: &mut Object) {
     if let Some(object::Kind::PersistentVolumeClaim(claim)) = &mut object.kind {
@@ -90,8 +99,8 @@ pub fn adjust_for_set(set: &ObjectMeta, claim: &mut Object) {
     }
 }
 
-/// The empty classes of a claim, or of the claim templates of a StatefulSet. They are valid, but pods cannot use such
-/// claims.
+/// The empty classes of a claim, or of the claim templates of a StatefulSet. They are valid, but such claims get no
+/// new volume.
 pub fn problems(object: &Object) -> Vec<Problem> {
     let mut paths = Vec::new();
     if object.as_claim().is_some() && object.meta().annotations.get(ANNOTATION).is_some_and(String::is_empty) {
@@ -108,8 +117,8 @@ pub fn problems(object: &Object) -> Vec<Problem> {
         }
     }
     let wanted = format_args!(
-        "an empty class asks for an existing PersistentVolume, and minipod mounts none. For a new, empty directory, \
-         leave the class out or write {}. For existing data, use a hostPath volume",
+        "an empty class asks for an existing PersistentVolume. For a new, empty directory, leave the class out or \
+         write {}",
         claims::CLASS
     );
     paths.into_iter().map(|path| Problem::found(path, "", wanted)).collect()

@@ -1,15 +1,17 @@
 //! PersistentVolumeClaims. A claim of the built-in class is a directory that outlives pods. The directory is on the
-//! node of the first pod that uses the claim. Any other claim waits for a PersistentVolume, and no pod can use it.
+//! node of the first pod that uses the claim. Any other claim is bound to a PersistentVolume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Resource, claim_class,
-    v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, TypedLocalObjectReference, TypedObjectReference},
+    v1::{
+        PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, TypedLocalObjectReference, TypedObjectReference, Volume,
+    },
 };
 
-/// Annotation of a claim: the name of the node that has its directory. Only the API server writes it. Kubernetes uses
-/// the same annotation for the node that its scheduler chooses.
+/// Annotation of a claim: the name of the node that has its directory. Only the API server writes it then. In any other
+/// claim it names the node for which a provisioner makes the volume, and the provisioner may remove it.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// Annotation of a bound claim: the state of its [`Directory`]. Only the API server writes it. It is no field of the
 /// status, because API servers of earlier versions would drop such a field.
@@ -17,6 +19,7 @@ pub const DIRECTORY: &str = "minipod.dev/directory";
 /// Values of [`DIRECTORY`] that are no path.
 const NOT_MADE: &str = "not-made-yet";
 const MADE: &str = "made";
+const NONE: &str = "none";
 /// The phase of a claim that has no storage yet.
 pub const PENDING: &str = "Pending";
 /// The phase of a claim that has its node or its PersistentVolume.
@@ -35,6 +38,8 @@ pub const PROTECTION: &str = "kubernetes.io/pvc-protection";
 pub const ONE_NODE: &str = "ReadWriteOnce";
 /// Access mode: one pod of the whole cluster may use the claim. The next pod waits until that pod has ended.
 pub const ONE_POD: &str = "ReadWriteOncePod";
+/// The access modes with which several nodes may use a volume at once.
+pub const MANY_NODES: [&str; 2] = ["ReadOnlyMany", "ReadWriteMany"];
 /// All access modes.
 pub const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", ONE_NODE, ONE_POD];
 /// The provisioner of the built-in class.
@@ -75,7 +80,37 @@ pub fn lost(claim: &str, node: &str) -> String {
     format!("persistentvolumeclaim {claim:?} is Lost: node {node} is gone, or no longer has the claim's directory")
 }
 
-/// Names of the claims that the pod's volumes refer to, each once.
+/// The name of the claim of a volume of the type `persistentVolumeClaim` or `ephemeral`.
+pub fn of_volume(pod: &Pod, volume: &Volume) -> Option<String> {
+    match &volume.persistent_volume_claim {
+        Some(source) => Some(source.claim_name.clone()),
+        None => volume.ephemeral.as_ref().map(|_| format!("{}-{}", pod.name(), volume.name)),
+    }
+}
+
+/// Names of all claims of a pod, with those of its ephemeral volumes.
+pub fn all_of_pod(pod: &Pod) -> BTreeSet<String> {
+    pod.spec().volumes.iter().filter_map(|volume| of_volume(pod, volume)).collect()
+}
+
+/// Whether this is the name of the claim of one of the pod's ephemeral volumes.
+pub fn is_ephemeral(pod: &Pod, claim: &str) -> bool {
+    let name = claim.strip_prefix(pod.name()).and_then(|rest| rest.strip_prefix('-'));
+    pod.spec().volumes.iter().any(|volume| volume.ephemeral.is_some() && Some(volume.name.as_str()) == name)
+}
+
+/// Checks that an ephemeral volume does not get a claim that only happens to have its name.
+///
+/// # Errors
+/// The message for users, if the pod must not use the claim.
+pub fn check_owner(pod: &Pod, claim: &PersistentVolumeClaim) -> Result<(), String> {
+    if is_ephemeral(pod, claim.name()) && claim.meta().controller().is_none_or(|owner| owner.uid != pod.uid()) {
+        return Err(format!("PVC {} was not created for pod {} (pod is not owner)", claim.key(), pod.key()));
+    }
+    Ok(())
+}
+
+/// Names of the claims that outlive the pod, each once. [`all_of_pod`] has the claims of ephemeral volumes too.
 pub fn of_pod(pod: &Pod) -> BTreeSet<&str> {
     let sources = pod.spec().volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
     sources.map(|source| source.claim_name.as_str()).collect()
@@ -160,17 +195,50 @@ impl PersistentVolumeClaim {
 
     /// Whether the claim has a directory on a node, or gets one with its first pod.
     pub fn is_directory(&self) -> bool {
-        self.node().is_some() || self.spec.as_ref().and_then(foreign_field).is_none()
+        self.node().is_some()
+            || (!self.is_barred_from_directory() && self.spec.as_ref().and_then(foreign_field).is_none())
     }
 
-    /// Why no pod can use a claim that is no directory; `None` for a directory.
-    pub fn why_unusable(&self) -> Option<String> {
-        let field = self.spec.as_ref().and_then(foreign_field).filter(|_| self.node().is_none())?;
+    /// Whether the claim gets no directory, whatever its spec is.
+    pub fn is_barred_from_directory(&self) -> bool {
+        self.meta().annotations.get(DIRECTORY).is_some_and(|state| state == NONE)
+    }
+
+    /// Records that the claim gets no directory. Its annotation [`SELECTED_NODE`] then names no place of data.
+    pub fn bar_from_directory(&mut self) {
+        self.meta_mut().annotations.insert(DIRECTORY.to_owned(), NONE.to_owned());
+    }
+
+    /// The node for which a claim that is no directory gets its PersistentVolume.
+    pub fn selected_node(&self) -> Option<&str> {
+        self.meta().annotations.get(SELECTED_NODE).map(String::as_str).filter(|_| self.is_barred_from_directory())
+    }
+
+    /// Sets [`Self::selected_node`].
+    pub fn select_node(&mut self, node: &str) {
+        self.bar_from_directory();
+        self.meta_mut().annotations.insert(SELECTED_NODE.to_owned(), node.to_owned());
+    }
+
+    /// Why an unbound claim of the built-in class gets no directory; `None` for any other claim.
+    pub fn why_no_directory(&self) -> Option<String> {
+        let is_waiting = self.class() == CLASS && self.node().is_none() && self.volume_name().is_empty();
+        let field = self.spec.as_ref().and_then(foreign_field).filter(|_| is_waiting)?;
         Some(format!(
-            "persistentvolumeclaim {:?} asks for a PersistentVolume by its spec.{field}, and minipod mounts only the \
-             directories that it makes for the class {CLASS}",
+            "the built-in class {CLASS} makes only empty directories on one node, which do not satisfy the \
+             spec.{field} of persistentvolumeclaim {:?}. The claim needs a PersistentVolume or another class",
             self.name()
         ))
+    }
+
+    /// Whether several nodes may use the claim at once.
+    pub fn is_for_many_nodes(&self) -> bool {
+        self.spec.iter().flat_map(|spec| &spec.access_modes).any(|mode| MANY_NODES.contains(&mode.as_str()))
+    }
+
+    /// Whether the phase is [`BOUND`].
+    pub fn is_bound(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.phase == BOUND)
     }
 
     /// Whether only one pod at a time may use the claim.
@@ -178,9 +246,9 @@ impl PersistentVolumeClaim {
         self.spec.as_ref().is_some_and(|spec| spec.access_modes.iter().any(|mode| mode == ONE_POD))
     }
 
-    /// The node that has the claim's directory; `None` until a pod uses the claim.
+    /// The node that has the claim's directory; `None` until a pod uses the claim, and for a claim without one.
     pub fn node(&self) -> Option<&str> {
-        self.meta().annotations.get(SELECTED_NODE).map(String::as_str)
+        self.meta().annotations.get(SELECTED_NODE).map(String::as_str).filter(|_| !self.is_barred_from_directory())
     }
 
     /// The recorded state of the claim's directory.
@@ -332,11 +400,34 @@ spec:
             let mut claim = claim(&GOOD.replace(from, to));
             claim.take_annotated_class();
             assert!(!claim.may_get_directory(), "{to}");
-            assert!(claim.why_unusable().is_some_and(|why| why.contains(&format!("spec.{field},"))), "{to}");
+            let is_named = claim.why_no_directory().is_some_and(|why| why.contains(&format!("spec.{field} ")));
+            assert_eq!(is_named, !["storageClassName", "volumeName"].contains(&field), "{to}");
+            claim.select_node("a");
+            assert_eq!((claim.selected_node(), claim.node(), claim.is_directory()), (Some("a"), None, false), "{to}");
         }
-        assert!(claim(GOOD).may_get_directory() && claim(GOOD).why_unusable().is_none());
+        assert!(claim(GOOD).may_get_directory() && claim(GOOD).why_no_directory().is_none());
         let empty = crate::v1::Object::from(claim(&GOOD.replace("spec:", "spec:\n  storageClassName: ''")));
         assert_eq!(empty.to_json()["spec"]["storageClassName"], "");
+    }
+
+    #[test]
+    fn an_ephemeral_volume_has_a_claim_that_its_pod_must_own() {
+        let text = "{apiVersion: v1, kind: Pod, metadata: {name: web, uid: u}, spec: {volumes: [\
+            {name: tmp, ephemeral: {volumeClaimTemplate: {spec: {storageClassName: ''}}}}, \
+            {name: kept, persistentVolumeClaim: {claimName: data}}]}}";
+        let object = manifest::parse(text).unwrap_or_else(|problems| panic!("{problems}")).remove(0);
+        assert!(object.to_json().to_string().contains(r#""storageClassName":"""#));
+        let pod = object.as_pod().expect("a pod");
+        assert_eq!(Vec::from_iter(all_of_pod(pod)), ["data", "web-tmp"]);
+        for (meta, is_usable) in [
+            ("data", true),
+            ("web-tmp", false),
+            ("web-tmp, ownerReferences: [{uid: other, controller: true}]", false),
+            ("web-tmp, ownerReferences: [{uid: u, controller: true}]", true),
+        ] {
+            let claim = claim(&GOOD.replace("name: data", &format!("name: {meta}")));
+            assert_eq!(check_owner(pod, &claim).is_ok(), is_usable, "{meta}");
+        }
     }
 
     #[test]

@@ -232,10 +232,17 @@ fn volume(volume: &mut Volume) {
         || volume.projected.is_some()
         || volume.image.is_some()
         || volume.csi.is_some()
+        || volume.nfs.is_some()
+        || volume.ephemeral.is_some()
         || volume.persistent_volume_claim.is_some();
     if !has_source {
         // As in Kubernetes, a volume without a type is an emptyDir.
         volume.empty_dir.get_or_insert_default();
+    }
+    if let Some(template) = volume.ephemeral.as_mut().and_then(|source| source.volume_claim_template.as_mut()) {
+        // Go's clients always send the metadata, and must not change the pod by that.
+        template.metadata.get_or_insert_default();
+        set_if_empty(&mut template.spec.get_or_insert_default().volume_mode, crate::claims::FILESYSTEM);
     }
     if let Some(source) = &mut volume.config_map {
         source.set_defaults();

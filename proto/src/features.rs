@@ -6,3 +6,5 @@ pub const CLAIM_DIRECTORIES: &str = "ClaimDirectories";
 pub const INSPECTION: &str = "Inspection";
 /// The node's agent adds, replaces and removes the helpers of a running pod.
 pub const HELPERS: &str = "Helpers";
+/// The node's agent mounts PersistentVolumes, and the volumes `nfs`, `csi` and `ephemeral`.
+pub const PERSISTENT_VOLUMES: &str = "PersistentVolumes";

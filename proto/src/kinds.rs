@@ -133,11 +133,11 @@ kinds! {
     LimitRange "limitranges" "limits" "v1" Namespaced Json;
     ResourceQuota "resourcequotas" "quota" "v1" Namespaced Json Status;
     PersistentVolume "persistentvolumes" "pv" "v1" Cluster Json Status;
-    CSIDriver "csidrivers" "" "storage.k8s.io/v1" Cluster Json Idle;
-    CSINode "csinodes" "" "storage.k8s.io/v1" Cluster Json Idle;
-    CSIStorageCapacity "csistoragecapacities" "" "storage.k8s.io/v1" Namespaced Json Idle;
+    CSIDriver "csidrivers" "" "storage.k8s.io/v1" Cluster Json;
+    CSINode "csinodes" "" "storage.k8s.io/v1" Cluster Json;
+    CSIStorageCapacity "csistoragecapacities" "" "storage.k8s.io/v1" Namespaced Json;
     StorageClass "storageclasses" "sc" "storage.k8s.io/v1" Cluster Json;
-    VolumeAttachment "volumeattachments" "" "storage.k8s.io/v1" Cluster Json Status Idle;
+    VolumeAttachment "volumeattachments" "" "storage.k8s.io/v1" Cluster Json Status;
     RuntimeClass "runtimeclasses" "" "node.k8s.io/v1" Cluster Json;
     APIService "apiservices" "" "apiregistration.k8s.io/v1" Cluster Json Status;
     CertificateSigningRequest "certificatesigningrequests" "csr" "certificates.k8s.io/v1" Cluster Json Status;
@@ -147,7 +147,7 @@ kinds! {
     ValidatingAdmissionPolicyBinding "validatingadmissionpolicybindings" "" "admissionregistration.k8s.io/v1" Cluster Json;
     Sidecar "sidecars" "" "minipod.dev/v1" Namespaced Json Status;
     ClusterSidecar "clustersidecars" "" "minipod.dev/v1" Cluster Json Status;
-    VolumeAttributesClass "volumeattributesclasses" "vac" "storage.k8s.io/v1" Cluster Json Idle;
+    VolumeAttributesClass "volumeattributesclasses" "vac" "storage.k8s.io/v1" Cluster Json;
     DeviceClass "deviceclasses" "" "resource.k8s.io/v1" Cluster Json Idle;
     ResourceClaim "resourceclaims" "" "resource.k8s.io/v1" Namespaced Json Status Idle;
     ResourceClaimTemplate "resourceclaimtemplates" "" "resource.k8s.io/v1" Namespaced Json Idle;

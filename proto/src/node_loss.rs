@@ -22,6 +22,8 @@ pub const MOVE: &str = "Move";
 pub const MOVABLE: &str = "minipod.dev/Movable";
 /// Key of the NoExecute taint of a silent node.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+/// Key of the taint by which an administrator says that a node's machine is off.
+pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The entry in `status.declaredFeatures` by which a node promises to give every movable pod a deadline.
 pub const DEADLINES: &str = "PodDeadlines";
 /// The reason in the conditions, container states and events of a node whose machine shuts down, and of its pods.
@@ -47,11 +49,26 @@ pub fn wish(pod: &Pod) -> Option<&str> {
 }
 
 /// Gives a new pod the condition [`MOVABLE`] if it has the annotation. A pod with a volume claim does not get the
-/// condition, because the claim's data cannot leave the node.
+/// condition before [`record_claims`], because the claim's data may be unable to leave the node.
 pub fn admit(pod: &mut Pod, now: Time) {
-    if wish(pod) == Some(MOVE) && claims::of_pod(pod).is_empty() {
+    if wish(pod) == Some(MOVE) && claims::all_of_pod(pod).is_empty() {
         pod.status_mut().set_condition(MOVABLE, "True", "", "", now);
     }
+}
+
+/// Records at the binding of a pod whether it has claims that several nodes may use at once, and no others. Such claims
+/// do not keep the pod on a lost node. Their access modes never change.
+pub fn record_claims(pod: &mut Pod, are_shared: bool, now: Time) {
+    if are_shared != has_shared_claims(pod) {
+        pod.spec_mut().additions.get_or_insert_default().shared_claims = are_shared;
+    }
+    if are_shared && wish(pod) == Some(MOVE) {
+        pod.status_mut().set_condition(MOVABLE, "True", "", "", now);
+    }
+}
+
+fn has_shared_claims(pod: &Pod) -> bool {
+    pod.spec().additions.as_ref().is_some_and(|additions| additions.shared_claims)
 }
 
 /// Whether the pod runs with a deadline, and moves when its node is lost.
@@ -139,7 +156,7 @@ pub fn eviction<'a>(pod: &Pod, node: &'a Node) -> Option<(&'a Taint, Time)> {
 pub enum Stays {
     /// The pod has ended.
     Ended,
-    /// The pod has a volume claim.
+    /// The pod has a volume claim that only one node may use.
     HasClaim,
     /// The pod has not asked to be moved.
     NotAsked,
@@ -159,7 +176,7 @@ pub fn leaves_at(pod: &Pod, node: &Node, taint: &Taint) -> Result<Time, Stays> {
     let declares = |feature: &str| node.status().declared_features.iter().any(|declared| declared == feature);
     if pod.is_terminal() {
         Err(Stays::Ended)
-    } else if !claims::of_pod(pod).is_empty() {
+    } else if !claims::all_of_pod(pod).is_empty() && !has_shared_claims(pod) {
         Err(Stays::HasClaim)
     } else if !is_movable(pod) {
         Err(if wish(pod) == Some(MOVE) { Stays::OldPod } else { Stays::NotAsked })
@@ -184,7 +201,8 @@ pub fn replacer(pod: &Pod) -> Option<(Kind, &OwnerReference)> {
 pub fn replaced_at(pod: &Pod, taint: &Taint) -> Result<Time, Stays> {
     if pod.is_terminal() {
         Err(Stays::Ended)
-    } else if !claims::of_pod(pod).is_empty() {
+    } else if !claims::of_pod(pod).is_empty() && !has_shared_claims(pod) {
+        // Ephemeral volumes do not count, because the new pod gets its own.
         Err(Stays::HasClaim)
     } else {
         tolerated_until(pod, taint).ok_or(Stays::Tolerates)

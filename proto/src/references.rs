@@ -26,6 +26,7 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     all.extend(spec.image_pull_secrets.iter().map(|secret| Reference::Secret(secret.name.clone())));
     let of_helpers = spec.helpers.iter().flat_map(|helper| &helper.volumes);
     spec.ordinary_volumes().chain(of_helpers).for_each(|volume| of_volume(volume, &mut all));
+    all.extend(crate::claims::all_of_pod(pod).into_iter().map(Reference::Claim));
     // An empty name is not a reference. Validation refuses it.
     all.retain(|one| {
         let (Reference::ConfigMap(name) | Reference::Secret(name) | Reference::Claim(name)) = one;
@@ -53,7 +54,6 @@ fn of_environment(spec: &PodSpec, all: &mut BTreeSet<Reference>) {
 fn of_volume(volume: &Volume, all: &mut BTreeSet<Reference>) {
     all.extend(volume.config_map.iter().map(|map| Reference::ConfigMap(map.name.clone())));
     all.extend(volume.secret.iter().map(|secret| Reference::Secret(secret.secret_name.clone())));
-    all.extend(volume.persistent_volume_claim.iter().map(|claim| Reference::Claim(claim.claim_name.clone())));
     for source in volume.projected.iter().flat_map(|projected| &projected.sources) {
         all.extend(source.config_map.iter().map(|map| Reference::ConfigMap(map.name.clone())));
         all.extend(source.secret.iter().map(|secret| Reference::Secret(secret.name.clone())));

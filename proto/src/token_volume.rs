@@ -68,7 +68,11 @@ fn has_place(container: &Container, volumes: &[Volume], name: &str) -> bool {
             || volume.secret.is_some()
             || volume.downward_api.is_some()
             || volume.projected.is_some();
-        is_generated || volume.image.is_some() || volume.persistent_volume_claim.as_ref().is_some_and(|it| it.read_only)
+        is_generated
+            || volume.image.is_some()
+            || volume.nfs.as_ref().is_some_and(|it| it.read_only)
+            || volume.csi.as_ref().is_some_and(|it| it.read_only == Some(true))
+            || volume.persistent_volume_claim.as_ref().is_some_and(|it| it.read_only)
     };
     !container.volume_mounts.iter().filter(|mount| !is_usual_mount(mount, name)).any(|mount| {
         let rooted = Path::new("/").join(&mount.mount_path);

@@ -29,10 +29,8 @@ const fn row(message: &'static str, field: &'static str, why: &'static str) -> R
 }
 
 /// The fields of core.proto that are refused unless they are empty, in the order of core.proto.
-pub const REFUSED: &[Row] = &[
-    row("Container", "volumeDevices", "there are no block volumes"),
-    row("LifecycleHandler", "tcpSocket", "Kubernetes accepts it and never runs it: use exec or httpGet"),
-];
+pub const REFUSED: &[Row] =
+    &[row("LifecycleHandler", "tcpSocket", "Kubernetes accepts it and never runs it: use exec or httpGet")];
 
 /// A value that is checked for support. It comes from a manifest (`Node`) or from an object (`Json`).
 pub(crate) trait Seen: Sized {
@@ -81,8 +79,7 @@ impl Seen for Json {
 
 /// The reason why minipod refuses this value of a field; `None` if it accepts the value.
 pub(crate) fn refused<V: Seen>(message: &str, field: &str, value: &V) -> Option<&'static str> {
-    // There are no rows for EphemeralContainer. Validation refuses volumeDevices and lifecycle of ephemeral containers
-    // anyway.
+    // There are no rows for EphemeralContainer. Validation refuses the lifecycle of ephemeral containers anyway.
     let row = REFUSED.iter().find(|row| row.field == field && row.message == message)?;
     (!value.is_nothing()).then_some(row.why)
 }
@@ -109,7 +106,7 @@ pub fn check(object: &Object) -> Vec<Problem> {
 fn may_be_refused(spec: &PodSpec) -> bool {
     spec.all_containers().any(|container| {
         let hooks = container.lifecycle.iter().flat_map(|hooks| hooks.post_start.iter().chain(&hooks.pre_stop));
-        !container.volume_devices.is_empty() || hooks.into_iter().any(|hook| hook.tcp_socket.is_some())
+        hooks.into_iter().any(|hook| hook.tcp_socket.is_some())
     })
 }
 
@@ -154,7 +151,6 @@ pub fn markdown() -> String {
     "| field | why not |\n|---|---|\n".to_owned() + &rows.collect::<String>()
 }
 
-const LEGACY_VOLUMES: &str = "network and cloud volumes need drivers that minipod does not have";
 const NO_WINDOWS: &str = "nodes run Linux";
 const NO_DEVICES: &str = "devices are not claimed; use an extended resource";
 const SERVER_SIDE: &str = "only the API server writes it; delete it from the manifest";
@@ -162,32 +158,24 @@ const STATUS_ONLY: &str = "this part of the status is not kept; delete the statu
 
 /// Fields of Kubernetes that core.proto lacks: message, fields and reason.
 const FOREIGN: &[(&str, &[&str], &str)] = &[
+    ("Volume", &["awsElasticBlockStore"], "use the CSI driver ebs.csi.aws.com"),
+    ("Volume", &["azureDisk"], "use the CSI driver disk.csi.azure.com"),
+    ("Volume", &["azureFile"], "use the CSI driver file.csi.azure.com"),
+    ("Volume", &["cephfs"], "use the CSI driver cephfs.csi.ceph.com"),
+    ("Volume", &["cinder"], "use the CSI driver cinder.csi.openstack.org"),
+    ("Volume", &["gcePersistentDisk"], "use the CSI driver pd.csi.storage.gke.io"),
+    ("Volume", &["iscsi"], "use the CSI driver iscsi.csi.k8s.io"),
+    ("Volume", &["portworxVolume"], "use the CSI driver pxd.portworx.com"),
+    ("Volume", &["quobyte"], "use the CSI driver csi.quobyte.com"),
+    ("Volume", &["rbd"], "use the CSI driver rbd.csi.ceph.com"),
+    ("Volume", &["scaleIO"], "use the CSI driver csi-vxflexos.dellemc.com"),
+    ("Volume", &["vsphereVolume"], "use the CSI driver csi.vsphere.vmware.com"),
+    ("Volume", &["fc", "flexVolume"], "use the CSI driver of the storage's maker"),
     (
         "Volume",
-        &[
-            "awsElasticBlockStore",
-            "azureDisk",
-            "azureFile",
-            "cephfs",
-            "cinder",
-            "fc",
-            "flexVolume",
-            "flocker",
-            "gcePersistentDisk",
-            "glusterfs",
-            "iscsi",
-            "nfs",
-            "photonPersistentDisk",
-            "portworxVolume",
-            "quobyte",
-            "rbd",
-            "scaleIO",
-            "storageos",
-            "vsphereVolume",
-        ],
-        LEGACY_VOLUMES,
+        &["flocker", "glusterfs", "photonPersistentDisk", "storageos"],
+        "Kubernetes removed it too: use nfs or a CSI driver",
     ),
-    ("Volume", &["ephemeral"], "use emptyDir, or a PersistentVolumeClaim of its own"),
     ("Volume", &["gitRepo"], "Kubernetes removed it too: clone in an init container"),
     ("VolumeProjection", &["clusterTrustBundle", "podCertificate"], "nobody issues certificates to pods: use a Secret"),
     ("PodSpec", &["resourceClaims"], NO_DEVICES),
@@ -213,13 +201,18 @@ pub(crate) fn foreign(message: &str, field: &str) -> Option<&'static str> {
     rows.filter(|(of, ..)| *of == message).find(|(_, fields, _)| fields.contains(&field)).map(|(.., why)| *why)
 }
 
+/// The alternative to a type of volume that nodes do not mount, such as `rbd`; `None` for any other name.
+pub fn volume_alternative(source: &str) -> Option<&'static str> {
+    foreign("Volume", source)
+}
+
 /// Whether core.proto lacks this field of Kubernetes and only a server writes the field.
 pub(crate) fn is_of_server(message: &str, field: &str) -> bool {
     foreign(message, field).is_some_and(|why| [SERVER_SIDE, STATUS_ONLY].contains(&why))
 }
 
 /// Whether core.proto lacks this field of Kubernetes and the value is empty. Such a field can be left out. In a volume
-/// an empty map does not count as empty, because it selects the type of the volume (`nfs: {}`).
+/// an empty map does not count as empty, because it selects the type of the volume (`rbd: {}`).
 pub(crate) fn says_nothing<V: Seen>(message: &str, field: &str, value: &V) -> bool {
     let is_choice = matches!(message, "Volume" | "VolumeProjection");
     foreign(message, field).is_some() && if is_choice { value.is_nothing() } else { value.is_unset() }
@@ -262,9 +255,10 @@ spec:
         let mut bad = good.clone();
         let Some(crate::v1::object::Kind::Pod(pod)) = &mut bad.kind else { panic!("a pod") };
         let spec = pod.spec_mut();
-        spec.containers[0].volume_devices = vec![crate::v1::VolumeDevice::default()];
+        let hooks = serde_json::json!({"preStop": {"tcpSocket": {"port": 1}}});
+        spec.containers[0].lifecycle = serde_json::from_value(hooks).expect("hooks");
         let paths: Vec<String> = check(&bad).into_iter().map(|problem| problem.path).collect();
-        let expected = ["spec.containers[0].volumeDevices"];
+        let expected = ["spec.containers[0].lifecycle.preStop.tcpSocket"];
         assert_eq!(paths, expected);
         let Err(problems) = crate::manifest::parse(&crate::manifest::to_yaml(&bad)) else { panic!("refused") };
         assert_eq!(problems.list.into_iter().map(|problem| problem.path).collect::<Vec<_>>(), expected);
@@ -275,12 +269,10 @@ spec:
     fn every_row_is_found_in_an_object() {
         for row in REFUSED {
             let value = match row.field {
-                "volumeDevices" => serde_json::json!([{"name": "d", "devicePath": "/d"}]),
                 "tcpSocket" => serde_json::json!({"port": 1}),
                 _ => serde_json::json!("x"),
             };
             let places: &[&[&str]] = match row.message {
-                "Container" => &[&["containers"], &["initContainers"]],
                 "LifecycleHandler" => {
                     &[&["containers", "lifecycle", "postStart"], &["initContainers", "lifecycle", "preStop"]]
                 }

@@ -77,7 +77,8 @@ impl Claims {
                     _ if claim.meta().deletion_timestamp.is_some() => DataLocation::Deleting,
                     Some(node) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
                     Some(node) => DataLocation::Node(node.to_owned()),
-                    None => claim.why_unusable().map_or(DataLocation::Undecided, DataLocation::Unusable),
+                    None if claim.is_directory() => DataLocation::Undecided,
+                    None => DataLocation::Unusable(format!("{} has another spec.storageClassName", claim.name())),
                 };
                 (claim, Some(location))
             }

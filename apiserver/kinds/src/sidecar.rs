@@ -141,6 +141,12 @@ fn check_helper(template: &Template, problems: &mut Vec<Problem>) {
             let advice = "want none, because a claim ties a pod to one node; mount the pod's own volume by its name";
             problems.push(Problem::new(format!("spec.volumes[{index}].persistentVolumeClaim"), advice));
         }
+        let of_storage =
+            [("ephemeral", volume.ephemeral.is_some()), ("nfs", volume.nfs.is_some()), ("csi", volume.csi.is_some())];
+        for (source, _) in of_storage.into_iter().filter(|(_, is_set)| *is_set) {
+            let advice = "want none, because the pod's node may be unable to mount it; mount the pod's own volume";
+            problems.push(Problem::new(format!("spec.volumes[{index}].{source}"), advice));
+        }
         let mut sources = volume.projected.iter().flat_map(|projected| &projected.sources);
         if !template.service_account_token && sources.any(|source| source.service_account_token.is_some()) {
             let advice = "has a token: want spec.serviceAccountToken: true";

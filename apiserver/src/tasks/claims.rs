@@ -64,7 +64,7 @@ pub async fn run(registry: Arc<Registry>, tunnels: Arc<Tunnels>) {
 fn is_used(registry: &Registry, claim: &PersistentVolumeClaim) -> Result<bool, ApiError> {
     let (pods, _) = registry.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, claim.namespace(), "", "")?);
     let mut pods = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| pod.node_name().is_some());
-    Ok(pods.any(|pod| claims::of_pod(pod).contains(claim.name())))
+    Ok(pods.any(|pod| claims::all_of_pod(pod).contains(claim.name())))
 }
 
 /// Whether a finalizer of somebody else keeps the claim. The protection finalizer stands for this task.

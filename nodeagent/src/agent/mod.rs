@@ -401,6 +401,7 @@ fn pod_settings(config: &Config) -> PodSettings {
 
 fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     features.push(minipod_proto::features::CLAIM_DIRECTORIES.to_owned());
+    features.push(minipod_proto::features::PERSISTENT_VOLUMES.to_owned());
     features.push(minipod_proto::features::HELPERS.to_owned());
     features.push(minipod_proto::features::INSPECTION.to_owned());
     NodeSettings {

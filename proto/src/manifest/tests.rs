@@ -107,14 +107,14 @@ fn what_says_nothing_is_as_good_as_absent() {
             "securityContext: {seLinuxOptions: {}, windowsOptions: {hostProcess: false}}",
             "securityContext: {seLinuxOptions: {level: null, role: ''}}",
         ),
-        ("volumes: [{name: v, nfs: null, emptyDir: {}}]", "resources: {claims: [], limits: {cpu: null, memory: 1Gi}}"),
+        ("volumes: [{name: v, rbd: null, emptyDir: {}}]", "resources: {claims: [], limits: {cpu: null, memory: 1Gi}}"),
     ] {
         let objects = parsed("", spec, container).unwrap_or_else(|problems| panic!("{problems}"));
         assert_eq!(crate::unsupported::check(&objects[0]), [], "it is stored too");
     }
     for (spec, container, path) in [
         ("securityContext: {windowsOptions: {runAsUserName: x}}", "", "spec.securityContext.windowsOptions"),
-        ("volumes: [{name: v, nfs: {}}]", "", "spec.volumes[0].nfs"),
+        ("volumes: [{name: v, rbd: {}}]", "", "spec.volumes[0].rbd"),
         ("", "imagePulPolicy: null", "spec.containers[0].imagePulPolicy"),
     ] {
         let problems = parsed("", spec, container).unwrap_err();

@@ -1,12 +1,18 @@
 //! Checks PersistentVolumeClaims.
 
-use super::{meta::label_selector, walk::Walk};
+use super::{
+    meta::{label_selector, labels},
+    walk::Walk,
+};
 use crate::{
     claims::{self, ACCESS_MODES, FILESYSTEM, ONE_POD},
-    names::dns_subdomain,
+    names::{dns_subdomain, qualified_name},
     problem::Problem,
     quantity::Quantity,
-    v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, TypedObjectReference},
+    v1::{
+        ObjectMeta, PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimTemplate,
+        TypedObjectReference,
+    },
 };
 
 pub(super) fn claim(walk: &mut Walk, claim: &PersistentVolumeClaim) {
@@ -37,6 +43,21 @@ pub(super) fn claim(walk: &mut Walk, claim: &PersistentVolumeClaim) {
         problems.push(Problem::not_supported("spec.volumeMode", &spec.volume_mode, &["Block", FILESYSTEM]));
     }
     problems.extend(data_source(&spec));
+}
+
+/// Checks the claim of an ephemeral volume.
+pub(super) fn template(walk: &mut Walk, template: &PersistentVolumeClaimTemplate) {
+    let mut meta = template.metadata.clone().unwrap_or_default();
+    labels(walk, "metadata.labels", &std::mem::take(&mut meta.labels));
+    for key in std::mem::take(&mut meta.annotations).keys() {
+        walk.form("metadata.annotations", &key.to_ascii_lowercase(), qualified_name);
+    }
+    if meta != ObjectMeta::default() {
+        walk.forbidden("metadata", "only labels and annotations can be set");
+    }
+    let mut inner = Walk::default();
+    claim(&mut inner, &PersistentVolumeClaim { spec: template.spec.clone(), ..Default::default() });
+    walk.include(inner);
 }
 
 /// The problem of `spec.accessModes` of a claim or a PersistentVolume.
@@ -77,8 +98,12 @@ fn data_source(spec: &PersistentVolumeClaimSpec) -> Option<Problem> {
 /// Checks an update. A claim may grow, get another class of attributes, and get the name of its volume once.
 pub(super) fn update(walk: &mut Walk, old: &PersistentVolumeClaim, new: &PersistentVolumeClaim) {
     let size = |claim: &PersistentVolumeClaim| claims::size(claim).and_then(|text| text.parse::<Quantity>().ok());
+    // After an expansion that has failed, a user may ask for a smaller one.
+    let capacity =
+        old.status.as_ref().and_then(|status| status.capacity.get(claims::STORAGE)?.parse::<Quantity>().ok());
     if let (Some(before), Some(now)) = (size(old), size(new))
         && now < before
+        && capacity.is_none_or(|capacity| now <= capacity)
     {
         let rule = format!("field can not be less than previous value: want at least {before}, found {now}");
         walk.problems.push(Problem::forbidden("spec.resources.requests.storage", rule));

@@ -320,6 +320,7 @@ fn mounts(walk: &mut Walk, container: &Container, spec: &PodSpec) {
         "mountPath",
         container.volume_mounts.iter().map(|mount| mount.mount_path.trim_end_matches('/')),
     );
+    super::volume::devices(walk, container, spec);
 }
 
 fn volume_mount(walk: &mut Walk, mount: &VolumeMount) {

@@ -23,6 +23,7 @@ pub(super) fn pod(walk: &mut Walk, pod: &Pod) {
     let Some(spec) = &pod.spec else { return walk.missing("spec", "want a spec with at least one container") };
     walk.within("spec", |walk| {
         volume::all(walk, spec);
+        volume::ephemeral_claims(walk, pod);
         container::all(walk, spec);
         walk.word("restartPolicy", &spec.restart_policy, &["Always", "OnFailure", "Never"]);
         if let Some(seconds) = spec.active_deadline_seconds {

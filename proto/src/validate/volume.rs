@@ -5,10 +5,12 @@ use super::{
     walk::{Walk, absolute, any_name, relative},
 };
 use crate::{
+    Resource,
     accounts::LIFE_S,
+    claims,
     names::{config_key, dns_label, dns_subdomain},
     quantity::Quantity,
-    v1::{DownwardApiVolumeFile, KeyToPath, PodSpec, ProjectedVolumeSource, Volume},
+    v1::{Container, DownwardApiVolumeFile, KeyToPath, Pod, PodSpec, ProjectedVolumeSource, Volume},
 };
 
 /// Fields of the pod that a file in a downward API volume can contain.
@@ -18,6 +20,50 @@ const FILE_FIELDS: [&str; 5] =
 pub(super) fn all(walk: &mut Walk, spec: &PodSpec) {
     walk.each("volumes", &spec.volumes, |walk, one| volume(walk, one, spec));
     walk.unique("volumes", "name", spec.volumes.iter().map(|volume| volume.name.as_str()));
+}
+
+/// Checks the names that the claims of ephemeral volumes get from the pod's name.
+pub(super) fn ephemeral_claims(walk: &mut Walk, pod: &Pod) {
+    if pod.name().is_empty() || pod.spec().volumes.iter().all(|volume| volume.ephemeral.is_none()) {
+        return;
+    }
+    walk.each("volumes", &pod.spec().volumes, |walk, volume| {
+        let Some(claim) = claims::of_volume(pod, volume) else { return };
+        if volume.ephemeral.is_none() {
+            if claims::is_ephemeral(pod, &claim) {
+                walk.bad("persistentVolumeClaim.claimName", &claim, "want no claim of the pod's ephemeral volumes");
+            }
+        } else if let Err(wanted) = dns_subdomain(&claim) {
+            walk.bad("name", &volume.name, format!("gives the claim the name {claim:?}: {wanted}"));
+        }
+    });
+}
+
+/// Checks the block devices of a container.
+pub(super) fn devices(walk: &mut Walk, container: &Container, spec: &PodSpec) {
+    let devices = &container.volume_devices;
+    walk.each("volumeDevices", devices, |walk, device| {
+        match spec.volumes.iter().find(|volume| volume.name == device.name) {
+            None => walk.not_found("name", &device.name, "want a volume of the pod"),
+            Some(volume) if volume.persistent_volume_claim.is_none() && volume.ephemeral.is_none() => {
+                walk.bad("name", &device.name, "want a volume of the type persistentVolumeClaim or ephemeral");
+            }
+            Some(_) => {}
+        }
+        let path = &device.device_path;
+        walk.form("devicePath", path, if path.starts_with('/') { absolute } else { relative });
+        if container.volume_mounts.iter().any(|mount| mount.name == device.name) {
+            walk.bad("name", &device.name, "must not already exist in volumeMounts");
+        }
+        if container.volume_mounts.iter().any(|mount| mount.mount_path == *path) {
+            walk.bad("devicePath", path, "must not already exist as a path in volumeMounts");
+        }
+    });
+    walk.unique("volumeDevices", "name", devices.iter().map(|device| device.name.as_str()));
+    walk.unique("volumeDevices", "devicePath", devices.iter().map(|device| device.device_path.as_str()));
+    if !devices.is_empty() && spec.has_own_users() {
+        walk.forbidden("volumeDevices", "may not be set with hostUsers: false");
+    }
 }
 
 fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
@@ -31,6 +77,8 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
         ("projected", volume.projected.is_some()),
         ("image", volume.image.is_some()),
         ("csi", volume.csi.is_some()),
+        ("nfs", volume.nfs.is_some()),
+        ("ephemeral", volume.ephemeral.is_some()),
         ("persistentVolumeClaim", volume.persistent_volume_claim.is_some()),
     ];
     // A volume without a type is an emptyDir.
@@ -72,6 +120,22 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
         if let Some(secret) = &source.node_publish_secret_ref {
             walk.form("csi.nodePublishSecretRef.name", &secret.name, dns_subdomain);
         }
+    }
+    if let Some(source) = &volume.nfs {
+        if source.server.is_empty() {
+            walk.missing("nfs.server", "want the name or the address of the server");
+        }
+        if source.path.is_empty() {
+            walk.missing("nfs.path", "want the path that the server exports");
+        } else if !source.path.starts_with('/') {
+            walk.bad("nfs.path", &source.path, "must be an absolute path");
+        }
+    }
+    if let Some(source) = &volume.ephemeral {
+        walk.within("ephemeral.volumeClaimTemplate", |walk| match &source.volume_claim_template {
+            Some(template) => super::claim::template(walk, template),
+            None => walk.missing("", "want the spec of a claim"),
+        });
     }
     if let Some(source) = &volume.image {
         if source.reference.is_empty() {

@@ -33,6 +33,13 @@ impl Walk {
         }
     }
 
+    /// Reports the problems of another walk, whose paths begin at the current path.
+    pub fn include(&mut self, inner: Walk) {
+        for problem in inner.problems {
+            self.push(Problem { path: self.join(&problem.path), ..problem });
+        }
+    }
+
     /// Reports a wrong value. `wanted` describes what would be valid. An empty `field` stands for the current path.
     pub fn bad(&mut self, field: &str, value: impl fmt::Display, wanted: impl fmt::Display) {
         self.push(Problem::invalid(self.join(field), value.to_string(), wanted));

@@ -25,7 +25,7 @@ pub fn warnings(object: &Object) -> Vec<Problem> {
             if let Some(size) = claims::size(claim) {
                 bytes(&mut walk, "spec.resources.requests.storage", size);
             }
-            walk.problems.extend(claim.why_unusable().map(|why| Problem::new("", why)));
+            walk.problems.extend(claim.why_no_directory().map(|why| Problem::new("", why)));
         }
         _ => {}
     }

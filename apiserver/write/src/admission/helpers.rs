@@ -78,7 +78,7 @@ pub(crate) fn take_changes(version: &mut PodHelper, pod: &Pod) {
     }
     for volume in &mut version.volumes {
         let changed = spec.volumes.iter().find(|other| other.name == volume.name);
-        if let Some(changed) = changed.filter(|changed| changed.persistent_volume_claim.is_none()) {
+        if let Some(changed) = changed.filter(|changed| minipod_proto::claims::of_volume(pod, changed).is_none()) {
             volume.clone_from(changed);
         }
     }

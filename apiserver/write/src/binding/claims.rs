@@ -65,8 +65,8 @@ impl Claims {
             if claim.meta().deletion_timestamp.is_some() {
                 return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
             }
-            if let Some(why) = claim.why_unusable() {
-                return Err(why);
+            if !claim.is_directory() {
+                return Err(format!("persistentvolumeclaim {name:?} is no directory"));
             }
             if let Some(data_node) = claim.node().filter(|_| claim.is_lost()) {
                 return Err(claims::lost(name, data_node));

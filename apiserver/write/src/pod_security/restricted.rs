@@ -43,7 +43,7 @@ fn capabilities(pod: &Subject) -> Option<Violation> {
     (!details.is_empty()).then(|| Violation { reason: "unrestricted capabilities", detail: details.join("; ") })
 }
 
-/// Of the forbidden types of volumes, core.proto has only hostPath. `minipod_proto::unsupported` refuses the others.
+/// Of the forbidden types of volumes, core.proto has hostPath and nfs. `minipod_proto::unsupported` refuses the rest.
 fn volumes(pod: &Subject) -> Option<Violation> {
     let mut names = Vec::new();
     let mut kinds = BTreeSet::new();
@@ -52,13 +52,20 @@ fn volumes(pod: &Subject) -> Option<Violation> {
             || volume.csi.is_some()
             || volume.downward_api.is_some()
             || volume.empty_dir.is_some()
+            || volume.ephemeral.is_some()
             || volume.image.is_some()
             || volume.persistent_volume_claim.is_some()
             || volume.projected.is_some()
             || volume.secret.is_some();
         if !is_allowed {
             names.push(volume.name.as_str());
-            kinds.insert(if volume.host_path.is_some() { "hostPath" } else { "unknown" });
+            kinds.insert(if volume.host_path.is_some() {
+                "hostPath"
+            } else if volume.nfs.is_some() {
+                "nfs"
+            } else {
+                "unknown"
+            });
         }
     }
     let uses = plural(names.len(), "uses", "use");

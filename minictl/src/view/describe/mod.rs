@@ -410,7 +410,7 @@ pub fn claim(claim: &PersistentVolumeClaim, pods: &[Pod], events: &[Event], now:
     let mut page = Page { out: String::new(), depth: 0 };
     page.meta(claim.meta(), now);
     page.field("Status", &columns::claim_status(claim));
-    match claim.why_unusable() {
+    match claim.why_no_directory() {
         Some(why) => page.field("Node", &format!("<none>: {why}")),
         None => page.field("Node", claim.node().unwrap_or("<none>: that of the first pod that uses it")),
     }
@@ -422,7 +422,7 @@ pub fn claim(claim: &PersistentVolumeClaim, pods: &[Pod], events: &[Event], now:
     }
     page.field("Size", claims::size(claim).unwrap_or_default());
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
-    let users = pods.iter().filter(|pod| claims::of_pod(pod).contains(claim.name()));
+    let users = pods.iter().filter(|pod| claims::all_of_pod(pod).contains(claim.name()));
     let users: Vec<&str> = users.map(Resource::name).collect();
     page.field("Used by", &if users.is_empty() { "<none>".to_owned() } else { users.join(", ") });
     page.events(events, now);

@@ -43,6 +43,12 @@ pub fn volume(volume: &Volume) -> String {
     if let Some(image) = &volume.image {
         return format!("image {}", image.reference);
     }
+    if let Some(nfs) = &volume.nfs {
+        return format!("NFS {}:{}", nfs.server, nfs.path);
+    }
+    if volume.ephemeral.is_some() {
+        return "ephemeral PersistentVolumeClaim".to_owned();
+    }
     if let Some(csi) = &volume.csi {
         return format!("CSI driver {}", csi.driver);
     }
