@@ -3,7 +3,10 @@
 //! The machine of an API server may have no way to pods. So the connection to a pod goes through the tunnel of its
 //! node, as for port-forward. For a Service, the server finds a ready pod by the Service's selector.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::BytesMut;
 use http_body_util::{BodyExt, Limited};
@@ -24,7 +27,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
 };
 use tokio_rustls::{
@@ -37,7 +40,7 @@ use tonic::{
     codegen::http::{HeaderMap, Request, Response, Uri, header},
 };
 
-use super::Extensions;
+use super::{Extensions, pod_connection::PodConnection};
 
 /// Maximum size of a piece of data on its way to a pod.
 const PIECE_BYTES: usize = 32 << 10;
@@ -115,7 +118,7 @@ impl Extensions {
         namespace: &str,
         name: &str,
         port: &str,
-    ) -> Result<DuplexStream, ApiError> {
+    ) -> Result<PodConnection, ApiError> {
         let key = minipod_apiserver_storage::keys::object_key(Kind::Service, namespace, name)?;
         let spec = self.registry.get_by_key(Kind::Service, &key).await?.to_json()["spec"].take();
         let lacks = |what: &str| ApiError::Unavailable(format!("service {key} has no {what}"));
@@ -141,7 +144,7 @@ impl Extensions {
     ///
     /// # Errors
     /// When the pod lacks the port, or its node cannot be reached.
-    pub async fn to_pod(&self, party: Party, pod: &Pod, port: &str) -> Result<DuplexStream, ApiError> {
+    pub async fn to_pod(&self, party: Party, pod: &Pod, port: &str) -> Result<PodConnection, ApiError> {
         let mut ports = pod.spec().all_containers().flat_map(|container| &container.ports);
         let declared = ports
             .find(|one| port.is_empty() || one.name == port)
@@ -163,9 +166,10 @@ impl Extensions {
             from_near.read_buf(&mut piece).await.ok().filter(|count| *count > 0)?;
             Some((Ok(PortFrame { frame: Some(Frame::Data(piece.freeze())) }), (from_near, is_open)))
         });
-        let output = pass_on(connect(tunnel, Box::pin(input)), to_near);
+        let failure = Arc::default();
+        let output = pass_on(connect(tunnel, Box::pin(input)), to_near, Arc::clone(&failure));
         tokio::spawn(futures_util::future::select(Box::pin(output), closed));
-        Ok(near)
+        Ok(PodConnection { stream: near, failure })
     }
 }
 
@@ -178,7 +182,12 @@ fn url_of(config: &Json) -> String {
 }
 
 /// Writes the data from a pod, until the pod has no more.
-async fn pass_on(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpin) {
+async fn pass_on(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpin, failure: Arc<OnceLock<String>>) {
+    let first = from_pod.next().await;
+    if let Some(Err(status)) = &first {
+        failure.get_or_init(|| status.message().to_owned());
+    }
+    let mut from_pod = tokio_stream::iter(first).chain(from_pod);
     while let Some(Ok(PortFrame { frame })) = from_pod.next().await {
         match frame {
             Some(Frame::Data(data)) if to.write_all(&data).await.is_err() => break,

@@ -16,6 +16,7 @@
 pub mod aggregated;
 mod custom;
 pub mod dial;
+pub mod pod_connection;
 mod policies;
 mod review;
 pub mod scale;
