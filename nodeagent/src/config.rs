@@ -66,6 +66,9 @@ pub struct Config {
     /// Address for /metrics and /healthz. Port 0: any free port.
     #[arg(long, default_value = "127.0.0.1:0")]
     pub metrics_listen: SocketAddr,
+    /// The flags for the kubelet's port.
+    #[command(flatten)]
+    pub kubelet_port: crate::kubelet_port::KubeletPortArgs,
     /// A label of the node, KEY=VALUE. May be given several times. Only an administrator can set labels that begin with
     /// node-restriction.kubernetes.io/.
     #[arg(long = "label", value_parser = parse_label)]

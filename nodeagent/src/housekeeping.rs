@@ -19,6 +19,7 @@ use minipod_proto::v1::{Container, Pod};
 use crate::clock::boot_ms;
 use crate::image::gc;
 use crate::manifest::{DEFAULT_GRACE_S, Uid, grace_ms, key_of};
+use crate::metrics::{DISK_LIMIT_SIGNAL, Metrics};
 use crate::node::local::LocalNode;
 use crate::node::machine::{disk, memory, tasks};
 use crate::node::pressure::disk_limits::{self, DiskUse};
@@ -57,6 +58,7 @@ pub struct Housekeeper {
     pods: Arc<Pods>,
     states: Arc<PodStates>,
     images: Arc<Images>,
+    metrics: Arc<Metrics>,
     history: ThresholdHistory,
     pending: PendingEvictions,
     cgroups: Option<Cgroups>,
@@ -74,6 +76,7 @@ impl Housekeeper {
             pods,
             states: host.states.clone(),
             images: host.images.clone(),
+            metrics: host.metrics.clone(),
             history: ThresholdHistory::default(),
             pending: PendingEvictions::default(),
             cgroups: Cgroups::detect().ok(),
@@ -113,7 +116,7 @@ impl Housekeeper {
         let mut evicted = false;
         for (uid, pod) in pods.iter().filter(|(_, pod)| disk_limits::is_limited(pod)) {
             if let Some(message) = disk_limits::judge(pod, &self.disk_use(uid, pod)) {
-                self.evict(&Eviction { uid: uid.clone(), message, grace_ms: 0 });
+                self.evict(&Eviction { uid: uid.clone(), message, grace_ms: 0 }, DISK_LIMIT_SIGNAL);
                 evicted = true;
             }
         }
@@ -135,12 +138,13 @@ impl Housekeeper {
         tracing::warn!(signal = %crossed.signal(), "the node runs short");
         let uses = pods.iter().map(|(uid, pod)| (uid.clone(), self.pod_use(uid, pod, disk_is_short)));
         match eviction::choose(&self.settings.eviction, &crossed, &uses.collect()) {
-            Some(eviction) => self.evict(&eviction),
+            Some(eviction) => self.evict(&eviction, crossed.signal().as_str()),
             None => tracing::warn!(signal = %crossed.signal(), "there is no pod that could be evicted"),
         }
     }
 
-    fn evict(&mut self, eviction: &Eviction) {
+    fn evict(&mut self, eviction: &Eviction, signal: &'static str) {
+        *self.metrics.counts().evictions.entry(signal).or_default() += 1;
         tracing::warn!(uid = %eviction.uid, message = eviction.message, grace_ms = eviction.grace_ms, "a pod is evicted");
         self.pods.evict(&eviction.uid, &eviction.message, eviction.grace_ms);
         self.pending.note(eviction, boot_ms());

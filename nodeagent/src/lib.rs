@@ -32,6 +32,9 @@
 //!  agent                    puts the parts together, and handles the messages of the API server
 //!  config                   the command-line flags
 //!  housekeeping, streams    evictions and the removal of images; the requests of users
+//!  kubelet_port             the optional port 10250
+//!  pages                    the kubelet's metrics and summary
+//!  stats                    measures cgroups, network interfaces and volumes
 //!  pod                      plans and performs the steps of pods
 //!  volumes, security        the pods' volumes; their user ids and kernel parameters
 //!  node, pod_facts          the machine, its network and its status; the values that manifests can refer to
@@ -45,15 +48,18 @@ pub mod agent;
 pub mod api;
 pub mod config;
 pub mod housekeeping;
+pub mod kubelet_port;
 pub mod manifest;
 pub mod metrics;
 pub mod node;
+pub mod pages;
 pub mod paths;
 pub mod pod;
 pub mod pod_facts;
 pub mod program;
 mod reset;
 pub mod security;
+pub mod stats;
 pub mod streams;
 pub mod volumes;
 

@@ -94,6 +94,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         tokio::spawn(async move { login.keep_renewed_at(|| agent.known_servers()).await });
     }
     serve_metrics(&agent, &config, shutdown.clone()).await.map_err(|error| report::chain(&error))?;
+    agent.open_kubelet_port(&config).await?;
     agent.prepare_machine(&config);
     agent.network.open_saved().await;
     agent.policies.apply().await;

@@ -41,6 +41,7 @@ mod kinds;
 pub mod manifest;
 pub mod names;
 pub mod node_loss;
+pub mod node_pages;
 mod objects;
 pub mod pod_defaults;
 pub mod policies;

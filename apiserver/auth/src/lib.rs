@@ -19,6 +19,7 @@ pub mod guard;
 mod identify;
 pub mod join_tokens;
 pub mod lingering;
+mod node_pages;
 pub mod oidc;
 pub mod plain_door;
 pub mod plain_http;

@@ -11,8 +11,8 @@ use minipod_proto::{
         AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateJoinTokenRequest, CreateManyRequest,
         CreateRequest, CreateTokenRequest, DeleteRequest, EvictRequest, ExecFrame, ExplainRequest, FitRequest,
         GetRequest, ListRequest, LogsRequest, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest,
-        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, TimelineRequest, UpdateRequest, UsageRequest,
-        WatchRequest, agent_message, copy_frame, exec_frame, port_frame,
+        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest, TimelineRequest, UpdateRequest,
+        UsageRequest, WatchRequest, agent_message, copy_frame, exec_frame, port_frame,
     },
 };
 use prost::{DecodeError, Message};
@@ -258,6 +258,7 @@ pub fn needs(path: &str) -> Option<Needs> {
                 })
             }),
             "Nodes/Tunnel" => AnyNode,
+            "NodePages/Review" => Node(|bytes| Ok(ReviewPageRequest::decode(bytes)?.node)),
             "ClusterKeys/Rotate" => Rights(|_| Ok(vec![own("update", "clusterkeys")])),
             // These calls return the CA's private key. The verb is not `get`, so that a role that may read everything
             // does not allow them. API servers need the right too: the secret in their requests is no proof, because

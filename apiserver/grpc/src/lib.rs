@@ -9,6 +9,7 @@ mod frames;
 pub mod identities;
 pub mod images;
 pub mod inspections;
+pub mod node_pages;
 pub mod nodes;
 pub mod objects;
 pub mod pod_access;

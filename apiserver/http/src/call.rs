@@ -121,10 +121,16 @@ impl Call {
     }
 }
 
-/// Splits `/api/v1/namespaces/NS/pods/NAME/proxy/REST` before `/REST`. For any other path, the second part is empty.
+/// Splits `/api/v1/namespaces/NS/pods/NAME/proxy/REST` or `/api/v1/nodes/NAME/proxy/REST` before `/REST`. For any
+/// other path, the second part is empty.
 fn split_at_proxy(path: &str) -> (&str, &str) {
-    let split = path.match_indices('/').nth(7).map(|(slash, _)| path.split_at(slash));
-    split.filter(|(path, _)| path.starts_with("/api/v1/namespaces/") && path.ends_with("/proxy")).unwrap_or((path, ""))
+    let parts = match path.strip_prefix("/api/v1/") {
+        Some(rest) if rest.starts_with("namespaces/") => 7,
+        Some(rest) if rest.starts_with("nodes/") => 5,
+        _ => return (path, ""),
+    };
+    let split = path.match_indices('/').nth(parts).map(|(slash, _)| path.split_at(slash));
+    split.filter(|(path, _)| path.ends_with("/proxy")).unwrap_or((path, ""))
 }
 
 /// Whether requests for this part of a pod switch to WebSocket or SPDY.
@@ -147,6 +153,8 @@ mod tests {
             ("GET /apis/apps/v1/watch/deployments", "watch apps/v1 deployments/ in  "),
             ("GET /api/v1/watch/namespaces/a/pods/b/exec", ""),
             ("OPTIONS /api/v1/namespaces/a/pods/b/proxy", "get v1 pods/proxy in a b"),
+            ("GET /api/v1/nodes/a:10250/proxy/metrics/cadvisor", "get v1 nodes/proxy in  a:10250"),
+            ("GET /api/v1/nodes/proxy/status", "get v1 nodes/status in  proxy"),
             ("HEAD /api/v1/namespaces/a/pods/b", ""),
             ("GET /api/v1/namespaces/a", "get v1 namespaces/ in  a"),
             ("PUT /api/v1/namespaces/a/status", "update v1 namespaces/status in  a"),

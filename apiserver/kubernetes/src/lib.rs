@@ -16,7 +16,7 @@
 //! | `edit.rs` | makes the new object from a body or a patch |
 //! | `scale.rs` | the number of replicas, for `kubectl scale` and autoscalers |
 //! | `actions.rs` | logs, bindings and tokens |
-//! | `proxy/` | passes HTTP requests on to pods, also to the servers of APIServices |
+//! | `proxy/` | passes HTTP requests on to pods and nodes, also to the servers of APIServices |
 //! | `metrics.rs` | the figures for `kubectl top` |
 //! | `streams/` | exec, attach and port-forward, and logs and watches over WebSocket |
 #![forbid(unsafe_code)]
@@ -77,6 +77,7 @@ pub struct KubernetesApi {
     pub identities: Arc<IdentitiesApi>,
     pub pods: PodAccessApi,
     pub usage: UsageApi,
+    pub tunnels: Arc<minipod_apiserver_tunnels::Tunnels>,
     pub node_leases: NodeLeases,
 }
 

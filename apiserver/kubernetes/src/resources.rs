@@ -18,7 +18,7 @@ const SCALE: &str = "autoscaling/Scale";
 
 /// The subresources that do not follow from `Kind::has_status` and `Kind::has_scale`. Each row has the parent's kind,
 /// the subresource's name, its verbs, and the kind of its body (empty if that is the parent's kind).
-const SUBRESOURCES: [(Kind, &str, &str, &str); 18] = [
+const SUBRESOURCES: [(Kind, &str, &str, &str); 19] = [
     (Kind::Pod, "attach", "create get", "PodAttachOptions"),
     (Kind::Pod, "binding", "create", "Binding"),
     (Kind::Pod, "ephemeralcontainers", EDIT, ""),
@@ -29,6 +29,7 @@ const SUBRESOURCES: [(Kind, &str, &str, &str); 18] = [
     (Kind::Pod, "proxy", PROXY, "PodProxyOptions"),
     (Kind::Pod, "resize", EDIT, ""),
     (Kind::Pod, "status", EDIT, ""),
+    (Kind::Node, "proxy", PROXY, "NodeProxyOptions"),
     (Kind::Node, "status", EDIT, ""),
     (Kind::Namespace, "finalize", "update", ""),
     (Kind::Namespace, "status", EDIT, ""),

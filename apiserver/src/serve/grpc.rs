@@ -11,6 +11,7 @@ use minipod_apiserver_grpc::{
     identities::IdentitiesApi,
     images::ImagesApi,
     inspections::InspectionsApi,
+    node_pages::NodePagesApi,
     nodes::{NodeAccessApi, NodesApi},
     objects::ObjectsApi,
     pod_access::PodAccessApi,
@@ -29,10 +30,10 @@ use minipod_proto::{
     v1::{
         cluster_keys_server::ClusterKeysServer, explaining_server::ExplainingServer,
         identities_server::IdentitiesServer, images_server::ImagesServer, inspections_server::InspectionsServer,
-        key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, pod_access_server::PodAccessServer,
-        relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
-        stores_server::StoresServer, timelines_server::TimelinesServer, usage_server::UsageServer,
-        versions_server::VersionsServer,
+        key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, node_pages_server::NodePagesServer,
+        pod_access_server::PodAccessServer, relays_server::RelaysServer, scheduling_server::SchedulingServer,
+        store_admin_server::StoreAdminServer, stores_server::StoresServer, timelines_server::TimelinesServer,
+        usage_server::UsageServer, versions_server::VersionsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -121,6 +122,7 @@ pub fn services(
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(TimelinesServer::new(TimelinesApi::new(registry(), tunnels())));
     services.add_service(UsageServer::new(UsageApi::new(registry(), tunnels())));
+    services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&parts.chain.access))));
     services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
@@ -141,6 +143,7 @@ pub fn services(
         identities,
         pods: PodAccessApi::new(chain(), tunnels()),
         usage: UsageApi::new(registry(), tunnels()),
+        tunnels: tunnels(),
         node_leases: NodeLeases {
             cache: Arc::clone(&parts.registry.cache),
             sessions: Arc::clone(&parts.sessions),

@@ -73,6 +73,7 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "Explaining/Fit" => with!(FitRequest { pods: vec![with!(Pod { metadata })] }).encode_to_vec(),
         "Identities/CreateToken" => with!(CreateTokenRequest { namespace }).encode_to_vec(),
         "Identities/PodToken" => with!(PodTokenRequest { node }).encode_to_vec(),
+        "NodePages/Review" => with!(ReviewPageRequest { node }).encode_to_vec(),
         "Nodes/Register" => with!(RegisterRequest { node: Some(with!(Node { metadata })) }).encode_to_vec(),
         "Nodes/Session" => {
             AgentMessage { message: Some(agent_message::Message::Hello(with!(AgentHello { node }))) }.encode_to_vec()

@@ -34,7 +34,7 @@ pub struct InitArgs {
     #[command(flatten)]
     machine: MachineArgs,
     /// Start only the API server and the scheduler, and run no pods on this machine.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "kubelet_port")]
     no_node: bool,
     /// Begin with this backup of `minictl store snapshot`. A store that this machine has is set aside. Stop all other
     /// API servers of the cluster first.

@@ -9,6 +9,7 @@ use minipod_identity::cluster_keys::AUTHORITY_CERTIFICATE;
 use minipod_identity::join::JoinToken;
 use minipod_identity::tls::fingerprint;
 use minipod_proto::Kind;
+use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::Node;
 
 use crate::connection::{self, ConnectionArgs};
@@ -38,6 +39,9 @@ pub struct MachineArgs {
     /// The name of the node or of the store's member [default: the host name].
     #[arg(long, value_name = "NAME", value_parser = machine_name)]
     pub name: Option<String>,
+    /// Let the node's service serve the kubelet's metrics at port 10250, for monitoring that asks nodes directly.
+    #[arg(long)]
+    pub kubelet_port: bool,
 }
 
 fn machine_name(text: &str) -> Result<String, String> {
@@ -50,6 +54,10 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     let examined = daemon::examine(token).await?;
     match (examined.daemon.as_str(), data_dir) {
         ("node", None) if Service::Agent.is_installed() => join_as_node(token, machine).await,
+        _ if machine.kubelet_port => Err(CliError::usage(
+            "--kubelet-port: this command starts no service of a node",
+            format!("leave it out; an agent opens the port with --kubelet-listen=0.0.0.0:{KUBELET_PORT}"),
+        )),
         ("node", dir) => {
             let (name, login) =
                 (name_or_host(machine.name.clone())?, dir.as_deref().unwrap_or(Path::new(DATA_DIR)).join("node.conf"));
@@ -116,6 +124,9 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<()
     DaemonLogin::join(&login, token, &name).await?;
     // The node's certificate contains the name. So the name is saved, and stays the same when the host name changes.
     options.set("MINIPOD_NODE_NAME", &name);
+    if machine.kubelet_port {
+        options.set("MINIPOD_KUBELET_LISTEN", &format!("0.0.0.0:{KUBELET_PORT}"));
+    }
     options.save()?;
     Service::Agent.start()?;
     let is_ready = async || {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use minipod_client::Client;
+use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::ImageLoadStart;
 
 use super::image;
@@ -49,6 +50,9 @@ pub struct UpArgs {
     /// Let the nodes reach only this machine, and leave its packet rules and its forwarding alone.
     #[arg(long)]
     pub isolated: bool,
+    /// Let each node serve the kubelet's metrics at port 10250, for monitoring that asks nodes directly.
+    #[arg(long)]
+    pub kubelet_port: bool,
     /// An option for the agent of every node, such as --agent-option=--label=disk=ssd; may be given several times. It
     /// replaces the value that this command would give the option.
     #[arg(long = "agent-option", value_name = "--NAME=VALUE", allow_hyphen_values = true, value_parser = agent_option)]
@@ -94,6 +98,10 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         StoreArg::Etcd => Store::Etcd,
         StoreArg::Embedded => Store::Embedded,
     };
+    let mut agent_options = options.agent_options.clone();
+    if options.kubelet_port && !agent_options.iter().any(|option| option.starts_with("--kubelet-listen=")) {
+        agent_options.push(format!("--kubelet-listen=0.0.0.0:{KUBELET_PORT}"));
+    }
     let cluster = Options {
         name: options.name.clone().or_else(|| options.keep_data.then(|| "default".to_owned())).unwrap_or_default(),
         keeps_data: options.keep_data,
@@ -103,7 +111,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         store,
         ..Options::new(
             bin_dir(options.bin_dir.as_deref())?,
-            nodes.iter().map(|text| node(text, &options.agent_options)).collect::<Result<_, _>>()?,
+            nodes.iter().map(|text| node(text, &agent_options)).collect::<Result<_, _>>()?,
         )
     };
     print_stderr!(

@@ -52,7 +52,7 @@ pub use error::NetError;
 pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};
 pub use inspect::Attachment;
 pub use netns::Netns;
-pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, remove_from_machine};
+pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, is_veth_name, remove_from_machine, veth_names};
 pub use policies::{Isolation, KnownPolicies, PolicyPlan, PolicyRules};
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;

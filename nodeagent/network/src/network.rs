@@ -702,8 +702,13 @@ fn veth_name(uid: &str, n: u32) -> String {
     })
 }
 
-/// Whether [`veth_name`] can make this name.
-pub(super) fn is_veth_name(name: &str) -> bool {
+/// The names that a pod's veth can have, the most likely first.
+pub fn veth_names(uid: &str) -> impl Iterator<Item = String> {
+    (0..MAX_VETH_NAMES).map(move |n| veth_name(uid, n))
+}
+
+/// Whether the veth of a pod can have this name.
+pub fn is_veth_name(name: &str) -> bool {
     name.strip_prefix(VETH).is_some_and(|hash| hash.len() == 12 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 

@@ -44,6 +44,7 @@ use crate::node::policies::NodePolicies;
 use crate::node::problems::Part;
 use crate::node::requirements;
 use crate::node::services::NodeServices;
+use crate::pages::Pages;
 use crate::paths::Paths;
 use crate::pod::execute::make_mount_points;
 use crate::pod::host::{PodHost, PodSettings};
@@ -206,6 +207,7 @@ impl Agent {
             Arc::new_cyclic(|pods| Pods::new(Box::new(WorkerSpawner { host: host.clone(), pods: pods.clone() })));
         let streams = Arc::new(Streams {
             limits: StreamLimits::default(),
+            pages: Arc::new(Pages::new(host.clone(), config.cgroup_root.clone(), config.login_path())),
             node: node.name.clone(),
             dialer: dialer.clone(),
             cluster: cluster.clone(),
@@ -282,6 +284,14 @@ impl Agent {
         if let Err(error) = allocatable::set(&config.cgroup_root, limits) {
             tracing::warn!(error = crate::report::chain(&error), "enforce the node's allocatable on its pods");
         }
+    }
+
+    /// Opens the kubelet's port, if the flags ask for it.
+    ///
+    /// # Errors
+    /// When the address or the certificate cannot be used.
+    pub async fn open_kubelet_port(&self, config: &Config) -> Result<(), String> {
+        crate::kubelet_port::open(&config.kubelet_port, &self.host, self.streams.pages.clone()).await
     }
 
     /// Starts a worker for every pod that is found on the node. Returns the number of these pods.
@@ -410,6 +420,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
         features,
         data_dir: config.data_dir.clone(),
         stated_ip: config.node_ip,
+        kubelet_port: config.kubelet_port.kubelet_listen.map(|address| address.port()),
         servers: config.server.clone(),
     }
 }

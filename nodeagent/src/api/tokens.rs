@@ -85,7 +85,7 @@ impl Tokens {
     }
 
     /// Waits until there is a session, and returns its connection.
-    pub(super) async fn connection(&self) -> Option<Channel> {
+    pub async fn connection(&self) -> Option<Channel> {
         self.session.subscribe().wait_for(Option::is_some).await.ok()?.clone()
     }
 

@@ -9,7 +9,7 @@ use minipod_proto::v1::{Container, PodSpec, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 
 /// Period of the CPU quota, in microseconds.
-const CPU_PERIOD_US: u64 = 100_000;
+pub const CPU_PERIOD_US: u64 = 100_000;
 /// Smallest CPU quota that the kernel accepts, in microseconds.
 const MIN_QUOTA_US: u64 = 1_000;
 /// Largest CPU quota that the kernel accepts, in microseconds.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use minipod_client::Servers;
 use minipod_proto::conditions::of_other_cluster;
-use minipod_proto::v1::{Node, NodeStatus, RefusedPort, Taint};
+use minipod_proto::v1::{DaemonEndpoint, Node, NodeDaemonEndpoints, NodeStatus, RefusedPort, Taint};
 
 use super::address::{address_towards, is_for_others};
 use super::lock;
@@ -36,6 +36,8 @@ pub struct NodeSettings {
     pub data_dir: PathBuf,
     /// The node's address, if the operator has set it.
     pub stated_ip: Option<IpAddr>,
+    /// The port at which the node serves the kubelet's pages, if it has one.
+    pub kubelet_port: Option<u16>,
     /// The API servers. The node's address is the one that it uses to reach them.
     pub servers: Servers,
 }
@@ -209,6 +211,9 @@ impl LocalNode {
         let measured = Measured { other_cluster: &other_cluster, lack: lack.as_ref(), is_shutting_down, ..measured };
         let previous = last.as_ref().map(|(_, status)| status);
         let status = status::node_status(&self.machine, self.ip(), measured, &images.list(), (previous, wall_ms()));
+        let endpoints =
+            |port: u16| NodeDaemonEndpoints { kubelet_endpoint: Some(DaemonEndpoint { port: port.into() }) };
+        let status = NodeStatus { daemon_endpoints: self.settings.kubelet_port.map(endpoints), ..status };
         let status = NodeStatus { declared_features: self.settings.features.clone(), ..status };
         let status = NodeStatus { refused_ports: lock(&self.refused_ports).clone(), ..status };
         *last = Some((boot_ms(), status.clone()));

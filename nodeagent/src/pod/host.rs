@@ -172,6 +172,7 @@ pub(super) mod tests {
             taints: Vec::new(),
             features: Vec::new(),
             data_dir: data_dir.clone(),
+            kubelet_port: None,
             stated_ip: Some([127, 0, 0, 1].into()),
             servers: minipod_client::DEFAULT_SERVER.parse().expect("a server"),
         };

@@ -42,6 +42,13 @@ pub struct PodState {
 }
 
 impl PodState {
+    /// Whether the pod's volumes are known to be in place: a container runs, or waits for its restart.
+    #[must_use]
+    pub fn has_volumes(&self) -> bool {
+        let is_ending = self.pod.is_terminal() || self.pod.is_terminating();
+        self.shim.is_some() && self.runs.values().any(|run| run.running || !is_ending)
+    }
+
     /// The name on the node for a container that a user names. For a helper it is that of the current version, unless
     /// only the predecessor has a run that `fits`.
     #[must_use]
@@ -62,6 +69,8 @@ pub struct LatestRun {
     pub running: bool,
     /// The number of the run that the container's status shows as its last state.
     pub previous: Option<u32>,
+    /// The time at which the run has started.
+    pub started_wall_ms: u64,
 }
 
 /// The states of all pods on this node.
@@ -97,6 +106,12 @@ impl PodStates {
     #[must_use]
     pub fn get(&self, uid: &Uid) -> Option<PodState> {
         self.lock().get(uid).map(|state| state.borrow().clone())
+    }
+
+    /// The present states of all pods, in the order of their uids.
+    #[must_use]
+    pub fn all(&self) -> BTreeMap<Uid, PodState> {
+        self.lock().iter().map(|(uid, state)| (uid.clone(), state.borrow().clone())).collect()
     }
 
     /// Waits until the agent knows the state of a pod, and returns it. After a start of the agent this takes until the

@@ -28,6 +28,8 @@ const MAX_SHORT_REQUESTS: usize = 64;
 /// Measurements, inspections and work on claims. The API server reads their answers itself, so no user can keep them
 /// open.
 const MAX_REPORTS: usize = 256;
+/// A party's pages of metrics. Each holds some megabytes until its user has read it.
+const MAX_PAGES: usize = 32;
 /// A party's finished requests whose last frames wait for a slow user. Each holds up to a megabyte.
 const MAX_CLOSING: usize = 128;
 
@@ -39,6 +41,7 @@ pub(super) enum Kind {
     Program,
     Short,
     Report,
+    Page,
     Closing,
 }
 
@@ -47,6 +50,7 @@ impl Kind {
         match request {
             Some(Request::Port(_)) => Self::Connection,
             Some(Request::Logs(LogsRequest { follow: true, .. })) => Self::FollowedLog,
+            Some(Request::Page(_)) => Self::Page,
             Some(Request::Exec(_) | Request::Attach(_)) => Self::Program,
             Some(
                 Request::Measure(_)
@@ -68,6 +72,7 @@ impl Kind {
             Self::Program => (MAX_PROGRAMS, "of programs and attached users"),
             Self::Short => (MAX_SHORT_REQUESTS, "of logs, files and images"),
             Self::Report => (MAX_REPORTS, "of measurements, inspections and claims"),
+            Self::Page => (MAX_PAGES, "of metrics and other pages"),
             Self::Closing => (MAX_CLOSING, "that wait for their readers"),
         }
     }

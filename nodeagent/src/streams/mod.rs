@@ -8,6 +8,7 @@ mod images;
 mod inspect;
 mod limits;
 mod logs;
+mod pages;
 mod ports;
 mod tunnel;
 mod usage;
@@ -24,6 +25,7 @@ use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
 use crate::manifest::{Uid, any_container};
 use crate::node::network::NodeNetwork;
+use crate::pages::Pages;
 use crate::paths::Paths;
 use crate::pod::images::Images;
 use crate::pod::shim::Shim;
@@ -67,6 +69,8 @@ pub struct Streams {
     pub network: Arc<NodeNetwork>,
     /// Name of the cgroup that contains all pods.
     pub cgroup_root: String,
+    /// Makes the kubelet's pages.
+    pub pages: Arc<Pages>,
 }
 
 /// A container of a pod on this node.
@@ -161,6 +165,7 @@ impl Streams {
                 inspect::send(tunnel, self.paths.clone(), self.cgroup_root.clone(), self.network.now()).await
             }
             Some(Request::Measure(request)) => usage::send(tunnel, (&self.pods, &self.cgroup_root), &request).await,
+            Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
             None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))

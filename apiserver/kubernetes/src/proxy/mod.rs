@@ -1,6 +1,8 @@
 //! Passes HTTP requests on to pods: those for the subresource `proxy`, and those for the API group of an APIService.
+//! The subresource `proxy` of a node has the node's pages.
 
 mod links;
+mod node;
 mod tls;
 mod upgrade;
 
@@ -42,6 +44,9 @@ impl KubernetesApi {
             WriteRequest::by_client(&user, Operation::Connect, kind).with_subresource(Subresource::Action("proxy"));
         self.chain.admit_action(&connect, &key, &options).await?;
         let target = self.registry.get_by_key(kind, &key).await?;
+        if let Some(node) = target.as_node() {
+            return self.node_page(node, port, &call, request).await;
+        }
         let prefix = request.uri().path().strip_suffix(&call.rest).unwrap_or_default().to_owned();
         let protocol = upgrade::wanted(&request);
         // The relative links of a page work only if its URL ends with a slash.
@@ -60,7 +65,9 @@ impl KubernetesApi {
         let mut request = for_pod(request, &path)?;
         request.headers_mut().extend(own_path.map(|path| (header::HeaderName::from_static("x-forwarded-uri"), path)));
         request.headers_mut().insert(header::HOST, HeaderValue::from_static(links::HOST));
-        let unreachable = |why| {
+        let of_agent = Arc::clone(&connection.failure);
+        let unreachable = |why: String| {
+            let why = of_agent.get().unwrap_or(&why);
             let message = format!("{kind} {key} does not answer: {why}; check that its program runs and has this port");
             Failure::new(503, "ServiceUnavailable", message)
         };

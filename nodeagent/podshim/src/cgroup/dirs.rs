@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use crate::file_error::{FileError, file_error};
 
-/// The controllers of version 2 that a cgroup enables for its children.
-const V2_CONTROLLERS: [&str; 4] = ["cpu", "memory", "pids", "cpuset"];
+/// The controllers of version 2 that a cgroup enables for its children. `io` only counts, for the node's metrics.
+const V2_CONTROLLERS: [&str; 5] = ["cpu", "memory", "pids", "cpuset", "io"];
 
 /// Creates a cgroup of version 1 and its parents. Returns false if the cgroup exists already.
 pub(super) fn create_v1(dir: &Path) -> Result<bool, FileError> {

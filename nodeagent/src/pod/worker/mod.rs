@@ -164,6 +164,7 @@ impl Worker {
             return WorkerEnd::AgentEnds;
         }
         self.host.states.remove(&self.uid);
+        self.host.metrics.counts().probes.remove(&self.uid);
         WorkerEnd::PodRemoved { is_reported: self.reports.has_reported_end }
     }
 
@@ -180,7 +181,11 @@ impl Worker {
             // Another version of the helper has run since then.
             let has_returned = !waits(name) && observed.previous.as_ref().is_some_and(|it| it.reason == REPLACED);
             let previous = previous.filter(|_| !has_returned);
-            Some((name.clone(), LatestRun { attempt: run.attempt, running: run.is_running(), previous }))
+            let started_wall_ms = run.started_wall_ms;
+            Some((
+                name.clone(),
+                LatestRun { attempt: run.attempt, running: run.is_running(), previous, started_wall_ms },
+            ))
         };
         let runs: BTreeMap<String, LatestRun> =
             self.observed.containers.iter().filter_map(|(name, observed)| run_of(name, observed)).collect();

@@ -3,6 +3,7 @@
 //! the run. A run is one start of a container.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
@@ -10,6 +11,7 @@ use super::Worker;
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::find_container;
+use crate::manifest::helpers::public_name;
 use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{Health, PendingKill, RestartPolicy, Step};
 use crate::pod::plan::restart_reason::restart_reason;
@@ -31,6 +33,7 @@ pub(super) struct ProbeResult {
     pub attempt: u32,
     pub kind: Kind,
     pub outcome: Outcome,
+    pub took: Duration,
 }
 
 impl Worker {
@@ -68,8 +71,10 @@ impl Worker {
                     address: address.clone(),
                 };
                 self.probes.tasks.spawn(async move {
+                    let began = Instant::now();
                     let outcome = perform_probe(&target, &probe).await;
-                    ProbeResult { name: target.container.name, attempt: target.attempt, kind, outcome }
+                    let took = began.elapsed();
+                    ProbeResult { name: target.container.name, attempt: target.attempt, kind, outcome, took }
                 });
             }
             wake_at_ms = [wake_at_ms, probes.wake_at_ms(gate)].into_iter().flatten().min();
@@ -78,10 +83,11 @@ impl Worker {
     }
 
     pub(super) fn handle_probe_result(&mut self, result: &ProbeResult) {
-        let ProbeResult { name, attempt, kind, outcome } = result;
+        let ProbeResult { name, attempt, kind, outcome, .. } = result;
         let probes = self.probes.containers.get_mut(name).filter(|probes| probes.attempt == *attempt);
         let Some(probes) = probes else { return };
         let (verdict, count) = probes.take(*kind, outcome);
+        self.count_probe(result);
         let kind = kind.as_str();
         // A probe that always fails must not create events without end. So in a series of equal results, only the 1st,
         // 2nd, 3rd, 4th, 8th, 16th and so on get an event.
@@ -114,6 +120,16 @@ impl Worker {
             None => return,
         }
         self.save();
+    }
+
+    fn count_probe(&self, result: &ProbeResult) {
+        let mut counts = self.host.metrics.counts();
+        let probe = counts.probe(&self.uid, public_name(self.pod.spec(), &result.name), result.kind.as_str());
+        match result.outcome {
+            Outcome::Success(_) => probe.performed.observe(result.took, false),
+            Outcome::Failure(_) => probe.performed.observe(result.took, true),
+            Outcome::Unknown(_) => probe.unknown += 1,
+        }
     }
 
     fn health_mut(&mut self, name: &str) -> &mut Health {

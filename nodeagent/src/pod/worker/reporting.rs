@@ -81,7 +81,7 @@ impl Worker {
             && let Some(arrived_at) = self.reports.arrived_at.take()
         {
             let took = arrived_at.elapsed();
-            self.host.metrics.pod_start.observe(took);
+            self.host.metrics.pod_started(took);
             tracing::debug!(pod = %self.spec.display_name, took_us = took.as_micros(), "the pod runs");
         }
         if self.desired.borrow().is_deleted {

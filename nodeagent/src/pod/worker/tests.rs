@@ -232,7 +232,13 @@ async fn what_probes_say_again_and_again_is_told_ever_less_often() {
     for outcome in [Outcome::Success("it redirects".to_owned()), Outcome::Failure(String::new())] {
         for _ in 0..8 {
             let (name, kind, outcome) = ("app".to_owned(), Kind::Readiness, outcome.clone());
-            fixture.worker.handle_probe_result(&ProbeResult { name, attempt: 0, kind, outcome });
+            fixture.worker.handle_probe_result(&ProbeResult {
+                name,
+                attempt: 0,
+                kind,
+                outcome,
+                took: Default::default(),
+            });
         }
     }
     // For each kind of result: the first three, the fourth and the eighth.

@@ -1,9 +1,16 @@
 //! The agent's metrics, for `/metrics`.
 
-use std::sync::Arc;
+pub mod counts;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use minipod_component_base::metrics::{Gauge, Histogram, Registry};
+
+use counts::Counts;
+
+/// The kubelet's signal for the eviction of a pod that uses more disk than its manifest allows.
+pub const DISK_LIMIT_SIGNAL: &str = "ephemeralpodfs.limit";
 
 /// The agent's metrics.
 #[derive(Debug)]
@@ -14,7 +21,8 @@ pub struct Metrics {
     connected: Arc<Gauge>,
     waiting: Arc<Gauge>,
     /// Time from a new pod's arrival on the node until its phase is Running.
-    pub pod_start: Arc<Histogram>,
+    pod_start: Arc<Histogram>,
+    counts: Mutex<Counts>,
 }
 
 impl Default for Metrics {
@@ -29,14 +37,27 @@ impl Default for Metrics {
                 &[],
                 "Time from a new pod's arrival on the node until its phase is Running.",
             ),
+            counts: Mutex::default(),
             registry,
         }
     }
 }
 
 impl Metrics {
+    /// The counts for the kubelet's pages.
+    pub fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the time from a new pod's arrival until its phase is Running.
+    pub fn pod_started(&self, took: Duration) {
+        self.pod_start.observe(took);
+        self.counts().pod_starts.observe(took, false);
+    }
+
     /// Records that a step of a pod's life was done, how long it took and whether it failed.
     pub fn step(&self, name: &'static str, took: Duration, failed: bool) {
+        self.counts().steps.entry(name).or_default().observe(took, failed);
         let help = "Time that a step of a pod's life takes.";
         self.registry.histogram("minipod_node_step_seconds", &[("step", name)], help).observe(took);
         if failed {

@@ -1,0 +1,25 @@
+//! The service NodePages: tells a node whether a client of its kubelet port may read a page.
+
+use std::sync::Arc;
+
+use minipod_apiserver_auth::Access;
+use minipod_proto::v1::{ReviewPageRequest, ReviewPageResponse, node_pages_server::NodePages};
+use tonic::{Code, Request, Response, Status};
+
+/// The service NodePages.
+pub struct NodePagesApi(pub Arc<Access>);
+
+#[tonic::async_trait]
+impl NodePages for NodePagesApi {
+    async fn review(&self, request: Request<ReviewPageRequest>) -> Result<Response<ReviewPageResponse>, Status> {
+        let review = match self.0.review_page(request.get_ref()).await {
+            Ok(()) => ReviewPageResponse { authenticated: true, allowed: true, reason: String::new() },
+            Err(refusal) if matches!(refusal.code(), Code::Unauthenticated | Code::PermissionDenied) => {
+                let authenticated = refusal.code() == Code::PermissionDenied;
+                ReviewPageResponse { authenticated, allowed: false, reason: refusal.message().to_owned() }
+            }
+            Err(other) => return Err(other),
+        };
+        Ok(Response::new(review))
+    }
+}

@@ -1,0 +1,101 @@
+//! Serves `nodes/NAME/proxy/PAGE`. The node's agent makes the page, and sends it through a tunnel. So the node needs no
+//! open port, and the request reaches no other program of the machine.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use minipod_apiserver_auth::Recheck;
+use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_tunnels::{Party, Tunnel};
+use minipod_proto::{
+    Resource,
+    node_pages::{KUBELET_PORT, Page},
+    v1::{Node, NodePageRequest, open_stream, tunnel_frame::Frame},
+};
+use tonic::{Code, Status, codegen::http::Method};
+
+use crate::{KubernetesApi, Request, user};
+
+/// Time limit for each piece of a page.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl KubernetesApi {
+    /// `port` is the port in the URL; empty if the URL has none.
+    pub(super) async fn node_page(
+        &self,
+        node: &Node,
+        port: &str,
+        call: &Call,
+        mut request: Request,
+    ) -> Result<Answer, Failure> {
+        check_port(node, port)?;
+        let page = Page::at(&call.rest).map_err(|why| Failure::new(404, "NotFound", why))?;
+        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+            let message = format!("method: found {}: want GET, because a node's pages only read", request.method());
+            return Err(Failure::new(405, "MethodNotAllowed", message));
+        }
+        let query = request.uri().query().unwrap_or_default().to_owned();
+        let opening = open_stream::Request::Page(NodePageRequest { path: page.path().to_owned(), query });
+        let party = Party::user(&*user(&request)?);
+        let mut tunnel = self.tunnels.open_for(party, node.name(), opening, "").await?;
+        // The HTTP code depends on the first frame, which may be the agent's refusal.
+        let first = next_piece(&mut tunnel).await.map_err(|status| failure_of(node.name(), status))?;
+        let Some(first) = first.filter(|_| request.method() == Method::GET) else {
+            return Ok(answer::whole(200, page.media_type(), ""));
+        };
+        let rest = stream::try_unfold(tunnel, |mut tunnel| async move {
+            Ok(next_piece(&mut tunnel).await?.map(|piece| (piece, tunnel)))
+        });
+        let answer = answer::streamed(page.media_type(), stream::iter([Ok(first)]).chain(rest));
+        Ok(match request.extensions_mut().remove::<Recheck>() {
+            Some(recheck) => answer.map(|body| recheck.breaking(body)),
+            None => answer,
+        })
+    }
+}
+
+fn check_port(node: &Node, port: &str) -> Result<(), Failure> {
+    let endpoint = node.status().daemon_endpoints.as_ref().and_then(|all| all.kubelet_endpoint.as_ref());
+    let is_kubelet = |number: u16| number == KUBELET_PORT || endpoint.is_some_and(|it| it.port == i32::from(number));
+    if port.is_empty() || port.parse().is_ok_and(is_kubelet) {
+        return Ok(());
+    }
+    Err(Failure::found("port", port, format!("none or {KUBELET_PORT}; for another program, use the proxy of its pod")))
+}
+
+async fn next_piece(tunnel: &mut Tunnel) -> Result<Option<Bytes>, Status> {
+    let Ok(frame) = tokio::time::timeout(PIECE_TIMEOUT, tunnel.next()).await else {
+        return Err(Status::deadline_exceeded(format!("its agent is silent for {} s", PIECE_TIMEOUT.as_secs())));
+    };
+    match frame? {
+        Some(Frame::Data(piece)) => Ok(Some(piece)),
+        Some(_) => Err(Status::internal("its agent has sent something that is no page")),
+        None => Ok(None),
+    }
+}
+
+fn failure_of(node: &str, status: Status) -> Failure {
+    if status.code() != Code::Unimplemented {
+        return Status::new(status.code(), format!("node {node}: {}", status.message())).into();
+    }
+    // An old API server that relays the request drops what it does not know.
+    let message = format!(
+        "node {node} cannot serve this page: its agent, or the API server that it is connected to, is too old; upgrade \
+         minipod there"
+    );
+    Failure::new(503, "ServiceUnavailable", message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_agent_is_named_as_the_cause() {
+        let old = failure_of("a", Status::unimplemented("this agent does not know the request"));
+        assert!(old.code == 503 && old.message.contains("is too old; upgrade"), "{}", old.message);
+        let busy = failure_of("a", Status::resource_exhausted("busy"));
+        assert!(busy.code == 429 && busy.message.contains("node a: busy"), "{}", busy.message);
+    }
+}

@@ -1,0 +1,115 @@
+//! Asks an API server about each request, so that a right ends with its binding. While no API server answers, a client
+//! keeps a recent permission for some minutes, because an outage is when its metrics matter most.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use minipod_proto::v1::node_pages_client::NodePagesClient;
+use minipod_proto::v1::{ReviewPageRequest, ReviewPageResponse};
+use prost::Message;
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+use tonic::Status;
+
+use crate::api::tokens::Tokens;
+use crate::clock::boot_ms;
+
+/// Time limit for a review. It is well within the 10 s that Prometheus gives a scrape.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of reviews at the same time. They share a connection with the node's heartbeats.
+const REVIEWS_AT_ONCE: usize = 4;
+/// How long a permission holds without an API server. A kubelet keeps its permissions for the same time.
+const REMEMBER_MS: u64 = 300_000;
+/// Maximum number of remembered permissions. A client needs one for each page.
+const MAX_REMEMBERED: usize = 1_024;
+
+/// The hash of a login and a page. So the agent keeps no token.
+type Key = [u8; 32];
+
+pub(super) struct Reviews {
+    /// Has the connection of the session.
+    session: Arc<Tokens>,
+    permits: Semaphore,
+    permissions: Mutex<Permissions>,
+}
+
+impl Reviews {
+    pub fn new(session: Arc<Tokens>) -> Reviews {
+        Reviews { session, permits: Semaphore::new(REVIEWS_AT_ONCE), permissions: Mutex::default() }
+    }
+
+    pub async fn check(&self, request: ReviewPageRequest) -> Result<(), Status> {
+        let key = Sha256::digest(request.encode_to_vec()).into();
+        let review = tokio::time::timeout(TIMEOUT, self.ask(request)).await.ok().flatten();
+        let review = review.unwrap_or_else(|| Err(Status::unavailable("none answers")));
+        self.permissions.lock().unwrap_or_else(PoisonError::into_inner).decide(key, review, boot_ms())
+    }
+
+    async fn ask(&self, request: ReviewPageRequest) -> Option<Result<ReviewPageResponse, Status>> {
+        let _permit = self.permits.acquire().await.ok()?;
+        let mut client = NodePagesClient::new(self.session.connection().await?);
+        Some(client.review(request).await.map(tonic::Response::into_inner))
+    }
+}
+
+/// The times of the last permissions, on the boot clock.
+#[derive(Default)]
+struct Permissions(HashMap<Key, u64>);
+
+impl Permissions {
+    fn decide(&mut self, key: Key, review: Result<ReviewPageResponse, Status>, now_ms: u64) -> Result<(), Status> {
+        self.0.retain(|_, at_ms| now_ms < *at_ms + REMEMBER_MS);
+        let review = match review {
+            Ok(review) => review,
+            Err(_) if self.0.contains_key(&key) => return Ok(()),
+            Err(status) => {
+                let need = "the node needs an API server of its own version to check the login";
+                return Err(Status::unavailable(format!("{need}: {}", status.message())));
+            }
+        };
+        self.0.remove(&key);
+        if !review.authenticated {
+            return Err(Status::unauthenticated(review.reason));
+        }
+        if !review.allowed {
+            return Err(Status::permission_denied(review.reason));
+        }
+        if self.0.len() < MAX_REMEMBERED {
+            self.0.insert(key, now_ms);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    #[test]
+    fn only_a_recent_permission_holds_without_an_api_server() {
+        let mut permissions = Permissions::default();
+        for (second, client, server_says, code) in [
+            (0, 1, "nothing", Code::Unavailable),
+            (1, 1, "allowed", Code::Ok),
+            (2, 2, "nothing", Code::Unavailable),
+            (300, 1, "nothing", Code::Ok),
+            (301, 1, "nothing", Code::Unavailable),
+            (302, 1, "allowed", Code::Ok),
+            (303, 1, "no role", Code::PermissionDenied),
+            (304, 1, "nothing", Code::Unavailable),
+            (305, 1, "no login", Code::Unauthenticated),
+        ] {
+            let review = ReviewPageResponse {
+                authenticated: server_says != "no login",
+                allowed: server_says == "allowed",
+                reason: String::new(),
+            };
+            let review = if server_says == "nothing" { Err(Status::unknown("")) } else { Ok(review) };
+            let decided = permissions.decide([client; 32], review, second * 1000);
+            assert_eq!(decided.map_or_else(|status| status.code(), |()| Code::Ok), code, "second {second}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The page `/pods`: the node's pods, as the API server has last sent them.
+
+use minipod_proto::helpers;
+use minipod_proto::v1::Pod;
+use serde::Serialize;
+
+use crate::manifest::helpers::{public_name, volumes_of};
+use crate::pod::state::PodStates;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct PodList {
+    kind: &'static str,
+    api_version: &'static str,
+    metadata: ListMeta,
+    items: Vec<Pod>,
+}
+
+#[derive(Serialize)]
+struct ListMeta {}
+
+pub(super) fn page(states: &PodStates) -> serde_json::Result<String> {
+    let known = states.all().into_iter().filter(|(_, state)| state.pod.spec.is_some());
+    let items = known.map(|(_, state)| with_public_names(&state.pod)).collect();
+    serde_json::to_string(&PodList { kind: "PodList", api_version: "v1", metadata: ListMeta {}, items })
+}
+
+/// Undoes [`crate::manifest::helpers::use_run_names`].
+fn with_public_names(on_node: &Pod) -> Pod {
+    let own = on_node.spec();
+    let mut pod = on_node.clone();
+    let spec = pod.spec_mut();
+    for helper in &own.helpers {
+        spec.init_containers.retain(|container| container.name != helper.run_name);
+        spec.volumes.retain(|volume| volumes_of(own, Some(helper)).all(|it| it.name != volume.name));
+    }
+    for debug in &mut spec.ephemeral_containers {
+        debug.target_container_name = public_name(own, &debug.target_container_name).to_owned();
+    }
+    helpers::show(&mut pod);
+    pod
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{Container, PodHelper, Volume};
+
+    use super::*;
+    use crate::manifest::helpers::use_run_names;
+
+    #[test]
+    fn a_helper_has_the_name_that_users_know() {
+        let helper = PodHelper {
+            run_name: "proxy-x7k2qb".into(),
+            container: Some(Container { name: "proxy".into(), ..Container::default() }),
+            volumes: vec![Volume { name: "cache".into(), ..Volume::default() }],
+            ..PodHelper::default()
+        };
+        let mut public = Pod::default();
+        helpers::edit(&mut public, |all| all.push(helper));
+        let mut on_node = public.clone();
+        use_run_names(&mut on_node);
+        assert_ne!(on_node, public);
+        assert_eq!(with_public_names(&on_node), public);
+    }
+}

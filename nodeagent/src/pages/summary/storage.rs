@@ -1,0 +1,58 @@
+//! Adds the use of disks to the summary.
+
+use std::path::PathBuf;
+
+use super::types::{Fs, Runtime, Summary, Volume};
+use crate::api::time;
+use crate::clock::wall_ms;
+use crate::node::pressure::disk_limits::is_disk;
+use crate::node::pressure::disk_usage::Usage;
+use crate::pages::Pages;
+use crate::paths::Paths;
+use crate::stats::disks::{ClaimName, FileSystem};
+use crate::stats::pods::PodStats;
+
+/// The directories of a container's changed files, and of its logs.
+fn of_container(paths: &Paths, pod: &PodStats, name: &str) -> [PathBuf; 2] {
+    [paths.pod(&pod.uid).attempts(name), paths.log_dir(&pod.pod, &pod.uid, name)]
+}
+
+/// The directories that count as a pod's ephemeral storage.
+fn of_pod(paths: &Paths, pod: &PodStats) -> Vec<PathBuf> {
+    let spec = pod.pod.spec();
+    let containers = spec.all_containers().flat_map(|container| of_container(paths, pod, &container.name));
+    let volumes = spec.volumes.iter().filter(|volume| is_disk(volume));
+    containers.chain(volumes.map(|volume| paths.pod(&pod.uid).volume(&volume.name))).collect()
+}
+
+/// `pods` and their containers have the order of the summary.
+pub(super) fn add(summary: &mut Summary, pages: &Pages, pods: &[PodStats]) {
+    let paths = &pages.host.paths;
+    let Some(disk) = FileSystem::of(&paths.pods_data()) else { return };
+    let claims = pages.disks.claims(&pages.host.states, paths);
+    let directories = pages.disks.directories(pods.iter().flat_map(|pod| of_pod(paths, pod)).collect());
+    let now = time(wall_ms());
+    let whole = |figures: FileSystem| Fs { time: now, figures };
+    let part = |used: Usage| whole(FileSystem { used_bytes: used.bytes, inodes_used: used.inodes, ..disk });
+    let used_by = |dir: PathBuf| directories.get(&dir).copied();
+
+    summary.node.fs = Some(whole(disk));
+    let used_bytes = pages.host.images.store.list().iter().map(|image| image.size_bytes).sum();
+    summary.node.runtime =
+        FileSystem::of(&paths.images()).map(|found| Runtime { image_fs: whole(FileSystem { used_bytes, ..found }) });
+    for (shown, pod) in summary.pods.iter_mut().zip(pods) {
+        shown.ephemeral_storage = of_pod(paths, pod).into_iter().filter_map(used_by).reduce(Usage::and).map(part);
+        for (shown, container) in shown.containers.iter_mut().zip(&pod.containers) {
+            [shown.rootfs, shown.logs] =
+                of_container(paths, pod, &container.run_name).map(|dir| used_by(dir).map(part));
+        }
+        for volume in &pod.pod.spec().volumes {
+            let pvc_ref = ClaimName::of(&pod.pod, volume);
+            let fs = match &pvc_ref {
+                Some(claim) => claims.get(claim).copied().map(whole),
+                None => used_by(paths.pod(&pod.uid).volume(&volume.name)).map(part),
+            };
+            shown.volume.extend(fs.map(|fs| Volume { name: volume.name.clone(), fs, pvc_ref }));
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Measures the file systems of volume claims, and the files of pods on the node's disk.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use minipod_proto::Resource;
+use minipod_proto::v1::{Pod, Volume};
+use serde::Serialize;
+
+use super::background::{Background, Timing};
+use crate::node::pressure::disk_usage::{Usage, measure};
+use crate::paths::Paths;
+use crate::pod::state::PodStates;
+
+/// A file system answers at once, unless its server is gone.
+const FILE_SYSTEMS: Timing =
+    Timing { refresh: Duration::from_secs(10), patience: Duration::from_secs(1), expiry: Duration::from_secs(120) };
+/// A walk through all files is expensive. The kubelet also repeats it once a minute.
+const DIRECTORIES: Timing =
+    Timing { refresh: Duration::from_secs(60), patience: Duration::from_secs(1), expiry: Duration::from_secs(900) };
+
+/// The size and the use of a file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[expect(missing_docs, reason = "the names of the kubelet's summary")]
+pub struct FileSystem {
+    pub available_bytes: u64,
+    pub capacity_bytes: u64,
+    pub used_bytes: u64,
+    pub inodes_free: u64,
+    pub inodes: u64,
+    pub inodes_used: u64,
+}
+
+impl FileSystem {
+    /// The file system of a directory. `None` for anything else, such as the device of a block volume. May hang.
+    #[must_use]
+    pub fn of(dir: &Path) -> Option<FileSystem> {
+        // The final slash makes the kernel refuse everything but a directory.
+        let stat = nix::sys::statvfs::statvfs(&dir.join("")).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
+        Some(FileSystem {
+            available_bytes: bytes(stat.blocks_available()),
+            capacity_bytes: bytes(stat.blocks()),
+            used_bytes: bytes(stat.blocks().saturating_sub(stat.blocks_free())),
+            inodes_free: stat.files_free(),
+            inodes: stat.files(),
+            inodes_used: stat.files().saturating_sub(stat.files_free()),
+        })
+    }
+}
+
+/// The name of a PersistentVolumeClaim.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[expect(missing_docs, reason = "the names of Kubernetes")]
+pub struct ClaimName {
+    pub name: String,
+    pub namespace: String,
+}
+
+impl ClaimName {
+    /// The claim that a pod's volume uses, if it uses one.
+    #[must_use]
+    pub fn of(pod: &Pod, volume: &Volume) -> Option<ClaimName> {
+        let name = volume.persistent_volume_claim.as_ref()?.claim_name.clone();
+        Some(ClaimName { name, namespace: pod.namespace().to_owned() })
+    }
+}
+
+/// The disk use of directories.
+pub type Directories = Arc<BTreeMap<PathBuf, Usage>>;
+
+/// The last measurements of disks.
+#[derive(Debug, Default)]
+pub struct Disks {
+    claims: Background<ClaimName, Option<FileSystem>>,
+    directories: Background<(), Directories>,
+}
+
+impl Disks {
+    /// The file systems of the claims that pods use, without those that do not answer. Blocks briefly.
+    #[must_use]
+    pub fn claims(&self, states: &PodStates, paths: &Paths) -> BTreeMap<ClaimName, FileSystem> {
+        let mut jobs = BTreeMap::new();
+        for (uid, state) in states.all().into_iter().filter(|(_, state)| state.has_volumes()) {
+            for volume in &state.pod.spec().volumes {
+                if let Some(claim) = ClaimName::of(&state.pod, volume) {
+                    let dir = paths.pod(&uid).volume(&volume.name);
+                    jobs.insert(claim, move || FileSystem::of(&dir));
+                }
+            }
+        }
+        self.claims.get(jobs, FILE_SYSTEMS).into_iter().filter_map(|(claim, found)| Some((claim, found?))).collect()
+    }
+
+    /// The disk use of directories. One that the last walk did not know is missing. Blocks briefly.
+    #[must_use]
+    pub fn directories(&self, wanted: Vec<PathBuf>) -> Directories {
+        let walk = move || Arc::new(wanted.iter().map(|dir| (dir.clone(), measure(dir))).collect());
+        self.directories.get(BTreeMap::from([((), walk)]), DIRECTORIES).remove(&()).unwrap_or_default()
+    }
+}

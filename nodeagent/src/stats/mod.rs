@@ -1,0 +1,10 @@
+//! Measures the machine, its pods and their volumes for the kubelet's pages. Nothing runs until somebody asks.
+
+mod background;
+pub mod cgroup;
+pub mod disks;
+pub mod kernel_tables;
+pub mod node;
+pub mod pods;
+#[cfg(test)]
+mod tests;

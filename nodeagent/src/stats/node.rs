@@ -1,0 +1,102 @@
+//! Measures the whole machine, and the network interfaces of the machine and of its pods.
+
+use std::collections::BTreeMap;
+
+use super::cgroup::{Memory, Usage, from_ticks};
+use super::kernel_tables::{Interface, interface, numbers};
+use crate::clock::wall_ms;
+use crate::manifest::Uid;
+use crate::net::{is_veth_name, veth_names};
+use crate::node::machine::CpuTimes;
+
+/// The use of the whole machine.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct NodeStats {
+    /// The time of the measurement.
+    pub wall_ms: u64,
+    /// The time at which the machine has started.
+    pub started_wall_ms: u64,
+    /// The number of processors.
+    pub processors: u64,
+    /// The size of the memory.
+    pub memory_bytes: u64,
+    /// The size of the swap space.
+    pub swap_bytes: u64,
+    /// The use. The working set is all memory that is not available, as for evictions and `minictl top`.
+    pub usage: Usage,
+}
+
+fn read(path: &str) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
+}
+
+impl NodeStats {
+    /// Measures the machine.
+    #[must_use]
+    pub fn now() -> NodeStats {
+        let names =
+            ["MemTotal:", "MemFree:", "MemAvailable:", "AnonPages:", "Cached:", "Mapped:", "SwapTotal:", "SwapFree:"];
+        let [memory_bytes, free, available, rss_bytes, cache_bytes, mapped_bytes, swap_bytes, free_swap] =
+            numbers(&read("/proc/meminfo"), names).map(|kib| kib << 10);
+        let [faults, major_faults] = numbers(&read("/proc/vmstat"), ["pgfault", "pgmajfault"]);
+        let memory = Memory {
+            usage_bytes: memory_bytes.saturating_sub(free.min(available)),
+            working_set_bytes: memory_bytes.saturating_sub(available),
+            rss_bytes,
+            cache_bytes,
+            mapped_bytes,
+            swap_bytes: swap_bytes.saturating_sub(free_swap),
+            faults,
+            major_faults,
+        };
+        let times = CpuTimes::now();
+        NodeStats {
+            wall_ms: wall_ms(),
+            started_wall_ms: numbers(&read("/proc/stat"), ["btime"])[0] * 1000,
+            processors: times.processors,
+            memory_bytes,
+            swap_bytes,
+            usage: Usage { cpu: from_ticks(times.busy), memory },
+        }
+    }
+}
+
+/// The name of the network interface in each pod.
+pub const POD_INTERFACE: &str = "eth0";
+
+/// The network interfaces of the node, by name. They include the node's end of each pod's veth, so one file has the
+/// traffic of all pods.
+#[derive(Debug, Default)]
+pub struct Interfaces(BTreeMap<String, Interface>);
+
+impl Interfaces {
+    /// Reads the counters.
+    #[must_use]
+    pub fn now() -> Interfaces {
+        let table = read("/proc/self/net/dev");
+        Interfaces(table.lines().filter_map(interface).map(|(name, it)| (name.to_owned(), it)).collect())
+    }
+
+    /// The traffic of a pod, as the pod sees it. `None` for a pod with the node's network.
+    #[must_use]
+    pub fn of_pod(&self, uid: &Uid) -> Option<Interface> {
+        let outside = veth_names(&uid.0).find_map(|name| self.0.get(&name))?;
+        Some(Interface { receive: outside.transmit, transmit: outside.receive })
+    }
+
+    /// The machine's own interfaces, without loopback.
+    pub fn of_node(&self) -> impl Iterator<Item = (&str, Interface)> {
+        let own = self.0.iter().filter(|(name, _)| *name != "lo" && !is_veth_name(name));
+        own.map(|(name, interface)| (name.as_str(), *interface))
+    }
+}
+
+/// The path of a block device, such as `/dev/sda`.
+#[must_use]
+pub fn device_path(major: u32, minor: u32) -> String {
+    let target = std::fs::read_link(format!("/sys/dev/block/{major}:{minor}")).unwrap_or_default();
+    match target.file_name() {
+        Some(name) => format!("/dev/{}", name.display()),
+        None => format!("/dev/block/{major}:{minor}"),
+    }
+}

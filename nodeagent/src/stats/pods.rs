@@ -1,0 +1,97 @@
+//! Measures the pods that have a cgroup, and their running containers.
+
+use std::sync::Arc;
+
+use minipod_proto::v1::Pod;
+
+use super::cgroup::{Reader, Usage};
+use crate::clock::wall_ms;
+use crate::manifest::helpers::public_name;
+use crate::manifest::resources::{CgroupValues, Resources};
+use crate::manifest::{Uid, any_container};
+use crate::pod::state::{LatestRun, PodState, PodStates};
+
+/// The measurement of one cgroup.
+#[derive(Debug, Clone, Default)]
+pub struct CgroupStats {
+    /// The path from the cgroup of all pods.
+    pub path: String,
+    /// The time of the measurement.
+    pub wall_ms: u64,
+    /// The time at which the pod or the container has started.
+    pub started_wall_ms: u64,
+    /// The limits that the node has granted.
+    pub limits: CgroupValues,
+    /// The use of CPU and memory.
+    pub usage: Usage,
+}
+
+/// A running container.
+#[derive(Debug, Clone)]
+pub struct ContainerStats {
+    /// The name for users.
+    pub name: String,
+    /// The name on the node, which is another one for a helper.
+    pub run_name: String,
+    /// The number of the run.
+    pub attempt: u32,
+    /// Whether a newer version of this helper runs too. Pages that allow each name only once leave this one out.
+    pub is_outgoing: bool,
+    /// The image in the manifest.
+    pub image: String,
+    /// The container's cgroup.
+    pub cgroup: CgroupStats,
+}
+
+/// A pod that has a cgroup.
+#[derive(Debug, Clone)]
+pub struct PodStats {
+    /// The pod's uid.
+    pub uid: Uid,
+    /// The pod.
+    pub pod: Arc<Pod>,
+    /// The pod's cgroup, which contains those of its containers.
+    pub cgroup: CgroupStats,
+    /// The running containers.
+    pub containers: Vec<ContainerStats>,
+}
+
+/// Measures all pods. A pod or a container that ends meanwhile is left out.
+pub fn measure(states: &PodStates, reader: &mut Reader) -> Vec<PodStats> {
+    let supervised = states.all().into_iter().filter(|(_, state)| state.shim.is_some());
+    supervised.filter_map(|(uid, state)| measure_pod(uid, state, reader)).collect()
+}
+
+fn measure_pod(uid: Uid, state: PodState, reader: &mut Reader) -> Option<PodStats> {
+    let started_ms = state.pod.status().start_time.and_then(|time| u64::try_from(time.unix_ms()).ok());
+    let cgroup = CgroupStats {
+        usage: reader.usage(&uid.0)?,
+        path: uid.0.clone(),
+        wall_ms: wall_ms(),
+        started_wall_ms: started_ms.unwrap_or_else(wall_ms),
+        limits: Resources::of_pod(state.pod.spec()).cgroup(),
+    };
+    let mut measure_run = |run_name: &str, run: &LatestRun| {
+        let container = any_container(&state.pod, run_name)?;
+        let name = public_name(state.pod.spec(), run_name);
+        let path = format!("{uid}/{run_name}.{}", run.attempt);
+        let cgroup = CgroupStats {
+            usage: reader.usage(&path)?,
+            path,
+            wall_ms: wall_ms(),
+            started_wall_ms: run.started_wall_ms,
+            limits: Resources::of(container.resources.as_ref()).cgroup(),
+        };
+        Some(ContainerStats {
+            name: name.to_owned(),
+            run_name: run_name.to_owned(),
+            attempt: run.attempt,
+            is_outgoing: state.run_name(name, |run| run.running) != run_name,
+            image: container.image.clone(),
+            cgroup,
+        })
+    };
+    let running = state.runs.iter().filter(|(_, run)| run.running);
+    let containers = running.filter_map(|(run_name, run)| measure_run(run_name, run)).collect();
+    Some(PodStats { uid, pod: state.pod, cgroup, containers })
+}
