@@ -15,6 +15,7 @@ mod logins;
 mod lost_claims;
 mod lost_nodes;
 mod manual;
+mod node_pages;
 mod recovery;
 mod replicas;
 mod resize;

@@ -71,6 +71,36 @@ print(server.getresponse().read().decode())
 END
 }
 
+# at_kubelet LOGIN PATH...: asks the port 10250 of node a, and prints a line for each answer. LOGIN is `none`, a file
+# with a token, or a .pem file with a certificate and its key.
+at_kubelet() {
+    /usr/bin/python3 - "$(address_of a)" "${METHOD:-GET}" "$@" <<'END'
+import http.client, ssl, sys
+address, method, login, *paths = sys.argv[1:]
+context, headers = ssl._create_unverified_context(), {}
+if login.endswith(".pem"):
+    context.load_cert_chain(login)
+elif login != "none":
+    headers["Authorization"] = "Bearer " + open(login).read().strip()
+node = http.client.HTTPSConnection(address, 10250, context=context)
+for path in paths:
+    node.request(method, path, headers=headers)
+    answer = node.getresponse()
+    print(answer.status, *answer.read().decode()[:300].split())
+END
+}
+
+# codes_at_kubelet LOGIN: prints the HTTP codes of all pages.
+codes_at_kubelet() {
+    at_kubelet "$1" /metrics /metrics/{cadvisor,resource,probes,slis} /stats/summary /pods /healthz | cut -c-3 | xargs
+}
+
+# reader_may SUBRESOURCE NODE: gives the role `reader` this one right.
+reader_may() {
+    object rbac.authorization.k8s.io/v1 ClusterRole reader \
+        "rules: [{apiGroups: [''], resources: [nodes/$1], resourceNames: [$2], verbs: [get]}]"
+}
+
 # Prints the helpers of the pod `web`, and the ids of its containers.
 helpers_of_web() {
     minictl get pod web -o 'jsonpath={.spec.initContainers} {.spec.volumes} {..containerID}

@@ -45,8 +45,18 @@ impl Shell {
 
     /// Starts a cluster of the nodes `a` and `b`, whose API server gets these flags.
     async fn start_with(flags: &[&str]) -> Shell {
+        Shell::start_changed(|options| options.apiserver_flags.extend(flags.iter().map(|flag| (*flag).to_owned())))
+            .await
+    }
+
+    /// Starts a cluster in which only the node `a` has the port 10250.
+    async fn start_with_kubelet_port() -> Shell {
+        Shell::start_changed(|options| options.nodes[0].flags.push("--kubelet-listen=0.0.0.0:10250".to_owned())).await
+    }
+
+    async fn start_changed(change: impl FnOnce(&mut Options)) -> Shell {
         let mut options = Options::new(bin_dir(), ["a", "b"].map(|name| NodeOptions::with_memory(name, "1Gi")).into());
-        options.apiserver_flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        change(&mut options);
         let (cluster, home) = (Cluster::start_with(options).await, tempfile::tempdir().expect("a directory"));
         for (name, target) in [("deploy", "deploy"), ("files", "tests/tests/kubectl")] {
             std::os::unix::fs::symlink(repository().join(target), home.path().join(name)).expect("a link");
@@ -151,6 +161,17 @@ async fn webhooks_in_a_pod_change_and_refuse_writes() {
 #[tokio::test]
 async fn a_request_through_the_proxy_ends_with_its_right() {
     Shell::start().await.play(include_str!("proxy.txt"));
+}
+
+#[tokio::test]
+async fn the_pages_of_a_node_need_a_login_and_a_role() {
+    Shell::start_with_kubelet_port().await.play(include_str!("kubelet-port.txt"));
+}
+
+#[tokio::test]
+#[ignore = "needs the programs that `cargo xtask judge` installs"]
+async fn prometheus_reads_nodes_and_agrees_with_the_cgroups() {
+    Shell::start_with_kubelet_port().await.play(include_str!("prometheus.txt"));
 }
 
 #[tokio::test]

@@ -72,6 +72,7 @@ const ALL: &[Suite] = &[
     suite(NODEAGENT, "resize", &[]),
     suite(NODEAGENT, "pressure", &[]),
     suite(NODEAGENT, "users", &[]),
+    suite("tests", "node_pages", &[]),
 ];
 
 /// The suites of `--quick`. They show early whether cgroup version 2 works: limits, running out of memory, kills and

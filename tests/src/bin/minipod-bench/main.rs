@@ -5,6 +5,7 @@
 mod failover;
 mod kubernetes_api;
 mod login;
+mod scrape;
 mod sidecar_release;
 mod up;
 mod workloads;
@@ -63,8 +64,10 @@ enum Bench {
         #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..=1000))]
         pods: u16,
     },
-    /// Programs run in a container, and the throughput of its log.
+    /// Programs run in a container, the throughput of its log, and the metrics of 250 pods.
     Access,
+    /// Only the metrics of `access`.
+    Scrape,
     /// From a create to the node's watch, with hollow nodes.
     ScheduleE2e(Flags),
     /// One API server with thousands of simulated nodes: at rest, under a stream of changes, and after a kill.
@@ -136,6 +139,7 @@ async fn main() -> ExitCode {
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),
         Bench::Access => ("access", access().await),
+        Bench::Scrape => ("scrape", scrape::run().await),
         Bench::ScheduleE2e(flags) => ("schedule-e2e", schedule_e2e(&flags).await),
     };
     if let Err(error) = done {
@@ -150,7 +154,7 @@ async fn access() -> Result<(), String> {
     let figures = minipod_tests::access::run(&cluster).await;
     cluster.local.stop().expect("taken down");
     figures?.into_iter().for_each(|(key, value)| figure(key, value));
-    Ok(())
+    scrape::run().await
 }
 
 async fn schedule_e2e(flags: &Flags) -> Result<(), String> {
