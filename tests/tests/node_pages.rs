@@ -18,8 +18,8 @@ spec:
   - name: app
     image: minipod.local/busybox
     imagePullPolicy: Never
-    command: [sh, -c, 'dd if=/dev/zero of=/dev/shm/file bs=1M count=40; dd if=/dev/urandom of=/scratch/file bs=1M count=1
-      conv=fsync; echo rests; exec sleep 1000']
+    command: [sh, -c, 'dd if=/dev/zero of=/dev/shm/file bs=1M count=40;
+      dd if=/dev/urandom of=/scratch/file bs=1M count=1 conv=fsync; echo rests; exec sleep 1000']
     resources: {limits: {cpu: 500m, memory: 128Mi}}
     volumeMounts: [{name: data, mountPath: /data}, {name: scratch, mountPath: /scratch}]
   - name: probed

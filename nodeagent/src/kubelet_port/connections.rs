@@ -1,5 +1,5 @@
-//! Limits the connections of the port. Every pod can open connections without a login. So at the limit, the address with
-//! the most connections loses its oldest one, and cannot lock the others out.
+//! Limits the connections of the port. Every pod can open connections without a login. So at the limit, the address
+//! with the most connections loses its oldest one, and cannot lock the others out.
 
 use std::net::IpAddr;
 

@@ -64,7 +64,7 @@ impl ClaimName {
     /// The claim that a pod's volume uses, if it uses one.
     #[must_use]
     pub fn of(pod: &Pod, volume: &Volume) -> Option<ClaimName> {
-        let name = volume.persistent_volume_claim.as_ref()?.claim_name.clone();
+        let name = minipod_proto::claims::of_volume(pod, volume)?;
         Some(ClaimName { name, namespace: pod.namespace().to_owned() })
     }
 }
