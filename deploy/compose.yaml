@@ -91,31 +91,31 @@ services:
     <<: *node
     container_name: minipod-node-1
     hostname: node-1
-    command: [*servers, "--name=node-1", "--cgroup-root=minipod-compose-1", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    command: [*servers, "--name=node-1", "--cgroup-root=minipod-compose-1", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100", "--kubelet-dirs=own"]
     volumes: ["node-1:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
   node-2:
     <<: *node
     container_name: minipod-node-2
     hostname: node-2
-    command: [*servers, "--name=node-2", "--cgroup-root=minipod-compose-2", "--allocatable=cpu=2,memory=2Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    command: [*servers, "--name=node-2", "--cgroup-root=minipod-compose-2", "--allocatable=cpu=2,memory=2Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100", "--kubelet-dirs=own"]
     volumes: ["node-2:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
   node-3:
     <<: *node
     container_name: minipod-node-3
     hostname: node-3
-    command: [*servers, "--name=node-3", "--cgroup-root=minipod-compose-3", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    command: [*servers, "--name=node-3", "--cgroup-root=minipod-compose-3", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100", "--kubelet-dirs=own"]
     volumes: ["node-3:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
   node-4:
     <<: *node
     container_name: minipod-node-4
     hostname: node-4
-    command: [*servers, "--name=node-4", "--cgroup-root=minipod-compose-4", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    command: [*servers, "--name=node-4", "--cgroup-root=minipod-compose-4", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100", "--kubelet-dirs=own"]
     volumes: ["node-4:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
   node-5:
     <<: *node
     container_name: minipod-node-5
     hostname: node-5
-    command: [*servers, "--name=node-5", "--cgroup-root=minipod-compose-5", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100"]
+    command: [*servers, "--name=node-5", "--cgroup-root=minipod-compose-5", "--allocatable=cpu=2,memory=1.25Gi,pods=110", "--eviction-hard=memory.available<50Mi", "--image-gc-high-threshold=100", "--kubelet-dirs=own"]
     volumes: ["node-5:/var/lib/minipod", "registry-ca:/etc/minipod/certs.d:ro", "/sys/fs/cgroup:/sys/fs/cgroup:rw"]
 
 volumes:

@@ -14,10 +14,13 @@ use minipod_proto::v1::Taint;
 
 use crate::image::gc;
 use crate::image::pull::{Address, DEFAULT_CERTS_DIR, Registries};
+use crate::kubelet_dirs::View;
 use crate::node::pressure::eviction;
 use crate::node::pressure::thresholds::{Graces, Limits, parse_duration_ms, thresholds};
 use crate::security::sysctls::Pattern;
 use crate::security::users::Span;
+
+const DEFAULT_RUN_DIR: &str = "/run/minipod";
 
 /// The node agent of minipod: runs the pods of one machine.
 #[derive(Debug, Clone, Parser)]
@@ -44,11 +47,15 @@ pub struct Config {
     pub allocatable: Vec<(String, Quantity)>,
     /// Directory for state that need not survive a reboot. Keep its path short, because it contains sockets, and their
     /// paths are limited to 107 bytes.
-    #[arg(long, default_value = "/run/minipod")]
+    #[arg(long, default_value = DEFAULT_RUN_DIR)]
     pub run_dir: PathBuf,
     /// Directory for images, volumes and logs.
     #[arg(long, default_value = "/var/lib/minipod")]
     pub data_dir: PathBuf,
+    /// Which /var/lib/kubelet, /var/log/pods and /var/log/containers the node and its pods use. Drain the node before
+    /// you change this.
+    #[arg(long, value_enum, default_value = "auto")]
+    pub kubelet_dirs: View,
     /// Name of the cgroup that contains all pods.
     #[arg(long, default_value = "minipod")]
     pub cgroup_root: String,
@@ -221,6 +228,16 @@ impl Config {
     #[must_use]
     pub fn node_name(&self, hostname: &str) -> String {
         self.name.clone().unwrap_or_else(|| hostname.to_lowercase())
+    }
+
+    /// The view of the kubelet's directories. Only one agent of a machine can have the default run directory, so no two
+    /// agents take the machine's directories unasked.
+    #[must_use]
+    pub fn kubelet_view(&self) -> View {
+        match self.kubelet_dirs {
+            View::Auto if self.run_dir != std::path::Path::new(DEFAULT_RUN_DIR) => View::Own,
+            view => view,
+        }
     }
 
     /// The kubeconfig file with the node's login.

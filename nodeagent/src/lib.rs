@@ -39,6 +39,7 @@
 //!  volumes, security        the pods' volumes; their user ids and kernel parameters
 //!  node, pod_facts          the machine, its network and its status; the values that manifests can refer to
 //!  api                      the session, reports, ConfigMaps and Secrets
+//!  kubelet_dirs             /var/lib/kubelet and /var/log, as this node's pods see them
 //!  paths                    the agent's files
 //!  manifest, metrics
 //! ```
@@ -48,6 +49,7 @@ pub mod agent;
 pub mod api;
 pub mod config;
 pub mod housekeeping;
+pub mod kubelet_dirs;
 pub mod kubelet_port;
 pub mod manifest;
 pub mod metrics;

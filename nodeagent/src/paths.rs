@@ -86,10 +86,22 @@ impl Paths {
         self.data.join("images")
     }
 
-    /// The directory with the logs of all pods.
+    /// The directory with the logs of all pods. It is also `/var/log/pods`, see [`crate::kubelet_dirs`].
     #[must_use]
     pub fn logs(&self) -> PathBuf {
         self.data.join("logs")
+    }
+
+    /// The directory that stands for `/var` if the node has its own view, see [`crate::kubelet_dirs`].
+    #[must_use]
+    pub fn own_var(&self) -> PathBuf {
+        self.data.join("var")
+    }
+
+    /// An empty file which says that the mount on the kubelet's directory is the agent's, and not the administrator's.
+    #[must_use]
+    pub fn kubelet_mount_note(&self) -> PathBuf {
+        self.run.join("kubelet-mount")
     }
 
     /// The file with the node's pod CIDR. The agent reads it when it starts, so that pods need no API server.
@@ -143,7 +155,7 @@ impl Paths {
     /// Everything that the agent makes in its run directory.
     #[must_use]
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
-        vec![self.pods_run(), self.sources(), self.dns_lock(), self.run.join("agent.lock")]
+        vec![self.pods_run(), self.sources(), self.dns_lock(), self.kubelet_mount_note(), self.run.join("agent.lock")]
     }
 
     /// Everything that the agent makes in its data directory.
@@ -151,7 +163,7 @@ impl Paths {
     pub fn in_data_dir(&self) -> Vec<PathBuf> {
         let mut all = vec![self.pods_data(), self.claims(), self.images(), self.logs(), self.users()];
         all.extend([self.pod_cidr(), self.cluster(), self.api_servers(), self.starts(), self.network_rules()]);
-        all.extend([self.mount_points(false), self.mount_points(true), self.network_policies()]);
+        all.extend([self.mount_points(false), self.mount_points(true), self.network_policies(), self.own_var()]);
         // The files of the pod network and of the node's login.
         all.extend(["ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)));
         all

@@ -11,12 +11,15 @@ use minipod_proto::v1::{Container, Pod, PodSpec, ServiceRoute};
 
 use crate::api::sources::KnownObjects;
 use crate::api::tokens::PodTokens;
+use crate::kubelet_dirs::KubeletDirs;
 
 /// Facts about the node and the running pod that a manifest can refer to.
 #[derive(Debug, Clone, Default)]
 pub struct PodFacts {
     /// The node's name.
     pub node_name: String,
+    /// The node's view of `/var/lib/kubelet` and `/var/log`.
+    pub kubelet_dirs: KubeletDirs,
     /// The node's address.
     pub host_ip: String,
     /// The pod's address.

@@ -11,6 +11,7 @@ use minipod_podshim::process::Pidfd;
 
 use crate::agent::lock_dir;
 use crate::config::{Config, ResetExtent};
+use crate::kubelet_dirs::{KubeletDirs, PLUGIN_DIRS};
 use crate::node::dns;
 use crate::paths::Paths;
 use crate::pod::shim::find::running_supervisors;
@@ -36,9 +37,26 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     net::remove_from_machine(&config.bridge)?;
     apparmor::unload_default();
     unmount_below(&paths.pods_data())?;
+    let kubelet_dirs = KubeletDirs::choose(config.kubelet_view(), &paths);
+    for dir in kubelet_dirs.mount_roots(&paths) {
+        unmount_below(&dir)?;
+    }
     remove(&config.run_dir, &paths.in_run_dir())?;
     if extent == ResetExtent::All {
+        remove_kubelet_dirs(&kubelet_dirs, &paths)?;
         remove(&config.data_dir, &paths.in_data_dir())?;
+    }
+    Ok(())
+}
+
+fn remove_kubelet_dirs(dirs: &KubeletDirs, paths: &Paths) -> Outcome {
+    remove(&dirs.kubelet(), &PLUGIN_DIRS.map(|name| dirs.kubelet().join(name)))?;
+    if paths.logs().read_link().is_ok_and(|target| target == dirs.pod_logs()) {
+        remove_tree(&dirs.pod_logs())?;
+    }
+    dirs.prune_log_links(None);
+    for dir in [dirs.pod_logs(), dirs.container_logs()] {
+        remove(&dir, &[])?;
     }
     Ok(())
 }

@@ -29,7 +29,11 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     let mut remains = network::remove(slot);
     remains.extend(uplink::remove(slot).err().map(|error| error.to_string()));
     remains.extend(remove_cgroups(cgroups(slot)));
-    remains.extend(unmount(&[slot.run(), slot.data()]));
+    let mounts = unmount(&[slot.run(), slot.data()]);
+    if !mounts.is_empty() {
+        // Removing the directories would delete the files of a mounted volume.
+        return Err(LocalError::Remains([remains, mounts].concat().join("\n")));
+    }
     let data = Some(slot.data()).filter(|_| !saved_file(slot.number()).exists());
     for dir in data.into_iter().chain([slot.run()]) {
         match fs::remove_dir_all(&dir) {
@@ -184,15 +188,24 @@ fn remove_cgroups(roots: Vec<PathBuf>) -> Vec<String> {
 
 /// Unmounts everything below `roots`, the deepest mounts first. Returns the mounts that are left.
 fn unmount(roots: &[PathBuf]) -> Vec<String> {
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let points = mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(PathBuf::from);
+    for point in mounts_below(roots).iter().rev() {
+        // These options keep umount from asking the file system, whose server may be gone. The result does not count,
+        // because a mount also ends with its copy in a shared mount.
+        let _ = Command::new("umount").args(["--lazy", "--no-canonicalize", "--internal-only"]).arg(point).output();
+    }
+    mounts_below(roots).iter().map(|point| format!("mount {}", point.display())).collect()
+}
+
+/// The mount points at or below `roots`, the outer ones first.
+fn mounts_below(roots: &[PathBuf]) -> Vec<PathBuf> {
+    // The kernel lists paths without links.
+    let roots: Vec<PathBuf> = roots.iter().filter_map(|root| root.canonicalize().ok()).collect();
+    let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = String::from_utf8_lossy(&mounts);
+    let points = mounts.lines().filter_map(|line| Some(PathBuf::from(line.split(' ').nth(4)?.replace("\\040", " "))));
     let mut ours: Vec<PathBuf> = points.filter(|point| roots.iter().any(|root| point.starts_with(root))).collect();
     ours.sort();
-    let failed = |point: PathBuf| {
-        let status = Command::new("umount").arg("--lazy").arg(&point).status();
-        (!status.is_ok_and(|status| status.success())).then(|| format!("mount {}", point.display()))
-    };
-    ours.into_iter().rev().filter_map(failed).collect()
+    ours
 }
 
 /// Calls `done` repeatedly until it returns true. Returns false if that does not happen within `timeout`.

@@ -33,6 +33,7 @@ use crate::config::Config;
 use crate::housekeeping::{Housekeeper, HousekeepingSettings};
 use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
+use crate::kubelet_dirs::KubeletDirs;
 use crate::metrics::Metrics;
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable;
@@ -143,6 +144,7 @@ impl Agent {
         let paths = Paths::new(&config.run_dir, &config.data_dir);
         create_dirs(&paths)?;
         let lock = lock_dir(&config.run_dir)?;
+        let kubelet_dirs = open_kubelet_dirs(config, &paths);
         let supervisors = supervisors(config)?;
         let users = UserRanges::open(paths.users(), config.pod_user_ids)?;
         let store = ImageStore::open(&config.data_dir, StoreOptions::default())?;
@@ -184,6 +186,7 @@ impl Agent {
         let security = Arc::new(security(config, users));
         let host = Arc::new(PodHost {
             settings: pod_settings(config),
+            kubelet_dirs,
             paths: paths.clone(),
             node: node.clone(),
             network: network.clone(),
@@ -341,7 +344,7 @@ impl Agent {
 }
 
 fn create_dirs(paths: &Paths) -> Result<(), FileError> {
-    for path in [paths.pods_run(), paths.pods_data(), paths.logs(), paths.claims()] {
+    for path in [paths.pods_run(), paths.pods_data(), paths.claims()] {
         std::fs::create_dir_all(&path).map_err(file_error("create", &path))?;
     }
     // The directory of a volume claim is writable for everybody, because its containers can have any user id. So only
@@ -353,6 +356,16 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
         make_mount_points(&mount_points, has_token).map_err(file_error("create", &mount_points))?;
     }
     Ok(())
+}
+
+/// A failure does not end the agent, because most pods run without these directories.
+fn open_kubelet_dirs(config: &Config, paths: &Paths) -> KubeletDirs {
+    let dirs = KubeletDirs::choose(config.kubelet_view(), paths);
+    match dirs.open(paths) {
+        Ok(()) => tracing::info!(path = %dirs.pod_logs().display(), "the place of the pods' logs"),
+        Err(error) => tracing::warn!(error = crate::report::chain(&error), "log collectors or plugins will not work"),
+    }
+    dirs
 }
 
 /// Locks the run directory. Two agents with the same run directory would both start every pod.

@@ -17,6 +17,7 @@ use crate::api::leases::Leases;
 use crate::api::outbox::Outbox;
 use crate::api::sources::Sources;
 use crate::api::tokens::Tokens;
+use crate::kubelet_dirs::KubeletDirs;
 use crate::manifest::{Uid, key_of};
 use crate::metrics::Metrics;
 use crate::node::local::LocalNode;
@@ -51,6 +52,8 @@ pub struct PodHost {
     pub settings: PodSettings,
     /// The paths of the agent's files.
     pub paths: Paths,
+    /// The node's view of `/var/lib/kubelet` and `/var/log`.
+    pub kubelet_dirs: KubeletDirs,
     /// This node.
     pub node: Arc<LocalNode>,
     /// The pods' addresses, and the routes to the pods of other nodes.
@@ -102,6 +105,7 @@ impl PodHost {
     pub fn facts(&self, pod: &Pod) -> PodFacts {
         PodFacts {
             node_name: self.node.name.clone(),
+            kubelet_dirs: self.kubelet_dirs.clone(),
             host_ip: self.node.ip().to_string(),
             allocatable: self.node.machine.allocatable.clone(),
             sources: self.sources.known(&key_of(pod).0),
@@ -200,6 +204,7 @@ pub(super) mod tests {
         let helper = PathBuf::from("/bin/true");
         Arc::new(PodHost {
             tokens: Arc::new(Tokens::new(1_000)),
+            kubelet_dirs: KubeletDirs::choose(crate::kubelet_dirs::View::Own, &paths),
             refreshing: Mutex::default(),
             settings: PodSettings { max_restart_backoff_ms: 300_000, ..PodSettings::default() },
             node,

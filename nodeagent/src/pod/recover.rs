@@ -91,6 +91,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
             remove_if_stray(pods, &uid, &entry.path());
         }
     }
+    host.kubelet_dirs.prune_log_links(None);
     claims::sweep(paths);
     let live = || -> HashSet<String> { pods.uids().into_iter().map(|uid| uid.0).collect() };
     match host.security.reconcile_users(live) {

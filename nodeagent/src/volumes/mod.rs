@@ -157,7 +157,8 @@ pub fn prepare_each<'a>(
     let VolumeInputs { facts, writing, claims: all_claims, images, users } = *inputs;
     for volume in volumes {
         if let Some(source) = &volume.host_path {
-            check_host_path(&volume.name, source)?;
+            let path = facts.kubelet_dirs.prepare_host_path(Path::new(&source.path))?.to_string_lossy().into_owned();
+            check_host_path(&volume.name, &HostPathVolumeSource { path, ..source.clone() })?;
             continue;
         }
         if let Some(source) = &volume.csi {

@@ -325,7 +325,9 @@ impl Node {
         let mut dirs = vec![self.run_dir(), self.data_dir()];
         while let Some(dir) = dirs.pop() {
             for path in entries(&dir) {
-                if path.file_name().is_some_and(|name| name.to_string_lossy().contains(uid)) {
+                let is_link_to_log =
+                    path.read_link().is_ok_and(|log| log.to_string_lossy().contains(&format!("_{uid}/")));
+                if is_link_to_log || path.file_name().is_some_and(|name| name.to_string_lossy().contains(uid)) {
                     found.push(format!("file {}", path.display()));
                 } else if path.is_dir() && !path.is_symlink() && !path.ends_with("layers") {
                     dirs.push(path);

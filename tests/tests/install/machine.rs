@@ -19,6 +19,7 @@ const REMAINS: &str = "\
         \\( -name '*minipod*' -o -name '*minictl*' -o -name mp -o -name 'mp[0-9]' -o -name 'mp[0-9][ns]*' \\) -print
     ls /sys/class/net | grep -vx 'lo\\|eth0' || true
     ip route | grep -v '^default\\|^10.0.0.0/24' || true
+    ls -d /var/lib/kubelet /var/log/pods /var/log/containers 2>/dev/null || true
     nft list tables
     grep -h 'minipod\\|/run/mp\\|/run/netns/' /proc/mounts || true
     cat /proc/[0-9]*/comm 2>/dev/null | grep 'minipod\\|pause\\|sleep\\|httpd' || true

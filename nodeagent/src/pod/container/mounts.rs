@@ -104,6 +104,8 @@ pub(super) fn all(
             // The mount at the token's path follows below, if the container gets a token.
             _ => continue,
         };
+        let on_machine = |path: &str| input.facts.kubelet_dirs.on_machine(Path::new(path));
+        let dir = volume.host_path.as_ref().map_or(dir, |source| on_machine(&source.path));
         let made = volume_mount(volume, mount, &dir, environment)?;
         let made = Mount { devices: privileged, ..made };
         // A mount from the manifest replaces the agent's own mount at the same path. It also replaces the kernel's file
@@ -155,15 +157,13 @@ fn plain(path: &str) -> String {
     format!("/{}", names.join("/"))
 }
 
-/// The mount for an entry of `volumeMounts`. `own` is the volume's directory. A hostPath volume uses its own path
-/// instead.
+/// The mount for an entry of `volumeMounts`. `source` is the volume's place on the machine.
 fn volume_mount(
     volume: &Volume,
     mount: &VolumeMount,
-    own: &Path,
+    source: &Path,
     environment: &Environment,
 ) -> Result<Mount, ConfigError> {
-    let source = volume.host_path.as_ref().map_or(own, |source| Path::new(&source.path));
     let propagation = match mount.mount_propagation.as_str() {
         "HostToContainer" => Propagation::HostToContainer,
         "Bidirectional" => Propagation::Bidirectional,

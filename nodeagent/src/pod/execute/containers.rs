@@ -140,6 +140,7 @@ pub(super) fn prepare_run(
     }
     let paths = pod_paths.container(name, attempt);
     make_run_dirs(job, name, attempt)?;
+    job.host.kubelet_dirs.link_log(&log);
     std::fs::write(&paths.termination_log, b"").map_err(file_error("create", &paths.termination_log))?;
     set_mode(&paths.termination_log, 0o666)?;
     volumes::nested::prepare(&job.pod, &pod_paths, &spec.mounts, &job.host.sources.writing)?;
@@ -180,6 +181,7 @@ pub(super) async fn start_container(job: Job, name: &str, attempt: u32) -> Resul
 fn forget_old_attempts(job: &Job, name: &str, attempt: u32) {
     let roots = job.host.paths.pod(&job.uid).attempts(name);
     let logs = job.host.paths.log_file(&job.pod, &job.uid, name, attempt).parent().map(Path::to_owned);
+    let kubelet_dirs = job.host.kubelet_dirs.clone();
     tokio::task::spawn_blocking(move || {
         let old_roots = older_than(&roots, attempt);
         let old_logs = logs.iter().flat_map(|logs| older_than(logs, (attempt + 1).saturating_sub(KEPT_LOGS)));
@@ -187,6 +189,7 @@ fn forget_old_attempts(job: &Job, name: &str, attempt: u32) {
             let removed = if path.is_dir() {
                 remove_tree(&path).map_err(|error| crate::report::chain(&error))
             } else {
+                kubelet_dirs.unlink_log(&path);
                 std::fs::remove_file(&path).map_err(|error| error.to_string())
             };
             if let Err(error) = removed {

@@ -16,6 +16,8 @@ pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
     // root file systems, they belong to runs before the boot. The API server may not know of these runs, so the next
     // run can get the number of an old one. The new run must not start with the files of that old run.
     remove_tree(&paths.roots())?;
+    // Somebody may have emptied /var/log. If the logs depend on this directory, the loop below reports a failure.
+    let _ = std::fs::create_dir_all(job.host.kubelet_dirs.pod_logs());
     for dir in [&paths.run, &paths.data, &paths.etc(), &job.host.paths.logs_of(&job.pod, &job.uid)] {
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;
     }
@@ -43,7 +45,9 @@ pub(super) fn remove_data(job: &Job) -> Result<(), StepError> {
 pub(super) fn remove_all(job: &Job) -> Result<(), StepError> {
     remove_data(job)?;
     failpoint("remove-pod-dir:before-logs");
-    remove_tree(&job.host.paths.logs_of(&job.pod, &job.uid))?;
+    let logs = job.host.paths.logs_of(&job.pod, &job.uid);
+    remove_tree(&logs)?;
+    job.host.kubelet_dirs.prune_log_links(Some(&logs));
     failpoint("remove-pod-dir:before-run");
     // The run directory is removed last. As long as it exists, a restarted agent finds the pod and continues.
     Ok(remove_tree(&job.host.paths.pod(&job.uid).run)?)

@@ -167,6 +167,7 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
         for dir in logs.chain([paths.attempts(&name)]).filter(|dir| dir.exists()) {
             crate::remove::tree(&dir).map_err(file_error("remove", &dir))?;
         }
+        job.host.kubelet_dirs.prune_log_links(Some(&job.host.paths.logs_of(&job.pod, &job.uid)));
         forward_ports(&job)
     })
     .await
