@@ -64,6 +64,9 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let run = || -> Result<(), String> {
+        if words == [child::devices::USER_NAMESPACE_FLAG] {
+            return child::devices::send_user_namespace().map_err(|error| format!("make a user namespace: {error}"));
+        }
         set_up_process().map_err(|error| format!("set up the process: {error}"))?;
         let (args, inherited, prepared) = if spare::is_spare(&words) {
             let prepared = Prepared::create()?;

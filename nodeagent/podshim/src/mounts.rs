@@ -53,6 +53,15 @@ pub fn set_attributes(tree: impl AsFd, recursive: bool, set: u64, propagation: u
     mount_setattr(tree, recursive, &libc::mount_attr { attr_set: set, attr_clr: 0, propagation, userns_fd: 0 })
 }
 
+/// Lets processes open the device files of a mount.
+///
+/// # Errors
+/// The system's error.
+pub fn allow_devices(tree: impl AsFd) -> Result<()> {
+    let attributes = libc::mount_attr { attr_set: 0, attr_clr: libc::MOUNT_ATTR_NODEV, propagation: 0, userns_fd: 0 };
+    mount_setattr(tree, false, &attributes)
+}
+
 /// Makes a mount show the owners of its files as ids of a user namespace (idmapped mount). The mount must not be
 /// attached yet.
 ///

@@ -6,6 +6,7 @@ mod support;
 // Tests.
 mod attach;
 mod containers;
+mod devices;
 mod exec;
 mod life;
 mod spare;

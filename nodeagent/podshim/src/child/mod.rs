@@ -9,7 +9,9 @@
 //! additional program in a running container.
 
 mod dev;
+pub mod devices;
 mod hint;
+mod hooks;
 pub mod identity;
 mod overlay;
 mod paths;
@@ -224,7 +226,11 @@ fn set_sysctl(proc: &OwnedFd, sysctl: &Sysctl) -> Step<()> {
 pub fn container(mut child: ContainerChild<'_>, common: &mut Common) -> Step<Infallible> {
     let spec = child.spec;
     join_cgroups(&common.joins)?;
-    identity::set_apparmor_profile(&spec.apparmor_profile)?;
+    // Devices and hooks run programs of the node, which must not inherit the container's profile.
+    let runs_programs = !spec.devices.is_empty() || !spec.hooks.is_empty();
+    if !runs_programs {
+        identity::set_apparmor_profile(&spec.apparmor_profile)?;
+    }
     let range = child.users.as_ref().map(|users| &users.range);
     let owner = node_id(range, spec.user.as_ref().map_or(0, |user| user.uid))?;
     users::chown_streams(&common.stdio, owner)?;
@@ -242,7 +248,12 @@ pub fn container(mut child: ContainerChild<'_>, common: &mut Common) -> Step<Inf
     };
     let dev = RefCell::new(child.dev.take());
     let resources = rootfs::MountResources { cgroups: &child.cgroups, memory, users: child.users.as_ref(), dev };
-    rootfs::enter(spec, &resources)?;
+    let root = rootfs::make(spec, &resources)?;
+    if runs_programs {
+        identity::set_apparmor_profile(&spec.apparmor_profile)?;
+    }
+    rootfs::change_root(&root)?;
+    drop(root);
     let mut more_env = Vec::new();
     if let (Some(window), Some(console)) = (spec.terminal, &child.console) {
         open_terminal(owner, window, (console, &mut common.stdio))?;

@@ -29,6 +29,7 @@ use super::overlay::{idmap_layers, mount_root};
 use super::paths::{MissingParts, is_dir, open_in_root, open_mount_point, open_or_make};
 use super::report::{Context as _, Failure, Step, c_text};
 use super::users::{Users, node_id};
+use super::{devices, hooks};
 use crate::sys::{self, Tree};
 
 const RESTRICTED: u64 = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
@@ -46,9 +47,9 @@ pub struct MountResources<'a> {
     pub dev: RefCell<Option<Tree>>,
 }
 
-/// Makes the container's root from its spec and enters it. After this the process cannot reach the node's files. If the
-/// pod has a user namespace, new files belong to that namespace's root from here on.
-pub fn enter(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<()> {
+/// Makes the container's root from its spec, for [`change_root`]. If the pod has a user namespace, new files belong to
+/// that namespace's root from here on.
+pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<OwnedFd> {
     let users = resources.users;
     let missing = || Failure::container("read", "root", Errno::EINVAL).because("the spec has no root file system");
     let root_spec = spec.root.as_ref().ok_or_else(missing)?;
@@ -56,6 +57,7 @@ pub fn enter(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<()> {
     // stay shared.
     let sources = spec.mounts.iter().map(|mount| open_source(mount, users)).collect::<Step<Vec<Option<Tree>>>>()?;
     make_mounts_private()?;
+    let device_trees = devices::open_all(&spec.devices, root_spec, users.map(|users| &users.range))?;
     if let Some(users) = users {
         idmap_layers(root_spec, users)?;
         users.act_as_root()?;
@@ -67,6 +69,10 @@ pub fn enter(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<()> {
     for (mount, source) in spec.mounts.iter().zip(sources) {
         attach_mount(&root, mount, source, resources)?;
     }
+    for (device, tree) in spec.devices.iter().zip(device_trees) {
+        devices::attach(&root, device, tree, root_spec.devices)?;
+    }
+    hooks::run_all(&spec.hooks)?;
     for path in &spec.readonly_paths {
         make_readonly(&root, path)?;
     }
@@ -75,7 +81,7 @@ pub fn enter(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<()> {
     if root_spec.readonly {
         sys::set_attributes(&root, false, MOUNT_ATTR_RDONLY, 0).node("make read-only", &root_spec.target)?;
     }
-    change_root(&root)
+    Ok(root)
 }
 
 /// Creates the directory of a volume from the image's config. In a read-only root, the directory is also mounted on

@@ -11,11 +11,13 @@
 //! something, the new version increases [`VERSION`]. A reader closes the connection when it gets a frame with a higher
 //! version than its own.
 
+mod devices;
 mod frame;
 mod request;
 mod response;
 mod spec;
 
+pub use devices::*;
 pub use frame::*;
 pub use request::*;
 pub use response::*;
@@ -35,7 +37,8 @@ pub const VERSION: u16 = 1;
 /// - 7: [`ContainerSpec::apparmor_profile`], [`SandboxSpec::shared_memory`], [`MountKind::SharedMemory`]
 /// - 8: [`SandboxSpec::has_deadline`]
 /// - 9: [`RequestKind::Forget`]
-pub const FEATURE_LEVEL: u32 = 9;
+/// - 10: [`ContainerSpec::devices`], [`ContainerSpec::hooks`]
+pub const FEATURE_LEVEL: u32 = 10;
 /// The largest message in bytes. It is several times as large as the spec of a container with the largest environment.
 pub const MAX_MESSAGE_BYTES: usize = 4 << 20;
 /// The largest piece of output or input in one message, in bytes.

@@ -6,6 +6,8 @@
 
 use prost::Message;
 
+use super::devices::{Device, Hook};
+
 /// Describes a pod's sandbox: the infra container and the namespaces that it holds.
 #[derive(Clone, PartialEq, Message)]
 pub struct SandboxSpec {
@@ -194,6 +196,12 @@ pub struct ContainerSpec {
     /// and are mounted before `mounts`.
     #[prost(string, repeated, tag = "23")]
     pub volumes: Vec<String>,
+    /// Devices of the node, which are mounted after `mounts`.
+    #[prost(message, repeated, tag = "24")]
+    pub devices: Vec<Device>,
+    /// Programs that run in this order after all mounts, while the root is still writable.
+    #[prost(message, repeated, tag = "25")]
+    pub hooks: Vec<Hook>,
 }
 
 /// The user and groups of a process, as numbers.

@@ -311,6 +311,8 @@ impl Supervisor {
             masked_paths: Vec::new(),
             readonly_paths: Vec::new(),
             volumes: Vec::new(),
+            devices: Vec::new(),
+            hooks: Vec::new(),
             argv: Vec::new(),
             ..spec
         };

@@ -226,6 +226,8 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
         stdin_once: container.stdin && container.stdin_once,
         pid_of: String::new(),
         apparmor_profile: input.apparmor_profile.clone(),
+        devices: Vec::new(),
+        hooks: Vec::new(),
     })
 }
 

@@ -74,6 +74,7 @@ async fn error_of(shim: &Shim, feature: &str) -> ShimError {
         "stdinOnce" => shim.start(ContainerSpec { stdin_once: true, ..container }).await.err(),
         "targetContainerName" => shim.start(ContainerSpec { pid_of: "app".to_owned(), ..container }).await.err(),
         "AppArmor" => shim.start(ContainerSpec { apparmor_profile: "a".to_owned(), ..container }).await.err(),
+        "devices" => shim.start(ContainerSpec { devices: vec![protocol::Device::default()], ..container }).await.err(),
         "exec" => shim.exec("app", 0, &argv, plain).await.err(),
         "terminals" => shim.exec("app", 0, &argv, ExecStreams { terminal, ..plain }).await.err(),
         "attaching" => shim.attach("app", 0, plain, false).await.err(),
@@ -89,7 +90,7 @@ async fn error_of(shim: &Shim, feature: &str) -> ShimError {
 #[tokio::test]
 async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
     // Each request, and the first feature level that supports it. 0 stands for supervisors that report no level.
-    const SINCE: [(&str, u32); 17] = [
+    const SINCE: [(&str, u32); 18] = [
         ("sandbox", 0),
         ("container", 0),
         ("exec", 0),
@@ -107,6 +108,7 @@ async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
         ("on-node-loss", 8),
         ("AppArmor", 7),
         ("forgetting", 9),
+        ("devices", 10),
     ];
     let newest = SINCE.iter().map(|(_, since)| *since).max();
     assert_eq!(newest, Some(FEATURE_LEVEL), "a new ability needs a line here");

@@ -122,6 +122,8 @@ const APPARMOR_SINCE: u32 = 7;
 const DEADLINE_SINCE: u32 = 8;
 /// The first level that supports `RequestKind::Forget`.
 const FORGET_SINCE: u32 = 9;
+/// The feature level from which a supervisor gives devices to containers and runs hooks.
+const DEVICES_SINCE: u32 = 10;
 
 /// The result of the search for a pod's supervisor.
 #[derive(Debug)]
@@ -298,6 +300,9 @@ impl Shim {
             if is_used {
                 self.require_level(ATTACH_SINCE, field)?;
             }
+        }
+        if !spec.devices.is_empty() || !spec.hooks.is_empty() {
+            self.require_level(DEVICES_SINCE, "devices")?;
         }
         if !spec.apparmor_profile.is_empty() {
             self.require_level(APPARMOR_SINCE, "AppArmor profiles")?;

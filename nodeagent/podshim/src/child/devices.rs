@@ -1,0 +1,117 @@
+//! Gives a container single devices of the node.
+//!
+//! Each device gets a new device file, so that `chmod` in the container does not change the node's file. That file
+//! becomes a mount of its own, which allows devices. This needs no cgroup, so it is the same for both cgroup versions.
+//!
+//! A read-only mount does not stop writes to a device. But the kernel lets nobody, not even root, open a file for
+//! writing if the mount has no id for the file's owner. So a read-only device is on an idmapped mount without that id.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Command;
+
+use minipod_podshim::protocol::{Device, IdRange, Rootfs};
+use minipod_podshim::{fd_passing, mounts};
+use nix::errno::Errno;
+use nix::fcntl::AT_FDCWD;
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::socket::MsgFlags;
+use nix::sys::stat::{FileStat, Mode, SFlag, fstat, makedev, mknod, stat};
+
+use super::paths::{kind_of, open_in_root, open_mount_point};
+use super::report::{Context as _, Failure, Step, c_text};
+use super::users::node_id;
+use crate::sys::{self, Tree};
+
+/// The argument with which this program only runs [`send_user_namespace`].
+pub const USER_NAMESPACE_FLAG: &str = "--send-user-namespace";
+/// The owner of read-only devices. The namespace of [`send_user_namespace`] has no id for it.
+const NOBODY: u32 = 65_534;
+
+/// Makes a detached mount for each device. The files are in the root's mount point, where the root later hides them.
+pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> Step<Vec<Tree>> {
+    let only_root = match devices.iter().find(|device| !device.is_writable()) {
+        Some(device) => Some(user_namespace().node("make a user namespace for the read-only", &device.host_path)?),
+        None => None,
+    };
+    let mut trees = Vec::new();
+    for (index, device) in devices.iter().enumerate() {
+        let file = format!("{}/device-{index}", root.target);
+        make_file(device, &file, range)?;
+        let tree = sys::open_tree(AT_FDCWD, &c_text("root", &file)?, false).node("open device", &file)?;
+        mounts::allow_devices(&tree).node("allow device", &device.host_path)?;
+        if let Some(users) = only_root.as_ref().filter(|_| !device.is_writable()) {
+            let hint = "the agent's data directory needs idmapped mounts, which ext4, xfs and btrfs have";
+            sys::set_idmap(&tree, false, users.as_fd())
+                // Otherwise root could give the file another owner.
+                .and_then(|()| sys::set_attributes(&tree, false, libc::MOUNT_ATTR_RDONLY, 0))
+                .map_err(|errno| Failure::node("make read-only", &device.host_path, errno).because(hint))?;
+        }
+        trees.push(tree);
+    }
+    Ok(trees)
+}
+
+fn make_file(device: &Device, file: &str, range: Option<&IdRange>) -> Step<()> {
+    let source = device.host_path.as_str();
+    let found = stat(source);
+    let (kind, number) = match device.number {
+        Some(number) => {
+            let kind = if number.is_block { SFlag::S_IFBLK } else { SFlag::S_IFCHR };
+            (kind, makedev(number.major.into(), number.minor.into()))
+        }
+        None => identity(found.container("look at device", source)?),
+    };
+    if kind != SFlag::S_IFCHR && kind != SFlag::S_IFBLK {
+        return Err(Failure::container("use device", source, Errno::ENODEV).because("it is not a device file"));
+    }
+    let (mode, uid, gid) = if device.is_writable() {
+        let (mode, uid, gid) = found.map_or((0o666, 0, 0), |found| (found.st_mode, found.st_uid, found.st_gid));
+        let uid = node_id(range, device.uid.unwrap_or(uid))?;
+        let gid = node_id(range, device.gid.unwrap_or(gid))?;
+        (device.mode.unwrap_or(mode) & 0o777, uid, gid)
+    } else {
+        (0o444, NOBODY, NOBODY)
+    };
+    // A failed start of the same run may have left the file.
+    let _ = fs::remove_file(file);
+    mknod(file, kind, Mode::empty(), number).node("make a device file for", source)?;
+    chown(file, Some(uid), Some(gid)).node("set the owner of", file)?;
+    fs::set_permissions(file, Permissions::from_mode(mode)).node("set the mode of", file)
+}
+
+fn identity(file: FileStat) -> (SFlag, u64) {
+    (kind_of(&file), file.st_rdev)
+}
+
+/// Mounts a device of [`open_all`] in the container.
+pub fn attach(root: &OwnedFd, device: &Device, tree: Tree, is_privileged: bool) -> Step<()> {
+    let target = &device.container_path;
+    // A privileged container may share its /dev with the node, where a mount would outlive it.
+    let present = || open_in_root(root, Path::new(target)).and_then(fstat).map(identity);
+    if is_privileged && present() == fstat(&tree).map(identity) {
+        return Ok(());
+    }
+    sys::attach(tree, open_mount_point(root, target, false)?).node("mount device on", target)
+}
+
+/// A user namespace that has only the id 0. Another process makes it, because its maker can never leave it.
+fn user_namespace() -> io::Result<OwnedFd> {
+    let (here, there) = UnixStream::pair()?;
+    let status = Command::new("/proc/self/exe").arg(USER_NAMESPACE_FLAG).stdin(OwnedFd::from(there)).status()?;
+    let (_, mut descriptors) = fd_passing::receive(&here, &mut [0], MsgFlags::MSG_DONTWAIT)?;
+    descriptors.pop().filter(|_| status.success()).ok_or_else(|| Errno::EPERM.into())
+}
+
+/// Enters a new user namespace, and sends it through the socket that is this process's stdin.
+pub fn send_user_namespace() -> io::Result<()> {
+    unshare(CloneFlags::CLONE_NEWUSER)?;
+    for (file, content) in [("setgroups", "deny"), ("uid_map", "0 0 1"), ("gid_map", "0 0 1")] {
+        fs::write(Path::new("/proc/self").join(file), content)?;
+    }
+    Ok(fd_passing::send(io::stdin(), b"u", &[File::open("/proc/self/ns/user")?.as_fd()])?)
+}

@@ -1,0 +1,62 @@
+//! Runs the programs that prepare a container's root for its devices.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use minipod_podshim::protocol::Hook;
+use nix::errno::Errno;
+use nix::sys::memfd::{MFdFlags, memfd_create};
+
+use super::report::{Context as _, Failure, Step};
+
+/// The time for all hooks of a container. The agent waits 30 s for a start.
+const TIMEOUT: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(2);
+/// How much of the end of a failed hook's output the error has.
+const SHOWN_BYTES: usize = 512;
+
+/// Runs the hooks in their order, until one fails.
+pub fn run_all(hooks: &[Hook]) -> Step<()> {
+    let began = Instant::now();
+    for hook in hooks {
+        let own = hook.timeout_ms.map_or(TIMEOUT, Duration::from_millis);
+        let timeout = own.min(TIMEOUT.saturating_sub(began.elapsed()));
+        if let Some(problem) = run(hook, timeout).container("run the hook", &hook.path)? {
+            return Err(Failure::container("run the hook", &hook.path, Errno::ECANCELED).because(&problem));
+        }
+    }
+    Ok(())
+}
+
+/// Runs a hook. Returns a description if it has started and failed.
+fn run(hook: &Hook, timeout: Duration) -> io::Result<Option<String>> {
+    // Files never block, unlike pipes.
+    let input = File::from(memfd_create(c"input", MFdFlags::MFD_CLOEXEC)?);
+    let output = File::from(memfd_create(c"output", MFdFlags::MFD_CLOEXEC)?);
+    input.write_all_at(hook.input.as_bytes(), 0)?;
+    let mut command = Command::new(&hook.path);
+    if let Some((name, args)) = hook.args.split_first() {
+        command.arg0(name).args(args);
+    }
+    command.env_clear().envs(hook.env.iter().filter_map(|pair| pair.split_once('=')));
+    let mut child = command.stdin(input).stdout(output.try_clone()?).stderr(output.try_clone()?).spawn()?;
+    let began = Instant::now();
+    let end = loop {
+        match child.try_wait()? {
+            Some(status) if status.success() => return Ok(None),
+            Some(status) => break status.to_string(),
+            None if began.elapsed() < timeout => std::thread::sleep(POLL),
+            None => {
+                child.kill()?;
+                break format!("it has not ended after {timeout:.0?}");
+            }
+        }
+    };
+    let mut tail = [0; SHOWN_BYTES];
+    let length = output.read_at(&mut tail, output.metadata()?.len().saturating_sub(SHOWN_BYTES as u64))?;
+    Ok(Some(format!("{end}; its output: {:?}", String::from_utf8_lossy(&tail[..length]).trim())))
+}
