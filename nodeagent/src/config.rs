@@ -116,6 +116,12 @@ pub struct Config {
     /// reads them for each pull.
     #[arg(long, default_value = DEFAULT_CERTS_DIR)]
     pub registry_certs: PathBuf,
+    /// Directories with the CDI specs of devices, separated by commas. A later one overrides an earlier one.
+    #[arg(long, value_delimiter = ',', default_value = "/etc/cdi,/var/run/cdi")]
+    pub cdi_spec_dirs: Vec<PathBuf>,
+    /// Time that a device plugin has to answer a call, in milliseconds.
+    #[arg(long, default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(100..=600_000))]
+    pub device_plugin_timeout_ms: u64,
     /// Kernel parameters that pods may set in addition to the safe ones, such as net.core.somaxconn,kernel.msg*.
     #[arg(long, value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<Pattern>,

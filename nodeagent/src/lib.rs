@@ -37,6 +37,7 @@
 //!  stats                    measures cgroups, network interfaces and volumes
 //!  pod                      plans and performs the steps of pods
 //!  volumes, security        the pods' volumes; their user ids and kernel parameters
+//!  devices                  device plugins and CDI
 //!  node, pod_facts          the machine, its network and its status; the values that manifests can refer to
 //!  api                      the session, reports, ConfigMaps and Secrets
 //!  kubelet_dirs             /var/lib/kubelet and /var/log, as this node's pods see them
@@ -48,6 +49,7 @@
 pub mod agent;
 pub mod api;
 pub mod config;
+pub mod devices;
 pub mod housekeeping;
 pub mod kubelet_dirs;
 pub mod kubelet_port;

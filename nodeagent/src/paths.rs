@@ -152,6 +152,12 @@ impl Paths {
         self.data.join("users")
     }
 
+    /// The file with the devices that containers hold, see [`crate::devices`].
+    #[must_use]
+    pub fn devices(&self) -> PathBuf {
+        self.data.join("devices.json")
+    }
+
     /// Everything that the agent makes in its run directory.
     #[must_use]
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
@@ -161,7 +167,7 @@ impl Paths {
     /// Everything that the agent makes in its data directory.
     #[must_use]
     pub fn in_data_dir(&self) -> Vec<PathBuf> {
-        let mut all = vec![self.pods_data(), self.claims(), self.images(), self.logs(), self.users()];
+        let mut all = vec![self.pods_data(), self.claims(), self.images(), self.logs(), self.users(), self.devices()];
         all.extend([self.pod_cidr(), self.cluster(), self.api_servers(), self.starts(), self.network_rules()]);
         all.extend([self.mount_points(false), self.mount_points(true), self.network_policies(), self.own_var()]);
         // The files of the pod network and of the node's login.
@@ -216,6 +222,12 @@ impl PodPaths {
     #[must_use]
     pub fn etc(&self) -> PathBuf {
         self.data.join("etc")
+    }
+
+    /// The directory with the answers of device plugins, in a file for each container.
+    #[must_use]
+    pub fn device_grants(&self) -> PathBuf {
+        self.run.join("devices")
     }
 
     /// Root file systems of all containers.

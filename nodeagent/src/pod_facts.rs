@@ -36,6 +36,8 @@ pub struct PodFacts {
     pub account_volume: Option<PathBuf>,
     /// The address at which the pod reaches the API.
     pub api: Option<SocketAddrV4>,
+    /// The variables that device plugins give to the container.
+    pub device_variables: Vec<(String, String)>,
     /// The Services for which the container gets variables.
     pub services: Vec<Arc<ServiceRoute>>,
     /// The directories of the pod's emptyDir volumes, by volume name.

@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 12] = [
+const TARGETS: [(&str, Option<&str>); 13] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -15,6 +15,7 @@ const TARGETS: [(&str, Option<&str>); 12] = [
     ("kubernetes", None),
     ("job_indexes", None),
     ("cron_schedule", None),
+    ("plugin_headers", None),
     ("socket_tables", None),
     ("kernel_tables", None),
     ("rules_file", None),

@@ -3,6 +3,7 @@
 //! The *session* is the agent's permanent stream to an API server. Each pod has a *worker*, a task that runs *steps*
 //! such as starting a container, and a *supervisor*, the parent process of its containers.
 
+mod devices;
 mod session;
 mod shutdown;
 mod tokens;
@@ -30,6 +31,7 @@ use crate::api::starts::Starts;
 use crate::api::tokens::Tokens;
 use crate::apparmor;
 use crate::config::Config;
+use crate::devices::DeviceManager;
 use crate::housekeeping::{Housekeeper, HousekeepingSettings};
 use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
@@ -186,6 +188,7 @@ impl Agent {
         let security = Arc::new(security(config, users));
         let host = Arc::new(PodHost {
             settings: pod_settings(config),
+            devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
             kubelet_dirs,
             paths: paths.clone(),
             node: node.clone(),

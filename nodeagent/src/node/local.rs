@@ -1,5 +1,6 @@
 //! The state of this node, and the reports about it to the API server.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -76,6 +77,15 @@ pub struct StatusInputs {
     pub outbox: Arc<Outbox>,
 }
 
+/// The number of devices of one resource.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeviceCount {
+    /// The node's capacity.
+    pub all: usize,
+    /// The allocatable part.
+    pub healthy: usize,
+}
+
 /// This node.
 #[derive(Debug)]
 pub struct LocalNode {
@@ -92,6 +102,8 @@ pub struct LocalNode {
     conditions: Mutex<Conditions>,
     /// The ports that the node does not give to Services.
     refused_ports: Mutex<Vec<RefusedPort>>,
+    /// The devices of plugins, by resource.
+    devices: Mutex<BTreeMap<String, DeviceCount>>,
     /// Whether the machine is shutting down.
     is_shutting_down: AtomicBool,
 }
@@ -108,6 +120,7 @@ impl LocalNode {
             settings,
             inputs,
             ip: Mutex::new(ip),
+            devices: Mutex::default(),
             last_status,
             conditions,
             refused_ports,
@@ -193,6 +206,14 @@ impl LocalNode {
         }
     }
 
+    /// Stores the numbers of devices. Reports the node's status if they have changed.
+    pub fn set_devices(&self, devices: BTreeMap<String, DeviceCount>) {
+        let before = std::mem::replace(&mut *lock(&self.devices), devices.clone());
+        if before != devices {
+            self.report_changed_status();
+        }
+    }
+
     /// Reports that the node is not ready any more, because its machine shuts down.
     pub fn announce_shutdown(&self) {
         self.is_shutting_down.store(true, Ordering::Relaxed);
@@ -210,7 +231,11 @@ impl LocalNode {
         let lack = network.problems.lack();
         let measured = Measured { other_cluster: &other_cluster, lack: lack.as_ref(), is_shutting_down, ..measured };
         let previous = last.as_ref().map(|(_, status)| status);
-        let status = status::node_status(&self.machine, self.ip(), measured, &images.list(), (previous, wall_ms()));
+        let mut status = status::node_status(&self.machine, self.ip(), measured, &images.list(), (previous, wall_ms()));
+        for (resource, count) in lock(&self.devices).iter() {
+            status.capacity.insert(resource.clone(), count.all.to_string());
+            status.allocatable.insert(resource.clone(), count.healthy.to_string());
+        }
         let endpoints =
             |port: u16| NodeDaemonEndpoints { kubelet_endpoint: Some(DaemonEndpoint { port: port.into() }) };
         let status = NodeStatus { daemon_endpoints: self.settings.kubelet_port.map(endpoints), ..status };

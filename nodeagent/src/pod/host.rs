@@ -17,6 +17,7 @@ use crate::api::leases::Leases;
 use crate::api::outbox::Outbox;
 use crate::api::sources::Sources;
 use crate::api::tokens::Tokens;
+use crate::devices::DeviceManager;
 use crate::kubelet_dirs::KubeletDirs;
 use crate::manifest::{Uid, key_of};
 use crate::metrics::Metrics;
@@ -70,6 +71,8 @@ pub struct PodHost {
     pub refreshing: Mutex<()>,
     /// Queues the reports and events of pods for the API server.
     pub outbox: Arc<Outbox>,
+    /// The devices of plugins.
+    pub devices: Arc<DeviceManager>,
     /// The node's images.
     pub images: Arc<Images>,
     /// The pods' user ids, and the rules for their security.
@@ -214,6 +217,7 @@ pub(super) mod tests {
             sources: Arc::new(crate::api::sources::Sources::load(paths.sources())),
             outbox,
             images: Arc::new(images),
+            devices: DeviceManager::load(Default::default(), &paths, KubeletDirs::default()),
             security: Arc::new(security),
             supervisors: Supervisors::new(Program::plain(helper.clone()), helper, "minipod".to_owned()),
             steps: StepPermits::default(),

@@ -149,6 +149,11 @@ impl FakeApi {
         self.state.lock().expect("lock").node_status.clone()
     }
 
+    /// The node's status in its last registration or report.
+    pub fn latest_node_status(&self) -> Option<NodeStatus> {
+        self.state.lock().expect("lock").latest_node_status.clone()
+    }
+
     /// The node's condition `Ready`.
     pub fn readiness(&self) -> Option<NodeCondition> {
         let status = self.state.lock().expect("lock").latest_node_status.clone()?;

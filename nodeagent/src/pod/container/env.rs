@@ -54,6 +54,9 @@ pub fn environment(
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         set(name, value.to_owned());
     }
+    for (name, value) in &facts.device_variables {
+        set(name, value.clone());
+    }
     // No Service may replace the variables of the API, so those come later.
     let links = facts.services.iter().flat_map(|service| service_links::variables(service));
     let addresses = links.chain(facts.api.into_iter().flat_map(api_variables));

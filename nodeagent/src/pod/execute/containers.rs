@@ -14,6 +14,7 @@ use minipod_proto::v1::Container;
 use super::sandbox::{blame_limit, hostnames, shared_memory};
 use super::{Job, StepError, StepOutput, container, set_mode, shim};
 use crate::api::events::{Severity, container_event};
+use crate::devices::Edits;
 use crate::image::{ImageError, ImageRecord};
 use crate::manifest::key_of;
 use crate::manifest::resources::Resources;
@@ -72,6 +73,7 @@ pub(super) fn prepare_run(
     job: &Job,
     name: &str,
     attempt: u32,
+    devices: &Edits,
 ) -> Result<(ContainerSpec, Box<ProcessSettings>), StepError> {
     let container = container(job, name)?;
     let image = job.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
@@ -85,6 +87,7 @@ pub(super) fn prepare_run(
     let facts = PodFacts {
         account_volume: volumes::account::find(&job.host.paths.pod(&job.uid)).filter(|_| gets_token),
         pod_ip: if job.pod_ip.is_empty() { job.host.node.ip().to_string() } else { job.pod_ip.clone() },
+        device_variables: devices.variables.clone(),
         hostname: hostnames(job)?.uts,
         services: if has_links { job.host.services.of_namespace(&key_of(&job.pod).0) } else { Vec::new() },
         volumes: volumes::empty_dirs(&job.pod, &job.host.paths.pod(&job.uid)),
@@ -131,6 +134,7 @@ pub(super) fn prepare_run(
         let has_token = spec.mounts.iter().any(|mount| mount.target == TOKEN_PATH);
         root.lowers.push(job.host.paths.mount_points(has_token).to_string_lossy().into_owned());
     }
+    devices.apply(&mut spec, &job.host.kubelet_dirs);
     if let Some(debug) = job.pod.spec().ephemeral_container(name) {
         spec.pid_of.clone_from(&debug.target_container_name);
     }
@@ -141,6 +145,7 @@ pub(super) fn prepare_run(
     let paths = pod_paths.container(name, attempt);
     make_run_dirs(job, name, attempt)?;
     job.host.kubelet_dirs.link_log(&log);
+    devices.add_hooks(&mut spec, &job.uid, &paths)?;
     std::fs::write(&paths.termination_log, b"").map_err(file_error("create", &paths.termination_log))?;
     set_mode(&paths.termination_log, 0o666)?;
     volumes::nested::prepare(&job.pod, &pod_paths, &spec.mounts, &job.host.sources.writing)?;
@@ -150,13 +155,28 @@ pub(super) fn prepare_run(
     Ok((spec, process))
 }
 
-pub(super) async fn start_container(job: Job, name: &str, attempt: u32) -> Result<StepOutput, StepError> {
+/// Asks the device plugins for the container's devices, if it needs any.
+pub(super) async fn obtain_devices(job: &Job, name: &str) -> Result<Option<Box<Edits>>, StepError> {
+    let container = container(job, name)?;
+    if !job.host.devices.concerns(job.pod.spec(), &container) {
+        return Ok(None);
+    }
+    let edits = Box::pin(job.host.devices.prepare_start(&job.uid, job.pod.spec(), &container)).await;
+    edits.map(|edits| Some(Box::new(edits))).map_err(|error| StepError::Config(crate::report::chain(&error)))
+}
+
+pub(super) async fn start_container(
+    job: Job,
+    name: &str,
+    attempt: u32,
+    devices: Option<Box<Edits>>,
+) -> Result<StepOutput, StepError> {
     if let Some(helper) = job.pod.spec().helper_run_as(name) {
         Box::pin(super::helpers::prepare_network(&job, helper)).await?;
     }
     let container_name = name.to_owned();
     let ready = tokio::task::spawn_blocking(move || {
-        let (spec, process) = prepare_run(&job, &container_name, attempt)?;
+        let (spec, process) = prepare_run(&job, &container_name, attempt, &devices.unwrap_or_default())?;
         Ok::<_, StepError>((job, spec, process))
     });
     let (job, spec, process) = ready.await.map_err(|_| StepError::Interrupted)??;

@@ -35,6 +35,7 @@ pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
 
 pub(super) fn remove_data(job: &Job) -> Result<(), StepError> {
     remove_cgroups(&job.host.launch(&job.uid)).map_err(StepError::Shim)?;
+    job.host.devices.release(&job.uid, None);
     failpoint("remove-pod-data:before-files");
     remove_tree(&job.host.paths.pod(&job.uid).data)?;
     crate::volumes::account::remove(&job.host.paths.pod(&job.uid))?;

@@ -4,6 +4,7 @@
 //! pod's containers, and the *sandbox* is the set of namespaces that they share.
 
 use crate::api::tokens::TokenError;
+use crate::devices::nvidia;
 use crate::image::pull::PullError;
 use crate::net::NetError;
 use crate::pod::container::ConfigError;
@@ -23,7 +24,10 @@ pub enum StepError {
     #[error("the pod's sandbox has ended")]
     NoSandbox,
     /// The pod's RuntimeClass names another runtime.
-    #[error("no runtime for the handler {0:?} is on this node: it has only {known}", known = HANDLERS.join(", "))]
+    #[error(
+        "no runtime for the handler {0:?} is on this node: it has only {known}",
+        known = [&HANDLERS[..], &nvidia::HANDLERS].concat().join(", ")
+    )]
     NoHandler(String),
     /// The supervisor refused a request, or could not be reached.
     #[error(transparent)]

@@ -112,7 +112,7 @@ fn rehearse_start(job: &Job, helper: &PodHelper) -> Result<bool, StepError> {
         return Ok(false);
     };
     let attempt = record_of(helper).and_then(|it| it.run.as_ref()).map_or(0, |run| run.attempt + 1);
-    let (_, process) = prepare_run(job, &helper.run_name, attempt)?;
+    let (_, process) = prepare_run(job, &helper.run_name, attempt, &crate::devices::Edits::default())?;
     Ok(predecessor.process.as_ref().is_some_and(|old| old.uid != process.uid))
 }
 
@@ -160,6 +160,7 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
             |log: &String| spec.helpers.iter().any(|it| it.run_name == *log || it.previous_run_name == *log);
         let logs = facts.earlier_logs.iter().chain([&name]).filter(|log| !is_needed(log));
         let logs = logs.map(|log| job.host.paths.log_dir(&job.pod, &job.uid, log));
+        job.host.devices.release(&job.uid, Some(&name));
         for volume in volumes {
             remove_tree(&paths.volume(volume))?;
         }

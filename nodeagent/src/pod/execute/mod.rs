@@ -22,6 +22,7 @@ use minipod_proto::v1::{Container, Pod};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::api::events::{Severity, container_event};
+use crate::devices::Edits;
 use crate::image::ImageRecord;
 use crate::manifest::helpers::volumes_of;
 use crate::manifest::resources::Resources;
@@ -132,6 +133,11 @@ impl Job {
 /// See [`StepError`]. A failed step is not rolled back: the next attempt reuses its partial results.
 pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     let host = job.host.clone();
+    // This comes before the permit, so that a plugin that hangs delays no other pods.
+    let devices = match step {
+        Step::StartContainer { name, .. } => containers::obtain_devices(&job, name).await?,
+        _ => None,
+    };
     // Permits limit the number of running steps. The agent also waits for steps with a permit before it exits or starts
     // a spare supervisor. Hooks and image pulls take no permit, because they can last any time and leave nothing half
     // done when they are interrupted. `PrepareVolumes` takes its permit after it has fetched all images.
@@ -142,14 +148,14 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     };
     failpoint(before(step));
     let began = std::time::Instant::now();
-    let outcome = perform_now(job, step).await;
+    let outcome = perform_now(job, step, devices).await;
     let failed = outcome.as_ref().is_err_and(|error| !matches!(error, StepError::GivenUp));
     host.metrics.step(name(step), began.elapsed(), failed);
     failpoint(after(step));
     outcome
 }
 
-async fn perform_now(job: Job, step: &Step) -> Result<StepOutput, StepError> {
+async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Result<StepOutput, StepError> {
     match step {
         Step::EnsurePodDir => blocking(move || create_pod_dirs(&job)).await,
         Step::SpawnShim => spawn_shim(&job).await,
@@ -169,7 +175,7 @@ async fn perform_now(job: Job, step: &Step) -> Result<StepOutput, StepError> {
             blocking(move || Ok(make_run_dirs(&job, &name, job.attempt)?)).await?;
             Ok(prepared)
         }
-        Step::StartContainer { name, attempt } => start_container(job, name, *attempt).await,
+        Step::StartContainer { name, attempt } => start_container(job, name, *attempt, devices).await,
         Step::KillContainer { name, grace_ms } => kill_container(&job, name, *grace_ms).await,
         Step::PostStart { name, attempt } | Step::PreStop { name, attempt } => {
             run_hook(job, name, *attempt, matches!(step, Step::PreStop { .. })).await

@@ -11,6 +11,7 @@ use minipod_proto::runtime;
 use minipod_proto::v1::{ContainerPort, Pod};
 
 use super::{Job, StepError, StepOutput, blocking, shim};
+use crate::devices::nvidia;
 use crate::manifest::key_of;
 use crate::net::files::{HostnameInput, Hostnames};
 use crate::net::{Netns, PodNetwork, PortMapping, Protocol, files};
@@ -24,7 +25,7 @@ use minipod_podshim::file_error::file_error;
 /// Creates the sandbox. If the supervisor already has a network namespace for it, the agent attaches the pod's network
 /// at the same time.
 pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput, StepError> {
-    if let Some(handler) = runtime::missing_handler(job.pod.spec()) {
+    if let Some(handler) = runtime::missing_handler(job.pod.spec()).filter(|name| !nvidia::HANDLERS.contains(name)) {
         return Err(StepError::NoHandler(handler.to_owned()));
     }
     let names = hostnames(job)?;

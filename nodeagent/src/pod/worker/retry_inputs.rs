@@ -10,7 +10,7 @@ use minipod_proto::v1::PodSpec;
 use super::Worker;
 use crate::api::sources::KnownObjects;
 use crate::image::Digest;
-use crate::manifest::key_of;
+use crate::manifest::{find_container, key_of};
 use crate::pod::plan::model::{Image, Step};
 
 /// The inputs of one attempt to start a container or to create the pod's volumes.
@@ -22,6 +22,8 @@ pub(super) struct RetryInputs {
     sources: KnownObjects,
     /// The Secrets among `sources` that contain credentials for registries.
     credentials: KnownObjects,
+    /// The generation of the node's devices, if the container needs some.
+    devices: Option<u64>,
 }
 
 impl RetryInputs {
@@ -74,15 +76,17 @@ impl Worker {
             name => vec![self.image_of(name)],
         };
         let images = images.iter().map(|image| Some(self.host.images.store.get(image)?.id)).collect();
+        let container = find_container(&self.pod, name).filter(|it| self.host.devices.concerns(self.pod.spec(), it));
+        let devices = container.map(|_| *self.host.devices.generation().borrow());
         let pod_references = references(&self.pod);
         if pod_references.is_empty() {
-            return RetryInputs { images, ..RetryInputs::default() };
+            return RetryInputs { images, devices, ..RetryInputs::default() };
         }
         let mut sources = self.host.sources.known(&key_of(&self.pod).0);
         sources.retain(|reference, _| pod_references.contains(reference));
         let mut credentials = sources.clone();
         credentials.retain(|reference, _| is_pull_secret(self.pod.spec(), reference));
-        RetryInputs { images, sources, credentials }
+        RetryInputs { images, sources, credentials, devices }
     }
 
     /// Ends the back-off of failed attempts whose inputs have changed.
@@ -136,7 +140,7 @@ mod tests {
             [(Reference::Secret("s".to_owned()), content)].into()
         };
         let image = |text: &str| vec![Digest::parse(&format!("sha256:{}", text.repeat(64)))];
-        let before = RetryInputs { images: image("a"), sources: known("1"), credentials: known("1") };
+        let before = RetryInputs { images: image("a"), sources: known("1"), credentials: known("1"), devices: None };
         let resent = RetryInputs { sources: known("1"), ..before.clone() };
         let new_value = RetryInputs { sources: known("2"), ..before.clone() };
         let new_credentials = RetryInputs { sources: known("2"), credentials: known("2"), ..before.clone() };

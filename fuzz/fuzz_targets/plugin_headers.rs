@@ -1,0 +1,23 @@
+//! Fuzzes the filter before the registration socket of device plugins. No input may make it panic, and a second pass
+//! must change nothing.
+#![no_main]
+
+// The filter is private, and its crate is the whole agent.
+#[path = "../../nodeagent/src/devices/headers.rs"]
+mod headers;
+
+use std::pin::pin;
+use std::task::{Context, Waker};
+
+use libfuzzer_sys::fuzz_target;
+
+fn filtered(bytes: &[u8]) -> Vec<u8> {
+    let mut output = Vec::new();
+    assert!(pin!(headers::replace(bytes, &mut output)).poll(&mut Context::from_waker(Waker::noop())).is_ready());
+    output
+}
+
+fuzz_target!(|bytes: &[u8]| {
+    let once = filtered(bytes);
+    assert_eq!(filtered(&once), once);
+});

@@ -1,0 +1,28 @@
+//! Connects the device plugins with the node's status and with the pods that wait for devices.
+
+use std::time::Duration;
+
+use super::Agent;
+use crate::config::Config;
+use crate::devices::DeviceSettings;
+
+pub(super) fn settings(config: &Config) -> DeviceSettings {
+    let call_timeout = Duration::from_millis(config.device_plugin_timeout_ms);
+    DeviceSettings { cdi_dirs: config.cdi_spec_dirs.clone(), call_timeout }
+}
+
+impl Agent {
+    /// Serves device plugins, and reports their devices. Never returns.
+    pub async fn keep_devices(&self) {
+        let devices = &self.host.devices;
+        let mut generation = devices.generation();
+        self.node.set_devices(devices.counts());
+        let report = async {
+            while generation.changed().await.is_ok() {
+                self.node.set_devices(devices.counts());
+                self.host.start_inputs.send_replace(());
+            }
+        };
+        tokio::join!(devices.serve(), report);
+    }
+}

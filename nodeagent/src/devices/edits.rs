@@ -1,0 +1,94 @@
+//! Adds to a container's spec what its devices need.
+
+use std::path::Path;
+
+use minipod_podshim::file_error::{FileError, file_error};
+use minipod_podshim::protocol::{ContainerSpec, Device, Hook, Mount};
+use serde_json::json;
+
+use super::api::{ContainerResponse, DeviceSpec};
+use crate::kubelet_dirs::KubeletDirs;
+use crate::manifest::Uid;
+use crate::paths::ContainerPaths;
+
+/// The version of the OCI runtime specification that hooks get their input in.
+const OCI_VERSION: &str = "1.0.2";
+
+/// The additions to a container.
+#[derive(Debug, Clone, Default)]
+pub struct Edits {
+    /// The variables of plugins. They replace those of the image, and those of the manifest replace them.
+    pub variables: Vec<(String, String)>,
+    /// The variables of CDI specs as `NAME=value`. They replace all others.
+    pub(super) env: Vec<String>,
+    pub(super) mounts: Vec<Mount>,
+    pub(super) devices: Vec<Device>,
+    pub(super) groups: Vec<u32>,
+    pub(super) hooks: Vec<Hook>,
+}
+
+impl Edits {
+    pub(super) fn add_response(&mut self, response: ContainerResponse) {
+        self.variables.extend(response.envs);
+        for mount in response.mounts {
+            self.mounts.push(Mount {
+                source: mount.host_path,
+                target: mount.container_path,
+                readonly: mount.read_only,
+                recursive: true,
+                ..Mount::default()
+            });
+        }
+        for DeviceSpec { container_path, host_path, permissions } in response.devices {
+            self.devices.push(Device { host_path, container_path, permissions, ..Device::default() });
+        }
+    }
+
+    /// Adds everything except [`Self::variables`] and the hooks. Of two mounts or devices at one path the first counts.
+    pub fn apply(&self, spec: &mut ContainerSpec, dirs: &KubeletDirs) {
+        let on_machine = |path: &str| dirs.on_machine(Path::new(path)).to_string_lossy().into_owned();
+        for pair in &self.env {
+            spec.env.retain(|other| other.split('=').next() != pair.split('=').next());
+            spec.env.push(pair.clone());
+        }
+        for mount in &self.mounts {
+            let target = Path::new(&mount.target);
+            if spec.mounts.iter().all(|other| Path::new(&other.target) != target) {
+                // An outer mount comes first, because it would hide an inner one.
+                let inner = spec.mounts.iter().position(|other| Path::new(&other.target).starts_with(target));
+                let mount = Mount { source: on_machine(&mount.source), ..mount.clone() };
+                spec.mounts.insert(inner.unwrap_or(spec.mounts.len()), mount);
+            }
+        }
+        for device in &self.devices {
+            if spec.devices.iter().all(|other| other.container_path != device.container_path) {
+                spec.devices.push(Device { host_path: on_machine(&device.host_path), ..device.clone() });
+            }
+        }
+        for group in &self.groups {
+            let groups = &mut spec.user.get_or_insert_default().groups;
+            if !groups.contains(group) {
+                groups.push(*group);
+            }
+        }
+    }
+
+    /// Adds the hooks, and writes the OCI bundle's `config.json`, in which they look up the container's root. Blocks.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn add_hooks(&self, spec: &mut ContainerSpec, uid: &Uid, paths: &ContainerPaths) -> Result<(), FileError> {
+        if self.hooks.is_empty() {
+            return Ok(());
+        }
+        // The file has no variables, so a pod cannot tell a hook to add devices.
+        let config = json!({"ociVersion": OCI_VERSION, "root": {"path": paths.root.to_string_lossy()}});
+        let file = paths.dir.join("config.json");
+        std::fs::write(&file, config.to_string()).map_err(file_error("write", &file))?;
+        let id = format!("{uid}-{}-{}", spec.name, spec.attempt);
+        let bundle = paths.dir.to_string_lossy();
+        let state = json!({"ociVersion": OCI_VERSION, "id": id, "status": "creating", "bundle": bundle});
+        spec.hooks.extend(self.hooks.iter().map(|hook| Hook { input: state.to_string(), ..hook.clone() }));
+        Ok(())
+    }
+}
