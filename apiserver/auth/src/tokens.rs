@@ -4,14 +4,15 @@ use std::time::{Duration, SystemTime};
 
 use minipod_identity::{
     User,
-    token::{API, Bound, Claims, ObjectId},
+    token::{API, Bound, Claims, ObjectId, SECRET_KEY},
     user::SERVICE_ACCOUNT,
 };
 use minipod_proto::{
     Kind,
     accounts::{DEFAULT_LIFE_S, LIFE_S},
-    v1::{Object, Time, TokenResponse},
+    v1::{Object, Time, TokenResponse, object},
 };
+use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use crate::Access;
@@ -44,21 +45,33 @@ impl Access {
                 "expirationSeconds: found {seconds}: want {least} to {most}, or 0 for {DEFAULT_LIFE_S}"
             )));
         }
+        self.sign(wanted.objects, wanted.audiences, Some(seconds))
+    }
+
+    /// Makes the token of a token Secret, which `objects` must name. It is valid as long as the Secret holds it.
+    ///
+    /// # Errors
+    /// When this server lacks the signing key.
+    pub fn make_lasting_token(&self, objects: Bound) -> Result<String, Status> {
+        self.sign(objects, Vec::new(), None).map(|made| made.token)
+    }
+
+    fn sign(&self, objects: Bound, audiences: Vec<String>, life_s: Option<i64>) -> Result<TokenResponse, Status> {
         let pki = self.pki.get().ok_or_else(|| Status::unavailable("this API server has no key for tokens yet"))?;
         let now = now_s();
         let claims = Claims {
-            aud: if wanted.audiences.is_empty() { vec![API.to_owned()] } else { wanted.audiences },
-            exp: now + seconds,
+            aud: if audiences.is_empty() { vec![API.to_owned()] } else { audiences },
+            exp: life_s.map(|seconds| now + seconds),
             iat: now,
             iss: API.to_owned(),
             jti: uuid::Uuid::new_v4().to_string(),
-            sub: format!("{SERVICE_ACCOUNT}{}:{}", wanted.objects.namespace, wanted.objects.serviceaccount.name),
-            kubernetes: wanted.objects,
+            sub: format!("{SERVICE_ACCOUNT}{}:{}", objects.namespace, objects.serviceaccount.name),
+            kubernetes: objects,
             nbf: now,
         };
         let token = pki.tokens.sign(&claims).ok_or_else(|| Status::internal("the system has no randomness"))?;
         let authority = pki.authority.certificate().to_owned();
-        Ok(TokenResponse { token, authority, expires: Some(Time::from_unix(claims.exp, 0)) })
+        Ok(TokenResponse { token, authority, expires: claims.exp.map(|seconds| Time::from_unix(seconds, 0)) })
     }
 
     /// Checks that a token is valid for one of `audiences` (empty: the API server), and that none of its objects is
@@ -69,11 +82,13 @@ impl Access {
     pub async fn check_token(&self, token: &str, audiences: &[&str]) -> Result<Claims, String> {
         let pki = self.pki.get().ok_or("this API server has no key for tokens yet")?;
         let audiences = if audiences.is_empty() { &[API] } else { audiences };
-        let claims = pki.tokens.verify(token, audiences, now_s()).map_err(|error| error.to_string())?;
+        let mut claims = pki.tokens.verify(token, audiences, now_s()).map_err(|error| error.to_string())?;
+        claims.kubernetes.digest = claims.exp.is_none().then(|| Sha256::digest(token).into());
         let found = async {
             loop {
                 let revision = self.cache.revision();
-                if self.first_deleted(&claims.kubernetes).is_none_or(|deleted| deleted.is_marked) {
+                let objects = &claims.kubernetes;
+                if self.first_deleted(objects).map_or_else(|| !self.has_left_secret(objects), |it| it.is_marked) {
                     return;
                 }
                 self.cache.passed(revision).await;
@@ -89,8 +104,20 @@ impl Access {
             Some(Deleted { kind, name, .. }) => {
                 Err(format!("the token has ended, because its {kind} {name} was deleted"))
             }
+            None if self.has_left_secret(objects) => Err("the token has ended, because its Secret has lost it".into()),
             None => Ok(()),
         }
+    }
+
+    /// Whether a token without an expiry is missing in its Secret.
+    fn has_left_secret(&self, objects: &Bound) -> bool {
+        let stored = || {
+            let key = format!("{}/{}", objects.namespace, objects.secret.as_ref()?.name);
+            let entry = self.cache.get(Kind::Secret, &key)?;
+            let Some(object::Kind::Secret(secret)) = &entry.object.kind else { return None };
+            Some(Sha256::digest(secret.data.get(SECRET_KEY)?).into())
+        };
+        objects.digest.is_some() && objects.digest != stored()
     }
 
     /// The first of a token's objects that is not in the cache, has another uid there, or [ends its

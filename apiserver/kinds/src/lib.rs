@@ -12,6 +12,7 @@ mod custom_resource;
 mod definition;
 mod disruption_budget;
 mod document;
+mod dormant;
 mod finalizers;
 mod generation;
 mod job;
@@ -78,6 +79,8 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding => &policy::AdmissionPolicyStrategy,
         Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => &policy::WebhookStrategy,
         Kind::CertificateSigningRequest => &certificate_request::CertificateRequestStrategy,
+        Kind::Secret => &dormant::SecretStrategy,
+        Kind::HorizontalPodAutoscaler => &dormant::AutoscalerStrategy,
         Kind::CustomResourceDefinition => &definition::DefinitionStrategy,
         Kind::Sidecar | Kind::ClusterSidecar => &sidecar::SidecarStrategy,
         Kind::Custom => &custom_resource::CustomResourceStrategy,

@@ -6,7 +6,8 @@ use minipod_identity::User;
 use minipod_proto::{
     problem::Problem,
     v1::{
-        Document, Namespace, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Time, object,
+        Document, Namespace, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Secret,
+        Time, object,
     },
 };
 
@@ -90,7 +91,7 @@ macro_rules! object_variants {
     )*};
 }
 
-object_variants!(Document, Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass);
+object_variants!(Document, Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Secret);
 
 /// A [`Strategy`] that takes an [`Object`], so that one table can hold the strategies of all kinds.
 pub trait AnyStrategy: Sync {

@@ -248,6 +248,7 @@ impl Parts {
             tasks::spawn(tasks::api_endpoints::run(Arc::clone(&self.chain), Arc::clone(&self.sessions)), shutdown);
         }
         tasks::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
+        tasks::spawn(tasks::credentials::run(Arc::clone(&self.chain), self.pki.clone()), shutdown);
         tasks::spawn(accounts::run(Arc::clone(&self.chain), self.pki.clone()), shutdown);
     }
 

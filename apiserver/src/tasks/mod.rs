@@ -20,6 +20,7 @@
 //! | [`health`] | tells the gRPC health service whether this server can serve |
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
 //! | [`accounts`] | gives each namespace the service account `default`, and a ConfigMap with the CA's certificate |
+//! | [`credentials`] | gives token Secrets their token, and approved requests their certificate |
 //! | [`api_endpoints`] | lists the API servers as the endpoints of the Service `kubernetes`, and labels their nodes |
 //! | [`api_services`] | checks whether the servers of APIServices answer |
 //! | [`settings`] | stores the settings that all API servers share, and follows their changes |
@@ -38,6 +39,7 @@ pub mod claim_directories;
 pub mod claims;
 pub mod compaction;
 pub mod contact;
+pub mod credentials;
 pub mod events;
 pub mod health;
 pub mod logins;

@@ -50,7 +50,7 @@ pub enum AuthorityError {
 /// The certificate authority, with its key.
 pub struct Authority {
     certificate: String,
-    issuer: Issuer<'static, KeyPair>,
+    pub(crate) issuer: Issuer<'static, KeyPair>,
 }
 
 /// The names and the lifetime that the authority writes into a certificate.
@@ -169,7 +169,7 @@ pub fn signing_request() -> Result<(String, String), AuthorityError> {
     Ok((key.serialize_pem(), request))
 }
 
-fn params(subject: &Subject, now: SystemTime) -> Result<CertificateParams, rcgen::Error> {
+pub(crate) fn params(subject: &Subject, now: SystemTime) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(subject.hosts.clone())?;
     params.distinguished_name = DistinguishedName::new();
     if !subject.group.is_empty() {

@@ -34,6 +34,7 @@ pub mod reload;
 pub mod tls;
 pub mod token;
 pub mod user;
+pub mod user_certificate;
 
 /// A key of gRPC metadata. The API server adds it when it refuses a node whose certificate is revoked because the Node
 /// object was deleted. The node's agent then ends its pods.

@@ -20,13 +20,17 @@ use sha2::{Digest, Sha256};
 /// Kubernetes' default.
 pub const API: &str = "https://kubernetes.default.svc.cluster.local";
 
+/// The key of the token in the data of a token Secret.
+pub const SECRET_KEY: &str = "token";
+
 /// The content of a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
     /// The services that may accept the token.
     pub aud: Vec<String>,
-    /// The time of expiry, seconds since 1970.
-    pub exp: i64,
+    /// The time of expiry, seconds since 1970. The token of a token Secret has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exp: Option<i64>,
     /// The time of issue, seconds since 1970.
     pub iat: i64,
     /// The issuer, [`API`].
@@ -55,6 +59,9 @@ pub struct Bound {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<ObjectId>,
     pub serviceaccount: ObjectId,
+    /// For a token without an expiry: its SHA-256, which the API server adds. The token ends when `secret` loses it.
+    #[serde(skip)]
+    pub digest: Option<[u8; 32]>,
 }
 
 /// The name and uid of an object.
@@ -136,7 +143,7 @@ impl TokenKey {
         public.verify(signed.as_bytes(), &signature).map_err(|_| TokenError::Foreign)?;
         let body = signed.split_once('.').and_then(|(_, body)| decode(body)).ok_or(TokenError::Foreign)?;
         let claims: Claims = serde_json::from_slice(&body).map_err(|_| TokenError::Foreign)?;
-        if claims.exp <= now_s {
+        if claims.exp.is_some_and(|exp| exp <= now_s) {
             return Err(TokenError::Expired);
         }
         if !claims.aud.iter().any(|own| audiences.contains(&own.as_str())) {
@@ -184,7 +191,7 @@ mod tests {
             Bound { namespace: "web".into(), serviceaccount: id("bot"), pod: Some(id("p")), ..Bound::default() };
         Claims {
             aud: vec![API.into()],
-            exp: 200,
+            exp: Some(200),
             iat: 100,
             iss: API.into(),
             jti: "1".into(),
@@ -205,7 +212,7 @@ mod tests {
         let other = TokenKey::from_pem(&TokenKey::generate().unwrap()).unwrap();
         assert_eq!(other.verify(&token, &[API], 150), Err(TokenError::Foreign));
         let parts: Vec<&str> = token.split('.').collect();
-        let longer = Claims { exp: 999, ..claims() };
+        let longer = Claims { exp: None, ..claims() };
         let forged = encode(serde_json::to_string(&longer).unwrap().as_bytes());
         for bad in [
             "",

@@ -14,15 +14,18 @@
 //! - [`quota`] says which scopes of a ResourceQuota have an effect.
 //! - [`admission_policy`] says whether a stored ValidatingAdmissionPolicy has an effect.
 //! - [`namespace`] says whether a stored namespace's finalizers have an effect.
+//! - [`dormant`] says the same of token Secrets, autoscalers and a [`certificate_request`].
 //! - [`strategic`] applies strategic merge patches. [`three_way`] makes the patch of `kubectl apply`.
 //! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
 //! - [`openapi`] describes objects for `kubectl explain`, and [`inlined`] for the type checks of policies.
 #![forbid(unsafe_code)]
 
 pub mod admission_policy;
+pub mod certificate_request;
 pub mod check;
 pub mod decodable;
 pub mod defaults;
+pub mod dormant;
 pub mod go_form;
 mod immutable;
 pub mod inlined;

@@ -6,6 +6,9 @@ use minipod_proto::Kind;
 pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::Service, &[Invariant::Network]),
     (Kind::Namespace, &[]),
+    (Kind::Secret, &[]),
+    (Kind::CertificateSigningRequest, &[]),
+    (Kind::HorizontalPodAutoscaler, &[]),
     (Kind::ResourceQuota, &[]),
     (Kind::ValidatingAdmissionPolicy, &[]),
     (Kind::ValidatingAdmissionPolicyBinding, &[]),

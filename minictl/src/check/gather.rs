@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use minipod_client::{Client, ClientError, Query};
+use minipod_kube_schema::dormant::TOKEN_SECRET;
 use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, NodeInspection, Object, Pod, StoredObject};
 use minipod_proto::{Kind, Resource, features};
@@ -31,7 +32,9 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     };
     let read_objects = async {
         for &(kind, _) in LISTED_KINDS {
-            let list = client.list_objects(kind, &Query::all()).await;
+            // No rule needs the other Secrets.
+            let fields = if kind == Kind::Secret { format!("type={TOKEN_SECRET}") } else { String::new() };
+            let list = client.list_objects(kind, &Query { fields, ..Query::all() }).await;
             objects.insert(kind, list.map(|list| list.items).map_err(unanswered));
         }
     };

@@ -13,3 +13,4 @@ pub mod quota;
 pub mod runtime_class;
 pub mod service_account;
 pub mod service_links;
+pub(crate) mod signers;

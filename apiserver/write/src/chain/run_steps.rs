@@ -19,7 +19,7 @@ use super::{
 use crate::{
     admission::{
         addresses, exposure, helpers, ingress_class, limit_range, pod_additions, pod_security, priority, quota,
-        service_account, service_links,
+        service_account, service_links, signers,
     },
     extensions::{Payload, validate_custom},
     registry::OBJECT_LIMIT_BYTES,
@@ -131,6 +131,7 @@ impl<'a> Admission<'a> {
                 // An update that changes nothing grants nothing, and takes no address.
                 (Step::Escalation | Step::Addresses, Some(old)) if old == new => {}
                 (Step::Escalation, _) => chain.access.may_write(request.user, old, new)?,
+                (Step::Signers, _) => signers::admit(&chain.access, request, old, new)?,
                 (Step::Addresses, _) => {
                     exposure::check(registry, old, new)?;
                     if request.resource.kind() == Kind::Service {

@@ -41,6 +41,8 @@ pub enum Step {
     Validate,
     /// Refuses a role or a binding that grants rights which the sender lacks, and external IPs without the right.
     Escalation,
+    /// Refuses the approval or the certificate of a request without the right on its signer.
+    Signers,
     /// Checks the addresses and ports of a Service, and chooses the missing ones.
     Addresses,
     /// Checks changed amounts against the LimitRanges.
@@ -97,6 +99,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
     // Only clients have roles that they could exceed.
     Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
+    Row { step: Step::Signers, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },

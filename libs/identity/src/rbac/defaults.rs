@@ -212,6 +212,10 @@ const KUBELET_API_ADMIN: &[Rule] = &[
     On("*", CORE, "nodes/configz nodes/healthz nodes/log nodes/metrics nodes/pods nodes/proxy nodes/stats"),
 ];
 
+/// The autoscalers ask metrics adapters as this service account.
+const AUTOSCALER: &str = "system:serviceaccount:kube-system:horizontal-pod-autoscaler";
+const ADAPTER_METRICS: &[Rule] = &[On(READ, "custom.metrics.k8s.io", "*"), On(READ, "external.metrics.k8s.io", "*")];
+
 const MONITORING: &[Rule] = &[
     Paths("/healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/*"),
     On("get", CORE, "nodes/metrics"),
@@ -261,7 +265,7 @@ const ROLES: &[(&str, &str, &[Rule])] = &[
     ("system:public-info-viewer", "", PUBLIC_INFO_VIEWER),
 ];
 
-/// Default roles that version 0.1.1 lacked, each with the group that a default binding gives it to (empty: none).
+/// Default roles that version 0.1.1 lacked, each with the group or account of its default binding (empty: none).
 /// [`super::due_defaults`] decides whether a cluster gets them.
 pub(super) const LATER_ROLES: &[(&str, &str, &[Rule])] = &[
     (
@@ -274,6 +278,7 @@ pub(super) const LATER_ROLES: &[(&str, &str, &[Rule])] = &[
         "",
         &[Named("approve", CERTIFICATES, "signers", "kubernetes.io/kubelet-serving")],
     ),
+    ("system:controller:horizontal-pod-autoscaler", AUTOSCALER, ADAPTER_METRICS),
     ("system:kube-aggregator", "", &[On(READ, CORE, "endpoints services")]),
     ("system:kube-dns", "", &[On("list watch", CORE, "endpoints services")]),
     ("system:kubelet-api-admin", "", KUBELET_API_ADMIN),
@@ -320,10 +325,12 @@ pub fn defaults() -> ClusterObjects {
         same_name("system:kube-scheduler", vec![Subject::user(SCHEDULER)]),
         same_name("system:public-info-viewer", everyone()),
     ];
-    for (name, group, rules) in LATER_ROLES {
+    for (name, subject, rules) in LATER_ROLES {
         roles.push(ClusterRole::new(name, rules.iter().copied().map(policy_rule).collect()));
-        if !group.is_empty() {
-            bindings.push(same_name(name, vec![Subject::group(group)]));
+        match *subject {
+            "" => {}
+            AUTOSCALER => bindings.push(same_name(name, vec![Subject::user(subject)])),
+            group => bindings.push(same_name(name, vec![Subject::group(group)])),
         }
     }
     let metadata = roles.iter_mut().map(|role| &mut role.metadata);

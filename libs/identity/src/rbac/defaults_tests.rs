@@ -97,6 +97,7 @@ const CLUSTER: &[(&str, &str, &str)] = &[
     ),
     ("system:certificates.k8s.io:kube-apiserver-client-approver", "", "approve signers.certificates.k8s.io"),
     ("system:certificates.k8s.io:kubelet-serving-approver", "", "approve signers.certificates.k8s.io"),
+    ("system:controller:horizontal-pod-autoscaler", "list queue.external.metrics.k8s.io", "list pods"),
     ("system:kube-aggregator", "get services, watch endpoints", "get pods"),
     ("system:kube-dns", "list services, watch endpoints", "get pods"),
     ("system:kubelet-api-admin", "list nodes, create nodes/proxy", "update nodes, create pods/exec"),

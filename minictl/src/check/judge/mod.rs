@@ -2,6 +2,7 @@
 
 mod convergence;
 mod copies;
+mod dormant;
 mod init_order;
 mod kernel;
 mod ledgers;
@@ -47,6 +48,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     services::judge(facts, &mut out);
     convergence::judge(&facts.store, &mut out.findings);
     init_order::judge(facts, &pods, &mut out.findings);
+    dormant::judge(facts, &mut out);
     namespaces::judge(facts, &mut out);
     quotas::judge(facts, &mut out);
     policies::judge(facts, &mut out);

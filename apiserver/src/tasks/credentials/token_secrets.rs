@@ -1,0 +1,74 @@
+//! Fills a Secret of the type `kubernetes.io/service-account-token`, and deletes it when its account is gone.
+
+use minipod_apiserver_pki::Pki;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::{
+    chain::WriteChain,
+    registry::delete::DeleteOptions,
+    request::{Operation, WriteRequest},
+};
+use minipod_identity::token::{API, Bound, ObjectId, SECRET_KEY};
+use minipod_kube_schema::dormant::TOKEN_SECRET;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Object, ObjectMeta, Secret, object},
+};
+
+/// The annotations that name the account. The author writes the name, and the API server adds the uid.
+const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
+const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
+
+pub(super) async fn serve(chain: &WriteChain, pki: &Pki, stored: &Object) -> Result<(), ApiError> {
+    let secret = match &stored.kind {
+        Some(object::Kind::Secret(secret)) if secret.r#type == TOKEN_SECRET => secret,
+        _ => return Ok(()),
+    };
+    let meta = secret.meta();
+    let [name, uid] = [ACCOUNT_NAME, ACCOUNT_UID].map(|key| meta.annotations.get(key).map_or("", String::as_str));
+    let account = chain.registry.cache.get(Kind::ServiceAccount, &format!("{}/{name}", meta.namespace));
+    let account = account.filter(|it| !it.outline.is_terminating && (uid.is_empty() || uid == &*it.outline.uid));
+    let problem = match account {
+        Some(account) => {
+            let filled = Object::from(filled(chain, pki, secret, account.object.meta())?);
+            if filled == *stored {
+                return Ok(());
+            }
+            match chain.update_as_server(filled).await {
+                // The Secret is immutable or full.
+                Err(ApiError::Invalid(why)) => format!("the Secret cannot take its token: {why}"),
+                written => return written,
+            }
+        }
+        None if uid.is_empty() => format!("the Secret gets its token when the service account {name:?} exists"),
+        None => {
+            let options = DeleteOptions { resource_version: meta.resource_version.clone(), ..DeleteOptions::default() };
+            let request = WriteRequest::by_server(Operation::Delete, Kind::Secret);
+            return chain.delete(&request, &stored.key(), &options).await.map(drop);
+        }
+    };
+    chain.recorder.of_controlled(Kind::Secret, meta, ("Warning", "FailedCreateToken", problem));
+    Ok(())
+}
+
+fn filled(chain: &WriteChain, pki: &Pki, secret: &Secret, account: &ObjectMeta) -> Result<Secret, ApiError> {
+    let id = |meta: &ObjectMeta| ObjectId { name: meta.name.clone(), uid: meta.uid.clone() };
+    let objects = Bound {
+        namespace: account.namespace.clone(),
+        serviceaccount: id(account),
+        secret: Some(id(secret.meta())),
+        ..Bound::default()
+    };
+    // A token that the author has brought stays, as in Kubernetes. But the copy of a token Secret gets its own token,
+    // because the copied one ends with the original.
+    let token = String::from_utf8_lossy(secret.data.get(SECRET_KEY).map_or(&[][..], |token| token));
+    let is_copy = pki.tokens.verify(&token, &[API], 0).is_ok_and(|it| it.exp.is_none() && it.kubernetes != objects);
+    let mut filled = secret.clone();
+    if token.is_empty() || is_copy {
+        let token = chain.access.make_lasting_token(objects).map_err(|status| ApiError::Relayed(Box::new(status)))?;
+        filled.data.insert(SECRET_KEY.to_owned(), token.into());
+    }
+    filled.data.insert("ca.crt".to_owned(), pki.authority.certificate().to_owned().into());
+    filled.data.insert("namespace".to_owned(), account.namespace.clone().into());
+    filled.meta_mut().annotations.insert(ACCOUNT_UID.to_owned(), account.uid.clone());
+    Ok(filled)
+}
