@@ -186,7 +186,8 @@ impl Cluster {
         let old = self.objects.get(workload.kind, &workload.key).expect("a workload");
         let patch = serde_json::json!({"spec": {"replicas": replicas}}).to_string();
         let stored = self.mutated(&manifest::merge_patch(&old, patch.as_bytes()).expect("a patch"));
-        results.effects.push(Effect::of_scale(replicas, &stored));
+        let stored_replicas = stored.to_json()["spec"]["replicas"].as_i64().unwrap_or(0) as i32;
+        results.effects.push(Effect::of_scale(workload, replicas, stored_replicas));
         self.put(stored);
     }
 

@@ -62,7 +62,7 @@ pub struct Context<'a> {
     pub view: &'a dyn View,
     /// The wall clock.
     pub now: Time,
-    /// Why the previous plan of the same task could not create an object, if that happened.
+    /// Why the previous plan of the same task could not create an object or scale a workload, if that happened.
     pub refusal: Option<&'a str>,
 }
 

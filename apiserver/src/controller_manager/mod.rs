@@ -8,6 +8,7 @@
 //! reading all objects again. A task counts as *running* until the cache shows its writes, so that the task's next plan
 //! sees these writes.
 
+mod autoscalers;
 mod built_in;
 mod leader;
 mod perform;
@@ -28,12 +29,9 @@ use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::shutdown::Shutdown;
 use minipod_controllers::{Context, Plan, Task, Triggers, View, autoscaler, brake::Brake, sidecar};
-use minipod_proto::{
-    Kind,
-    v1::{Time, UsageRequest, usage_server::Usage},
-};
+use minipod_proto::{Kind, v1::Time};
 use queue::{Outcome, Queue};
-use tokio::task::JoinSet;
+use tokio::{sync::Semaphore, task::JoinSet};
 
 /// Maximum number of tasks that run at the same time: about as many writes fit into one transaction of the store.
 const TASKS_AT_ONCE: usize = 128;
@@ -44,6 +42,8 @@ const STANDBY_PAUSE: Duration = Duration::from_millis(500);
 pub struct Controllers {
     chain: Arc<WriteChain>,
     usage: UsageApi,
+    /// Limits the autoscalers that ask the nodes at the same time.
+    measurements: Semaphore,
     leader: Leader,
     started: Time,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
@@ -62,6 +62,7 @@ impl Controllers {
             started: chain.registry.now(),
             chain,
             usage,
+            measurements: Semaphore::new(TASKS_AT_ONCE),
             leader,
             histories: Mutex::default(),
             setbacks: Mutex::default(),
@@ -91,6 +92,8 @@ impl Controllers {
     async fn work(self: &Arc<Self>) {
         let follower = self.cache().follow(|_, _| true);
         let (mut triggers, mut queue, mut running) = (Triggers::default(), Queue::default(), JoinSet::new());
+        // Autoscalers wait for other programs, so they must not take the places of other tasks.
+        let mut autoscalers = JoinSet::new();
         loop {
             let may_lead = self.leader.may_lead();
             while may_lead
@@ -98,7 +101,9 @@ impl Controllers {
                 && let Some((task, refusal)) = queue.start_next(Instant::now())
             {
                 let controllers = Arc::clone(self);
-                running.spawn(async move { (controllers.step(&task, refusal).await, task) });
+                let is_autoscaler = matches!(task, Task::Control(Kind::HorizontalPodAutoscaler, _));
+                let tasks = if is_autoscaler { &mut autoscalers } else { &mut running };
+                tasks.spawn(async move { (controllers.step(&task, refusal).await, task) });
             }
             let wake = match may_lead {
                 true => queue.next_timer().filter(|_| running.len() < TASKS_AT_ONCE),
@@ -108,6 +113,7 @@ impl Controllers {
             tokio::select! {
                 changes = follower.next() => self.note(changes, &mut triggers, &mut queue).await,
                 Some(Ok((outcome, task))) = running.join_next() => queue.finish(task, outcome, Instant::now()),
+                Some(Ok((outcome, task))) = autoscalers.join_next() => queue.finish(task, outcome, Instant::now()),
                 () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => {}
             }
         }
@@ -183,7 +189,7 @@ impl Controllers {
         let registry = &self.chain.registry;
         let context = || Context { view: self.cache(), now: registry.now(), refusal };
         let mut plan = match task {
-            Task::Control(Kind::HorizontalPodAutoscaler, key) => self.plan_autoscaler(key).await,
+            Task::Control(Kind::HorizontalPodAutoscaler, key) => Box::pin(self.plan_autoscaler(key, refusal)).await,
             _ => minipod_controllers::plan(task, &context()),
         };
         // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
@@ -215,23 +221,6 @@ impl Controllers {
         while self.chain.registry.catch_up().await.is_err() {
             tokio::time::sleep(STANDBY_PAUSE).await;
         }
-    }
-
-    async fn plan_autoscaler(&self, key: &str) -> Plan {
-        let mut usage = Vec::new();
-        if let Some(label_selector) = autoscaler::selector(key, self.cache()) {
-            let namespace = key.split_once('/').unwrap_or_default().0.to_owned();
-            let request = tonic::Request::new(UsageRequest { namespace, label_selector, ..UsageRequest::default() });
-            // Without usage data the autoscaler changes nothing, and reports that in its status.
-            let nodes = self.usage.pods(request).await.map(|report| report.into_inner().nodes).unwrap_or_default();
-            usage.extend(nodes.into_iter().flat_map(|node| node.containers));
-        }
-        let mut histories = self.histories.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut history = histories.remove(key).unwrap_or_default();
-        let context = Context { view: self.cache(), now: self.chain.registry.now(), refusal: None };
-        let plan = autoscaler::plan(key, (&usage, &mut history), &context);
-        histories.extend(plan.again_at.map(|_| (key.to_owned(), history)));
-        plan
     }
 }
 

@@ -48,6 +48,7 @@ impl Controllers {
         plan.warning.into_iter().for_each(|(reason, message)| tell(("Warning", reason, message)));
 
         let (mut first, mut creations, mut deletions) = (Vec::new(), Vec::new(), Vec::new());
+        let scales = plan.writes.iter().any(|write| matches!(write, Write::Scale(..)));
         let mut has_trial = false;
         for write in plan.writes {
             match write {
@@ -75,9 +76,10 @@ impl Controllers {
                 let is_refused =
                     !matches!(error, ApiError::Exists { .. } | ApiError::Store(_) | ApiError::Unavailable(_));
                 if is_refused {
-                    tell(("Warning", if *is_creation { "FailedCreate" } else { "FailedUpdate" }, error.to_string()));
+                    let of_change = if scales { "FailedRescale" } else { "FailedUpdate" };
+                    tell(("Warning", if *is_creation { "FailedCreate" } else { of_change }, error.to_string()));
                 }
-                Err(Outcome::Failed { refusal: (is_refused && *is_creation).then(|| error.to_string()) })
+                Err(Outcome::Failed { refusal: (is_refused && (*is_creation || scales)).then(|| error.to_string()) })
             }
             None if failed.is_empty() => {
                 plan.events.into_iter().for_each(|(reason, message)| tell(("Normal", reason, message)));
@@ -104,12 +106,16 @@ impl Controllers {
             Write::Update(object) => self.replace(object, Subresource::None, observer).await,
             Write::Status(object) => self.replace(object, Subresource::Status, observer).await,
             Write::Scale(workload, replicas) => {
-                let request = self.request(Operation::Update, &workload).with_subresource(Subresource::Scale);
+                let resource =
+                    self.chain.extensions.scalable(workload.kind, &workload.key).map_err(ApiError::Invalid)?;
+                let request =
+                    WriteRequest::by_controller(Operation::Update, resource).with_subresource(Subresource::Scale);
                 let edit = |old: &Object| {
                     Ok(with_preconditions(scale::with_replicas(old, &request.resource, replicas), &workload))
                 };
                 let stored = self.chain.update(&request, &workload.key, &edit).await?;
-                observer.note(Effect::of_scale(replicas, &stored));
+                let stored_replicas = scale::replicas(&scale::of(&stored, &request.resource))?;
+                observer.note(Effect::of_scale(&workload, replicas, stored_replicas));
                 Ok(())
             }
             Write::Change(target, change) => {

@@ -22,7 +22,7 @@ pub(super) enum Outcome {
     },
     /// An object has changed since the plan was made.
     Outdated,
-    /// A write has failed. If the server has refused to create an object, `refusal` is the reason.
+    /// A write has failed. If the server has refused to create or scale an object, `refusal` is the reason.
     Failed {
         refusal: Option<String>,
     },

@@ -273,18 +273,20 @@ fn completions(job: &Json) -> String {
 /// The current and the target value of each metric of an autoscaler: `cpu: 35%/80%`.
 fn targets(scaler: &Json) -> String {
     fn source(metric: &Json) -> &Json {
-        metric.get("resource").unwrap_or(&metric["containerResource"])
+        let fields = ["resource", "containerResource", "pods", "object", "external"];
+        fields.iter().find_map(|field| metric.get(field)).unwrap_or(&Json::Null)
     }
     let amount = |of: &Json| match of.get("averageUtilization") {
         Some(percent) => format!("{percent}%"),
-        None => of["averageValue"].as_str().unwrap_or("<unknown>").to_owned(),
+        None => of["averageValue"].as_str().or(of["value"].as_str()).unwrap_or("<unknown>").to_owned(),
     };
     let one = |wanted: &Json| {
-        let is_same = |it: &&Json| it["name"] == wanted["name"] && it["container"] == wanted["container"];
+        let is_same =
+            |it: &&Json| ["name", "container", "metric", "describedObject"].iter().all(|key| it[key] == wanted[key]);
         let present = elements(&scaler["status"]["currentMetrics"]).map(source).find(is_same).unwrap_or(&Json::Null);
         format!(
             "{}: {}/{}",
-            wanted["name"].as_str().unwrap_or("other"),
+            wanted["name"].as_str().or(wanted["metric"]["name"].as_str()).unwrap_or("other"),
             amount(&present["current"]),
             amount(&wanted["target"])
         )

@@ -1,322 +1,277 @@
-//! The HorizontalPodAutoscaler: sets the replicas of a workload according to the CPU and memory that its pods use.
+//! The HorizontalPodAutoscaler: sets the replicas of a workload according to metrics.
+//!
+//! The API server asks [`custom_workload`] and [`needs`] what to read, and gives the results to [`plan`].
 
+mod adapter;
+mod history;
 mod meter;
+mod proposal;
+mod resource;
+#[cfg(test)]
+mod tests;
 
-use meter::{Figure, Meter};
-use minipod_kube_schema::rules::pod_selector;
-use minipod_proto::{
-    Kind, Resource,
-    quantity::Quantity,
-    resources::{self, CPU, MEMORY},
-    v1::{ContainerUsage, Pod, Time},
-};
+use std::collections::BTreeSet;
+
+pub use adapter::{Answers, Query, Sample, Subject};
+pub use history::History;
+use history::Smoothed;
+use minipod_kube_schema::dormant::is_enforced;
+use minipod_proto::{Kind, v1::ContainerUsage};
+pub use proposal::Scale;
+use proposal::{Proposal, Situation, tolerated_ratios};
 use serde_json::{Value as Json, json};
 
+pub use crate::kinds::autoscaler::Reference;
 use crate::{
-    Context, ObjectRef, Plan, View, Write,
+    Context, Plan, View, Write,
     conditions::Conditions,
-    kinds::autoscaler::{Autoscaler, Behavior, Metric, Policy, PolicyType, Scalable, SelectPolicy},
-    owner::{Owner, count},
+    kinds::autoscaler::{Autoscaler, Metric, Scalable, Source},
+    owner::Owner,
     pods,
 };
 
 /// Pause between two decisions.
 const PERIOD_S: i64 = 15;
-/// The replicas change only if the usage differs from the target by more than this fraction.
-const TOLERANCE: f64 = 0.1;
-/// The default stabilization window for scaling down. The replicas do not fall below the highest number that the
-/// metrics have asked for within this window.
-const DOWN_WINDOW_S: i64 = 300;
-/// How long `History` keeps its entries. This is the longest window or period that `behavior` may have.
-const MEMORY_S: i64 = 3_600;
+/// The reason why a [dormant](minipod_kube_schema::dormant) autoscaler does only what it did before the upgrade.
+const DORMANT: &str = "an earlier version has stored this autoscaler, when that had no effect; to turn it on, write \
+    the autoscaler again, for example with minictl annotate";
 
-/// The earlier decisions of one autoscaler. They exist only in memory, as in Kubernetes.
-#[derive(Debug, Default)]
-pub struct History {
-    /// The *wishes*: the numbers of replicas that the metrics have asked for, each with its time.
-    wishes: Vec<(Time, i64)>,
-    /// The time of each scaling, and the number of replicas before it.
-    changes: Vec<(Time, i64)>,
-    meter: Meter,
+/// The facts for a decision that a [`View`] lacks.
+#[derive(Default)]
+pub struct Inputs {
+    /// The scale of the [`custom_workload`], or the reason why it has none.
+    pub custom_scale: Option<Result<Scale, String>>,
+    /// The measurements of [`Needs::measured_pods`].
+    pub usage: Vec<ContainerUsage>,
+    /// The answers to [`Needs::queries`].
+    pub answers: Answers,
 }
 
-/// The autoscaler, and its workload if that exists. If one of them cannot be read, this plans a warning.
-fn find(key: &str, view: &dyn View, plan: &mut Plan) -> Option<(Autoscaler, Option<Scalable>)> {
-    let scaler = Autoscaler::read(view.get(Kind::HorizontalPodAutoscaler, key).and_then(Owner::of)?, plan)?;
+/// The measurements that a decision needs.
+#[derive(Default)]
+pub struct Needs {
+    /// The label selector of the pods whose CPU or memory counts.
+    pub measured_pods: Option<String>,
+    /// The questions to adapters.
+    pub queries: BTreeSet<Query>,
+}
+
+fn read(key: &str, view: &dyn View, plan: &mut Plan) -> Option<Autoscaler> {
+    Autoscaler::read(view.get(Kind::HorizontalPodAutoscaler, key).and_then(Owner::of)?, plan)
+}
+
+/// The workload of an autoscaler, if that is a custom resource.
+#[must_use]
+pub fn custom_workload(key: &str, view: &dyn View) -> Option<Reference> {
+    let scaler = read(key, view, &mut Plan::default()).filter(|scaler| is_enforced(scaler.meta()))?;
+    Some(scaler.spec.scale_target_ref).filter(|target| Kind::is_custom_group(target.group()))
+}
+
+fn scale_of(scaler: &Autoscaler, inputs: &Inputs, view: &dyn View) -> Result<Scale, String> {
+    if let Some(custom) = &inputs.custom_scale {
+        return custom.clone();
+    }
     let target = &scaler.spec.scale_target_ref;
     let kind = Kind::from_name(&target.kind).filter(|kind| kind.has_scale());
-    let workload = match kind.and_then(|kind| view.get(kind, &scaler.key_of(&target.name))).and_then(Owner::of) {
-        Some(owner) => Some(Scalable::read(owner, plan)?),
-        None => None,
+    let Some(owner) = kind.and_then(|kind| view.get(kind, &scaler.key_of(&target.name))).and_then(Owner::of) else {
+        return Err(match Kind::is_custom_group(target.group()) {
+            true => format!("scaleTargetRef names a custom resource: {DORMANT}"),
+            false => "scaleTargetRef names no Deployment, StatefulSet, ReplicaSet or ReplicationController that exists"
+                .to_owned(),
+        });
     };
-    Some((scaler, workload))
+    let mut unreadable = Plan::default();
+    let workload = Scalable::read(owner, &mut unreadable);
+    workload.map(|it| Scale::of_built_in(&it)).ok_or_else(|| unreadable.warning.unwrap_or_default().1)
 }
 
-/// The label selector of the pods that must be measured for an autoscaler.
+/// The measurements for the next decision of an autoscaler. Of `inputs` it reads only `custom_scale`.
 #[must_use]
-pub fn selector(key: &str, view: &dyn View) -> Option<String> {
-    let workload = find(key, view, &mut Plan::default())?.1?;
-    Some(pod_selector(workload.kind, workload.spec()).ok()?.to_string())
-}
-
-/// Plans the next step of an autoscaler, and records the decision in `history`. `usage` has the measurements for the
-/// containers of the pods that [`selector`] selects.
-#[must_use]
-pub fn plan(key: &str, (usage, history): (&[ContainerUsage], &mut History), context: &Context) -> Plan {
-    let mut plan = Plan::default();
-    let Some((scaler, workload)) = find(key, context.view, &mut plan) else {
-        // A correction of the workload triggers no plan of its autoscaler.
-        if plan.warning.is_some() {
-            plan.wake_at(context.now.plus_seconds(PERIOD_S));
+pub fn needs(key: &str, inputs: &Inputs, view: &dyn View) -> Needs {
+    let mut needs = Needs::default();
+    let Some(scaler) = read(key, view, &mut Plan::default()) else { return needs };
+    let Ok(Scale { selector: Ok(selector), replicas: 1.., .. }) = scale_of(&scaler, inputs, view) else { return needs };
+    for metric in &scaler.spec.metrics {
+        match metric.source() {
+            Source::Resource(_) => needs.measured_pods = Some(selector.to_string()),
+            Source::Adapter(_) if !is_enforced(scaler.meta()) => {}
+            Source::Adapter(source) => needs.queries.extend(adapter::query(metric.r#type, source, &selector)),
         }
-        return plan;
-    };
-    plan.wake_at(context.now.plus_seconds(PERIOD_S));
-    let mut conditions = Conditions::of(scaler.status(), context.now, None);
-    let mut status = json!({"lastScaleTime": scaler.status()["lastScaleTime"]});
-    if let Some(workload) = workload {
-        conditions.set("AbleToScale", "True", "ReadyForNewScale", "the workload exists");
-        let present = workload.spec.replicas;
-        let least = scaler.spec.min_replicas.unwrap_or(1);
-        let most = scaler.spec.max_replicas;
-        // The work of a pod's start is no load, so the readings begin when the pod is ready.
-        let is_ready = |name: &str| {
-            let pod = context.view.get(Kind::Pod, &scaler.key_of(name));
-            pod.is_some_and(|pod| pod.as_pod().is_some_and(pods::is_ready))
-        };
-        let figures = history.meter.read(usage.iter().filter(|it| is_ready(&it.pod)), context.now);
-        let (wish, metrics) = measure(&scaler, &workload, &figures, &mut conditions, context);
-        let steady =
-            wish.map_or(present, |wish| history.steady(scaler.spec.behavior.as_ref(), present, wish, context.now));
-        let wanted = if present == 0 { 0 } else { steady.max(least).min(most) };
-        match steady {
-            _ if steady > most => {
-                conditions.set("ScalingLimited", "True", "TooManyReplicas", "the load needs more than maxReplicas")
-            }
-            _ if steady < least => {
-                conditions.set("ScalingLimited", "True", "TooFewReplicas", "the load needs fewer than minReplicas")
-            }
-            _ => {
-                conditions.set("ScalingLimited", "False", "DesiredWithinRange", "the replicas are within their bounds")
-            }
-        }
-        if wanted != present {
-            history.changes.push((context.now, present));
-            status["lastScaleTime"] = json!(context.now);
-            plan.events.push(("SuccessfulRescale", format!("scaled {} from {present} to {wanted}", workload.name())));
-            let replicas = i32::try_from(wanted).unwrap_or(i32::MAX);
-            plan.writes.push(Write::Scale(ObjectRef::unchanged(&workload.object), replicas));
-        }
-        (status["currentReplicas"], status["desiredReplicas"], status["currentMetrics"]) =
-            (present.into(), wanted.into(), metrics);
-    } else {
-        let message =
-            "scaleTargetRef names no Deployment, StatefulSet, ReplicaSet or ReplicationController that exists";
-        conditions.set("AbleToScale", "False", "FailedGetScale", message);
     }
+    needs
+}
+
+/// Plans the next step of an autoscaler, and records the decision in `history`.
+#[must_use]
+pub fn plan(key: &str, inputs: &Inputs, history: &mut History, context: &Context) -> Plan {
+    let mut plan = Plan::default();
+    let Some(scaler) = read(key, context.view, &mut plan) else { return plan };
+    plan.wake_at(context.now.plus_seconds(PERIOD_S));
+    let mut decision = Decision {
+        scaler: &scaler,
+        inputs,
+        context,
+        plan,
+        status: json!({"lastScaleTime": scaler.status()["lastScaleTime"]}),
+        conditions: Conditions::of(scaler.status(), context.now, None),
+    };
+    match scale_of(&scaler, inputs, context.view) {
+        Ok(scale) => decision.scale(&scale, history),
+        Err(why) => decision.fail("AbleToScale", "FailedGetScale", why),
+    }
+    let Decision { mut plan, mut status, conditions, .. } = decision;
     status["conditions"] = conditions.into_json();
     scaler.set_status(status, &mut plan);
     plan
 }
 
-/// The replicas that the metrics ask for, and the metrics for the status. The replicas are `None` if the metrics allow
-/// no decision. Also sets the condition `ScalingActive`.
-fn measure(
-    scaler: &Autoscaler,
-    workload: &Scalable,
-    usage: &[Figure],
-    conditions: &mut Conditions,
-    context: &Context,
-) -> (Option<i64>, Json) {
-    let present = workload.spec.replicas;
-    if present == 0 {
-        conditions.set("ScalingActive", "False", "ScalingDisabled", "the workload has 0 replicas");
-        return (None, Json::Null);
-    }
-    let selector = pod_selector(workload.kind, workload.spec()).unwrap_or_default();
-    let selected = context.view.select(Kind::Pod, &scaler.meta().namespace, &selector);
-    let complete: Vec<_> = selected.iter().filter_map(|pod| context.view.get(Kind::Pod, &pod.key())).collect();
-    let active: Vec<&Pod> = pods::pods(&complete).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect();
-    let results: Vec<_> = scaler.spec.metrics.iter().map(|metric| wish(metric, &active, usage, present)).collect();
-    let problem = results.iter().find_map(|result| result.as_ref().err());
-    // If a metric has no measurements, it might need all current pods. So the other metrics may not scale down.
-    let most =
-        results.iter().flatten().map(|(wish, _)| *wish).max().filter(|most| problem.is_none() || *most >= present);
-    match problem.filter(|_| most.is_none()) {
-        Some(problem) => conditions.set("ScalingActive", "False", "FailedGetResourceMetric", problem),
-        None => conditions.set("ScalingActive", "True", "ValidMetricFound", "the replicas follow the measurements"),
-    }
-    (most, results.into_iter().flatten().map(|(_, status)| status).collect())
+/// One decision while it is made.
+struct Decision<'a> {
+    scaler: &'a Autoscaler,
+    inputs: &'a Inputs,
+    context: &'a Context<'a>,
+    plan: Plan,
+    status: Json,
+    conditions: Conditions,
 }
 
-/// The replicas that one metric asks for, and its entry for the status.
-fn wish(metric: &Metric, pods: &[&Pod], usage: &[Figure], present: i64) -> Result<(i64, Json), String> {
-    let (field, source) = match metric.r#type.as_deref() {
-        Some("ContainerResource") => ("containerResource", &metric.container_resource),
-        _ => ("resource", &metric.resource),
-    };
-    let target = &source.target;
-    let resource = source.name.as_str();
-    if ![CPU, MEMORY].contains(&resource) {
-        return Err("minipod measures only the resources cpu and memory".to_owned());
+/// The highest number of replicas that a metric asks for.
+struct Wish<'a> {
+    replicas: i64,
+    metric: &'a Metric,
+}
+
+impl<'a> Decision<'a> {
+    fn fail(&mut self, condition: &str, reason: &'static str, message: String) {
+        self.conditions.set(condition, "False", reason, &message);
+        self.plan.warning = Some((reason, message));
     }
-    let amount =
-        |quantity: Quantity| if resource == CPU { quantity.milli_value_ceil() } else { quantity.value_ceil() } as f64;
-    let (mut used, mut aim, mut requested, mut measured) = (0.0, 0.0, 0.0, 0);
-    // The targets of the pods that do not count as measured: pods that are not ready, and ready pods without
-    // measurements.
-    let (mut unready, mut missing) = (Vec::new(), Vec::new());
-    for pod in pods {
-        // Helpers count only by name, so that another team's release does not scale the app.
-        let is_meant = |container: &str| match &source.container {
-            Some(name) => name == container,
-            None => pod.spec().helpers.iter().all(|helper| helper.name() != container),
+
+    fn scale(&mut self, scale: &Scale, history: &mut History) {
+        let spec = &self.scaler.spec;
+        let now = self.context.now;
+        let present = scale.replicas;
+        // Kubernetes lists this condition first.
+        if self.conditions.get("AbleToScale").is_null() {
+            self.conditions.set("AbleToScale", "True", "", "");
+        }
+        let wish = self.wish(scale, history);
+        let smoothed = match &wish {
+            Some(wish) => history.smooth(spec.behavior.as_ref(), present, wish.replicas, now),
+            None => Smoothed { steady: present, allowed: present },
         };
-        let running =
-            pod.spec().containers.iter().chain(pod.spec().init_containers.iter().filter(|it| it.is_sidecar()));
-        let requests = running
-            .filter(|it| is_meant(&it.name))
-            .map(|it| resources::container_requests(it).map_or(0, |it| it.get(resource)));
-        let request = requests.map(|request| (request > 0).then_some(request as f64)).sum::<Option<f64>>();
-        let own_aim = match target.average_utilization {
-            Some(percent) => {
-                request.ok_or_else(|| format!("a container of pod {} requests no {resource}", pod.name()))? * percent
-                    / 100.0
+        let bounded = self.bound(smoothed);
+        let wanted = if present == 0 { 0 } else { bounded };
+        let (status, reason, message) = match (self.context.refusal, wish.as_ref().map(|wish| wish.replicas)) {
+            (Some(refusal), _) if wanted != present => ("False", "FailedUpdateScale", refusal),
+            _ if wanted != present => ("True", "SucceededRescale", "the autoscaler has changed the replicas"),
+            (_, None) => ("True", "SucceededGetScale", "the workload exists"),
+            (_, Some(wish)) if wish < smoothed.steady => ("True", "ScaleDownStabilized", "the load was higher lately"),
+            (_, Some(wish)) if wish > smoothed.steady => ("True", "ScaleUpStabilized", "the load was lower lately"),
+            _ => ("True", "ReadyForNewScale", "no stabilization window holds the replicas"),
+        };
+        self.conditions.set("AbleToScale", status, reason, message);
+        self.status["currentReplicas"] = present.into();
+        self.status["desiredReplicas"] = wanted.into();
+        if wanted == present {
+            return;
+        }
+        let cause = match wish {
+            Some(wish) if wanted > present && wish.replicas >= wanted => format!("{} above target", wish.metric),
+            _ if wanted > present => "Current number of replicas below Spec.MinReplicas".to_owned(),
+            _ if present > spec.max_replicas => "Current number of replicas above Spec.MaxReplicas".to_owned(),
+            _ => "All metrics below target".to_owned(),
+        };
+        history.changes.push((now, present));
+        self.status["lastScaleTime"] = json!(now);
+        self.plan.events.push(("SuccessfulRescale", format!("New size: {wanted}; reason: {cause}")));
+        self.plan.writes.push(Write::Scale(scale.workload.clone(), i32::try_from(wanted).unwrap_or(i32::MAX)));
+    }
+
+    /// The replicas within `minReplicas` and `maxReplicas`. Also sets the condition `ScalingLimited`.
+    fn bound(&mut self, Smoothed { steady, allowed }: Smoothed) -> i64 {
+        let least = self.scaler.spec.min_replicas.unwrap_or(1);
+        let most = self.scaler.spec.max_replicas;
+        let bounded = allowed.max(least).min(most);
+        let (reason, message) = match bounded {
+            _ if bounded == steady => ("DesiredWithinRange", "the replicas are within their bounds"),
+            _ if bounded == most && steady > most => ("TooManyReplicas", "the load needs more than maxReplicas"),
+            _ if bounded == least && steady < least => ("TooFewReplicas", "the load needs fewer than minReplicas"),
+            _ if bounded < steady => ("ScaleUpLimit", "the load rises faster than the replicas may"),
+            _ => ("ScaleDownLimit", "the load falls faster than the replicas may"),
+        };
+        self.conditions.set("ScalingLimited", if bounded == steady { "False" } else { "True" }, reason, message);
+        bounded
+    }
+
+    /// `None` if the metrics allow no decision. Also sets the condition `ScalingActive` and `currentMetrics`.
+    fn wish(&mut self, scale: &Scale, history: &mut History) -> Option<Wish<'a>> {
+        let scaler = self.scaler;
+        let view = self.context.view;
+        if scale.replicas == 0 {
+            self.conditions.set("ScalingActive", "False", "ScalingDisabled", "the workload has 0 replicas");
+            return None;
+        }
+        let selector = match &scale.selector {
+            Ok(selector) => selector,
+            Err(why) => {
+                self.fail("ScalingActive", "InvalidSelector", why.clone());
+                return None;
             }
-            None => target.average_value.parse().map(amount).unwrap_or_default(),
         };
-        let figures = usage.iter().filter(|it| it.pod == pod.name() && is_meant(it.container));
-        let figures = figures.map(|it| if resource == CPU { it.cpu_milli } else { Some(it.memory_bytes) });
-        // A pod counts as measured only if all its measured containers have a figure.
-        match figures.reduce(|a, b| Some(a? + b?)).flatten() {
-            _ if !pods::is_ready(pod) => unready.push(own_aim),
-            None => missing.push(own_aim),
-            Some(own) => {
-                (used, aim, requested, measured) =
-                    (used + own, aim + own_aim, requested + request.unwrap_or(0.0), measured + 1)
+        let selected = view.select(Kind::Pod, &scaler.meta().namespace, selector);
+        let complete: Vec<_> = selected.iter().filter_map(|pod| view.get(Kind::Pod, &pod.key())).collect();
+        let situation = Situation {
+            scale,
+            selector,
+            pods: pods::pods(&complete).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect(),
+            tolerated: tolerated_ratios(scaler.spec.behavior.as_ref().filter(|_| is_enforced(scaler.meta()))),
+        };
+        // The work of a pod's start is no load, so the readings begin when the pod is ready.
+        let is_ready = |name: &str| {
+            view.get(Kind::Pod, &scaler.key_of(name)).is_some_and(|pod| pod.as_pod().is_some_and(pods::is_ready))
+        };
+        let inputs = self.inputs;
+        let figures = history.meter.read(inputs.usage.iter().filter(|it| is_ready(&it.pod)), self.context.now);
+        self.highest(scale.replicas, |metric| match metric.source() {
+            Source::Resource(source) => resource::propose(source, &figures, &situation),
+            Source::Adapter(_) if !is_enforced(scaler.meta()) => Err(DORMANT.to_owned()),
+            Source::Adapter(source) => adapter::propose(metric.r#type, source, &inputs.answers, &situation),
+        })
+    }
+
+    fn highest(&mut self, present: i64, propose: impl Fn(&Metric) -> Result<Proposal, String>) -> Option<Wish<'a>> {
+        let mut wishes = Vec::new();
+        let mut problem = None;
+        // kubectl finds the entry of a metric by its position, so a metric that has failed has one too.
+        let mut entries = Vec::new();
+        for metric in &self.scaler.spec.metrics {
+            let mut entry = json!({"type": metric.r#type});
+            match propose(metric) {
+                Ok(Proposal { replicas, status }) => {
+                    entry[metric.r#type.field()] = status;
+                    wishes.push(Wish { replicas, metric });
+                }
+                Err(why) => {
+                    let failure = (metric.r#type.failure(), format!("unable to get {metric}: {why}"));
+                    if !why.starts_with(resource::NO_FIGURES) {
+                        self.plan.warning.get_or_insert_with(|| failure.clone());
+                    }
+                    problem.get_or_insert(failure);
+                }
             }
+            entries.push(entry);
         }
-    }
-    if aim <= 0.0 {
-        let delay = if resource == CPU { format!("; an average takes {PERIOD_S} s") } else { String::new() };
-        return Err(format!("no ready pod has figures of its {resource}{delay}"));
-    }
-    let current = json!({
-        "averageValue": resources::amount_text(resource, (used / measured as f64) as i64),
-        "averageUtilization": target.average_utilization.map(|_| (used * 100.0 / requested) as i32),
-    });
-    let mut status = json!({"type": metric.r#type, field: {"name": resource, "current": current}});
-    if let Some(container) = &source.container {
-        status[field]["container"] = container.as_str().into();
-    }
-    // Unmeasured pods dampen the change. For scaling up, they count as idle. For scaling down, ready pods count as
-    // exactly on target, and pods that are not ready are ignored.
-    let goes_up = used > aim;
-    let assumed: Vec<f64> = missing.into_iter().chain(unready.into_iter().filter(|_| goes_up)).collect();
-    let assumed_aim: f64 = assumed.iter().sum();
-    let ratio = (used + if goes_up { 0.0 } else { assumed_aim }) / (aim + assumed_aim);
-    let replicas = (ratio * (measured + count(&assumed)) as f64).ceil().min(i32::MAX.into()) as i64;
-    let stays = (ratio - 1.0).abs() <= TOLERANCE || (ratio > 1.0) != goes_up || (replicas > present) != goes_up;
-    Ok((if stays { present } else { replicas }, status))
-}
-
-impl History {
-    /// Records `wish`, and returns the number of replicas that the stabilization windows and the rate limits of
-    /// `behavior` allow for it.
-    fn steady(&mut self, behavior: Option<&Behavior>, present: i64, wish: i64, now: Time) -> i64 {
-        let within = |list: &[(Time, i64)], seconds: i64| -> Vec<(Time, i64)> {
-            list.iter().filter(|(time, _)| (0..seconds).contains(&(now.seconds - time.seconds))).copied().collect()
-        };
-        // Without recent wishes, another API server may have run this autoscaler until now. So the current number of
-        // replicas counts as a wish.
-        if within(&self.wishes, 4 * PERIOD_S).is_empty() {
-            self.wishes.push((now, present));
+        if !wishes.is_empty() {
+            self.status["currentMetrics"] = entries.into();
         }
-        (self.wishes, self.changes) = (within(&self.wishes, MEMORY_S), within(&self.changes, MEMORY_S));
-        let up_window_s = behavior.and_then(|it| it.scale_up.stabilization_window_seconds).unwrap_or(0);
-        let down_window_s = behavior.and_then(|it| it.scale_down.stabilization_window_seconds).unwrap_or(DOWN_WINDOW_S);
-        let wishes = |seconds: i64| within(&self.wishes, seconds).into_iter().map(|(_, wish)| wish);
-        let floor = wishes(up_window_s).fold(wish, i64::min);
-        let ceiling = wishes(down_window_s).fold(wish, i64::max);
-        let steady = present.max(floor).min(ceiling);
-        self.wishes.push((now, wish));
-        let Some(behavior) = behavior else { return steady.min((2 * present).max(4)) };
-        let (rules, sign) = if steady > present { (&behavior.scale_up, 1) } else { (&behavior.scale_down, -1) };
-        let step = |policy: &Policy| {
-            let start = within(&self.changes, policy.period_seconds).first().map_or(present, |(_, before)| *before);
-            let allowed =
-                if policy.r#type == PolicyType::Pods { policy.value } else { (start * policy.value + 99) / 100 };
-            (allowed - sign * (present - start)).max(0)
-        };
-        let steps = rules.policies.iter().map(step);
-        let step = match rules.select_policy {
-            SelectPolicy::Disabled => Some(0),
-            SelectPolicy::Min => steps.min(),
-            SelectPolicy::Max => steps.max(),
-        };
-        present + sign * (steady - present).abs().min(step.unwrap_or(i64::MAX))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use minipod_proto::v1::{Amounts, CpuCounter};
-
-    use super::*;
-    use crate::fake::{Cluster, TEMPLATE};
-
-    /// The replicas after each period. In each period the ready pods share one of the `loads`, given in millicores.
-    fn replicas(fields: &str, loads: &[u64]) -> String {
-        let template = TEMPLATE.replace("image: old", "image: old, resources: {requests: {cpu: 125m}}");
-        let mut cluster = Cluster::with(&format!(
-            "kind: ReplicaSet\nmetadata: {{name: a}}\nspec: {{replicas: 2, {template}}}\n---\n\
-             kind: HorizontalPodAutoscaler\nmetadata: {{name: h}}\n\
-             spec: {{scaleTargetRef: {{kind: ReplicaSet, name: a}}, maxReplicas: 9, {fields}}}"
-        ));
-        let (mut history, mut seen) = (History::default(), Vec::new());
-        let mut counter = CpuCounter::default();
-        for load in loads {
-            let names = cluster.set_phase("", "Ready").names("Pod");
-            // The sample of the moment says that the pods are idle. Only their counters show the load.
-            let usage = |counter: &CpuCounter| -> Vec<_> {
-                let of_pod = |pod: &str| ContainerUsage {
-                    pod: pod.into(),
-                    container: "c".into(),
-                    used: Some(Amounts::default()),
-                    cpu_counter: Some(counter.clone()),
-                    ..Default::default()
-                };
-                names.split(' ').map(of_pod).collect()
-            };
-            // New pods get their first reading at the beginning of the period.
-            history.meter.read(usage(&counter).iter(), cluster.context().now);
-            counter.clock_micros += 15_000_000;
-            counter.used_micros += load * 15_000 / names.split(' ').count() as u64;
-            let plan = plan("default/h", (&usage(&counter), &mut history), &cluster.pass(PERIOD_S).context());
-            seen.push(cluster.perform(plan).column("ReplicaSet", "/spec/replicas"));
+        // A metric without a value might need all present pods. So the other metrics may not scale down.
+        let highest = wishes.into_iter().max_by_key(|wish| wish.replicas);
+        let highest = highest.filter(|wish| problem.is_none() || wish.replicas >= present);
+        match problem.filter(|_| highest.is_none()) {
+            Some((reason, message)) => self.conditions.set("ScalingActive", "False", reason, &message),
+            None => self.conditions.set("ScalingActive", "True", "ValidMetricFound", "the replicas follow the metrics"),
         }
-        seen.join(" ")
-    }
-
-    #[test]
-    fn replicas_follow_the_load() {
-        let slowly = "behavior: {scaleUp: {policies: [{type: Pods, value: 1, periodSeconds: 30}]}}";
-        for (fields, loads, want) in [
-            ("", &[200, 215, 300][..], "2 2 3"),
-            ("", &[5_000, 5_000, 5_000], "4 8 9"),
-            ("", &[400, 10, 10], "4 4 4"),
-            ("minReplicas: 3", &[10], "3"),
-            ("behavior: {scaleDown: {stabilizationWindowSeconds: 20}}", &[400, 10, 10], "4 4 1"),
-            ("behavior: {scaleDown: {stabilizationWindowSeconds: 0, selectPolicy: Disabled}}", &[10, 10], "2 2"),
-            (slowly, &[900, 900, 900, 900], "3 3 4 4"),
-            (
-                "metrics: [{type: Resource, resource: {name: cpu, target: {type: AverageValue, averageValue: 50m}}}]",
-                &[200],
-                "4",
-            ),
-            ("metrics: [{type: External}]", &[900], "2"),
-        ] {
-            assert_eq!(replicas(fields, loads), want, "{fields} {loads:?}");
-        }
+        highest
     }
 }

@@ -83,11 +83,11 @@ impl Effect {
         Effect::Updated { target: target(wanted), undone: (!edit.is_in(stored)).then(|| edit.fingerprint()) }
     }
 
-    /// The effect of a [`Write::Scale`]. `stored` is the workload after the write.
+    /// The effect of a [`Write::Scale`]. `stored` is the number of replicas after the write.
     #[must_use]
-    pub fn of_scale(replicas: i32, stored: &Object) -> Effect {
-        let edit = Edit::of_scale(replicas);
-        Effect::Updated { target: target(stored), undone: (!edit.is_in(stored)).then(|| edit.fingerprint()) }
+    pub fn of_scale(workload: &crate::ObjectRef, replicas: i32, stored: i32) -> Effect {
+        let undone = (stored != replicas).then(|| Edit::of_scale(replicas).fingerprint());
+        Effect::Updated { target: (workload.kind, workload.key.clone()), undone }
     }
 }
 

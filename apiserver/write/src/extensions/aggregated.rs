@@ -9,7 +9,8 @@ use std::{
     time::SystemTime,
 };
 
-use hyper::body::Incoming;
+use bytes::Bytes;
+use hyper::body::{Body as _, Incoming};
 use minipod_apiserver_tunnels::Party;
 use minipod_identity::{User, tls::Trust, user::MASTERS};
 use minipod_kube_schema::{elements, text};
@@ -20,7 +21,7 @@ use tonic::{
     codegen::http::{HeaderValue, Request, Response, header},
 };
 
-use super::{Extensions, dial};
+use super::{Extensions, dial, pool::Outgoing};
 
 /// The header with the caller's name.
 pub const USER_HEADER: &str = "x-remote-user";
@@ -127,8 +128,13 @@ impl Extensions {
         }
         let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;
         let own = pki.front_proxy(SystemTime::now()).map_err(|error| error.to_string())?;
-        let connection =
-            self.to_service(Party::user(user), namespace, service, port).await.map_err(|error| error.to_string())?;
-        dial::send(dial::secure(connection, &host, trust, Some(own)).await?, request).await
+        let request = if request.method().is_safe() && request.body().is_end_stream() {
+            Outgoing::Repeatable(request.map(|_| Bytes::new()))
+        } else {
+            Outgoing::Once(request)
+        };
+        let endpoint = self.endpoint(namespace, service, port).await.map_err(|error| error.to_string())?;
+        let tls = dial::Tls { host: &host, trust, own: Some(own) };
+        self.send_to_pod(Party::user(user), &endpoint, tls, request).await
     }
 }

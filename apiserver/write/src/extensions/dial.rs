@@ -1,4 +1,4 @@
-//! Sends HTTP requests to a URL or to a pod. Each request has a connection of its own.
+//! Sends HTTP requests to a URL or to a pod. Webhooks and APIServices keep their connections in a pool.
 //!
 //! The machine of an API server may have no way to pods. So the connection to a pod goes through the tunnel of its
 //! node, as for port-forward. For a Service, the server finds a ready pod by the Service's selector.
@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -40,7 +40,11 @@ use tonic::{
     codegen::http::{HeaderMap, Request, Response, Uri, header},
 };
 
-use super::{Extensions, pod_connection::PodConnection};
+use super::{
+    Extensions,
+    pod_connection::PodConnection,
+    pool::{Outgoing, Peer},
+};
 
 /// Maximum size of a piece of data on its way to a pod.
 const PIECE_BYTES: usize = 32 << 10;
@@ -53,6 +57,20 @@ const OF_CONNECTION: [&str; 6] = ["connection", "keep-alive", "te", "trailer", "
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
+
+/// A ready pod of a Service, and the number or the name of the pod's port.
+pub(super) struct Endpoint {
+    pod: Box<Pod>,
+    port: String,
+}
+
+/// The settings for TLS to a server.
+pub(super) struct Tls<'a> {
+    pub host: &'a str,
+    pub trust: &'a Trust,
+    /// The certificate that the API server shows as a client.
+    pub own: Option<Arc<OwnCertificate>>,
+}
 
 impl Extensions {
     /// Sends a review to a webhook, and returns the field `response` of its answer. `config` is its `clientConfig`.
@@ -91,21 +109,43 @@ impl Extensions {
         let [namespace, name] = ["namespace", "name"].map(|field| text(&service[field]));
         let url: Uri = url.parse().map_err(|error| format!("it is no URL: {error}"))?;
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let connection: Box<dyn Connection> = if service.is_null() {
-            let connected = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await;
-            Box::new(connected.and_then(|it| it.set_nodelay(true).map(|()| it)).map_err(|error| error.to_string())?)
-        } else {
-            Box::new(
-                self.to_service(Party::webhook(namespace, name), namespace, name, &service["port"].to_string())
-                    .await
-                    .map_err(|error| error.to_string())?,
-            )
-        };
         let request = Request::post(url.path()).header(header::HOST, url.authority().map_or(host, |it| it.as_str()));
         let request = request.header(header::CONTENT_TYPE, JSON).header(header::ACCEPT, JSON);
-        let request = request.body(Body::new(body)).map_err(|error| error.to_string())?;
-        let answer = send(secure(connection, host, &trust(authorities), None).await?, request).await?;
+        // A webhook must expect a review twice anyway, because a write begins again after a conflict.
+        let request = Outgoing::Repeatable(request.body(body.into()).map_err(|error| error.to_string())?);
+        let tls = Tls { host, trust: &trust(authorities), own: None };
+        let answer = if service.is_null() {
+            self.send_to_host(url.port_u16().unwrap_or(443), tls, request).await?
+        } else {
+            let endpoint = self.endpoint(namespace, name, &service["port"].to_string()).await;
+            let endpoint = endpoint.map_err(|error| error.to_string())?;
+            self.send_to_pod(Party::webhook(namespace, name), &endpoint, tls, request).await?
+        };
         read_json("the webhook", answer).await
+    }
+
+    async fn send_to_host(&self, port: u16, tls: Tls<'_>, request: Outgoing) -> Result<Response<Incoming>, String> {
+        let peer = Peer { host: tls.host.to_owned(), port: port.to_string(), tunnel: None, trust: tls.trust.clone() };
+        let connect = async {
+            let stream = TcpStream::connect((tls.host, port)).await.map_err(|error| error.to_string())?;
+            stream.set_nodelay(true).map_err(|error| error.to_string())?;
+            secure(stream, tls).await
+        };
+        self.pool.send(peer, request, Box::pin(connect)).await
+    }
+
+    pub(super) async fn send_to_pod(
+        &self,
+        party: Party,
+        Endpoint { pod, port }: &Endpoint,
+        tls: Tls<'_>,
+        request: Outgoing,
+    ) -> Result<Response<Incoming>, String> {
+        let tunnel = Some((pod.uid().to_owned(), party.clone()));
+        let peer = Peer { host: tls.host.to_owned(), port: port.clone(), tunnel, trust: tls.trust.clone() };
+        let connect =
+            async { secure(self.to_pod(party, pod, port).await.map_err(|error| error.to_string())?, tls).await };
+        self.pool.send(peer, request, Box::pin(connect)).await
     }
 
     /// Connects to a ready pod of a Service. `port` is the number or the name of one of its ports; empty: the first.
@@ -119,6 +159,12 @@ impl Extensions {
         name: &str,
         port: &str,
     ) -> Result<PodConnection, ApiError> {
+        let Endpoint { pod, port } = self.endpoint(namespace, name, port).await?;
+        self.to_pod(party, &pod, &port).await
+    }
+
+    /// Chooses a ready pod of a Service at random.
+    pub(super) async fn endpoint(&self, namespace: &str, name: &str, port: &str) -> Result<Endpoint, ApiError> {
         let key = minipod_apiserver_storage::keys::object_key(Kind::Service, namespace, name)?;
         let spec = self.registry.get_by_key(Kind::Service, &key).await?.to_json()["spec"].take();
         let lacks = |what: &str| ApiError::Unavailable(format!("service {key} has no {what}"));
@@ -137,7 +183,8 @@ impl Extensions {
         let chosen = usize::from(uuid::Uuid::new_v4().as_bytes()[0])
             .checked_rem(ready.len())
             .ok_or_else(|| lacks("ready pod"))?;
-        self.to_pod(party, ready[chosen], &target.as_str().map_or_else(|| target.to_string(), str::to_owned)).await
+        let port = target.as_str().map_or_else(|| target.to_string(), str::to_owned);
+        Ok(Endpoint { pod: Box::new(ready[chosen].clone()), port })
     }
 
     /// Connects to a pod. `port` is a number, or the name of a container's port; empty: its first port, or 80.
@@ -208,19 +255,15 @@ pub(super) fn trust(bundle: &str) -> Trust {
     }
 }
 
-/// Begins TLS. `own` is the certificate that the API server shows as a client.
-pub(super) async fn secure(
-    connection: impl Connection,
-    host: &str,
-    trust: &Trust,
-    own: Option<Arc<OwnCertificate>>,
-) -> Result<impl Connection, String> {
+/// Begins TLS.
+async fn secure(connection: impl Connection, Tls { host, trust, own }: Tls<'_>) -> Result<Box<dyn Connection>, String> {
     let failed = |error: &dyn std::fmt::Display| format!("TLS to {host}: {error}");
     let mut config = ClientConfig::clone(&*tls::client(trust, own).map_err(|error| failed(&error))?);
     // The request is one of HTTP/1.1, so the client must not offer HTTP/2.
     config.alpn_protocols.clear();
     let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
-    TlsConnector::from(Arc::new(config)).connect(name, connection).await.map_err(|error| failed(&error))
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, connection).await;
+    Ok(Box::new(stream.map_err(|error| failed(&error))?))
 }
 
 /// Reads the body of a successful answer. `url` is for the error message.
@@ -228,9 +271,12 @@ pub(super) async fn read_json(url: &str, answer: Response<Incoming>) -> Result<J
     if !answer.status().is_success() {
         return Err(format!("{url} answers with {}", answer.status()));
     }
+    serde_json::from_slice(&read_body(answer).await?).map_err(|error| format!("its answer is no JSON: {error}"))
+}
+
+pub(super) async fn read_body(answer: Response<Incoming>) -> Result<Bytes, String> {
     let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await;
-    let body = body.map_err(|error| format!("read its answer: {error}"))?.to_bytes();
-    serde_json::from_slice(&body).map_err(|error| format!("its answer is no JSON: {error}"))
+    Ok(body.map_err(|error| format!("read its answer: {error}"))?.to_bytes())
 }
 
 /// Removes the headers that `keep` refuses, and those that are about one connection.

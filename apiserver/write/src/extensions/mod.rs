@@ -12,12 +12,16 @@
 //! | `type_checking.rs` | checks the types in the expressions of a policy |
 //! | `scale.rs` | shows an object as a `Scale` |
 //! | `dial.rs` | sends HTTP requests to a URL, or to a pod through the tunnel of its node |
+//! | `pool.rs` | keeps the connections between two requests |
+//! | `adapters.rs` | reads custom and external metrics for the autoscalers |
 
+mod adapters;
 pub mod aggregated;
 mod custom;
 pub mod dial;
 pub mod pod_connection;
 mod policies;
+mod pool;
 mod review;
 pub mod scale;
 mod type_checking;
@@ -72,6 +76,8 @@ pub struct Extensions {
     bindings: Parsed<Binding>,
     definitions: Parsed<Definition>,
     backends: Parsed<aggregated::Backend>,
+    adapters: adapters::Adapters,
+    pool: pool::Pool,
     offers: Mutex<Arc<aggregated::Offers>>,
     mutating: Parsed<Vec<Arc<webhook_rules::Webhook>>>,
     validating: Parsed<Vec<Arc<webhook_rules::Webhook>>>,
@@ -92,6 +98,8 @@ impl Extensions {
             bindings: Parsed::default(),
             definitions,
             backends,
+            adapters: Default::default(),
+            pool: Default::default(),
             offers,
             mutating,
             validating,

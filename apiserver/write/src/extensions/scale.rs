@@ -2,11 +2,50 @@
 
 use minipod_apiserver_custom::Scale;
 use minipod_apiserver_storage::error::ApiError;
+use minipod_controllers::autoscaler::{self, Reference};
 use minipod_kube_schema::rules::{at, pod_selector};
 use minipod_proto::{Kind, v1::Object};
 use serde_json::{Value as Json, json};
 
-use crate::resource::ApiResource;
+use super::Extensions;
+use crate::resource::{ApiResource, CustomVersion};
+
+impl Extensions {
+    /// A version of the custom kind that an autoscaler refers to.
+    pub(super) fn custom_kind(&self, object: &Reference) -> Result<CustomVersion, String> {
+        let Reference { kind, .. } = object;
+        let group = object.group();
+        let found =
+            self.custom_versions().into_iter().find(|it| it.definition.group == group && it.definition.kind() == kind);
+        found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))
+    }
+
+    /// The resource through which an autoscaler reads and sets the replicas of an object. It prefers the object's own
+    /// version, which needs no conversion.
+    ///
+    /// # Errors
+    /// When no version of a custom kind has the subresource `scale`.
+    pub fn scalable(&self, kind: Kind, key: &str) -> Result<ApiResource, String> {
+        let has_scale = |it: &ApiResource| it.custom_schema().map_or(kind != Kind::Custom, |it| it.scale.is_some());
+        let found = self.resource_of(kind, key).with_equivalents().into_iter().find(has_scale);
+        found.ok_or_else(|| "the workload has no scale: want subresources.scale in its CustomResourceDefinition".into())
+    }
+
+    /// The scale of a custom resource, for an autoscaler in `namespace`.
+    ///
+    /// # Errors
+    /// When the namespace has no such object, the kind has no scale, or the conversion fails.
+    pub async fn custom_scale(&self, namespace: &str, workload: &Reference) -> Result<autoscaler::Scale, String> {
+        let kind = self.custom_kind(workload)?;
+        let key = format!("{}{namespace}/{}", kind.key_prefix(), workload.name);
+        let entry = self.registry.cache.get(Kind::Custom, &key);
+        let entry = entry.ok_or_else(|| format!("{} {:?} not found in this namespace", kind.name(), workload.name))?;
+        let resource = self.scalable(Kind::Custom, &key)?;
+        let object = self.convert_one(resource.custom(), entry.object.clone()).await;
+        let object = object.map_err(|error| error.to_string())?;
+        Ok(autoscaler::Scale::of_custom(&object, &of(&object, &resource)))
+    }
+}
 
 /// The fields of a kind that its `Scale` shows.
 fn paths(resource: &ApiResource) -> Scale {

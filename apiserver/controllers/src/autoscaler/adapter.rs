@@ -1,0 +1,151 @@
+//! The metrics of the types `Pods`, `Object` and `External`, which come from an *adapter* such as KEDA.
+
+use std::collections::{BTreeMap, HashMap};
+
+use minipod_kube_schema::rules;
+use minipod_proto::{Resource, quantity::Quantity, selector::LabelSelector, v1::Pod};
+use serde_json::json;
+
+use super::proposal::{Proposal, Situation};
+use crate::{
+    kinds::autoscaler::{AdapterSource, MetricType, Reference},
+    owner::count,
+    pods,
+};
+
+/// A question to an adapter, within the namespace of the autoscaler.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Query {
+    /// The name of the metric.
+    pub metric: String,
+    /// The selector for the labels of the metric; empty: all.
+    pub selector: String,
+    /// The thing that the metric describes.
+    pub subject: Subject,
+}
+
+/// The thing that a metric describes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// Each pod with this label selector.
+    Pods(String),
+    /// One object.
+    Object(Reference),
+    /// Something outside of the cluster.
+    External,
+}
+
+/// One value in the answer of an adapter.
+#[derive(Debug, Clone)]
+pub struct Sample {
+    /// The name of the described object; empty for an external metric.
+    pub object: String,
+    /// The value, in thousandths.
+    pub milli: i64,
+}
+
+/// The answer to each query, or the reason why there is none.
+pub type Answers = BTreeMap<Query, Result<Vec<Sample>, String>>;
+
+pub(super) fn query(kind: MetricType, source: &AdapterSource, pods: &LabelSelector) -> Result<Query, String> {
+    let selector = source.metric.selector.as_ref().map(rules::selector).transpose();
+    let selector = selector.map_err(|why| format!("metric.selector: {why}"))?.unwrap_or_default();
+    let subject = match kind {
+        MetricType::Pods => Subject::Pods(pods.to_string()),
+        MetricType::Object => Subject::Object(source.described_object.clone()),
+        _ => Subject::External,
+    };
+    Ok(Query { metric: source.metric.name.clone(), selector: selector.to_string(), subject })
+}
+
+pub(super) fn propose(
+    kind: MetricType,
+    source: &AdapterSource,
+    answers: &Answers,
+    situation: &Situation,
+) -> Result<Proposal, String> {
+    let answer = answers.get(&query(kind, source, situation.selector)?);
+    let samples = answer.ok_or("the autoscaler has changed during the measurement")?.as_ref()?;
+    if samples.is_empty() {
+        return Err("no metrics returned from the adapter".to_owned());
+    }
+    if kind == MetricType::Object && samples.len() > 1 {
+        return Err(format!("the adapter returns {} values for the object: want one", samples.len()));
+    }
+    let target = &source.target;
+    let is_average = match kind {
+        MetricType::Pods => true,
+        MetricType::Object => target.r#type == "AverageValue",
+        _ => !target.average_value.is_empty(),
+    };
+    let (field, aim) = if is_average { ("averageValue", &target.average_value) } else { ("value", &target.value) };
+    let aim_milli = aim.parse().map(Quantity::milli_value_ceil).ok().filter(|milli| *milli > 0);
+    let aim_milli = aim_milli.ok_or_else(|| format!("target.{field}: found {aim:?}: want a positive quantity"))? as f64;
+    let total_milli = samples.iter().map(|sample| sample.milli as f64).sum();
+    let Estimate { replicas, shown_milli } = match kind {
+        MetricType::Pods => of_each_pod(samples, aim_milli, situation)?,
+        _ if is_average => shared_by_pods(total_milli, aim_milli, situation),
+        _ => of_whole(total_milli, aim_milli, situation)?,
+    };
+    let current = Quantity::from_milli(shown_milli as i64).to_string();
+    let mut status = json!({"metric": source.metric, "current": {field: current}});
+    if kind == MetricType::Object {
+        status["describedObject"] = json!(source.described_object);
+    }
+    Ok(Proposal { replicas, status })
+}
+
+struct Estimate {
+    replicas: i64,
+    /// The value for the status.
+    shown_milli: f64,
+}
+
+fn rounded_up(replicas: f64) -> i64 {
+    replicas.ceil().clamp(0.0, i32::MAX.into()) as i64
+}
+
+/// The target is the share of one replica, as for the length of a queue.
+fn shared_by_pods(total_milli: f64, aim_milli: f64, situation: &Situation) -> Estimate {
+    let existing = situation.scale.status_replicas;
+    let stays = situation.tolerates(total_milli / (aim_milli * existing as f64));
+    Estimate {
+        replicas: if stays { existing } else { rounded_up(total_milli / aim_milli) },
+        shown_milli: (total_milli / existing.max(1) as f64).ceil(),
+    }
+}
+
+/// The target is for the value itself, which more ready pods would lower.
+fn of_whole(total_milli: f64, aim_milli: f64, situation: &Situation) -> Result<Estimate, String> {
+    let ratio = total_milli / aim_milli;
+    let ready = count(situation.pods.iter().filter(|pod| pods::is_ready(pod)));
+    let replicas = match situation.tolerates(ratio) {
+        true => situation.scale.replicas,
+        false if situation.pods.is_empty() => return Err("no pods returned by selector".to_owned()),
+        false => rounded_up(ratio * ready as f64),
+    };
+    Ok(Estimate { replicas, shown_milli: total_milli })
+}
+
+/// The target is for the mean of the pods' values.
+fn of_each_pod(samples: &[Sample], aim_milli: f64, situation: &Situation) -> Result<Estimate, String> {
+    let values: HashMap<&str, f64> = samples.iter().map(|it| (it.object.as_str(), it.milli as f64)).collect();
+    let started: Vec<&&Pod> = situation.pods.iter().filter(|pod| pod.status().phase == "Running").collect();
+    let measured: Vec<f64> = started.iter().filter_map(|pod| values.get(pod.name()).copied()).collect();
+    if measured.is_empty() {
+        return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
+    }
+    let sum_milli: f64 = measured.iter().sum();
+    let mean_milli = (sum_milli / measured.len() as f64).trunc();
+    // Pods without a value dampen the change. On the way up they count as idle. On the way down the running ones count
+    // as exactly on target.
+    let goes_up = mean_milli > aim_milli;
+    let counted = if goes_up { situation.pods.len() } else { started.len() };
+    let assumed_milli = if goes_up { 0.0 } else { (counted - measured.len()) as f64 * aim_milli };
+    let ratio = ((sum_milli + assumed_milli) / counted as f64).trunc() / aim_milli;
+    let replicas = rounded_up(ratio * counted as f64);
+    let present = situation.scale.replicas;
+    let turns = (ratio > 1.0) != goes_up || (replicas > present) != goes_up;
+    let stays = situation.tolerates(ratio) || (counted > measured.len() && turns);
+    Ok(Estimate { replicas: if stays { present } else { replicas }, shown_milli: mean_milli })
+}

@@ -1,0 +1,69 @@
+//! Smooths the decisions of an autoscaler by its stabilization windows and rate limits.
+
+use minipod_proto::v1::Time;
+
+use super::{PERIOD_S, meter::Meter};
+use crate::kinds::autoscaler::{Behavior, Policy, PolicyType, SelectPolicy};
+
+/// The default stabilization window for scaling down. The replicas do not fall below the highest number that the
+/// metrics have asked for within this window.
+const DOWN_WINDOW_S: i64 = 300;
+/// How long `History` keeps its entries. This is the longest window or period that `behavior` may have.
+const MEMORY_S: i64 = 3_600;
+
+/// The earlier decisions of one autoscaler. They exist only in memory, as in Kubernetes.
+#[derive(Debug, Default)]
+pub struct History {
+    /// The *wishes*: the numbers of replicas that the metrics have asked for, each with its time.
+    wishes: Vec<(Time, i64)>,
+    /// The time of each scaling, and the number of replicas before it.
+    pub(super) changes: Vec<(Time, i64)>,
+    pub(super) meter: Meter,
+}
+
+/// The replicas that remain of a wish.
+#[derive(Clone, Copy)]
+pub(super) struct Smoothed {
+    /// After the stabilization windows.
+    pub steady: i64,
+    /// After the rate limits too.
+    pub allowed: i64,
+}
+
+impl History {
+    /// Records `wish`, and returns the number of replicas that the stabilization windows and the rate limits of
+    /// `behavior` allow for it.
+    pub(super) fn smooth(&mut self, behavior: Option<&Behavior>, present: i64, wish: i64, now: Time) -> Smoothed {
+        let within = |list: &[(Time, i64)], seconds: i64| -> Vec<(Time, i64)> {
+            list.iter().filter(|(time, _)| (0..seconds).contains(&(now.seconds - time.seconds))).copied().collect()
+        };
+        // Without recent wishes, another API server may have run this autoscaler until now. So the current number of
+        // replicas counts as a wish.
+        if within(&self.wishes, 4 * PERIOD_S).is_empty() {
+            self.wishes.push((now, present));
+        }
+        (self.wishes, self.changes) = (within(&self.wishes, MEMORY_S), within(&self.changes, MEMORY_S));
+        let up_window_s = behavior.and_then(|it| it.scale_up.stabilization_window_seconds).unwrap_or(0);
+        let down_window_s = behavior.and_then(|it| it.scale_down.stabilization_window_seconds).unwrap_or(DOWN_WINDOW_S);
+        let wishes = |seconds: i64| within(&self.wishes, seconds).into_iter().map(|(_, wish)| wish);
+        let floor = wishes(up_window_s).fold(wish, i64::min);
+        let ceiling = wishes(down_window_s).fold(wish, i64::max);
+        let steady = present.max(floor).min(ceiling);
+        self.wishes.push((now, wish));
+        let Some(behavior) = behavior else { return Smoothed { steady, allowed: steady.min((2 * present).max(4)) } };
+        let (rules, sign) = if steady > present { (&behavior.scale_up, 1) } else { (&behavior.scale_down, -1) };
+        let step = |policy: &Policy| {
+            let start = within(&self.changes, policy.period_seconds).first().map_or(present, |(_, before)| *before);
+            let allowed =
+                if policy.r#type == PolicyType::Pods { policy.value } else { (start * policy.value + 99) / 100 };
+            (allowed - sign * (present - start)).max(0)
+        };
+        let steps = rules.policies.iter().map(step);
+        let step = match rules.select_policy {
+            SelectPolicy::Disabled => Some(0),
+            SelectPolicy::Min => steps.min(),
+            SelectPolicy::Max => steps.max(),
+        };
+        Smoothed { steady, allowed: present + sign * (steady - present).abs().min(step.unwrap_or(i64::MAX)) }
+    }
+}

@@ -1,0 +1,85 @@
+//! The metrics of the types `Resource` and `ContainerResource`: the CPU and the memory that the nodes measure.
+
+use minipod_proto::{
+    Resource,
+    quantity::Quantity,
+    resources::{self, CPU, MEMORY},
+};
+use serde_json::json;
+
+use super::{
+    PERIOD_S,
+    meter::Figure,
+    proposal::{Proposal, Situation},
+};
+use crate::{kinds::autoscaler::ResourceSource, owner::count, pods};
+
+/// The beginning of the error that every new autoscaler has at first.
+pub(super) const NO_FIGURES: &str = "no ready pod has figures";
+
+pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Situation) -> Result<Proposal, String> {
+    let present = situation.scale.replicas;
+    let target = &source.target;
+    let resource = source.name.as_str();
+    if ![CPU, MEMORY].contains(&resource) {
+        return Err("minipod measures only the resources cpu and memory".to_owned());
+    }
+    let amount =
+        |quantity: Quantity| if resource == CPU { quantity.milli_value_ceil() } else { quantity.value_ceil() } as f64;
+    let (mut used, mut aim, mut requested, mut measured) = (0.0, 0.0, 0.0, 0);
+    // The targets of the pods that do not count as measured: pods that are not ready, and ready pods without
+    // measurements.
+    let (mut unready, mut missing) = (Vec::new(), Vec::new());
+    for pod in &situation.pods {
+        // Helpers count only by name, so that another team's release does not scale the app.
+        let is_meant = |container: &str| match &source.container {
+            Some(name) => name == container,
+            None => pod.spec().helpers.iter().all(|helper| helper.name() != container),
+        };
+        let running =
+            pod.spec().containers.iter().chain(pod.spec().init_containers.iter().filter(|it| it.is_sidecar()));
+        let requests = running
+            .filter(|it| is_meant(&it.name))
+            .map(|it| resources::container_requests(it).map_or(0, |it| it.get(resource)));
+        let request = requests.map(|request| (request > 0).then_some(request as f64)).sum::<Option<f64>>();
+        let own_aim = match target.average_utilization {
+            Some(percent) => {
+                request.ok_or_else(|| format!("a container of pod {} requests no {resource}", pod.name()))? * percent
+                    / 100.0
+            }
+            None => target.average_value.parse().map(amount).unwrap_or_default(),
+        };
+        let figures = usage.iter().filter(|it| it.pod == pod.name() && is_meant(it.container));
+        let figures = figures.map(|it| if resource == CPU { it.cpu_milli } else { Some(it.memory_bytes) });
+        // A pod counts as measured only if all its measured containers have a figure.
+        match figures.reduce(|a, b| Some(a? + b?)).flatten() {
+            _ if !pods::is_ready(pod) => unready.push(own_aim),
+            None => missing.push(own_aim),
+            Some(own) => {
+                (used, aim, requested, measured) =
+                    (used + own, aim + own_aim, requested + request.unwrap_or(0.0), measured + 1)
+            }
+        }
+    }
+    if aim <= 0.0 {
+        let delay = if resource == CPU { format!("; an average takes {PERIOD_S} s") } else { String::new() };
+        return Err(format!("{NO_FIGURES} of its {resource}{delay}"));
+    }
+    let current = json!({
+        "averageValue": resources::amount_text(resource, (used / measured as f64) as i64),
+        "averageUtilization": target.average_utilization.map(|_| (used * 100.0 / requested) as i32),
+    });
+    let mut status = json!({"name": resource, "current": current});
+    if let Some(container) = &source.container {
+        status["container"] = container.as_str().into();
+    }
+    // Unmeasured pods dampen the change. For scaling up, they count as idle. For scaling down, ready pods count as
+    // exactly on target, and pods that are not ready are ignored.
+    let goes_up = used > aim;
+    let assumed: Vec<f64> = missing.into_iter().chain(unready.into_iter().filter(|_| goes_up)).collect();
+    let assumed_aim: f64 = assumed.iter().sum();
+    let ratio = (used + if goes_up { 0.0 } else { assumed_aim }) / (aim + assumed_aim);
+    let replicas = (ratio * (measured + count(&assumed)) as f64).ceil().min(i32::MAX.into()) as i64;
+    let stays = situation.tolerates(ratio) || (ratio > 1.0) != goes_up || (replicas > present) != goes_up;
+    Ok(Proposal { replicas: if stays { present } else { replicas }, status })
+}

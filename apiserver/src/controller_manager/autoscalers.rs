@@ -1,0 +1,47 @@
+//! Gathers the inputs of an autoscaler from the nodes and the metrics adapters, and makes its plan.
+
+use std::sync::PoisonError;
+
+use futures_util::future::join_all;
+use minipod_controllers::{
+    Context, Plan,
+    autoscaler::{self, Inputs, Scale},
+};
+use minipod_proto::v1::{ContainerUsage, UsageRequest, usage_server::Usage};
+
+use super::Controllers;
+
+impl Controllers {
+    pub(super) async fn plan_autoscaler(&self, key: &str, refusal: Option<&str>) -> Plan {
+        let namespace = key.split_once('/').unwrap_or_default().0;
+        let mut inputs = Inputs { custom_scale: self.custom_scale(namespace, key).await, ..Inputs::default() };
+        let needs = autoscaler::needs(key, &inputs, self.cache());
+        let reads: Vec<_> = needs.queries.iter().map(|it| self.chain.extensions.read_metric(namespace, it)).collect();
+        let (usage, answers) = tokio::join!(self.usage_of(namespace, needs.measured_pods), join_all(reads));
+        inputs.usage = usage;
+        inputs.answers = needs.queries.into_iter().zip(answers).collect();
+        // The write of the scale fails if the workload has changed since this read, and the measurements take long.
+        inputs.custom_scale = self.custom_scale(namespace, key).await;
+
+        let mut histories = self.histories.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = histories.remove(key).unwrap_or_default();
+        let context = Context { view: self.cache(), now: self.chain.registry.now(), refusal };
+        let plan = autoscaler::plan(key, &inputs, &mut history, &context);
+        histories.extend(plan.again_at.map(|_| (key.to_owned(), history)));
+        plan
+    }
+
+    async fn custom_scale(&self, namespace: &str, key: &str) -> Option<Result<Scale, String>> {
+        let workload = autoscaler::custom_workload(key, self.cache())?;
+        Some(self.chain.extensions.custom_scale(namespace, &workload).await)
+    }
+
+    /// Without usage data the autoscaler changes nothing, and reports that in its status.
+    async fn usage_of(&self, namespace: &str, selector: Option<String>) -> Vec<ContainerUsage> {
+        let Some(label_selector) = selector else { return Vec::new() };
+        let _turn = self.measurements.acquire().await;
+        let request = UsageRequest { namespace: namespace.to_owned(), label_selector, ..UsageRequest::default() };
+        let report = self.usage.pods(tonic::Request::new(request)).await;
+        report.into_iter().flat_map(|report| report.into_inner().nodes).flat_map(|node| node.containers).collect()
+    }
+}

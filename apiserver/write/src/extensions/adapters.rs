@@ -1,0 +1,153 @@
+//! Reads metrics for the autoscalers from *adapters*: the servers of the APIServices for custom and external metrics.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_controllers::autoscaler::{Query, Reference, Sample, Subject};
+use minipod_identity::User;
+use minipod_proto::{Kind, names, quantity::Quantity};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::Value as Json;
+use tokio::sync::Semaphore;
+use tonic::{
+    body::Body,
+    codegen::http::{Request, header},
+};
+
+use super::{Extensions, aggregated::Backend, dial};
+
+/// Time limit for one metric, with the wait for its turn. It is shorter than the period of the autoscalers.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of open requests to one adapter: an eighth of the connections that a node gives one party.
+const REQUESTS_AT_ONCE: usize = 64;
+/// All but the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// One API for metrics. Each has its own limit, so that a hanging adapter does not delay the other one.
+struct Api {
+    group: &'static str,
+    /// The preferred version comes first.
+    versions: &'static [&'static str],
+    turns: Semaphore,
+}
+
+pub(super) struct Adapters {
+    custom: Api,
+    external: Api,
+}
+
+impl Default for Adapters {
+    fn default() -> Adapters {
+        let api = |group, versions: &'static [&str]| Api { group, versions, turns: Semaphore::new(REQUESTS_AT_ONCE) };
+        Adapters {
+            custom: api("custom.metrics.k8s.io", &["v1beta2", "v1beta1"]),
+            external: api("external.metrics.k8s.io", &["v1beta1"]),
+        }
+    }
+}
+
+/// The fields that the lists of all these APIs share, and the message of a `Status`.
+#[derive(Deserialize)]
+struct Answer {
+    items: Option<Vec<Item>>,
+    message: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Item {
+    described_object: Option<Reference>,
+    /// A quantity, as a text or as a number.
+    value: Json,
+}
+
+impl Item {
+    fn sample(self) -> Result<Sample, String> {
+        let text = self.value.as_str().map_or_else(|| self.value.to_string(), str::to_owned);
+        let value: Quantity = text.parse().map_err(|_| format!("found the value {text:.64}: want a quantity"))?;
+        Ok(Sample { object: self.described_object.unwrap_or_default().name, milli: value.milli_value_ceil() })
+    }
+}
+
+impl Extensions {
+    /// The present values of a metric in a namespace.
+    ///
+    /// # Errors
+    /// When there is no adapter, or it gives no valid answer in time.
+    pub async fn read_metric(&self, namespace: &str, query: &Query) -> Result<Vec<Sample>, String> {
+        let api = if query.subject == Subject::External { &self.adapters.external } else { &self.adapters.custom };
+        let backend = self.adapter(api)?;
+        let path = format!("/apis/{}/namespaces/{namespace}/{}", backend.api_version, self.path_of(query)?);
+        let fetch = async {
+            let _turn = api.turns.acquire().await;
+            self.fetch_samples(&backend, &path).await
+        };
+        let late = |_| Err(format!("no answer within {} s", TIMEOUT.as_secs()));
+        let samples = tokio::time::timeout(TIMEOUT, fetch).await.unwrap_or_else(late);
+        samples.map_err(|why| format!("unable to fetch metrics from {}: {why}", backend.api_version))
+    }
+
+    /// The adapter of the first version that is available, or else of the first that has an APIService.
+    fn adapter(&self, api: &Api) -> Result<Arc<Backend>, String> {
+        let offers = self.offers();
+        let backends = api.versions.iter().filter_map(|version| self.backend(api.group, version));
+        backends.min_by_key(|backend| !offers.contains_key(&backend.api_version)).ok_or_else(|| {
+            format!("no APIService serves {}: install an adapter, such as KEDA or prometheus-adapter", api.group)
+        })
+    }
+
+    /// The part of a metric's URL after the namespace.
+    fn path_of(&self, query: &Query) -> Result<String, String> {
+        let metric = segment(&query.metric)?;
+        let (path, labels, metric_labels) = match &query.subject {
+            Subject::External => (metric, &*query.selector, ""),
+            Subject::Pods(selector) => (format!("pods/*/{metric}"), &**selector, &*query.selector),
+            // An autoscaler gets the metrics of its own namespace, whichever name it asks for.
+            Subject::Object(object) if object.kind == "Namespace" && object.group().is_empty() => {
+                (format!("metrics/{metric}"), "", &*query.selector)
+            }
+            Subject::Object(object) => {
+                let resource = segment(&self.resource_name(object)?)?;
+                (format!("{resource}/{}/{metric}", segment(&object.name)?), "", &*query.selector)
+            }
+        };
+        let parameters: Vec<String> = [("labelSelector", labels), ("metricLabelSelector", metric_labels)]
+            .iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ESCAPED)))
+            .collect();
+        Ok(if parameters.is_empty() { path } else { format!("{path}?{}", parameters.join("&")) })
+    }
+
+    /// The plural of an object's kind with its group, such as `ingresses.networking.k8s.io`.
+    fn resource_name(&self, object: &Reference) -> Result<String, String> {
+        let group = object.group();
+        let built_in = Kind::from_name(&object.kind).filter(|kind| kind.group() == group);
+        match built_in.map(Kind::plural) {
+            Some(plural) if group.is_empty() => Ok(plural.to_owned()),
+            Some(plural) => Ok(format!("{plural}.{group}")),
+            None => self.custom_kind(object).map(|version| version.name()),
+        }
+    }
+
+    async fn fetch_samples(&self, backend: &Backend, path: &str) -> Result<Vec<Sample>, String> {
+        // The charts of adapters bind their roles to this account, which Kubernetes' controller has.
+        let user = User::service_account("kube-system", "horizontal-pod-autoscaler");
+        let request = Request::get(path).header(header::ACCEPT, "application/json").body(Body::empty());
+        let answer = self.forward(backend, &user, request.map_err(|error| error.to_string())?).await?;
+        let status = answer.status();
+        let answer = serde_json::from_slice::<Answer>(&dial::read_body(answer).await?);
+        if !status.is_success() {
+            let message = answer.ok().and_then(|it| it.message).map(|message| format!(": {message:.500}"));
+            return Err(format!("it answers with {status}{}", message.unwrap_or_default()));
+        }
+        let answer = answer.map_err(|error| format!("its answer is no list of metrics: {:.200}", error.to_string()))?;
+        answer.items.into_iter().flatten().map(Item::sample).collect()
+    }
+}
+
+/// A name as one part of a path. Earlier releases stored names such as `..`, which would leave the namespace.
+fn segment(name: &str) -> Result<String, String> {
+    names::path_segment(name).map_err(|wanted| format!("found the name {name:?}: {wanted}"))?;
+    Ok(utf8_percent_encode(name, ESCAPED).to_string())
+}
