@@ -1,15 +1,17 @@
 //! The guard of the API. Every request passes the guard before a service sees the request. The guard refuses what the
-//! caller may not do, writes to the audit log, and adds warnings to the answer.
+//! caller may not do, writes to the audit log and the metrics, and adds warnings to the answer.
 
 use std::{
     convert::Infallible,
     net::SocketAddr,
     sync::Arc,
     task::{Context, Poll},
+    time::Instant,
 };
 
 use futures_util::{TryFutureExt, future::BoxFuture};
-use minipod_apiserver_http::{Failure, notes};
+use minipod_apiserver_http::{Call, Failure, notes};
+use minipod_component_base::metrics::Registry;
 use minipod_identity::{OPEN_PORT, WARNING};
 use tonic::{
     body::Body,
@@ -21,7 +23,8 @@ use tonic::{
 use tower::Layer;
 
 use crate::{
-    Access, Caller, admit::AuthCheck, audit::AuditLog, body::is_grpc, plain_http, reviews::Review, table::needs,
+    Access, Caller, admit::AuthCheck, audit::AuditLog, body::is_grpc, plain_http, request_metrics::RequestMetrics,
+    reviews::Review, table::needs,
 };
 
 /// Maximum number of warnings in one answer, and of characters in each. Warnings are sent as headers, and some clients
@@ -36,15 +39,26 @@ struct Shared {
     access: Arc<Access>,
     audit: Option<Arc<AuditLog>>,
     open_port: Option<HeaderValue>,
+    metrics: RequestMetrics,
 }
 
 impl GuardLayer {
     /// A guard that decides by `access`. `open_port` is the address of a port that needs no login, if there is one.
     /// Answers to `List` carry this address in a header, so that clients can warn about the open port.
     #[must_use]
-    pub fn new(access: Arc<Access>, audit: Option<AuditLog>, open_port: Option<SocketAddr>) -> GuardLayer {
+    pub fn new(
+        access: Arc<Access>,
+        audit: Option<AuditLog>,
+        open_port: Option<SocketAddr>,
+        metrics: Arc<Registry>,
+    ) -> GuardLayer {
         let open_port = open_port.and_then(|address| address.to_string().parse().ok());
-        GuardLayer(Arc::new(Shared { access, audit: audit.map(Arc::new), open_port }))
+        GuardLayer(Arc::new(Shared {
+            access,
+            audit: audit.map(Arc::new),
+            open_port,
+            metrics: RequestMetrics::new(metrics),
+        }))
     }
 }
 
@@ -90,15 +104,22 @@ where
 impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> Guard<S> {
     async fn answer(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
         let Guard { shared, mut inner } = self;
+        let begun = Instant::now();
         let (mut head, mut body) = request.into_parts();
         let is_grpc = is_grpc(&head.headers);
         if !is_grpc && let Some(answer) = plain_http::public(&head.uri, shared.access.trouble()) {
-            return Ok(Box::pin(shared.access.refusal_of_version(&head)).await.unwrap_or(answer));
+            let answer = Box::pin(shared.access.refusal_of_version(&head)).await.unwrap_or(answer);
+            return Ok(shared.metrics.observe(&head, None, begun).finish(answer));
         }
         let mut admission = AuthCheck { is_audited: shared.audit.is_some(), ..AuthCheck::default() };
         let admitted = admission.check(&shared.access, &head, &mut body).await;
         let recheck = admitted.as_ref().ok().and_then(|caller| admission.recheck(&shared.access, &head, caller));
         let call = admission.call.take();
+        // The checks parse no call for a review.
+        let parsed = (call.is_none() && !is_grpc && admitted.is_ok())
+            .then(|| Call::parse(&head.method, &head.uri).map(Box::new))
+            .flatten();
+        let mut observation = shared.metrics.observe(&head, call.as_ref().or(parsed.as_deref()), begun);
         let record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
         let answer = match admitted {
             Err(status) if is_grpc => status.into_http(),
@@ -133,10 +154,12 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                 if let Some(address) = open_port {
                     answer.headers_mut().insert(OPEN_PORT, address.clone());
                 }
+                observation.webhook_time = notes.webhook_time;
                 add_warnings(answer.headers_mut(), notes.warnings, is_grpc);
                 answer
             }
         };
+        let answer = observation.finish(answer);
         Ok(match record {
             Some(record) => record.follow(answer, is_grpc),
             None => answer,

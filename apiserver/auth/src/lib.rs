@@ -24,6 +24,7 @@ pub mod oidc;
 pub mod plain_door;
 pub mod plain_http;
 mod recheck;
+mod request_metrics;
 pub mod reviews;
 pub mod roles;
 pub mod table;

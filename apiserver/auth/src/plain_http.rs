@@ -51,12 +51,7 @@ pub fn public(uri: &Uri, trouble: Option<String>) -> Option<Answer> {
 pub fn health(uri: &Uri, trouble: Option<String>) -> Option<Answer> {
     let path = without_final_slash(uri.path()).strip_prefix('/')?;
     let (endpoint, only) = path.split_once('/').unwrap_or((path, ""));
-    // A restart does not help a server that cannot reach its store, so `/livez` does not ask for the store.
-    let mut checks = match endpoint {
-        "livez" => vec![("ping", None)],
-        "readyz" | "healthz" => vec![("ping", None), ("etcd", trouble)],
-        _ => return None,
-    };
+    let mut checks = checks(endpoint, trouble);
     let parameters = || uri.query().unwrap_or_default().split('&');
     checks.retain(|(name, _)| only.is_empty() || only == *name);
     if checks.is_empty() {
@@ -76,6 +71,17 @@ pub fn health(uri: &Uri, trouble: Option<String>) -> Option<Answer> {
     Some(answer::text(code, &format!("{lines}{endpoint} check {}\n", if code == 200 { "passed" } else { "failed" })))
 }
 
+/// The checks of `livez`, `readyz` or `healthz`, each with the reason why it fails.
+#[must_use]
+pub fn checks(endpoint: &str, trouble: Option<String>) -> Vec<(&'static str, Option<String>)> {
+    match endpoint {
+        // A restart does not help a server that cannot reach its store, so `/livez` does not ask for the store.
+        "livez" => vec![("ping", None)],
+        "readyz" | "healthz" => vec![("ping", None), ("etcd", trouble)],
+        _ => Vec::new(),
+    }
+}
+
 /// Clients that are generated from Kubernetes' OpenAPI document, such as the one for Python, end some paths with a
 /// slash.
 #[must_use]
@@ -85,7 +91,8 @@ pub fn without_final_slash(path: &str) -> &str {
 
 /// The server's version in the form that Kubernetes' clients read. The schema requires all these fields, also those
 /// that minipod has no value for.
-fn version() -> serde_json::Value {
+#[must_use]
+pub fn version() -> serde_json::Value {
     let commit = version::full().split_once('+').map_or("unknown", |(_, commit)| commit);
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -5,6 +5,7 @@
 use std::{
     cell::RefCell,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use minipod_proto::Kind;
@@ -15,6 +16,8 @@ use serde_json::Value as Json;
 pub struct Notes {
     /// Warnings for the caller.
     pub warnings: Vec<String>,
+    /// The time that the request has waited for admission webhooks.
+    pub webhook_time: Duration,
     /// `None` if the audit log leaves the request out.
     audit: Option<SharedAuditDetails>,
 }

@@ -105,10 +105,14 @@ fn built_in_kinds<'a>() -> impl Iterator<Item = Described<'a>> {
 
 /// The checks of `/readyz` in Prometheus' format.
 fn health_metrics(trouble: Option<String>) -> String {
-    let line = |name: &str, is_well: bool| {
-        format!("kubernetes_healthcheck{{name=\"{name}\",type=\"readyz\"}} {}\n", u8::from(is_well))
-    };
-    format!("# TYPE kubernetes_healthcheck gauge\n{}{}", line("etcd", trouble.is_none()), line("ping", true))
+    let page = minipod_component_base::metrics::Registry::default();
+    for endpoint in ["healthz", "livez", "readyz"] {
+        for (name, trouble) in plain_http::checks(endpoint, trouble.clone()) {
+            let labels = [("name", name), ("type", endpoint)];
+            page.gauge("kubernetes_healthcheck", &labels, "1 if the check passes now.").set(trouble.is_none().into());
+        }
+    }
+    page.render()
 }
 
 fn schema_index(served: &[CustomVersion], offers: &Offers) -> Json {

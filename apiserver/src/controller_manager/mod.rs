@@ -13,6 +13,7 @@ mod built_in;
 mod leader;
 mod perform;
 mod queue;
+mod queue_metrics;
 mod setup;
 mod sidecars;
 
@@ -27,10 +28,11 @@ use minipod_apiserver_cache::{Cache, States, entry::Entry};
 use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::chain::WriteChain;
-use minipod_component_base::shutdown::Shutdown;
+use minipod_component_base::{metrics::Registry, shutdown::Shutdown};
 use minipod_controllers::{Context, Plan, Task, Triggers, View, autoscaler, brake::Brake, sidecar};
 use minipod_proto::{Kind, v1::Time};
 use queue::{Outcome, Queue};
+use queue_metrics::QueueMetrics;
 use tokio::{sync::Semaphore, task::JoinSet};
 
 /// Maximum number of tasks that run at the same time: about as many writes fit into one transaction of the store.
@@ -45,6 +47,7 @@ pub struct Controllers {
     /// Limits the autoscalers that ask the nodes at the same time.
     measurements: Semaphore,
     leader: Leader,
+    queue_metrics: QueueMetrics,
     started: Time,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
     histories: Mutex<HashMap<String, autoscaler::History>>,
@@ -56,7 +59,13 @@ pub struct Controllers {
 
 impl Controllers {
     /// Creates the controllers. Another server takes over within `node_grace` after this server has stopped.
-    pub fn new(chain: Arc<WriteChain>, usage: UsageApi, server: &Identity, node_grace: Duration) -> Arc<Controllers> {
+    pub fn new(
+        chain: Arc<WriteChain>,
+        usage: UsageApi,
+        server: &Identity,
+        node_grace: Duration,
+        metrics: &Registry,
+    ) -> Arc<Controllers> {
         let leader = Leader::new(Arc::clone(&chain.registry), server, node_grace);
         Arc::new(Controllers {
             started: chain.registry.now(),
@@ -64,6 +73,7 @@ impl Controllers {
             usage,
             measurements: Semaphore::new(TASKS_AT_ONCE),
             leader,
+            queue_metrics: QueueMetrics::new(metrics),
             histories: Mutex::default(),
             setbacks: Mutex::default(),
             brakes: Mutex::default(),
@@ -91,7 +101,9 @@ impl Controllers {
 
     async fn work(self: &Arc<Self>) {
         let follower = self.cache().follow(|_, _| true);
-        let (mut triggers, mut queue, mut running) = (Triggers::default(), Queue::default(), JoinSet::new());
+        let mut triggers = Triggers::default();
+        let mut queue = Queue::new(self.queue_metrics.clone());
+        let mut running = JoinSet::new();
         // Autoscalers wait for other programs, so they must not take the places of other tasks.
         let mut autoscalers = JoinSet::new();
         loop {
@@ -105,6 +117,7 @@ impl Controllers {
                 let tasks = if is_autoscaler { &mut autoscalers } else { &mut running };
                 tasks.spawn(async move { (controllers.step(&task, refusal).await, task) });
             }
+            queue.note_depth(may_lead, Instant::now());
             let wake = match may_lead {
                 true => queue.next_timer().filter(|_| running.len() < TASKS_AT_ONCE),
                 false => Some(Instant::now() + STANDBY_PAUSE),

@@ -9,6 +9,8 @@ use std::{
 use minipod_controllers::Task;
 use minipod_proto::Kind;
 
+use super::queue_metrics::QueueMetrics;
+
 /// The pause after a task's first failure, and the maximum pause. The pause doubles with each failure in a row.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(20));
 /// The pause before an outdated plan is made again. It gives the cache time to catch up with the store.
@@ -42,9 +44,19 @@ pub(super) struct Queue {
     states: HashMap<Task, State>,
     /// The tasks that wait to start, ordered by their due time. Running tasks are not in this set.
     order: BTreeSet<(Instant, Task)>,
+    metrics: QueueMetrics,
 }
 
 impl Queue {
+    pub fn new(metrics: QueueMetrics) -> Queue {
+        Queue { metrics, ..Queue::default() }
+    }
+
+    /// A server that does not lead only collects tasks, which is no backlog.
+    pub fn note_depth(&mut self, may_lead: bool, now: Instant) {
+        self.metrics.note_depth(self.order.iter().take_while(|(due, _)| may_lead && *due <= now), now);
+    }
+
     /// Makes a task due now.
     pub fn push(&mut self, task: Task) {
         self.push_at(task, Instant::now());
@@ -77,7 +89,8 @@ impl Queue {
     /// Marks the task that has been due longest as running. Returns it with the refusal of its last run, if any.
     pub fn start_next(&mut self, now: Instant) -> Option<(Task, Option<String>)> {
         self.next_timer().filter(|due| *due <= now)?;
-        let (_, task) = self.order.pop_first()?;
+        let (due, task) = self.order.pop_first()?;
+        self.metrics.note_start(now - due);
         let state = self.states.get_mut(&task)?;
         (state.due, state.is_running) = (None, true);
         Some((task, state.refusal.clone()))

@@ -11,6 +11,7 @@
 //! | `ports.rs` | the plain port and the secure port |
 //! | `early.rs` | TLS handshakes while the store opens |
 //! | `grpc.rs` | puts the services together, and serves them |
+//! | `state_metrics.rs` | the metrics of the process and of the stored objects |
 //! | `upgrades.rs` | serves connections that may switch to WebSocket or SPDY |
 
 mod advertise;
@@ -22,6 +23,7 @@ mod grpc;
 mod join;
 mod moved;
 mod ports;
+mod state_metrics;
 mod store;
 mod upgrades;
 
@@ -118,6 +120,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let (audit, provider) = (AuditLog::open(&config.audit)?, Provider::new(&config.oidc)?);
     let metrics = Arc::new(Metrics::default());
     let cache = Cache::new(config.limits, &metrics);
+    state_metrics::register(&metrics, Arc::clone(&cache));
 
     // The server reaches nodes through its own sessions, and through relays to other API servers.
     let slot = PkiSlot::default();
@@ -162,6 +165,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
             Arc::clone(&tunnels),
             slot.clone(),
             Arc::clone(&access),
+            Arc::clone(&metrics),
         )),
     });
     let parts = Parts { chain, registry, sessions, tunnels, recorder, members, metrics, access, pki: slot, keeper };
@@ -176,13 +180,14 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let reporter = HealthReporter::new();
     let tables = parts.start_loops(&config, queue, reporter.clone(), &shutdown);
     parts.start_controllers(&config, &shutdown);
-    tasks::spawn(tasks::api_services::run(Arc::clone(&parts.chain), parts.pki.clone()), &shutdown);
+    let checks = tasks::api_services::run(Arc::clone(&parts.chain), parts.pki.clone(), Arc::clone(&parts.metrics));
+    tasks::spawn(checks, &shutdown);
     let services = grpc::services(&parts, &config, tables, reporter)?;
     let (plain, secure) = (ports.plain_address, ports.secure_address);
     parts.start_pki(&config, &shutdown);
     let connections = ports.open(parts.pki.clone(), &shutdown);
     let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlainRule::Everybody))));
-    let guard = GuardLayer::new(Arc::clone(&parts.access), audit, open_port);
+    let guard = GuardLayer::new(Arc::clone(&parts.access), audit, open_port, Arc::clone(&parts.metrics));
     let ended = tokio::spawn(serve(connections, (services, guard), store.embedded, shutdown));
     // The fallback is never used, because `Ports::bind` refuses a configuration without any port.
     let address = plain.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
@@ -234,7 +239,13 @@ async fn run_controllers(controllers: Arc<Controllers>, settings: SettingsSlot, 
 impl Parts {
     fn start_controllers(&self, config: &Config, shutdown: &Shutdown) {
         let usage = UsageApi::new(Arc::clone(&self.registry), Arc::clone(&self.tunnels));
-        let controllers = Controllers::new(Arc::clone(&self.chain), usage, self.sessions.identity(), config.node_grace);
+        let controllers = Controllers::new(
+            Arc::clone(&self.chain),
+            usage,
+            self.sessions.identity(),
+            config.node_grace,
+            &self.metrics,
+        );
         tokio::spawn(run_controllers(controllers, self.registry.settings.clone(), shutdown.clone()));
     }
 

@@ -16,6 +16,7 @@ use minipod_apiserver_write::{
     },
     request::{Operation, WriteRequest},
 };
+use minipod_component_base::metrics::Registry;
 use minipod_controllers::Conditions;
 use minipod_identity::{authority::Authority, front_proxy, rbac::RoleBinding};
 use minipod_proto::{
@@ -35,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const SETTINGS: (&str, &str) = ("kube-system", "extension-apiserver-authentication");
 
 /// Checks all APIServices again and again. A cluster without any costs nothing after its start.
-pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot) {
+pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, metrics: Arc<Registry>) {
     let (pki, follower) = (pki.wait().await, chain.registry.cache.follow(|kind, _| kind == Kind::APIService));
     chain.registry.cache.passed(0).await;
     loop {
@@ -53,7 +54,7 @@ pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot) {
         // A client that has waited for the condition must find the resources, so the offers come first.
         chain.extensions.set_offers(offers.collect());
         for (service, condition) in entries.iter().zip(services).zip(conditions) {
-            results.push(write_condition(&chain, service, condition).await);
+            results.push(write_condition(&chain, &metrics, service, condition).await);
         }
         for error in results.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, "a write for APIServices has failed");
@@ -97,10 +98,12 @@ type Written = Result<(), Box<dyn Error + Send + Sync>>;
 
 async fn write_condition(
     chain: &WriteChain,
+    metrics: &Registry,
     (entry, mut json): (&Arc<Entry>, Json),
     (status, reason, message): (&str, &str, String),
 ) -> Written {
     let mut conditions = Conditions::of(&json["status"], chain.registry.now(), None);
+    let goes_down = conditions.is_true("Available") && status == "False";
     conditions.set("Available", status, reason, &message);
     let status = json!({"conditions": conditions.into_json()});
     if json["status"] != status {
@@ -110,6 +113,11 @@ async fn write_condition(
         let request =
             WriteRequest::by_server(Operation::Update, Kind::APIService).with_subresource(Subresource::Status);
         chain.update(&request, &entry.key, &|_| Ok(new.clone())).await?;
+    }
+    if goes_down {
+        let labels = [("name", entry.key.as_str()), ("reason", reason)];
+        let help = "Times that this server has marked an available APIService as not available.";
+        metrics.counter("aggregator_unavailable_apiservice_total", &labels, help).increment();
     }
     Ok(())
 }

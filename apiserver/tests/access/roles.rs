@@ -167,7 +167,7 @@ async fn impersonation_needs_a_right_for_each_name() {
 async fn a_server_that_has_not_read_its_store_decides_nothing() {
     let access = Access::new(Cache::new(Limits::default(), &Default::default()), PkiSlot::default(), None);
     let service = tower::service_fn(|_| async { Ok::<_, Infallible>(Status::ok("").into_http::<Body>()) });
-    let guard = GuardLayer::new(access, None, None).layer(service);
+    let guard = GuardLayer::new(access, None, None, Default::default()).layer(service);
     let code = async |user, call: &str| {
         let now = SystemTime::now();
         let login = Login::Certificate(Arc::new(Certificate { user, not_before: now, not_after: now, issued: now }));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Upper bounds of a histogram's buckets, in seconds. The smallest suits a write to a fast disk, and the largest suits
+/// The usual upper bounds of buckets, in seconds. The smallest suits a write to a fast disk, and the largest suits
 /// a call that almost reaches its time limit.
 const BOUNDS_S: [f64; 16] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -56,21 +56,36 @@ impl Gauge {
 }
 
 /// Counts durations in buckets, by their length.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Histogram {
-    buckets: [AtomicU64; BOUNDS_S.len()],
+    bounds_s: &'static [f64],
+    buckets: Box<[AtomicU64]>,
     count: AtomicU64,
-    sum_us: AtomicU64,
+    /// The sum has two parts, because the lifetimes of certificates would soon overflow a sum of microseconds.
+    whole_s: AtomicU64,
+    fractions_us: AtomicU64,
+}
+
+impl Default for Histogram {
+    fn default() -> Histogram {
+        Histogram::new(&BOUNDS_S)
+    }
 }
 
 impl Histogram {
+    fn new(bounds_s: &'static [f64]) -> Histogram {
+        let buckets = bounds_s.iter().map(|_| 0.into()).collect();
+        Histogram { bounds_s, buckets, count: 0.into(), whole_s: 0.into(), fractions_us: 0.into() }
+    }
+
     /// Counts one duration.
     pub fn observe(&self, duration: Duration) {
-        if let Some(bucket) = BOUNDS_S.iter().position(|bound| duration.as_secs_f64() <= *bound) {
+        if let Some(bucket) = self.bounds_s.iter().position(|bound| duration.as_secs_f64() <= *bound) {
             self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         }
         self.count.fetch_add(1, Ordering::Relaxed);
-        self.sum_us.fetch_add(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.whole_s.fetch_add(duration.as_secs(), Ordering::Relaxed);
+        self.fractions_us.fetch_add(duration.subsec_micros().into(), Ordering::Relaxed);
     }
 }
 
@@ -81,15 +96,15 @@ enum Metric {
     Histogram(Arc<Histogram>),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Family {
     help: &'static str,
     /// The metrics by the text of their labels, such as `code="OK"`. The text is empty for a metric without labels.
     metrics: BTreeMap<String, Metric>,
 }
 
-/// A function that sets gauges to their present values.
-type Collector = Box<dyn Fn() + Send + Sync>;
+/// A function that sets gauges to their present values, or returns more lines.
+type Collector = Box<dyn Fn() -> String + Send + Sync>;
 
 /// All metrics of a process. Asking twice for the same name and labels returns the same metric.
 #[derive(Default)]
@@ -125,7 +140,18 @@ impl Registry {
 
     /// Returns a histogram of durations. By convention its name ends with `_seconds`.
     pub fn histogram(&self, name: &'static str, labels: &[(&str, &str)], help: &'static str) -> Arc<Histogram> {
-        match self.metric(name, labels, help, || Metric::Histogram(Arc::default())) {
+        self.histogram_with_bounds(name, labels, help, &BOUNDS_S)
+    }
+
+    /// As [`Registry::histogram`], with these upper bounds of the buckets, in rising order.
+    pub fn histogram_with_bounds(
+        &self,
+        name: &'static str,
+        labels: &[(&str, &str)],
+        help: &'static str,
+        bounds_s: &'static [f64],
+    ) -> Arc<Histogram> {
+        match self.metric(name, labels, help, || Metric::Histogram(Arc::new(Histogram::new(bounds_s)))) {
             Metric::Histogram(histogram) => histogram,
             _ => Arc::default(),
         }
@@ -146,18 +172,26 @@ impl Registry {
     /// Registers a function that [`Registry::render`] calls before each rendering. The function sets gauges whose
     /// values are kept elsewhere, and should be fast.
     pub fn before_render(&self, collect: impl Fn() + Send + Sync + 'static) {
+        self.append(move || {
+            collect();
+            String::new()
+        });
+    }
+
+    /// Registers a function whose lines end each rendering, for metrics whose labels come and go.
+    pub fn append(&self, collect: impl Fn() -> String + Send + Sync + 'static) {
         self.collectors.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(collect));
     }
 
     /// The text of `/metrics`, with the present values.
     #[must_use]
     pub fn render(&self) -> String {
-        for collect in &*self.collectors.lock().unwrap_or_else(PoisonError::into_inner) {
-            collect();
-        }
-        let families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
+        let appended: String =
+            self.collectors.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|collect| collect()).collect();
+        // Requests need the lock, so the long formatting works on a copy.
+        let families = self.families.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut text = String::new();
-        for (name, family) in &*families {
+        for (name, family) in &families {
             let kind = match family.metrics.values().next() {
                 Some(Metric::Counter(_)) => "counter",
                 Some(Metric::Gauge(_)) => "gauge",
@@ -169,7 +203,7 @@ impl Registry {
                 render_one(&mut text, name, labels, metric);
             }
         }
-        text
+        text + &appended
     }
 }
 
@@ -185,14 +219,15 @@ fn render_one(text: &mut String, name: &str, labels: &str, metric: &Metric) {
         Metric::Gauge(gauge) => writeln!(text, "{name}{} {}", braced(""), gauge.value()),
         Metric::Histogram(histogram) => {
             let mut cumulative = 0;
-            for (bound, bucket) in BOUNDS_S.iter().zip(&histogram.buckets) {
+            for (bound, bucket) in histogram.bounds_s.iter().zip(&histogram.buckets) {
                 cumulative += bucket.load(Ordering::Relaxed);
                 let _ = writeln!(text, "{name}_bucket{} {cumulative}", braced(&format!("le=\"{bound}\"")));
             }
             // Other threads may observe durations meanwhile, and they update the bucket before the count. `max` keeps
             // the count from being smaller than the last bucket, which Prometheus requires.
             let count = histogram.count.load(Ordering::Relaxed).max(cumulative);
-            let sum = Duration::from_micros(histogram.sum_us.load(Ordering::Relaxed)).as_secs_f64();
+            let fractions = Duration::from_micros(histogram.fractions_us.load(Ordering::Relaxed));
+            let sum = histogram.whole_s.load(Ordering::Relaxed) as f64 + fractions.as_secs_f64();
             let _ = writeln!(text, "{name}_bucket{} {count}", braced("le=\"+Inf\""));
             writeln!(text, "{name}_sum{} {sum}\n{name}_count{} {count}", braced(""), braced(""))
         }

@@ -141,9 +141,9 @@ fn the_behavior_applies_to_the_metrics_of_adapters() {
 #[test]
 fn an_autoscaler_of_an_earlier_release_ends_no_pod() {
     let mut cluster = with_adapter(QUEUE, AT_ONCE, 4);
-    cluster.patch("HorizontalPodAutoscaler/h", "metadata: {annotations: null}");
+    cluster.patch("HorizontalPodAutoscaler h", "metadata: {annotations: null}");
     assert_eq!(decide(&mut cluster, &[0]), "4 SucceededGetScale FailedGetExternalMetric DesiredWithinRange");
-    cluster.patch("HorizontalPodAutoscaler/h", "spec: {scaleTargetRef: {apiVersion: example.com/v1, kind: Farm}}");
+    cluster.patch("HorizontalPodAutoscaler h", "spec: {scaleTargetRef: {apiVersion: example.com/v1, kind: Farm}}");
     assert_eq!(custom_workload("default/h", cluster.context().view), None);
     assert!(decide(&mut cluster, &[0]).starts_with("4 FailedGetScale"));
 }

@@ -7,6 +7,7 @@
 //! | `webhook_rules.rs` | decides which webhooks get a request |
 //! | `webhooks.rs` | calls these webhooks |
 //! | `webhook_response.rs` | reads the response of a webhook |
+//! | `webhook_metrics.rs` | counts and times these calls |
 //! | `review.rs` | describes a write for webhooks and policies |
 //! | `policies.rs` | runs the ValidatingAdmissionPolicies |
 //! | `type_checking.rs` | checks the types in the expressions of a policy |
@@ -25,6 +26,7 @@ mod pool;
 mod review;
 pub mod scale;
 mod type_checking;
+mod webhook_metrics;
 mod webhook_response;
 mod webhook_rules;
 mod webhooks;
@@ -44,6 +46,7 @@ use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_policies::{Binding, Policy};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
+use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::Kind;
 
 pub(crate) use self::{custom::validate_custom, review::Payload};
@@ -78,6 +81,7 @@ pub struct Extensions {
     backends: Parsed<aggregated::Backend>,
     adapters: adapters::Adapters,
     pool: pool::Pool,
+    webhook_metrics: webhook_metrics::WebhookMetrics,
     offers: Mutex<Arc<aggregated::Offers>>,
     mutating: Parsed<Vec<Arc<webhook_rules::Webhook>>>,
     validating: Parsed<Vec<Arc<webhook_rules::Webhook>>>,
@@ -87,7 +91,13 @@ pub struct Extensions {
 
 impl Extensions {
     /// Makes the extensions. Requests reach pods through `tunnels`.
-    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>, pki: PkiSlot, access: Arc<Access>) -> Extensions {
+    pub fn new(
+        registry: Arc<Registry>,
+        tunnels: Arc<Tunnels>,
+        pki: PkiSlot,
+        access: Arc<Access>,
+        metrics: Arc<Metrics>,
+    ) -> Extensions {
         let (definitions, backends, offers, mutating, validating) = Default::default();
         Extensions {
             registry,
@@ -100,6 +110,7 @@ impl Extensions {
             backends,
             adapters: Default::default(),
             pool: Default::default(),
+            webhook_metrics: webhook_metrics::WebhookMetrics::new(metrics),
             offers,
             mutating,
             validating,

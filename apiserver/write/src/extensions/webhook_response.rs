@@ -60,6 +60,12 @@ pub(super) enum Patches {
 }
 
 impl Response {
+    /// The HTTP code of a denial, or 200.
+    pub fn code(&self) -> u16 {
+        let given = self.status.as_ref().and_then(|status| u16::try_from(status.code.as_u64()?).ok());
+        if self.allowed == Some(true) { 200 } else { given.filter(|code| (400..600).contains(code)).unwrap_or(400) }
+    }
+
     /// The operations of the response's patch. A denial has none.
     ///
     /// # Errors
@@ -86,17 +92,17 @@ impl Response {
         if self.allowed == Some(true) {
             return None;
         }
-        let Status { code, details, message, reason } = self.status.unwrap_or_default();
+        let code = self.code();
+        let Status { details, message, reason, .. } = self.status.unwrap_or_default();
         let reason = format!("{:.2000}", reason.unwrap_or_default());
         let ending = match message.as_deref().unwrap_or_default() {
             "" if reason.is_empty() => " without explanation".to_owned(),
             "" => format!(": {reason}"),
             message => format!(": {message:.20000}"),
         };
-        let code = code.as_u64().and_then(|code| u16::try_from(code).ok()).filter(|code| (400..600).contains(code));
         let details = Details::deserialize(details).ok().and_then(|details| serde_json::to_string(&details).ok());
         Some(ApiError::Denied(Box::new(Denial {
-            code: code.unwrap_or(400),
+            code,
             reason,
             message: format!("admission webhook {webhook:?} denied the request{ending}"),
             details_json: details.unwrap_or_default(),

@@ -24,7 +24,7 @@ pub(super) struct Webhook {
     pub failure_policy: FailurePolicy,
     pub reinvocation_policy: ReinvocationPolicy,
     #[serde(skip)]
-    is_mutating: bool,
+    pub is_mutating: bool,
     admission_review_versions: Json,
     timeout_seconds: Option<i64>,
     rules: Vec<Rule>,

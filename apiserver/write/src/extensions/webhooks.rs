@@ -1,6 +1,6 @@
 //! Calls admission webhooks, and carries out their answers.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use futures_util::future::join_all;
 use minipod_apiserver_cel::on_large_stack;
@@ -17,6 +17,7 @@ use super::{
     Extensions, Payload,
     review::{Review, forbidden},
     run_blocking, scale,
+    webhook_metrics::timed,
     webhook_response::Response,
     webhook_rules::{FailurePolicy, MUTATING, ReinvocationPolicy, VALIDATING, Webhook},
 };
@@ -56,7 +57,8 @@ impl Extensions {
                     if is_second_round && !outdated.contains(&index) {
                         continue;
                     }
-                    let Some(allowed) = self.call(webhook, &request, Payload::Object { old, new }).await? else {
+                    let call = Box::pin(self.call(webhook, &request, Payload::Object { old, new }));
+                    let Some(allowed) = timed(call).await? else {
                         continue;
                     };
                     let patched = patched(&request, new, allowed);
@@ -101,7 +103,7 @@ impl Extensions {
         payload: Payload<'_>,
     ) -> Result<(), ApiError> {
         let calls: Vec<_> = webhooks.iter().map(|webhook| self.call(webhook, request, payload)).collect();
-        join_all(calls).await.into_iter().try_for_each(|answer| answer.map(drop))
+        timed(join_all(calls)).await.into_iter().try_for_each(|answer| answer.map(drop))
     }
 
     /// Calls one webhook. Returns `None` if the webhook does not want the request, or has failed and is ignored.
@@ -119,7 +121,13 @@ impl Extensions {
         let (is_wanted, review) = self.check_conditions(webhook, request.user, review).await?;
         let sent_object = review["object"].clone();
         let answer = match is_wanted {
-            Ok(true) => self.send(webhook, review).await.map_err(|why| failed(webhook, &why)),
+            Ok(true) => {
+                let begun = Instant::now();
+                let answer = self.send(webhook, review).await;
+                let response = answer.as_ref().ok().map(|(response, _)| response);
+                self.webhook_metrics.record(webhook, request.operation, response, begun.elapsed());
+                answer.map_err(|why| failed(webhook, &why))
+            }
             Ok(false) => return Ok(None),
             Err(why) => Err(forbidden(request, &payload.object().meta().name, 403, "Forbidden", &why)),
         };

@@ -1,0 +1,45 @@
+//! The metrics of the controllers' work queue, with the names that Kubernetes has for its queues.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use minipod_component_base::metrics::{Counter, Gauge, Histogram, Registry};
+
+/// Counting a long queue takes long, so it is counted at most this often.
+const COUNT_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Default)]
+pub(super) struct QueueMetrics {
+    adds: Arc<Counter>,
+    depth: Arc<Gauge>,
+    waits: Arc<Histogram>,
+    counted: Option<Instant>,
+}
+
+impl QueueMetrics {
+    pub fn new(registry: &Registry) -> QueueMetrics {
+        let labels = &[("name", "controllers")];
+        QueueMetrics {
+            adds: registry.counter("workqueue_adds_total", labels, "Tasks that have passed the queue."),
+            depth: registry.gauge("workqueue_depth", labels, "Tasks that are due, if this server leads."),
+            waits: registry.histogram("workqueue_queue_duration_seconds", labels, "The wait of a task that is due."),
+            counted: None,
+        }
+    }
+
+    pub fn note_start(&self, waited: Duration) {
+        self.adds.increment();
+        self.waits.observe(waited);
+    }
+
+    pub fn note_depth(&mut self, mut due: impl Iterator, now: Instant) {
+        if due.next().is_none() {
+            self.depth.set(0);
+        } else if self.counted.is_none_or(|counted| now >= counted + COUNT_EVERY) {
+            self.depth.set(i64::try_from(due.count() + 1).unwrap_or(i64::MAX));
+            self.counted = Some(now);
+        }
+    }
+}
