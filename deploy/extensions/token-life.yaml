@@ -19,3 +19,25 @@ metadata:
 spec:
   policyName: token-life
   validationActions: [Deny]
+---
+# The token of a token Secret never expires.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: no-token-secrets
+spec:
+  matchConstraints:
+    resourceRules:
+    - {operations: [CREATE, UPDATE], apiGroups: [""], apiVersions: [v1], resources: [secrets]}
+  validations:
+  - expression: object.type != 'kubernetes.io/service-account-token' || has(object.metadata.deletionTimestamp)
+    reason: Forbidden
+    message: want a token from `kubectl create token`, which expires
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: no-token-secrets
+spec:
+  policyName: no-token-secrets
+  validationActions: [Deny]

@@ -20,7 +20,7 @@ pub fn web(more: &str) -> String {
 }
 
 /// Adds a policy that denies the requests for which `expression` is false.
-async fn add_policy(secure: &Secure, operation: &str, resource: &str, expression: &str) {
+pub async fn add_policy(secure: &Secure, operation: &str, resource: &str, expression: &str) {
     let rule =
         format!("{{operations: [{operation}], apiGroups: ['*'], apiVersions: ['*'], resources: ['{resource}']}}");
     let spec = format!(
@@ -183,6 +183,10 @@ async fn the_example_limits_the_life_of_tokens() {
     let request = format!("POST {CORE}/serviceaccounts/default/token");
     admin.expect(&request, "{}", 201).await;
     admin.expect(&request, "{spec: {expirationSeconds: 86401}}", 403).await;
+    let secret = "{metadata: {name: a, annotations: {kubernetes.io/service-account.name: default}}, type: TYPE}";
+    for (kind, code) in [("kubernetes.io/service-account-token", 403), ("Opaque", 201)] {
+        admin.expect(&format!("POST {CORE}/secrets"), &secret.replace("TYPE", kind), code).await;
+    }
     let request = minipod_proto::v1::CreateTokenRequest {
         namespace: "default".into(),
         name: "default".into(),

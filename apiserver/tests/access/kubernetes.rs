@@ -23,8 +23,9 @@ pub struct User<'a> {
 impl User<'_> {
     /// A service account with a role in a namespace, or everywhere if `namespace` is empty.
     pub async fn with_role<'a>(secure: &'a Secure, role: &str, namespace: &str) -> User<'a> {
-        secure.add(binding(namespace, &format!("system:serviceaccount:default:{role}"), role)).await;
-        User { secure, token: secure.account(role).await }
+        let account = role.replace(':', "-");
+        secure.add(binding(namespace, &format!("system:serviceaccount:default:{account}"), role)).await;
+        User { secure, token: secure.account(&account).await }
     }
 
     /// `request` is a method and a path. The body of a PATCH is a merge patch unless `media_type` names another kind.

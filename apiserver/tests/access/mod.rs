@@ -2,11 +2,14 @@
 
 mod admission;
 mod audit;
+mod autoscalers;
 mod built_in;
+mod credentials;
 mod custom_resources;
 mod daemons;
 mod deletions;
 mod kubernetes;
+mod metrics;
 mod oidc;
 mod pods;
 mod policies;

@@ -54,7 +54,7 @@ async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> String {
 }
 
 /// The pod's end of the next connection to one of its ports.
-async fn accept(secure: &Secure, session: &mut Streaming<ServerMessage>) -> DuplexStream {
+pub async fn accept(secure: &Secure, session: &mut Streaming<ServerMessage>) -> DuplexStream {
     let id = loop {
         if let server_message::Message::OpenStream(open) = next(session).await {
             break open.stream_id;

@@ -165,7 +165,8 @@ mod tests {
             assert_eq!(read.user, User::new("ann", ["dev".into(), "ops".into()]));
             assert_eq!(read.not_after.duration_since(read.not_before).unwrap(), want);
 
-            let [own, issuer] = [&pem, authority.certificate()].map(|pem| parse_x509_pem(pem.as_bytes()).unwrap().1);
+            let [own, issuer] =
+                [pem.as_str(), authority.certificate()].map(|pem| parse_x509_pem(pem.as_bytes()).unwrap().1);
             let own = own.parse_x509().unwrap();
             own.verify_signature(Some(issuer.parse_x509().unwrap().public_key())).unwrap();
             let uses = own.extended_key_usage().unwrap().unwrap().value;

@@ -10,8 +10,8 @@ use minipod_tests::cluster::{bin_dir, example, image};
 use tempfile::TempDir;
 
 use crate::daemons::{Daemons, NODES, SERVERS, minictl, old_programs};
-use crate::pod_defaults;
 use crate::support::{planted, temporary, until};
+use crate::{dormant, pod_defaults};
 
 /// The manifests beside the example shop.
 const OBJECTS: &str = include_str!("second_release.yaml");
@@ -164,6 +164,7 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
         let evidence = temporary();
         let mut daemons = user.start_cluster(store);
         user.create_workloads(evidence.path());
+        dormant::store(&user, &daemons);
         user.await_a_round_of_work("start");
         fs::write(evidence.path().join("go"), "").expect("written");
         assert_served(evidence.path(), "the start");
@@ -188,6 +189,7 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
         minictl(&bin_dir(), &user.home, &["check"]).expect("all invariants hold");
 
         pod_defaults::with_new_agents(&user);
+        dormant::wake(&user);
 
         // The upgrade denies nothing that was allowed.
         user.run(&["get", "clusterrolebinding", "minipod:external-ips"]);

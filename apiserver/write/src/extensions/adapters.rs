@@ -38,7 +38,8 @@ pub(super) struct Adapters {
 
 impl Default for Adapters {
     fn default() -> Adapters {
-        let api = |group, versions: &'static [&str]| Api { group, versions, turns: Semaphore::new(REQUESTS_AT_ONCE) };
+        let api =
+            |group, versions: &'static [&'static str]| Api { group, versions, turns: Semaphore::new(REQUESTS_AT_ONCE) };
         Adapters {
             custom: api("custom.metrics.k8s.io", &["v1beta2", "v1beta1"]),
             external: api("external.metrics.k8s.io", &["v1beta1"]),

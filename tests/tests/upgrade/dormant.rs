@@ -1,0 +1,52 @@
+//! Objects that version 0.1.1 has stored without effect get none from the upgrade, but from the next write.
+
+use minipod_proto::v1::{PatchRequest, objects_client::ObjectsClient};
+use minipod_tests::cluster::bin_dir;
+
+use crate::daemons::{Daemons, SERVERS, minictl};
+use crate::second_release::OldUser;
+use crate::support::{planted, until};
+
+const REQUEST: &str = include_str!("../../../apiserver/testdata/request.base64");
+/// The objects of `dormant.yaml`, each with a text that it contains only when it has an effect.
+const OBJECTS: [(&str, &str, &str); 4] = [
+    ("secret", "old-token", r#""token":"#),
+    ("csr", "old-request", r#""certificate":"#),
+    ("pv", "old-volume", "Released"),
+    ("hpa", "old-autoscaler", "no APIService serves"),
+];
+
+/// Stores the objects with the old programs.
+pub fn store(user: &OldUser, daemons: &Daemons) {
+    planted::apply(&include_str!("dormant.yaml").replace("REQUEST", REQUEST.trim()), |apply| user.run(apply));
+    // The old minictl cannot approve a request, and the old API server takes the approval as a write of the status.
+    let line = daemons.command_line(SERVERS[0]);
+    let port = line.iter().find_map(|word| word.strip_prefix("--local-port=")).expect("a local port");
+    let approval = PatchRequest {
+        kind: "CertificateSigningRequest".into(),
+        name: "old-request".into(),
+        merge_patch: r#"{"status": {"conditions": [{"type": "Approved", "status": "True"}]}}"#.into(),
+        status: true,
+        ..PatchRequest::default()
+    };
+    let approved = tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let mut api = ObjectsClient::connect(format!("http://127.0.0.1:{port}")).await.expect("the API server");
+        api.patch(approval).await.expect("an approval").into_inner().to_json()
+    });
+    assert_eq!(approved["status"]["conditions"][0]["type"], "Approved");
+}
+
+/// Checks the objects after the upgrade, and then gives them their effect.
+pub fn wake(user: &OldUser) {
+    let run = |arguments: &[&str]| until("minictl", || minictl(&bin_dir(), &user.home, arguments));
+    let report = run(&["check", "-o", "json"]);
+    for (kind, name, effect) in OBJECTS {
+        let shown = || run(&["get", kind, name, "-o", "json"]);
+        assert!(!shown().contains(effect), "the upgrade has given {name} its effect: {}", shown());
+        assert!(report.contains(name), "minictl check does not list {name}: {report}");
+        run(&["annotate", kind, name, "reviewed=yes", "--overwrite"]);
+        until(&format!("{name} has its effect"), || if shown().contains(effect) { Ok(()) } else { Err(shown()) });
+    }
+    let report = run(&["check", "-o", "json"]);
+    assert!(OBJECTS.iter().all(|(_, name, _)| !report.contains(name)), "{report}");
+}
