@@ -94,6 +94,8 @@ impl DeviceManager {
         let former = self.state().resources.entry(name.clone()).or_default().plugin.replace(Arc::clone(&plugin));
         if let Some(former) = former {
             former.replaced.notify_one();
+            // A call that the former plugin has failed may work now.
+            self.note_change();
         }
         tracing::info!(resource = name, "a device plugin has registered");
         tokio::spawn(async move {
