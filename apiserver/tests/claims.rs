@@ -31,7 +31,7 @@ fn claim(name: &str) -> PersistentVolumeClaim {
     objects[0].as_claim().expect("a claim").clone()
 }
 
-fn user_of(name: &str, claims: &[String]) -> Pod {
+pub fn user_of(name: &str, claims: &[String]) -> Pod {
     let mut pod = pod(name, "1m", "1Mi");
     pod.spec_mut().volumes = claims
         .iter()
@@ -43,18 +43,18 @@ fn user_of(name: &str, claims: &[String]) -> Pod {
     pod
 }
 
-fn item(pod: &Pod, node: &str) -> Item {
+pub fn item(pod: &Pod, node: &str) -> Item {
     let (namespace, name, uid) = (pod.namespace().to_owned(), pod.name().to_owned(), pod.uid().to_owned());
     Item { namespace, pod: name, uid, revision: 0, node: node.to_owned() }
 }
 
-async fn bind(server: &Server, items: Vec<Item>, mode: Mode) -> Vec<(Code, String)> {
+pub async fn bind(server: &Server, items: Vec<Item>, mode: Mode) -> Vec<(Code, String)> {
     let request = BindBatchRequest { items, mode: mode as i32, scheduler: "test".into() };
     let answer = server.scheduling().await.bind_batch(request).await.expect("an answer").into_inner();
     answer.results.into_iter().map(|result| (result.code(), result.message)).collect()
 }
 
-async fn read(server: &Server, name: &str) -> Result<PersistentVolumeClaim, Grpc> {
+pub async fn read(server: &Server, name: &str) -> Result<PersistentVolumeClaim, Grpc> {
     let found = server.objects().await.get(get("PersistentVolumeClaim", "default", name)).await;
     let object = found.map_err(|status| status.code())?.into_inner();
     Ok(object.as_claim().expect("a claim").clone())
@@ -380,7 +380,7 @@ async fn a_claim_whose_node_is_deleted_is_lost_and_a_new_node_of_that_name_gets_
     server.objects().await.create(create(again)).await.expect("a new claim with an empty class");
     let waiting = create_pod(server, user_of("waiting", &["new".into()])).await;
     let (code, why) = bind(server, vec![item(&waiting, "a")], Mode::Each).await.remove(0);
-    assert!(code == Code::NoFit && why.contains("asks for a PersistentVolume"), "{code:?}: {why}");
+    assert!(code == Code::NoFit && why.contains("no available PersistentVolume"), "{code:?}: {why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -396,7 +396,7 @@ async fn a_reserved_volume_is_bound_and_stays_until_its_claim_is_gone() {
     server.objects().await.create(create(claim("data"))).await.expect("created");
     let user = create_pod(server, user_of("user", &["data".into()])).await;
     let (code, why) = bind(server, vec![item(&user, "a")], Mode::Each).await.remove(0);
-    assert!(code == Code::NoFit && why.contains("spec.volumeName"), "{code:?}: {why}");
+    assert!(code == Code::NoFit && (why.contains("not bound") || why.contains("too old")), "{code:?}: {why}");
     eventually("the binding", || async {
         let status = read(server, "data").await.expect("there").status.unwrap_or_default();
         if status.phase == claims::BOUND && status.capacity["storage"] == "2Gi" { Ok(()) } else { Err(status.phase) }

@@ -17,3 +17,4 @@ mod replicas;
 mod resize;
 mod rules;
 mod sessions;
+mod volumes;

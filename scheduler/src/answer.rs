@@ -183,6 +183,8 @@ impl Answering {
                     failure(Code::NotFound, unknown)
                 }
                 Progress::Done(Some(PodState::Placed(state))) => {
+                    // The planner takes a pod for bound while its volumes are being made.
+                    let state = if claims.is_empty() { state } else { claims };
                     let (scheduler, summary) = (name.to_owned(), state.clone());
                     Message::Explanation(Explanation { scheduler, summary, state, ..Explanation::default() })
                 }

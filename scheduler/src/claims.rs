@@ -1,5 +1,5 @@
 //! Schedules pods that use PersistentVolumeClaims. Such a pod must go to the node that has the data of its claims. The
-//! pod waits while one of its claims is missing, lost, no directory, being deleted, or reserved by another pod.
+//! pod waits while one of its claims is missing, lost, without a volume, being deleted, or reserved by another pod.
 //!
 //! The *planner*, which chooses the nodes, does not know volume claims. So this module gives the planner a modified
 //! pod: with a node affinity for the node that has the data, or with a scheduling gate that blocks the pod until the
@@ -14,7 +14,8 @@ use minipod_client::cache::Delta;
 use minipod_proto::v1::{NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim, Pod, PodSchedulingGate};
 use minipod_proto::{Resource, claims, scheduling};
 
-use crate::plan::needs::DATA_NODES;
+use crate::plan::needs::{DATA_NODES, Refusals, VOLUME_REFUSALS};
+use crate::volumes::{self, Verdict, Volumes};
 
 /// All volume claims, and the pods that use them.
 #[derive(Debug, Default)]
@@ -30,6 +31,7 @@ pub struct Claims {
     claims_of_users: HashMap<String, Vec<String>>,
     /// The waiting pods with claims, by uid.
     pods: HashMap<String, Waiting>,
+    pub(crate) volumes: Volumes,
 }
 
 /// The node that has a claim's data.
@@ -43,8 +45,8 @@ enum DataLocation {
     Lost(String),
     /// The claim is being deleted, so no new pod may use it.
     Deleting,
-    /// The claim asks for storage that nodes cannot mount. The text says so to users.
-    Unusable(String),
+    /// The claim is no directory. [`Volumes`] knows the nodes that can have it.
+    Volume,
 }
 
 /// A pod with claims and without a node.
@@ -55,6 +57,7 @@ struct Waiting {
     claim_problem: String,
     /// Text for users that names the nodes with the data of the pod's claims; empty if no node has any data yet.
     location: String,
+    verdict: Verdict,
 }
 
 /// A pod in the form that the planner gets.
@@ -66,11 +69,19 @@ pub struct PlannerPod<'a> {
     pub claim_problem: Option<String>,
     /// Names of the pod's claims that have no data on any node yet.
     pub undecided: Vec<String>,
+    /// Whether the planner has taken the pod for bound while its volumes were made, and must forget that.
+    pub ends_reservation: bool,
+}
+
+/// Whether a pod must pass [`Claims::for_planner`].
+pub(crate) fn has_storage(pod: &Pod) -> bool {
+    !claims::of_pod(pod).is_empty() || minipod_volume_binding::has_own_storage(pod)
 }
 
 impl Claims {
     /// Applies a change of a claim. If its data location has changed, returns the waiting pods that use the claim.
     pub fn apply(&mut self, delta: Delta<PersistentVolumeClaim>) -> Vec<Arc<Pod>> {
+        self.volumes.apply_claim(&delta);
         let (claim, location) = match delta {
             Delta::Added(claim) | Delta::Modified { new: claim, .. } => {
                 let location = match claim.node() {
@@ -78,7 +89,7 @@ impl Claims {
                     Some(node) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
                     Some(node) => DataLocation::Node(node.to_owned()),
                     None if claim.is_directory() => DataLocation::Undecided,
-                    None => DataLocation::Unusable(format!("{} has another spec.storageClassName", claim.name())),
+                    None => DataLocation::Volume,
                 };
                 (claim, Some(location))
             }
@@ -95,7 +106,8 @@ impl Claims {
             Some(location) => self.locations.insert(key.clone(), location),
             None => self.locations.remove(&key),
         };
-        if before == location { Vec::new() } else { self.pods_waiting_for(&[key]) }
+        let is_same = before == location && location != Some(DataLocation::Volume);
+        if is_same { Vec::new() } else { self.pods_waiting_for(&[key]) }
     }
 
     /// Records whether a changed or deleted (`is_gone`) pod uses its claims. If the pod has just taken or released a
@@ -105,6 +117,9 @@ impl Claims {
         let keys = self.claims_of_users.remove(pod.uid()).unwrap_or_else(|| keys(pod));
         if is_user && !keys.is_empty() {
             self.claims_of_users.insert(pod.uid().to_owned(), keys.clone());
+        }
+        if !self.pods.contains_key(pod.uid()) {
+            self.volumes.set_use(pod.uid(), pod.node_name().filter(|_| is_user), &keys);
         }
         let mut changed = Vec::new();
         for key in keys {
@@ -123,6 +138,23 @@ impl Claims {
         if changed.is_empty() { Vec::new() } else { self.pods_waiting_for(&changed) }
     }
 
+    /// Whether [`Claims::outdated`] may find a pod.
+    pub(crate) fn may_be_outdated(&self) -> bool {
+        self.volumes.has_changed && !self.pods.is_empty()
+    }
+
+    /// The waiting pods whose volumes now allow other nodes, or make them wait for another reason.
+    pub(crate) fn outdated(&mut self) -> Vec<Arc<Pod>> {
+        self.volumes.has_changed = false;
+        let outdated = self.pods.values().filter(|it| it.verdict != self.volumes.verdict(&it.pod, &keys(&it.pod)));
+        outdated.map(|waiting| Arc::clone(&waiting.pod)).collect()
+    }
+
+    /// Whether this waiting pod keeps its room on a node while its volumes are made.
+    pub(crate) fn may_reserve(&self, uid: &str) -> bool {
+        self.pods.get(uid).is_some_and(|waiting| volumes::may_reserve(&waiting.pod))
+    }
+
     /// The pods without a node that use one of these claims.
     fn pods_waiting_for(&self, claims: &[String]) -> Vec<Arc<Pod>> {
         let uses_any = |pod: &Pod| keys(pod).iter().any(|key| claims.contains(key));
@@ -139,21 +171,24 @@ impl Claims {
     /// Returns the pod with the node affinity or the scheduling gate that follows from its claims. If the pod has
     /// claims and no node, also records it as waiting.
     pub fn for_planner<'a>(&mut self, pod: &'a Arc<Pod>) -> PlannerPod<'a> {
-        let names = claims::of_pod(pod);
-        if names.is_empty() {
-            return PlannerPod { pod: Cow::Borrowed(pod), claim_problem: None, undecided: Vec::new() };
-        }
-        if pod.node_name().is_some() || pod.is_terminal() {
+        if !has_storage(pod) || pod.node_name().is_some() || pod.is_terminal() {
             self.forget(pod.uid());
-            return PlannerPod { pod: Cow::Borrowed(pod), claim_problem: None, undecided: Vec::new() };
+            return PlannerPod {
+                pod: Cow::Borrowed(pod),
+                claim_problem: None,
+                undecided: Vec::new(),
+                ends_reservation: false,
+            };
         }
+        let verdict = self.volumes.verdict(pod, &keys(pod));
+        self.volumes.set_use(pod.uid(), verdict.reservation.as_deref(), &keys(pod));
         let mut modified = Pod::clone(pod);
         let (mut claim_problem, mut in_use_problem, mut locations_text, mut open) =
             (String::new(), None, Vec::new(), Vec::new());
-        for name in names {
+        for name in &claims::all_of_pod(pod) {
             let key = format!("{}/{name}", pod.namespace());
             let location = self.locations.get(&key);
-            if matches!(location, Some(DataLocation::Undecided | DataLocation::Node(_)))
+            if matches!(location, Some(DataLocation::Undecided | DataLocation::Node(_) | DataLocation::Volume))
                 && let Some(reason) = self.in_use_reason(&key, name)
             {
                 // A claim that is missing or being deleted takes precedence over this reason.
@@ -172,7 +207,10 @@ impl Claims {
                 }
                 Some(DataLocation::Deleting) => format!("persistentvolumeclaim {name:?} is being deleted"),
                 Some(DataLocation::Lost(node)) => claims::lost(name, node),
-                Some(DataLocation::Unusable(why)) => why.clone(),
+                Some(DataLocation::Volume) => continue,
+                None if claims::is_ephemeral(pod, name) => {
+                    format!("the persistentvolumeclaim {name:?} of an ephemeral volume is not created yet")
+                }
                 None => format!("persistentvolumeclaim {name:?} not found"),
             };
             if claim_problem.is_empty() {
@@ -180,19 +218,33 @@ impl Claims {
             }
         }
         if claim_problem.is_empty() {
-            claim_problem = in_use_problem.unwrap_or_default();
+            claim_problem = in_use_problem.or_else(|| verdict.wait.clone()).unwrap_or_default();
         }
-        if !claim_problem.is_empty() {
+        refuse_nodes(&mut modified, &verdict.refusals);
+        let had_reservation = self.pods.get(pod.uid()).is_some_and(|before| before.verdict.reservation.is_some());
+        let ends_reservation = had_reservation && verdict.reservation.is_none();
+        if let Some(node) = &verdict.reservation {
+            modified.spec_mut().node_name.clone_from(node);
+        } else if !claim_problem.is_empty() {
             modified.spec_mut().scheduling_gates.push(PodSchedulingGate { name: claim_problem.clone() });
         }
-        let waiting =
-            Waiting { pod: Arc::clone(pod), claim_problem: claim_problem.clone(), location: locations_text.join(", ") };
+        let waiting = Waiting {
+            pod: Arc::clone(pod),
+            claim_problem: claim_problem.clone(),
+            location: locations_text.join(", "),
+            verdict,
+        };
         let before = self.pods.insert(pod.uid().to_owned(), waiting);
         // A pod with its own scheduling gates waits because of those gates, so the claim problem is not reported yet.
         let is_gated = |pod: &Pod| !pod.spec().scheduling_gates.is_empty();
         let was_reported = before.is_some_and(|before| before.claim_problem == claim_problem && !is_gated(&before.pod));
         let needs_report = !claim_problem.is_empty() && !is_gated(pod) && !was_reported;
-        PlannerPod { pod: Cow::Owned(modified), claim_problem: needs_report.then_some(claim_problem), undecided: open }
+        PlannerPod {
+            pod: Cow::Owned(modified),
+            claim_problem: needs_report.then_some(claim_problem),
+            undecided: open,
+            ends_reservation,
+        }
     }
 
     /// Says how claims keep a pod waiting; empty when they do not. The planner's own reasons name a gate or an affinity
@@ -205,6 +257,8 @@ impl Claims {
     /// For `minictl fit`, which tries pods before they exist: pins a pod to the node that has the data of its claims.
     /// Ignores missing claims, because the user may create them together with the pod.
     pub fn pin_to_data(&self, pod: &mut Pod) {
+        let verdict = self.volumes.verdict(pod, &keys(pod));
+        refuse_nodes(pod, &verdict.refusals);
         for key in keys(pod) {
             if let Some(DataLocation::Node(node) | DataLocation::Lost(node)) = self.locations.get(&key) {
                 require_node(pod, node);
@@ -228,7 +282,13 @@ impl Claims {
 
 /// The pod's claims, as `namespace/name`.
 fn keys(pod: &Pod) -> Vec<String> {
-    claims::of_pod(pod).into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect()
+    claims::all_of_pod(pod).into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect()
+}
+
+fn refuse_nodes(pod: &mut Pod, refusals: &Refusals) {
+    if !refusals.is_empty() {
+        pod.meta_mut().annotations.insert(VOLUME_REFUSALS.to_owned(), serde_json::json!(refusals).to_string());
+    }
 }
 
 /// Restricts the pod to one node. The terms of a node affinity are alternatives, so every term must require the node.
@@ -358,8 +418,34 @@ mod tests {
         claims.apply(Delta::Added(Arc::new(foreign)));
         let pod = pod(&["a"]);
         let modified = claims.for_planner(&pod);
-        assert!(modified.claim_problem.is_some_and(|why| why.contains("spec.storageClassName")));
+        assert!(modified.claim_problem.is_some_and(|why| why.contains("class \"nfs\" does not exist")));
         assert_eq!(modified.pod.spec().scheduling_gates.len(), 1);
+    }
+
+    #[test]
+    fn a_pod_keeps_its_room_until_the_provisioner_gives_the_node_back() {
+        let mut claims = Claims::default();
+        let class = serde_json::json!({"provisioner": "p", "volumeBindingMode": "WaitForFirstConsumer"});
+        let document = minipod_proto::v1::Document::from_json(class).ok();
+        let kind = minipod_proto::Kind::StorageClass;
+        claims.volumes.apply(crate::storage_watch::Change { kind, key: "late".into(), document });
+        let mut late = PersistentVolumeClaim::clone(&claim("a", None));
+        late.spec.get_or_insert_default().storage_class_name = "late".to_owned();
+        late.select_node("x");
+        late.meta_mut().annotations.insert(minipod_volume_binding::SELECTED_FOR.into(), "u".into());
+        claims.apply(Delta::Added(Arc::new(late.clone())));
+        let pod = pod(&["a"]);
+        let mut member = Pod::clone(&pod);
+        member.meta_mut().annotations.insert(crate::plan::needs::GROUP.into(), "g".into());
+        assert_eq!(claims.for_planner(&Arc::new(member)).pod.node_name(), None);
+        assert_eq!(claims.for_planner(&pod).pod.node_name(), Some("x"));
+        late.meta_mut().annotations.remove(claims::SELECTED_NODE);
+        assert_eq!(claims.apply(Delta::Added(Arc::new(late))).len(), 1);
+        let free = claims.for_planner(&pod);
+        assert!(free.ends_reservation && *free.pod == *pod);
+        assert!(claims.outdated().is_empty());
+        claims.volumes.apply_node(&Delta::Added(Arc::default()));
+        assert_eq!(claims.outdated().len(), 1, "the new node's agent is too old");
     }
 
     #[test]

@@ -24,3 +24,5 @@ pub mod run;
 mod services;
 pub mod sim;
 mod spans;
+mod storage_watch;
+mod volumes;

@@ -18,23 +18,24 @@ use minipod_client::cache::{Delta, Deltas, Reflector};
 use minipod_client::{Client, ClientError, Query};
 use minipod_component_base::metrics::{Counter, Gauge, Histogram, Registry};
 use minipod_component_base::shutdown::Shutdown;
+use minipod_proto::Resource;
 use minipod_proto::v1::bind_batch_request::{Item, Mode};
 use minipod_proto::v1::bind_result::Code;
 use minipod_proto::v1::{
     BindBatchRequest, BindBatchResponse, BindResult, Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget,
     PreemptRequest, ReportUnschedulableRequest, preempt_request, report_unschedulable_request,
 };
-use minipod_proto::{Resource, claims};
 use tokio::task::JoinSet;
 
 use crate::answer::{self, Answering};
-use crate::claims::{Claims, PlannerPod};
+use crate::claims::{Claims, PlannerPod, has_storage};
 use crate::plan::needs::NeedsError;
 use crate::plan::{
     BATCH, Binding, Budget, Event, Eviction, NodeInfo, Outcome, Planner, PodInfo, Report, Settings, Step,
 };
 use crate::services::{self, Service};
 use crate::spans::Spans;
+use crate::storage_watch::StorageWatch;
 
 /// The loop plans nothing new while this many requests are under way: the API server commits one batch of bindings, one
 /// is on its way, and the scheduler decides the next. More batches would be smaller, and would be decided with older
@@ -56,6 +57,10 @@ const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// After the other lists, the scheduler waits this long for the Services. It can decide without them, and must: an old
 /// API server has no Services, and a login may lack the right to list them.
 const SERVICES_WAIT: Duration = Duration::from_secs(1);
+/// The same for the kinds of storage. The API server refuses a binding that ignores them.
+const STORAGE_WAIT: Duration = Duration::from_secs(1);
+/// After a check of the volumes of all waiting pods, the loop does other work for this many times as long.
+const VOLUME_CHECK_PAUSE: u32 = 10;
 /// At shutdown, the scheduler waits this long for requests that are under way.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -184,6 +189,7 @@ pub async fn run(
     let (_namespaces, mut namespaces) = Reflector::<Namespace>::new(&client, Query::all()).start_with_deltas();
     let (_claims, mut claims) = Reflector::<PersistentVolumeClaim>::new(&client, Query::all()).start_with_deltas();
     let mut services = Reflector::<Service>::new(&client, Query::all()).start_deltas_only();
+    let mut storage = StorageWatch::start(&client);
     let mut questions = answer::listen(&client, &settings.name, &shutdown);
     let mut scheduler = Loop {
         client,
@@ -207,6 +213,10 @@ pub async fn run(
         scheduler.handle_budgets(&known_budgets.list());
         scheduler.first_list(&mut nodes, Loop::handle_node).await;
         scheduler.first_list(&mut claims, Loop::handle_claim).await;
+        let listed = storage.first_lists(|change| scheduler.claims.volumes.apply(change));
+        if tokio::time::timeout(STORAGE_WAIT, listed).await.is_err() {
+            tracing::warn!("the kinds of storage are not listed yet: until then, pods with PersistentVolumes may wait");
+        }
         scheduler.first_list(&mut pods, Loop::handle_pod).await;
         let listed = scheduler.first_list(&mut services, Loop::handle_service);
         if tokio::time::timeout(SERVICES_WAIT, listed).await.is_err() {
@@ -225,7 +235,11 @@ pub async fn run(
     scheduler.loop_health.synced.store(true, Ordering::Relaxed);
     let mut woke_at = Instant::now();
     let mut answering: VecDeque<Answering> = VecDeque::new();
+    let mut next_volume_check = Instant::now();
     loop {
+        if scheduler.claims.may_be_outdated() && next_volume_check <= Instant::now() {
+            next_volume_check = scheduler.check_volumes();
+        }
         scheduler.turn();
         scheduler.record_stall(woke_at);
         let due = scheduler.time_to_next_turn();
@@ -237,6 +251,10 @@ pub async fn run(
             Some(delta) = namespaces.next() => scheduler.handle_namespace(delta),
             Some(delta) = claims.next() => scheduler.handle_claim(delta),
             Some(delta) = services.next() => scheduler.handle_service(delta),
+            change = storage.next() => {
+                if let Some(change) = change { scheduler.claims.volumes.apply(change); }
+            }
+            () = tokio::time::sleep_until(next_volume_check.into()), if scheduler.claims.may_be_outdated() => {}
             Some(_) = budgets.next() => {
                 // The planner takes the whole list of budgets, whichever of them has changed.
                 while budgets.try_next().is_some() {}
@@ -306,7 +324,7 @@ impl Loop {
                 self.observe_pod(&pod);
                 self.observe_claims_of(&pod, false);
             }
-            Delta::Modified { new, .. } if !claims::of_pod(&new).is_empty() => {
+            Delta::Modified { new, .. } if has_storage(&new) => {
                 self.observe_pod(&new);
                 self.observe_claims_of(&new, false);
             }
@@ -340,9 +358,22 @@ impl Loop {
         }
     }
 
+    /// Updates the waiting pods after changes of the storage. Returns the earliest time for the next check.
+    fn check_volumes(&mut self) -> Instant {
+        let started = Instant::now();
+        for pod in self.claims.outdated() {
+            self.observe_pod(&pod);
+        }
+        Instant::now() + started.elapsed() * VOLUME_CHECK_PAUSE
+    }
+
     /// Handles a pod that is new to the scheduler, or whose claims may have changed.
     fn observe_pod(&mut self, pod: &Arc<Pod>) {
-        let PlannerPod { pod: modified, claim_problem, undecided: open } = self.claims.for_planner(pod);
+        let PlannerPod { pod: modified, claim_problem, undecided: open, ends_reservation } =
+            self.claims.for_planner(pod);
+        if ends_reservation {
+            self.planner.observe(Event::PodGone(pod.uid().into()));
+        }
         self.pass_to_planner(&modified, PodInfo::new(&modified).map(|info| PodInfo { open_claims: open, ..info }));
         if let Some(message) = claim_problem {
             self.report_later(pod, "Unschedulable", message);
@@ -388,6 +419,7 @@ impl Loop {
     }
 
     fn handle_node(&mut self, delta: Delta<Node>) {
+        self.claims.volumes.apply_node(&delta);
         match delta {
             Delta::Added(node) | Delta::Modified { new: node, .. } => match NodeInfo::new(&node) {
                 Ok(info) => self.planner.observe(Event::Node(info)),
@@ -603,6 +635,10 @@ impl Loop {
 
     /// Handles the result of one binding.
     fn resolve(&mut self, binding: &Binding, result: &BindResult) {
+        // The pod's claims have got the node. The proposal keeps the pod's room until the watch shows these claims.
+        if result.code() == Code::NoFit && result.node == binding.node && self.claims.may_reserve(&binding.uid) {
+            return;
+        }
         let outcome = outcome(result.code(), result.node == binding.node);
         match outcome {
             Outcome::Bound => self.metrics.bound.increment(),

@@ -11,9 +11,17 @@ impl Strategy for ClaimStrategy {
     type Resource = Claim;
 
     fn prepare_create(&self, claim: &mut Claim, _: &WriteContext) {
+        let is_barred = claim.is_barred_from_directory();
+        let selected = claim.meta().annotations.get(claims::SELECTED_NODE).cloned();
         claim.status = None;
         claim.place(None);
         claim.take_annotated_class();
+        if is_barred {
+            claim.bar_from_directory();
+        }
+        if let Some(node) = selected.filter(|_| !claim.is_directory() && claim.volume_name().is_empty()) {
+            claim.select_node(&node);
+        }
         protect(claim.meta_mut(), claims::PROTECTION);
     }
 
@@ -30,10 +38,7 @@ impl Strategy for ClaimStrategy {
             }
         }
         new.status.clone_from(&old.status);
-        new.keep_place_of(old);
-        if !old.is_directory() {
-            new.status.clone_from(&old.status);
-        }
+        keep_place(old, new);
         if old.meta().finalizers.iter().any(|finalizer| finalizer == claims::PROTECTION) {
             protect(new.meta_mut(), claims::PROTECTION);
         }
@@ -43,9 +48,11 @@ impl Strategy for ClaimStrategy {
     fn prepare_subresource(&self, _: Subresource, stored: &mut Claim, sent: &Claim) -> Result<(), ApiError> {
         let old = stored.clone();
         stored.status.clone_from(&sent.status);
-        if old.is_directory() {
-            stored.keep_place_of(&old);
+        if !old.is_directory() {
+            // A resizer writes annotations together with the status.
+            stored.meta_mut().annotations.clone_from(&sent.meta().annotations);
         }
+        keep_place(&old, stored);
         let status = stored.status.get_or_insert_default();
         if status.phase.is_empty() {
             claims::PENDING.clone_into(&mut status.phase);
@@ -65,5 +72,17 @@ impl Strategy for ClaimStrategy {
     /// The data on the claim's node goes first.
     fn needs_cleanup(&self, claim: &Claim) -> bool {
         claim.node().is_some()
+    }
+}
+
+/// No client moves a directory. In any other claim, a client may set or remove the selected node, but that must not
+/// turn the claim into a directory.
+fn keep_place(old: &Claim, new: &mut Claim) {
+    if old.is_directory() {
+        new.keep_place_of(old);
+    } else if old.is_barred_from_directory() || new.meta().annotations.contains_key(claims::SELECTED_NODE) {
+        new.bar_from_directory();
+    } else {
+        new.meta_mut().annotations.remove(claims::DIRECTORY);
     }
 }

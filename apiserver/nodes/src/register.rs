@@ -309,6 +309,7 @@ pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeSta
         reported.set_condition("Ready", "True", outage::CONNECTED.0, outage::CONNECTED.1, now);
     }
     if let Some(before) = before {
+        reported.volumes_attached.clone_from(&before.volumes_attached);
         outage::date_transitions(&mut reported, before, now);
     }
     reported

@@ -15,7 +15,7 @@ use minipod_component_base::backoff::Backoff;
 use minipod_controllers::volumes;
 use minipod_proto::{
     Kind, Resource, claims,
-    v1::{ClaimRemoveRequest, ObjectMeta, PersistentVolumeClaim, open_stream::Request},
+    v1::{ClaimRemoveRequest, ObjectMeta, PersistentVolumeClaim, Pod, open_stream::Request},
 };
 
 /// The first and the longest pause between two checks of a deleted claim, which may have to wait for a long time.
@@ -64,7 +64,16 @@ pub async fn run(registry: Arc<Registry>, tunnels: Arc<Tunnels>) {
 fn is_used(registry: &Registry, claim: &PersistentVolumeClaim) -> Result<bool, ApiError> {
     let (pods, _) = registry.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, claim.namespace(), "", "")?);
     let mut pods = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| pod.node_name().is_some());
-    Ok(pods.any(|pod| claims::all_of_pod(pod).contains(claim.name())))
+    Ok(pods.any(|pod| holds(pod, claim)))
+}
+
+fn holds(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
+    if claims::is_ephemeral(pod, claim.name()) {
+        // After a deletion in the foreground, the pod stays until its claim is gone.
+        let has_ended = pod.meta().deletion_grace_period_seconds == Some(0);
+        return !has_ended && claims::check_owner(pod, claim).is_ok();
+    }
+    claims::of_pod(pod).contains(claim.name())
 }
 
 /// Whether a finalizer of somebody else keeps the claim. The protection finalizer stands for this task.

@@ -6,7 +6,7 @@
 //! | [`budgets`] | keeps the status of disruption budgets up to date |
 //! | [`claims`] | removes deleted volume claims and their data |
 //! | [`claim_directories`] | marks volume claims as `Lost` while their node is gone or lacks their directory |
-//! | [`volumes`] | binds PersistentVolumes to claims, and releases them |
+//! | [`volumes`] | binds PersistentVolumes to claims, attaches them, and creates the claims of ephemeral volumes |
 //! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |
 //! | [`lost`] | moves or ends the pods of lost and deleted nodes |
 //! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |

@@ -15,6 +15,7 @@ use minipod_apiserver_write::{
     registry::{Verdict, delete::DeleteOptions},
     request::{Operation, WriteRequest},
 };
+use minipod_controllers::volumes::attachments::is_out_of_service;
 use minipod_proto::{Kind, node_loss};
 
 use super::contact::check_interval;
@@ -50,6 +51,14 @@ pub async fn run(chain: Arc<WriteChain>, grace: Duration) {
 
 /// Records the result as an event. The error is the pod's key.
 async fn evict_if_due(chain: &WriteChain, node: &Entry, pod: Arc<Entry>) -> Result<(), String> {
+    // No agent will report the end of this pod. A movable pod leaves when its lease has ended.
+    if pod.outline.is_terminating
+        && node.object.as_node().is_some_and(is_out_of_service)
+        && !pod.object.as_pod().is_some_and(node_loss::is_movable)
+    {
+        let same_node = Guard::new(keys::object(Kind::Node, &node.key), node.revision);
+        return chain.registry.give_up_pod(&pod, &[same_node]).await.map(drop).map_err(|_| pod.key.clone());
+    }
     let eviction =
         pod.object.as_pod().zip(node.object.as_node()).and_then(|(pod, node)| node_loss::eviction(pod, node));
     let Some((taint, _)) = eviction.filter(|(_, due)| due.unix_ms() <= chain.registry.now().unix_ms()) else {

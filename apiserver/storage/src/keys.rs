@@ -17,6 +17,9 @@ const CORE: &str = "core";
 /// Key of the cluster's settings, see `minipod_apiserver_write::settings`.
 pub const SETTINGS: &str = "/minipod/settings";
 
+/// The key that each creation of a VolumeAttachment compares and writes. Its value is empty.
+pub const ATTACHMENTS: &str = "/minipod/attachments";
+
 /// The meaning of a key. In each variant, the text is the rest of the key, such as a node's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parsed<'a> {

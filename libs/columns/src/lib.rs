@@ -158,7 +158,9 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
             vec![or_none(claim.volume_name()), or_none(claim.class())]
         }
         Some(object::Kind::Document(document)) => {
-            cells.push(name);
+            let marked = meta.annotations.get("storageclass.kubernetes.io/is-default-class");
+            let is_default = object.kind_of() == Some(Kind::StorageClass) && marked.is_some_and(|it| it == "true");
+            cells.push(if is_default { format!("{name} (default)") } else { name });
             cells.extend(documents::cells(document, columns.wide, now));
             Vec::new()
         }

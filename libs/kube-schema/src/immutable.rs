@@ -67,6 +67,10 @@ fn paths(kind: Kind) -> &'static [&'static str] {
 fn may_change(kind: Kind, path: &str, old: &Json, new: &Json) -> bool {
     let spec = &new["spec"];
     match (kind, path) {
+        // The manifest of Rancher's local-path-provisioner has a class with the name of the built-in one.
+        (Kind::StorageClass, _) => {
+            old["provisioner"] == minipod_proto::claims::PROVISIONER && new["provisioner"] != old["provisioner"]
+        }
         (Kind::Job, "spec.completions") => {
             spec["completionMode"] == "Indexed" && spec["completions"] == spec["parallelism"]
         }

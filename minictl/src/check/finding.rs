@@ -13,6 +13,8 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::ValidatingAdmissionPolicy, &[]),
     (Kind::ValidatingAdmissionPolicyBinding, &[]),
     (Kind::PersistentVolumeClaim, &[Invariant::Volumes]),
+    (Kind::PersistentVolume, &[]),
+    (Kind::StorageClass, &[]),
 ];
 
 /// A statement that holds in every healthy cluster.

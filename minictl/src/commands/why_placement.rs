@@ -12,7 +12,7 @@ use crate::view::why_placement;
 /// reasons, because no node would help.
 pub async fn with_lost_claims(connection: &Connection, pod: &Pod, reasons: Option<String>) -> Option<String> {
     let mut own = Vec::new();
-    for name in claims::of_pod(pod) {
+    for name in &claims::all_of_pod(pod) {
         own.extend(connection.client.get::<PersistentVolumeClaim>(pod.namespace(), name).await.ok());
     }
     let lost = why_placement::lost_claims(pod, &own);

@@ -57,7 +57,10 @@ fn after_loss(pod: &Pod, (node, taint): (&Node, &Taint), all: &[Node], now: Time
 fn text(why: Stays) -> &'static str {
     match why {
         Stays::Ended => "it has ended",
-        Stays::HasClaim => "the data of its volume claim is there, and the claim is Lost once the node is deleted",
+        Stays::HasClaim => {
+            "the data of its volume claim is there, or attached there. A directory's claim is Lost once the node is \
+             deleted"
+        }
         Stays::NotAsked => "it was created without the annotation minipod.dev/on-node-loss: Move",
         Stays::OldPod => "it got the annotation minipod.dev/on-node-loss from an older API server, without effect",
         Stays::NoDeadline => "an older agent or supervisor may run it there without a deadline",

@@ -9,7 +9,7 @@ use minipod_proto::{Resource, scheduling};
 /// namespace.
 #[must_use]
 pub fn lost_claims(pod: &Pod, all: &[PersistentVolumeClaim]) -> String {
-    let own = claims::of_pod(pod);
+    let own = claims::all_of_pod(pod);
     let lost = all.iter().filter(|claim| claim.is_lost() && claim.node().is_some() && own.contains(claim.name()));
     lost.map(|claim| lost_claim(pod, claim)).collect()
 }

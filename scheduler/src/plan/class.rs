@@ -123,7 +123,7 @@ impl Classes {
         let mut class = Class {
             needs: Arc::clone(needs),
             requests,
-            statics: statics.intern(&needs.placement, &nodes.info),
+            statics: statics.intern(needs, &nodes.info),
             counted_by: Vec::new(),
             own_terms: Vec::new(),
             checks: Vec::new(),

@@ -26,6 +26,8 @@ pub enum Reason {
     Static(StaticReason),
     /// The data of one of the pod's volume claims is on this other node.
     DataOn(String),
+    /// The pod cannot have its volumes on the node. The text says why.
+    Volumes(String),
     /// The scheduler keeps the node free for a pod or pod group that has waited long.
     Held,
     /// Another pod uses this host port, as `port/protocol`.
@@ -77,6 +79,7 @@ impl fmt::Display for Reason {
         match self {
             Reason::Static(reason) => reason.fmt(f),
             Reason::DataOn(node) => write!(f, "the data of its volume claim is on {node}"),
+            Reason::Volumes(why) => f.write_str(why),
             Reason::Held => f.write_str("reserved for a pod or group that has waited longer"),
             Reason::Port(port) => write!(f, "host port {port} is taken"),
             Reason::Insufficient(all) => {
@@ -114,9 +117,12 @@ impl Reason {
     /// Whether the pod might fit if pods on the node ended.
     pub fn helps_to_evict(&self) -> bool {
         match self {
-            Reason::Static(_) | Reason::DataOn(_) | Reason::Held | Reason::NoLabel(_) | Reason::Affinity { .. } => {
-                false
-            }
+            Reason::Static(_)
+            | Reason::DataOn(_)
+            | Reason::Volumes(_)
+            | Reason::Held
+            | Reason::NoLabel(_)
+            | Reason::Affinity { .. } => false,
             Reason::Port(_) | Reason::Insufficient(_) | Reason::Spread { .. } | Reason::AntiAffinity { .. } => true,
         }
     }
@@ -233,6 +239,9 @@ impl Core {
         let info = self.nodes.info.get(node as usize).and_then(Option::as_ref)?;
         if let Some(other) = class.needs.data_nodes.iter().find(|name| name.as_str() != &*info.name) {
             return Some(Reason::DataOn(other.clone()));
+        }
+        if let Some(why) = class.needs.volume_refusals.as_ref().and_then(|all| all.get(&*info.name)) {
+            return Some(Reason::Volumes(why.clone()));
         }
         if let Err(reason) = statics::judge(&class.needs.placement, info) {
             return Some(Reason::Static(reason));

@@ -23,6 +23,11 @@ pub const GROUP_MIN_COUNT: &str = "minipod.dev/pod-group-min-count";
 /// Annotation that only the scheduler's own copy of a pod has: the nodes with the data of the pod's volume claims,
 /// separated by spaces. No stored pod can have an annotation with this name.
 pub const DATA_NODES: &str = "nodes with data";
+/// Another such annotation: the pod's [`Refusals`], as JSON.
+pub const VOLUME_REFUSALS: &str = "nodes without volumes";
+
+/// The nodes on which a pod cannot have its volumes, each with the reason.
+pub type Refusals = BTreeMap<String, String>;
 
 /// Larger amounts of a resource are capped at this limit. It is more than any node has, and the sum of two thousand
 /// such amounts still fits in an `i64`.
@@ -94,6 +99,8 @@ pub struct Needs {
     pub placement: Placement,
     /// The nodes with the data of the pod's volume claims, for explanations. `placement` already requires them.
     pub data_nodes: Vec<String>,
+    /// These are no part of `placement`, because spread constraints count the refused nodes too.
+    pub volume_refusals: Option<Arc<Refusals>>,
     /// Required affinity: the node's domains must have pods that match all of these terms.
     pub affinity: Vec<Term>,
     /// Required anti-affinity.
@@ -311,6 +318,7 @@ impl Needs {
             ports: host_ports(spec),
             placement: Placement::of(spec),
             data_nodes: data_nodes(pod),
+            volume_refusals: volume_refusals(pod),
             affinity: rules.affinity,
             anti_affinity: rules.anti_affinity,
             preferred: Vec::new(),
@@ -347,6 +355,10 @@ impl Needs {
 
 fn data_nodes(pod: &Pod) -> Vec<String> {
     pod.meta().annotations.get(DATA_NODES).iter().flat_map(|all| all.split_whitespace()).map(str::to_owned).collect()
+}
+
+fn volume_refusals(pod: &Pod) -> Option<Arc<Refusals>> {
+    serde_json::from_str(pod.meta().annotations.get(VOLUME_REFUSALS)?).ok().map(Arc::new)
 }
 
 fn host_ports(spec: &PodSpec) -> Vec<HostPort> {

@@ -127,7 +127,7 @@ impl Core {
                 Some(info) => static_advice(static_reason, &class.needs.placement, info),
                 None => String::new(),
             },
-            Reason::DataOn(_) => String::new(),
+            Reason::DataOn(_) | Reason::Volumes(_) => String::new(),
             Reason::Held => {
                 format!("it waits until the nodes are free again that are held for {}", self.holder_names())
             }

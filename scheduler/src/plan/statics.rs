@@ -4,12 +4,13 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use minipod_proto::scheduling::{self, PREFER_NO_SCHEDULE};
 
 use super::NodeId;
 use super::bits::Bits;
-use super::needs::{NodeInfo, Placement};
+use super::needs::{Needs, NodeInfo, Placement, Refusals};
 
 /// Score of a node's own properties; a greater score is better. `preference` only breaks ties of `untolerated`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -67,12 +68,14 @@ pub fn judge(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, Stat
 /// The nodes that one placement allows, with their scores.
 pub struct AllowedNodes {
     placement: Placement,
+    refusals: Option<Arc<Refusals>>,
     /// The allowed nodes in sets of equal score, the best score first.
     pub tiers: Vec<(StaticScore, Bits)>,
 }
 
 impl AllowedNodes {
     fn update_node(&mut self, node: NodeId, info: Option<&NodeInfo>) {
+        let info = info.filter(|info| self.refusals.as_ref().is_none_or(|all| !all.contains_key(&*info.name)));
         let verdict = info.and_then(|info| judge(&self.placement, info).ok());
         for (score, bits) in &mut self.tiers {
             bits.set(node, verdict == Some(*score));
@@ -94,23 +97,25 @@ impl AllowedNodes {
 /// All placements that pods have.
 #[derive(Default)]
 pub struct Statics {
-    ids: HashMap<Placement, usize>,
+    ids: HashMap<(Placement, Option<Arc<Refusals>>), usize>,
     /// The allowed nodes of each placement, by the placement's index.
     pub all: Vec<AllowedNodes>,
 }
 
 impl Statics {
     /// Returns the index of a placement, and adds the placement if it is new.
-    pub fn intern(&mut self, placement: &Placement, nodes: &[Option<NodeInfo>]) -> usize {
-        if let Some(index) = self.ids.get(placement) {
+    pub fn intern(&mut self, needs: &Needs, nodes: &[Option<NodeInfo>]) -> usize {
+        let key = (needs.placement.clone(), needs.volume_refusals.clone());
+        if let Some(index) = self.ids.get(&key) {
             return *index;
         }
-        let mut allowed = AllowedNodes { placement: placement.clone(), tiers: Vec::new() };
+        let (placement, refusals) = key.clone();
+        let mut allowed = AllowedNodes { placement, refusals, tiers: Vec::new() };
         for (node, info) in nodes.iter().enumerate().filter(|(_, info)| info.is_some()) {
             allowed.update_node(node as NodeId, info.as_ref());
         }
         self.all.push(allowed);
-        self.ids.insert(placement.clone(), self.all.len() - 1);
+        self.ids.insert(key, self.all.len() - 1);
         self.all.len() - 1
     }
 

@@ -26,6 +26,8 @@ pub struct Outline {
     pub node: Box<str>,
     /// Whether the object is a pod whose node has reported its containers.
     pub has_container_statuses: bool,
+    /// Whether the object is a pod with a volume of the type `ephemeral`.
+    pub has_ephemeral_volumes: bool,
     /// The ConfigMaps, Secrets and volume claims that a bound pod refers to.
     pub references: Box<[Reference]>,
     /// `None` unless the object is a pod with helpers.
@@ -85,6 +87,9 @@ impl Outline {
             is_terminating: meta.deletion_timestamp.is_some(),
             node: bound.and_then(|pod| pod.node_name()).unwrap_or_default().into(),
             has_container_statuses: object.as_pod().is_some_and(|pod| !pod.status().container_statuses.is_empty()),
+            has_ephemeral_volumes: object
+                .as_pod()
+                .is_some_and(|pod| pod.spec().volumes.iter().any(|volume| volume.ephemeral.is_some())),
             references: bound.into_iter().flat_map(references).collect(),
             helpers: object.as_pod().and_then(HelperOutline::of),
             waiting_resize_priority: resizing.map(|pod| pod.spec().priority.unwrap_or(0)),

@@ -2,18 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use minipod_proto::{
-    Kind, Resource, claims,
-    quantity::Quantity,
-    selector::LabelSelector,
-    v1::{ObjectReference, PersistentVolumeClaim as Claim},
-};
+use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim as Claim};
 
-use super::{
-    BOUND_BY_CONTROLLER, Step,
-    class::{BindingMode, StorageClass},
-    get_volume,
-};
+use super::{Step, get_class, get_volume, to_object};
 use crate::{View, kinds::persistent_volume::Volume};
 
 /// Annotation of a claim that has had its volume. Without the volume it is `Lost`, and not `Pending`.
@@ -21,8 +12,6 @@ const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// Annotations of a claim that ask a provisioner for a new volume. Older provisioners know only the second one.
 const PROVISIONER_ANNOTATIONS: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
-/// The provisioner of a class whose volumes are made by hand.
-const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 /// The volumes that claims without a `volumeName` may get.
 pub(super) struct Offers<'a> {
@@ -42,40 +31,22 @@ impl<'a> Offers<'a> {
             }
         }
         for volumes in offers.free.values_mut() {
-            volumes.sort_by_cached_key(|volume| (volume.spec.access_modes.len(), volume.size()));
+            volumes.sort_by_cached_key(|volume| volume.rank());
         }
         offers
     }
 
     fn reserved_for(&self, claim: &Claim) -> Option<&'a Volume> {
         let named = self.reserved.get(&(claim.namespace(), claim.name()))?;
-        named.iter().copied().find(|volume| takes_reserved(claim, volume))
+        named.iter().copied().find(|volume| volume.is_promised_to(claim))
     }
 
-    /// Takes the best free volume out of the offers.
-    fn take_free(&mut self, claim: &Claim) -> Option<&'a Volume> {
-        let selector = claim.spec.as_ref()?.selector.as_ref().map(LabelSelector::from_message).transpose().ok()?;
-        let is_selected = |volume: &Volume| selector.as_ref().is_none_or(|it| it.matches(&volume.meta.labels));
+    /// Takes the best of the free volumes that `is_allowed` accepts out of the offers.
+    fn take_free(&mut self, claim: &Claim, is_allowed: impl Fn(&Volume) -> bool) -> Option<&'a Volume> {
         let volumes = self.free.get_mut(claim.class())?;
-        let position = volumes.iter().position(|volume| satisfies(volume, claim) && is_selected(volume))?;
+        let position = volumes.iter().position(|volume| volume.is_offered_to(claim) && is_allowed(volume))?;
         Some(volumes.remove(position))
     }
-}
-
-/// Whether a claim takes a volume because of the volume's `claimRef`. The classes need not agree then.
-pub(super) fn takes_reserved(claim: &Claim, volume: &Volume) -> bool {
-    !volume.is_dormant() && volume.is_reserved_for(claim) && (volume.is_bound_to(claim) || satisfies(volume, claim))
-}
-
-/// Whether a volume has the size and the modes that a claim asks for.
-fn satisfies(volume: &Volume, claim: &Claim) -> bool {
-    let Some(wanted) = &claim.spec else { return false };
-    let size = claims::size(claim).and_then(|size| size.parse::<Quantity>().ok());
-    volume.meta.deletion_timestamp.is_none()
-        && volume.size() >= size
-        && volume.spec.volume_mode == wanted.volume_mode
-        && volume.spec.volume_attributes_class_name.as_deref().unwrap_or("") == wanted.volume_attributes_class_name
-        && wanted.access_modes.iter().all(|mode| volume.spec.access_modes.contains(mode))
 }
 
 pub(super) fn next_step(claim: &Claim, offers: &mut Offers, view: &dyn View) -> Option<Step> {
@@ -84,7 +55,7 @@ pub(super) fn next_step(claim: &Claim, offers: &mut Offers, view: &dyn View) -> 
 
 fn find_volume(claim: &Claim, offers: &mut Offers, view: &dyn View) -> Option<Step> {
     let mut next = claim.clone();
-    next.place(None);
+    set_unbound(&mut next, claims::PENDING);
     if let Some(volume) = offers.reserved_for(claim) {
         if !volume.is_bound_to(claim) {
             return Some(reserve(volume, claim));
@@ -92,29 +63,45 @@ fn find_volume(claim: &Claim, offers: &mut Offers, view: &dyn View) -> Option<St
         next.spec.get_or_insert_default().volume_name.clone_from(&volume.meta.name);
     } else if claim.is_directory() {
         return None;
-    } else {
-        let class = StorageClass::get(view, claim.class());
-        if class.volume_binding_mode == BindingMode::Immediate {
-            if let Some(volume) = offers.take_free(claim) {
-                return Some(reserve(volume, claim));
-            }
-            if !matches!(class.provisioner.as_str(), "" | NO_PROVISIONER) {
-                let asked = PROVISIONER_ANNOTATIONS.map(|name| (name.to_owned(), class.provisioner.clone()));
-                next.meta_mut().annotations.extend(asked);
-            }
-        }
+    } else if let Some(volume) = take_or_order(&mut next, offers, view) {
+        return Some(reserve(volume, claim));
     }
     (next != *claim).then(|| Step::Put(next.into()))
 }
 
+/// Returns a free volume for the claim, or changes the claim so that a provisioner or a scheduler acts.
+fn take_or_order<'a>(claim: &mut Claim, offers: &mut Offers<'a>, view: &dyn View) -> Option<&'a Volume> {
+    let class = get_class(view, claim.class());
+    let node = claim.selected_node().and_then(|name| view.get(Kind::Node, name));
+    let is_ordered = claim.meta().annotations.contains_key(PROVISIONER_ANNOTATIONS[0]);
+    let free = match &node {
+        _ if !class.waits_for_pod() => offers.take_free(claim, |_| true),
+        Some(node) if !is_ordered => {
+            offers.take_free(claim, |it| it.allows_node(&node.meta().name, &node.meta().labels))
+        }
+        _ => None,
+    };
+    let annotations = &mut claim.meta_mut().annotations;
+    match class.external_provisioner() {
+        Some(provisioner) if node.is_some() || !class.waits_for_pod() => {
+            annotations.extend(PROVISIONER_ANNOTATIONS.map(|name| (name.to_owned(), provisioner.to_owned())));
+        }
+        // The node or its free volume is gone, so the scheduler must choose again.
+        _ if class.waits_for_pod() => drop(annotations.remove(claims::SELECTED_NODE)),
+        _ => {}
+    }
+    free
+}
+
+fn set_unbound(claim: &mut Claim, phase: &str) {
+    let status = claim.status.get_or_insert_default();
+    phase.clone_into(&mut status.phase);
+    status.access_modes.clear();
+    status.capacity.clear();
+}
+
 fn follow_volume(claim: &Claim, view: &dyn View) -> Option<Step> {
     let was_bound = claim.meta().annotations.contains_key(BIND_COMPLETED);
-    // A claim that names its volume and no class takes a volume without a class too.
-    let stated_class = claim.spec.as_ref().map_or("", |spec| spec.storage_class_name.as_str());
-    let accepts = |volume: &Volume| {
-        let has_class = [stated_class, claim.class()].contains(&volume.spec.storage_class_name.as_str());
-        volume.spec.claim_ref.is_none() && has_class && satisfies(volume, claim)
-    };
     let mut next = claim.clone();
     match get_volume(view, claim.volume_name()) {
         Some(volume) if volume.is_bound_to(claim) => {
@@ -125,34 +112,18 @@ fn follow_volume(claim: &Claim, view: &dyn View) -> Option<Step> {
                 claims::BOUND.clone_into(&mut status.phase);
                 status.access_modes = volume.spec.access_modes;
                 status.capacity = volume.spec.capacity;
+                status.current_volume_attributes_class_name =
+                    volume.spec.volume_attributes_class_name.unwrap_or_default();
             }
         }
-        Some(volume) if volume.is_reserved_for(claim) || accepts(&volume) => return Some(reserve(&volume, claim)),
-        _ => {
-            next.place(None);
-            if was_bound {
-                claims::LOST.clone_into(&mut next.status.get_or_insert_default().phase);
-            }
-        }
+        Some(volume) if volume.refusal(claim).is_none() => return Some(reserve(&volume, claim)),
+        _ => set_unbound(&mut next, if was_bound { claims::LOST } else { claims::PENDING }),
     }
     (next != *claim).then(|| Step::Put(next.into()))
 }
 
 fn reserve(volume: &Volume, claim: &Claim) -> Step {
     let mut next = volume.clone();
-    if next.spec.claim_ref.replace(reference_to(claim)).is_none() {
-        next.meta.annotations.insert(BOUND_BY_CONTROLLER.to_owned(), "yes".to_owned());
-    }
-    Step::Put(next.to_object())
-}
-
-pub(super) fn reference_to(claim: &Claim) -> ObjectReference {
-    ObjectReference {
-        api_version: Kind::PersistentVolumeClaim.api_version().to_owned(),
-        kind: Kind::PersistentVolumeClaim.name().to_owned(),
-        namespace: claim.namespace().to_owned(),
-        name: claim.name().to_owned(),
-        uid: claim.uid().to_owned(),
-        ..ObjectReference::default()
-    }
+    next.reserve(claim);
+    Step::Put(to_object(&next))
 }

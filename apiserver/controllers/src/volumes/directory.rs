@@ -3,14 +3,14 @@
 
 use minipod_proto::{
     claims::{self, Directory},
-    v1::PersistentVolumeClaim as Claim,
+    v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim as Claim},
 };
 use serde_json::{Map, json};
 
-use super::{Step, claim::reference_to, class::StorageClass, get_volume};
+use super::{Step, get_class, get_volume, to_object};
 use crate::{
     View,
-    kinds::persistent_volume::{PROVISIONED_BY, ReclaimPolicy, Volume},
+    kinds::persistent_volume::{NodeAffinity, PROVISIONED_BY, ReclaimPolicy, Volume, reference_to},
 };
 
 pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
@@ -19,12 +19,12 @@ pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
     let mut volume = stored.clone().or_else(|| new_volume(claim, view))?;
     volume.spec.capacity = [(claims::STORAGE.to_owned(), claims::size(claim)?.to_owned())].into();
     volume.spec.sources = Map::from_iter([("local".to_owned(), json!({"path": path}))]);
-    let Some(stored) = stored else { return Some(Step::Create(volume.to_object())) };
+    let Some(stored) = stored else { return Some(Step::Create(to_object(&volume))) };
     if !stored.is_bound_to(claim) {
         return None;
     }
     if volume.size() != stored.size() || volume.spec.sources != stored.spec.sources {
-        return Some(Step::Put(volume.to_object()));
+        return Some(Step::Put(to_object(&volume)));
     }
     let mut next = claim.clone();
     next.spec.get_or_insert_default().volume_name = stored.meta.name;
@@ -35,7 +35,7 @@ pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
 /// unknown, so the data stays.
 pub(super) fn first_policy(claim: &Claim, view: &dyn View) -> ReclaimPolicy {
     let had_volume = claim.volume_name() == claim.own_volume_name();
-    if had_volume || StorageClass::get(view, claims::CLASS).reclaim_policy == Some(ReclaimPolicy::Retain) {
+    if had_volume || get_class(view, claims::CLASS).reclaim_policy == Some(ReclaimPolicy::Retain) {
         ReclaimPolicy::Retain
     } else {
         ReclaimPolicy::Delete
@@ -43,7 +43,12 @@ pub(super) fn first_policy(claim: &Claim, view: &dyn View) -> ReclaimPolicy {
 }
 
 fn new_volume(claim: &Claim, view: &dyn View) -> Option<Volume> {
-    let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [claim.node()?]});
+    let on_node = NodeSelectorRequirement {
+        key: "kubernetes.io/hostname".to_owned(),
+        operator: "In".to_owned(),
+        values: vec![claim.node()?.to_owned()],
+    };
+    let node_selector_terms = vec![NodeSelectorTerm { match_expressions: vec![on_node], match_fields: Vec::new() }];
     let mut volume = Volume::default();
     volume.meta.name = claim.own_volume_name();
     volume.meta.annotations.insert(PROVISIONED_BY.to_owned(), claims::PROVISIONER.to_owned());
@@ -52,6 +57,6 @@ fn new_volume(claim: &Claim, view: &dyn View) -> Option<Volume> {
     volume.spec.persistent_volume_reclaim_policy = first_policy(claim, view);
     claims::CLASS.clone_into(&mut volume.spec.storage_class_name);
     claims::FILESYSTEM.clone_into(&mut volume.spec.volume_mode);
-    volume.spec.node_affinity = Some(json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}}));
+    volume.spec.node_affinity = Some(NodeAffinity { required: Some(NodeSelector { node_selector_terms }) });
     Some(volume)
 }

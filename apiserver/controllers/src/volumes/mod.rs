@@ -4,9 +4,11 @@
 //! `volumeName`. Each write succeeds only if its object is unchanged. So any number of API servers may plan at once: if
 //! two of them reserve different volumes for one claim, the claim takes one, and the other becomes available again.
 
+pub mod attachments;
 mod claim;
-mod class;
 mod directory;
+pub mod ephemeral;
+mod notices;
 #[cfg(test)]
 mod tests;
 mod volume;
@@ -15,14 +17,13 @@ use minipod_proto::{
     Kind, Resource,
     v1::{Object, PersistentVolumeClaim, Time},
 };
+use minipod_volume_binding::{Inventory, class::StorageClass};
 
+pub use self::notices::{Notice, notices};
 use crate::{
     View,
-    kinds::persistent_volume::{ReclaimPolicy, Volume},
+    kinds::persistent_volume::{BOUND_BY_CONTROLLER, ReclaimPolicy, Volume, to_object},
 };
-
-/// Annotation of a volume whose `claimRef` the binder has chosen, and no user.
-const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 
 /// One write of the binder.
 #[derive(Debug, Clone, PartialEq)]
@@ -38,11 +39,14 @@ pub enum Step {
 /// The next writes for all volumes and claims. Their changes call for the next plan.
 #[must_use]
 pub fn plan(view: &dyn View, now: Time) -> Vec<Step> {
+    // The claims come first: one transaction gives a claim its node and reserves its volume, and a plan that saw only
+    // the node would ask for a second volume.
+    let claims = view.list(Kind::PersistentVolumeClaim, "");
     let listed = view.list(Kind::PersistentVolume, "");
     let volumes: Vec<Volume> = listed.iter().filter_map(|object| read(object)).collect();
     let mut steps: Vec<Step> = volumes.iter().filter_map(|it| volume::next_step(it, view, now)).collect();
     let mut offers = claim::Offers::new(&volumes);
-    for object in view.list(Kind::PersistentVolumeClaim, "") {
+    for object in claims {
         steps.extend(match object.as_claim() {
             // A deleted claim gets its volume too, so that a user can still retain the data.
             Some(claim) if claim.node().is_some() => directory::next_step(claim, view),
@@ -62,7 +66,7 @@ pub fn reserved_for(claim: &PersistentVolumeClaim, view: &dyn View) -> Option<St
     let listed = view.list(Kind::PersistentVolume, "");
     let may_name_claim = |object: &Object| object.as_document().is_some_and(|it| it.content.contains(&quoted_name));
     let mut volumes = listed.iter().filter(|object| may_name_claim(object)).filter_map(|object| read(object));
-    volumes.find(|volume| claim::takes_reserved(claim, volume)).map(|volume| volume.meta.name)
+    volumes.find(|volume| volume.is_promised_to(claim)).map(|volume| volume.meta.name)
 }
 
 /// Whether the directory of a deleted claim must stay. `volume` is the PersistentVolume of that directory.
@@ -70,6 +74,24 @@ pub fn reserved_for(claim: &PersistentVolumeClaim, view: &dyn View) -> Option<St
 pub fn keeps_directory(claim: &PersistentVolumeClaim, volume: Option<&Object>, view: &dyn View) -> bool {
     let Some(volume) = volume else { return directory::first_policy(claim, view) == ReclaimPolicy::Retain };
     read(volume).is_none_or(|volume| volume.spec.persistent_volume_reclaim_policy != ReclaimPolicy::Delete)
+}
+
+/// The storage of the cluster.
+#[must_use]
+pub fn inventory(view: &dyn View) -> Inventory {
+    let mut inventory = Inventory::default();
+    for kind in Inventory::KINDS {
+        for object in view.list(kind, "") {
+            inventory.set(kind, &object.key(), object.as_document());
+        }
+    }
+    inventory
+}
+
+/// The class with this name. A class that does not exist has the defaults.
+#[must_use]
+pub fn get_class(view: &dyn View, name: &str) -> StorageClass {
+    view.get(Kind::StorageClass, name).and_then(|class| class.as_document().map(StorageClass::read)).unwrap_or_default()
 }
 
 fn read(object: &Object) -> Option<Volume> {

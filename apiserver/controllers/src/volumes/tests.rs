@@ -222,8 +222,8 @@ fn the_volume_of_a_directory_goes_with_its_claim_unless_it_is_retained() {
         let mut volume = read(cluster.volume("pvc-uid-c")).expect("a volume");
         assert_eq!(volume.spec.sources["local"]["path"], "/claims/default_c_uid-c");
         volume.spec.persistent_volume_reclaim_policy = policy;
-        assert_eq!(keeps_directory(&claim, Some(&volume.to_object()), &cluster), policy == ReclaimPolicy::Retain);
-        cluster.put(volume.to_object());
+        assert_eq!(keeps_directory(&claim, Some(&to_object(&volume)), &cluster), policy == ReclaimPolicy::Retain);
+        cluster.put(to_object(&volume));
         cluster.remove_claim("c");
         assert_eq!(cluster.settle(), want);
     }
@@ -244,5 +244,44 @@ fn a_directory_has_the_policy_of_its_class_also_before_it_has_a_volume() {
         let (mut cluster, claim) = with_directory(policy);
         let volume = cluster.volume("pvc-uid-c").clone();
         assert_eq!([None, Some(&volume)].map(|it| keeps_directory(&claim, it, &cluster)), [is_kept; 2], "{policy}");
+    }
+}
+
+#[test]
+fn a_retained_directory_can_be_claimed_again_and_is_then_never_deleted() {
+    let (mut cluster, _) = with_directory("Retain");
+    cluster.remove_claim("c");
+    cluster.add(Kind::PersistentVolumeClaim, "next", "volumeName: pvc-uid-c");
+    assert_eq!(cluster.settle(), "next>pvc-uid-c:Pending pvc-uid-c:Released");
+    assert!(notices(&cluster)[0].message.contains("spec.claimRef"));
+    let mut volume = read(cluster.volume("pvc-uid-c")).expect("a volume");
+    volume.spec.claim_ref = None;
+    volume.spec.persistent_volume_reclaim_policy = ReclaimPolicy::Delete;
+    cluster.put(to_object(&volume));
+    assert_eq!(cluster.settle(), "next>pvc-uid-c:Bound pvc-uid-c:Bound");
+    cluster.remove_claim("next");
+    assert_eq!(cluster.settle(), "pvc-uid-c:Failed");
+}
+
+#[test]
+fn a_selected_node_that_cannot_have_a_volume_is_given_back() {
+    for (provisioner, node, is_kept) in
+        [("p", "a", true), ("p", "gone", false), ("kubernetes.io/no-provisioner", "a", false)]
+    {
+        let text = format!(
+            "{{apiVersion: v1, kind: Node, metadata: {{name: a}}}}\n---\n{{apiVersion: storage.k8s.io/v1, kind: \
+             StorageClass, metadata: {{name: a}}, provisioner: {provisioner}, volumeBindingMode: WaitForFirstConsumer}}"
+        );
+        let mut cluster = Cluster::default();
+        for object in manifest::parse(&text).expect("objects") {
+            cluster.put(object);
+        }
+        cluster.add(Kind::PersistentVolumeClaim, "c", "storageClassName: a");
+        let stored = |cluster: &Cluster| cluster.get(Kind::PersistentVolumeClaim, "default/c")?.as_claim().cloned();
+        let mut claim = stored(&cluster).expect("a claim");
+        claim.select_node(node);
+        cluster.put(claim.into());
+        cluster.settle();
+        assert_eq!(stored(&cluster).expect("a claim").selected_node().is_some(), is_kept, "{provisioner} {node}");
     }
 }

@@ -2,7 +2,7 @@
 
 use minipod_proto::{Kind, Resource, claims, v1::Time};
 
-use super::{BOUND_BY_CONTROLLER, Step};
+use super::{BOUND_BY_CONTROLLER, Step, to_object};
 use crate::{
     View,
     kinds::persistent_volume::{PROTECTION, PROVISIONED_BY, Phase, ReclaimPolicy, Status, Volume},
@@ -46,7 +46,7 @@ pub(super) fn next_step(volume: &Volume, view: &dyn View, now: Time) -> Option<S
     if volume.meta.deletion_timestamp.is_some() && is_free {
         next.meta.finalizers.retain(|finalizer| finalizer != PROTECTION);
         if next.meta.finalizers.is_empty() {
-            return Some(Step::Remove(next.to_object()));
+            return Some(Step::Remove(to_object(&next)));
         }
     }
     let is_provisioned = volume.meta.annotations.contains_key(PROVISIONED_BY);
@@ -58,13 +58,13 @@ pub(super) fn next_step(volume: &Volume, view: &dyn View, now: Time) -> Option<S
         Holder::Elsewhere if !is_provisioned => unbind(&mut next),
         Holder::Gone if has_gone_with_claim(volume) => {
             if volume.meta.finalizers.iter().all(|finalizer| finalizer == PROTECTION) {
-                return Some(Step::Remove(next.to_object()));
+                return Some(Step::Remove(to_object(&next)));
             }
             next.meta.deletion_timestamp.get_or_insert(now);
         }
         Holder::Gone | Holder::Elsewhere => release(&mut next, now),
     }
-    (next != *volume).then(|| Step::Put(next.to_object()))
+    (next != *volume).then(|| Step::Put(to_object(&next)))
 }
 
 /// Whether the node has deleted the volume's directory, before the claim was removed. A volume that is released

@@ -14,16 +14,25 @@ use minipod_proto::{
     v1::{Document, ObjectMeta},
     validate::ratchet,
 };
+use minipod_volume_binding::{class::displaces_built_in, volume::ENFORCED};
 use serde::de::DeserializeOwned;
 
 pub use self::volume::VolumeStrategy;
-use crate::strategy::Strategy;
+use crate::{WriteContext, strategy::Strategy};
 
-/// The strategy of the kinds that minipod only stores for storage drivers and device drivers.
+/// The strategy of the kinds for storage drivers and device drivers.
 pub struct DriverKindStrategy;
 
 impl Strategy for DriverKindStrategy {
     type Resource = Document;
+
+    fn prepare_create(&self, new: &mut Document, context: &WriteContext) {
+        enforce_class(new, context);
+    }
+
+    fn prepare_update(&self, _: &Document, new: &mut Document, context: &WriteContext) {
+        enforce_class(new, context);
+    }
 
     fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
         let (find, immutable): (Finder, &[&str]) = match new.kind_of() {
@@ -40,6 +49,14 @@ impl Strategy for DriverKindStrategy {
             _ => return Vec::new(),
         };
         problems(old, new, find, immutable)
+    }
+}
+
+/// Earlier releases gave claims a directory whatever the classes said. So a class takes such claims only after a client
+/// has written it.
+fn enforce_class(new: &mut Document, context: &WriteContext) {
+    if context.client.is_some() && new.kind_of() == Some(Kind::StorageClass) && displaces_built_in(new) {
+        new.meta_mut().annotations.insert(ENFORCED.to_owned(), "true".to_owned());
     }
 }
 

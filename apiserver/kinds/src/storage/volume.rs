@@ -1,13 +1,7 @@
 //! The strategy of PersistentVolumes.
 
 use minipod_controllers::kinds::persistent_volume::{ENFORCED, PROTECTION, ReclaimPolicy, Volume};
-use minipod_proto::{
-    claims::STORAGE,
-    names::dns_subdomain,
-    problem::Problem,
-    v1::{Document, NodeSelector},
-    validate,
-};
+use minipod_proto::{claims::STORAGE, names::dns_subdomain, problem::Problem, v1::Document, validate};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -68,12 +62,6 @@ struct Source {
     driver: String,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct NodeAffinity {
-    required: Option<NodeSelector>,
-}
-
 fn volume(document: &Document) -> Vec<Problem> {
     let volume = Volume::read(document).unwrap_or_default();
     let spec = &volume.spec;
@@ -91,7 +79,7 @@ fn volume(document: &Document) -> Vec<Problem> {
     if let Some(class) = &spec.volume_attributes_class_name {
         found.extend(name("spec.volumeAttributesClassName", class, dns_subdomain));
     }
-    match spec.node_affinity.as_ref().map(|affinity| NodeAffinity::deserialize(affinity).unwrap_or_default().required) {
+    match spec.node_affinity.as_ref().map(|affinity| &affinity.required) {
         None if spec.sources.contains_key("local") => {
             found.push(Problem::required("spec.nodeAffinity", "Local volume requires node affinity"));
         }

@@ -14,3 +14,4 @@ pub mod runtime_class;
 pub mod service_account;
 pub mod service_links;
 pub(crate) mod signers;
+pub mod storage_class;

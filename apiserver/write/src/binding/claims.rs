@@ -1,5 +1,5 @@
-//! Checks the PersistentVolumeClaims of a *batch*: the pods that one transaction binds to nodes. The data of a claim is
-//! on one node. The first pod that is bound with a claim chooses that node, in the transaction that binds the pod.
+//! Checks the PersistentVolumeClaims of a *batch*: the pods that one transaction binds to nodes. A directory is on
+//! one node. The first pod that is bound with a claim chooses that node, in the transaction that binds the pod.
 //!
 //! Only one pod may use a claim with the access mode ReadWriteOncePod. Each binding with such a claim also writes the
 //! claim. So if the claim's revision has not changed, no other pod has been bound with the claim in the meantime.
@@ -11,7 +11,11 @@ use minipod_apiserver_storage::{Guard, StoreError, error::ApiError, keys};
 use minipod_controllers::volumes;
 use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim};
 
-use super::{Binder, execute::Candidate};
+use super::{
+    Binder,
+    execute::Candidate,
+    volumes::{Selection, Volumes},
+};
 
 /// A claim in the store.
 #[derive(Debug, Clone)]
@@ -43,12 +47,14 @@ pub struct Claims {
     /// The node of each claim that the transaction writes, by the claim's key. The transaction writes a claim that gets
     /// its first node, and a claim that only one pod may use.
     nodes_to_write: BTreeMap<String, String>,
+    /// `None` if the batch has only directories.
+    volumes: Option<Volumes>,
 }
 
 impl Claims {
     /// `pod_claims` has the pods of the batch, each with the keys of its claims. `known` has the claims that exist.
     pub fn new(pod_claims: Vec<(User, Vec<String>)>, known: BTreeMap<String, ClaimState>) -> Claims {
-        Claims { known, pod_claims, nodes_to_write: BTreeMap::new() }
+        Claims { known, pod_claims, nodes_to_write: BTreeMap::new(), volumes: None }
     }
 
     /// Checks whether the claims of the pod at `position` in the batch allow this node.
@@ -65,9 +71,6 @@ impl Claims {
             if claim.meta().deletion_timestamp.is_some() {
                 return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
             }
-            if !claim.is_directory() {
-                return Err(format!("persistentvolumeclaim {name:?} is no directory"));
-            }
             if let Some(data_node) = claim.node().filter(|_| claim.is_lost()) {
                 return Err(claims::lost(name, data_node));
             }
@@ -82,19 +85,33 @@ impl Claims {
                 _ => {}
             }
         }
-        Ok(())
+        self.volumes.as_ref().map_or(Ok(()), |volumes| volumes.admits(position, node))
+    }
+
+    /// Whether the pod at `position` has claims, and several nodes may use each of them.
+    pub(super) fn are_shared(&self, position: usize) -> bool {
+        let is_shared = |key: &String| self.known.get(key).is_some_and(|known| known.claim.is_for_many_nodes());
+        self.pod_claims.get(position).is_some_and(|(_, keys)| !keys.is_empty() && keys.iter().all(is_shared))
+    }
+
+    /// The placed pods that must get volumes before they can be bound.
+    pub(super) fn take_selections(&mut self) -> Vec<Selection> {
+        self.volumes.as_mut().map(|volumes| std::mem::take(&mut volumes.selections)).unwrap_or_default()
     }
 
     /// Records that the pod at `position` is placed on `node`. Claims of the pod that have no node yet get this node.
     pub fn place(&mut self, position: usize, node: &str) {
         let Some((pod, keys)) = self.pod_claims.get(position) else { return };
+        if let Some(volumes) = &mut self.volumes {
+            volumes.place(position, node);
+        }
         for key in keys {
             let Some(known) = self.known.get_mut(key) else { continue };
             let is_for_one = known.claim.is_for_one_pod();
             if is_for_one {
                 known.user = Some(pod.clone());
             }
-            if is_for_one || known.claim.node().is_none() {
+            if is_for_one || (known.claim.is_directory() && known.claim.node().is_none()) {
                 self.nodes_to_write.insert(key.clone(), node.to_owned());
             }
         }
@@ -110,7 +127,9 @@ impl Claims {
     pub(super) fn placed(&self) -> impl Iterator<Item = (&str, PersistentVolumeClaim)> {
         self.nodes_to_write.iter().filter_map(|(key, node)| {
             let mut claim = self.known.get(key)?.claim.clone();
-            claim.bind(node);
+            if claim.is_directory() {
+                claim.bind(node);
+            }
             claim.meta_mut().resource_version.clear();
             Some((key.as_str(), claim))
         })
@@ -121,7 +140,8 @@ impl Binder {
     /// Reads the claims of a batch from the store. Most batches have no claims and need no read.
     pub(super) async fn claims(&self, batch: &[Candidate]) -> Result<Claims, StoreError> {
         let mut all: Vec<&String> = batch.iter().flat_map(|candidate| &candidate.needs.claims).collect();
-        if all.is_empty() {
+        let has_own_storage = batch.iter().any(|candidate| candidate.needs.has_own_storage);
+        if all.is_empty() && !has_own_storage {
             return Ok(Claims::default());
         }
         all.sort();
@@ -132,17 +152,20 @@ impl Binder {
             let item = item?;
             // A claim that cannot be decoded counts as missing.
             let mut claim = <PersistentVolumeClaim as prost::Message>::decode(item.value.as_ref()).ok()?;
-            if claim.node().is_none()
+            claim.meta_mut().resource_version = item.revision.to_string();
+            if claim.is_directory()
+                && claim.node().is_none()
                 && let Some(volume) = volumes::reserved_for(&claim, &*self.registry.cache)
             {
-                // The claim is about to get this name, so `admits` must refuse it already.
+                // The claim is about to get this name, so it must get no directory.
                 claim.spec.get_or_insert_default().volume_name = volume;
             }
             Some((key.clone(), ClaimState { revision: item.revision, claim, user: None }))
         });
         let mut known: BTreeMap<String, ClaimState> = known.collect();
-        if known.values().any(|known| known.claim.is_for_one_pod()) {
-            // `user_of` searches the server's cache, which may lag. So wait until the cache has the store's current
+        let has_volumes = has_own_storage || known.values().any(|known| !known.claim.is_directory());
+        if has_volumes || known.values().any(|known| known.claim.is_for_one_pod()) {
+            // The checks search the server's cache, which may lag. So wait until the cache has the store's current
             // revision. It then shows every pod that was bound, or had ended, when the claims were read.
             self.reach(self.registry.storage.revision().await?).await?;
             for (key, known) in known.iter_mut().filter(|(_, known)| known.claim.is_for_one_pod()) {
@@ -153,7 +176,9 @@ impl Binder {
             let meta = candidate.pod.object.meta();
             (User { uid: meta.uid.clone(), name: meta.name.clone() }, candidate.needs.claims.clone())
         };
-        Ok(Claims::new(batch.iter().map(pod).collect(), known))
+        let own = known.values().map(|known| &known.claim);
+        let volumes = has_volumes.then(|| Volumes::read(&self.registry.cache, batch, own));
+        Ok(Claims { volumes, ..Claims::new(batch.iter().map(pod).collect(), known) })
     }
 
     /// The pod that uses a claim: a bound pod that has not ended.
@@ -168,7 +193,7 @@ impl Binder {
         let as_user = |entry: &Arc<Entry>| {
             let pod = entry.object.as_pod().filter(|pod| pod.node_name().is_some() && !pod.is_terminal())?;
             let user = || User { uid: pod.uid().to_owned(), name: pod.name().to_owned() };
-            claims::of_pod(pod).contains(name).then(user)
+            claims::all_of_pod(pod).contains(name).then(user)
         };
         Ok(pods.iter().find_map(as_user))
     }

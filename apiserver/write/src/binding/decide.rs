@@ -25,6 +25,8 @@ pub struct PodNeeds {
     pub pod_rules: Option<Arc<PodRules>>,
     /// The keys of the pod's volume claims, as `namespace/name`.
     pub claims: Vec<String>,
+    /// Whether the pod has a volume of the type `nfs`, `csi` or `ephemeral`.
+    pub has_own_storage: bool,
 }
 
 /// A result that names no node.
@@ -86,8 +88,11 @@ pub fn needs_of(pod: &Pod, key: &str) -> Result<PodNeeds, Box<BindResult>> {
     };
     let charge = ledger::charge(pod).map_err(|error| cannot("requests", &format!("summed: {error}")))?;
     let pod_rules = PodRules::of(pod).map_err(|error| cannot("rules", &format!("understood: {error}")))?;
-    let claims = claims::of_pod(pod).into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect();
-    Ok(PodNeeds { charge, pod_rules, claims })
+    let mut names = claims::all_of_pod(pod);
+    // A pod that names its node is bound at its creation, before it can own a claim.
+    names.retain(|name| pod.node_name().is_none() || !claims::is_ephemeral(pod, name));
+    let claims = names.into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect();
+    Ok(PodNeeds { charge, pod_rules, claims, has_own_storage: minipod_volume_binding::has_own_storage(pod) })
 }
 
 /// Converts the refusal of a node's ledger into the result for the scheduler.

@@ -28,7 +28,7 @@ use minipod_component_base::{
     trace::{self, Span},
 };
 use minipod_proto::{
-    Kind,
+    Kind, node_loss,
     v1::{BindResult, Object, Pod, bind_batch_request::Item, bind_result::Code},
 };
 use prost::Message;
@@ -39,6 +39,7 @@ use super::{
     decide::{self, Plan, PodNeeds},
     hold::Contention,
     rule_snapshot::MinRevision,
+    volumes::Selection,
 };
 use crate::registry::decode_ledger;
 
@@ -330,6 +331,10 @@ impl Binder {
         if plan.granted.is_empty() {
             return self.confirm_refusals(batch, known, done, plan).await;
         }
+        let selections = claims.take_selections();
+        if !selections.is_empty() {
+            return Box::pin(self.select_nodes(selections, batch, done, all_or_none)).await;
+        }
         // The transaction also compares the ledgers of nodes that refuse a pod, so that no refusal is based on an
         // outdated ledger.
         let refusing: BTreeSet<&str> = plan
@@ -357,8 +362,10 @@ impl Binder {
             notes.push(self.registry.cache.note(key.clone(), &value, decoded));
             writes.push(Write::Put(key, value));
         };
-        for candidate in &granted {
-            let Some(pod) = bound(&candidate.pod.object, &candidate.item.node, now) else { continue };
+        for (candidate, position) in granted.iter().zip(&plan.granted) {
+            let Some(mut pod) = bound(&candidate.pod.object, &candidate.item.node, now) else { continue };
+            let are_shared = claims.are_shared(*position) && !candidate.pod.outline.has_ephemeral_volumes;
+            node_loss::record_claims(&mut pod, are_shared, now);
             let (key, value) = (keys::object(Kind::Pod, &candidate.pod.key), pod.encode_to_vec());
             write(key, value, DecodedValue::Object(Box::new(pod.into())));
         }
@@ -418,6 +425,39 @@ impl Binder {
                 self.recheck_pods(batch, newer, done, all_or_none);
             }
         }
+        Ok(())
+    }
+
+    /// Writes the selections. Their pods go back to the scheduler, with a result that names the node. The next attempt
+    /// binds the other pods, and a new pod that names its node.
+    async fn select_nodes(
+        &self,
+        selections: Vec<Selection>,
+        batch: &mut Vec<Candidate>,
+        done: &mut Results,
+        all_or_none: bool,
+    ) -> Result<(), StoreError> {
+        let mut waiting = BTreeMap::new();
+        for selection in selections {
+            let Some(candidate) = batch.get(selection.position) else { continue };
+            let node = candidate.node().to_owned();
+            let result = match selection.transaction() {
+                Err(error) => decide::result(Code::NoFit, format!("{node}: {error}")),
+                Ok(part) => match self.registry.write_batched(part).await? {
+                    Outcome::Done { .. } if !candidate.is_new() => {
+                        let message = format!("{node}: the pod's claims get their volumes first");
+                        BindResult { node, ..decide::result(Code::NoFit, message) }
+                    }
+                    _ => continue,
+                },
+            };
+            waiting.insert(candidate.index, result);
+        }
+        batch.retain(|candidate| !waiting.contains_key(&candidate.index));
+        if all_or_none && !waiting.is_empty() {
+            done.extend(batch.drain(..).map(|candidate| (candidate.index, decide::gang())));
+        }
+        done.extend(waiting);
         Ok(())
     }
 

@@ -13,6 +13,7 @@
 //! | [`rule_snapshot`] | collects the rules between pods that a batch could break, and their conflict keys |
 //! | [`hold`] | lets a server whose cache lags go first |
 //! | [`claims`] | keeps a pod on the node that has the data of its volume claims |
+//! | [`volumes`] | checks PersistentVolumes, and selects the node of claims that wait for their first pod |
 //! | [`create`] | creates and binds pods that name their node, without a scheduler |
 //!
 //! Two servers that bind at the same moment do not see each other's pods, and could break a rule between pods together.
@@ -26,6 +27,7 @@ pub mod decide;
 mod execute;
 mod hold;
 mod rule_snapshot;
+mod volumes;
 
 use std::{
     collections::BTreeSet,

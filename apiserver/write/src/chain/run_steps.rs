@@ -19,7 +19,7 @@ use super::{
 use crate::{
     admission::{
         addresses, exposure, helpers, ingress_class, limit_range, pod_additions, pod_security, priority, quota,
-        service_account, service_links, signers,
+        service_account, service_links, signers, storage_class,
     },
     extensions::{Payload, validate_custom},
     registry::OBJECT_LIMIT_BYTES,
@@ -79,6 +79,7 @@ impl<'a> Admission<'a> {
                     if !self.has_admission_rules => {}
                 (Step::MutatingWebhooks, _) => Box::pin(self.mutate(old, new)).await?,
                 (Step::IngressClass, _) => ingress_class::set_default(&registry.cache, new),
+                (Step::StorageClass, _) => storage_class::set_default(registry, new).await?,
                 (Step::LimitDefaults, _) => limit_range::apply_to_new(&registry.cache, new)?,
                 (Step::InjectHelpers, _) => {
                     if let Some(pod) = new.as_pod_mut() {
@@ -138,7 +139,8 @@ impl<'a> Admission<'a> {
                         Box::pin(addresses::assign(registry, old, new)).await?;
                     }
                 }
-                (Step::LimitBounds, None) => {}
+                (Step::LimitBounds | Step::Expansion, None) => {}
+                (Step::Expansion, Some(old)) => storage_class::check_expansion(registry, old, new).await?,
                 (Step::LimitBounds, Some(old)) => limit_range::check_update(&registry.cache, old, new)?,
                 (Step::PodSecurity, None) => pod_security::check_create(registry, new).await?,
                 (Step::PodSecurity, Some(old)) => pod_security::check_update(registry, old, new)?,

@@ -25,6 +25,8 @@ pub enum Step {
     EarlyAdditions,
     /// Lets the users' webhooks change the object.
     MutatingWebhooks,
+    /// Gives a new claim the default class.
+    StorageClass,
     /// Gives a new pod or claim the defaults of the LimitRanges, and checks their bounds.
     LimitDefaults,
     /// Records what the steps have made of new helpers, and undoes every change of stored ones.
@@ -47,6 +49,8 @@ pub enum Step {
     Addresses,
     /// Checks changed amounts against the LimitRanges.
     LimitBounds,
+    /// Refuses a larger claim, unless its class allows that.
+    Expansion,
     /// Checks a pod or a template against the Pod Security Standard of its namespace.
     PodSecurity,
     /// Writes the warnings about the types in its expressions into the status of a ValidatingAdmissionPolicy.
@@ -89,6 +93,7 @@ const STEPS: &[Row] = &[
     // A webhook that puts an owner or a finalizer back would make its controller write without end.
     Row { step: Step::MutatingWebhooks, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
     // After the webhooks, which may add containers, or choose the class and the account.
+    Row { step: Step::StorageClass, operations: &[Create], skipped_by: NOBODY },
     Row { step: Step::LimitDefaults, operations: &[Create], skipped_by: NOBODY },
     Row { step: Step::KeepHelpers, operations: &[Create, Update], skipped_by: NOBODY },
     // A running pod has its priority and its account, even if these objects have changed.
@@ -102,6 +107,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::Signers, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
+    Row { step: Step::Expansion, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::TypeChecking, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Policies, operations: ALL, skipped_by: BOOTSTRAP },

@@ -356,6 +356,7 @@ fn volume_types() {
         {"name": "a", "configMap": {}}, {"name": "b", "downwardAPI": {}}, {"name": "c", "emptyDir": {}},
         {"name": "d", "image": {"reference": "x"}}, {"name": "e", "persistentVolumeClaim": {"claimName": "x"}},
         {"name": "f", "projected": {}}, {"name": "g", "secret": {"secretName": "x"}},
+        {"name": "h", "csi": {}}, {"name": "i", "ephemeral": {}},
     ]);
     check(
         "restrictedVolumes",
@@ -364,6 +365,10 @@ fn volume_types() {
             (
                 json!({"volumes": [{"name": "a", "emptyDir": {}}, {"name": "b", "hostPath": {"path": "/"}}]}),
                 "restricted volume types (volume 'b' uses restricted volume type 'hostPath')",
+            ),
+            (
+                json!({"volumes": [{"name": "a", "nfs": {}}]}),
+                "restricted volume types (volume 'a' uses restricted volume type 'nfs')",
             ),
             (
                 json!({"volumes": [{"name": "a"}, {"name": "b", "hostPath": {"path": "/"}}]}),

@@ -171,7 +171,7 @@ const KUBE_SCHEDULER: &[Rule] = &[
     On(EVENTS, EVENTS_V1, "events"),
     On(READ, "extensions", "replicasets"),
     On(READ, "policy", "poddisruptionbudgets"),
-    On(READ, STORAGE, "csidrivers csinodes csistoragecapacities volumeattachments"),
+    On(READ, STORAGE, "csidrivers csinodes csistoragecapacities storageclasses volumeattachments"),
     On("update", MINIPOD, "schedulings"),
 ];
 

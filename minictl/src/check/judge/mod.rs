@@ -12,6 +12,7 @@ mod policies;
 mod quotas;
 mod services;
 mod settings;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod twice;
@@ -51,6 +52,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     dormant::judge(facts, &mut out);
     namespaces::judge(facts, &mut out);
     quotas::judge(facts, &mut out);
+    storage::judge(facts, &mut out);
     policies::judge(facts, &mut out);
     kernel::judge(facts, &pods, &mut out.findings);
     twice::judge(facts, &pods, &mut out.findings);

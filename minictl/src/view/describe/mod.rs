@@ -412,6 +412,7 @@ pub fn claim(claim: &PersistentVolumeClaim, pods: &[Pod], events: &[Event], now:
     page.field("Status", &columns::claim_status(claim));
     match claim.why_no_directory() {
         Some(why) => page.field("Node", &format!("<none>: {why}")),
+        None if !claim.is_directory() => page.field("Class", claim.class()),
         None => page.field("Node", claim.node().unwrap_or("<none>: that of the first pod that uses it")),
     }
     if !claim.volume_name().is_empty() {

@@ -1,0 +1,63 @@
+//! Gives the ephemeral volumes of a pod their claims. The pod owns them, so the garbage collector deletes them with it.
+
+use minipod_proto::{
+    Kind, Resource, claims,
+    v1::{ObjectMeta, OwnerReference, PersistentVolumeClaim as Claim, PersistentVolumeClaimTemplate, Pod},
+};
+
+use crate::View;
+
+/// The next step for one ephemeral volume.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Step {
+    /// Creates the claim.
+    Create(Claim),
+    /// Replaces the claim, if the stored one still has this resourceVersion.
+    Put(Claim),
+    /// Another claim has the name. The text says so to users.
+    Conflict(String),
+}
+
+/// The next steps for a pod.
+#[must_use]
+pub fn plan(pod: &Pod, view: &dyn View) -> Vec<Step> {
+    if pod.is_terminating() || pod.is_terminal() {
+        return Vec::new();
+    }
+    let steps = pod.spec().volumes.iter().filter_map(|volume| {
+        let template = volume.ephemeral.as_ref()?.volume_claim_template.as_ref()?;
+        let name = claims::of_volume(pod, volume)?;
+        match view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace())) {
+            Some(stored) => follow(pod, stored.as_claim()?),
+            None => Some(Step::Create(new_claim(pod, name, template))),
+        }
+    });
+    steps.collect()
+}
+
+fn follow(pod: &Pod, claim: &Claim) -> Option<Step> {
+    if let Err(why) = claims::check_owner(pod, claim) {
+        return Some(Step::Conflict(why));
+    }
+    // A pod that names its node is bound before its claim exists, so no binding has placed the directory.
+    let node = pod.node_name().filter(|_| claim.is_directory() && claim.node().is_none())?;
+    let mut next = claim.clone();
+    next.bind(node);
+    Some(Step::Put(next))
+}
+
+fn new_claim(pod: &Pod, name: String, template: &PersistentVolumeClaimTemplate) -> Claim {
+    let owner = OwnerReference {
+        api_version: Kind::Pod.api_version().to_owned(),
+        kind: Kind::Pod.name().to_owned(),
+        name: pod.name().to_owned(),
+        uid: pod.uid().to_owned(),
+        controller: Some(true),
+        block_owner_deletion: Some(true),
+    };
+    let ObjectMeta { labels, mut annotations, .. } = template.metadata.clone().unwrap_or_default();
+    annotations.extend(pod.node_name().map(|node| (claims::SELECTED_NODE.to_owned(), node.to_owned())));
+    let namespace = pod.namespace().to_owned();
+    let meta = ObjectMeta { name, namespace, labels, annotations, owner_references: vec![owner], ..Default::default() };
+    Claim { metadata: Some(meta), spec: template.spec.clone(), ..Claim::default() }
+}

@@ -1,0 +1,233 @@
+//! Tests of PersistentVolumes in the control plane. The tests play the scheduler, the agents and the driver's helpers.
+
+use minipod_proto::{
+    Resource, claims, features, manifest, node_loss,
+    v1::{Object, PatchRequest, Pod, bind_batch_request::Mode, bind_result::Code},
+};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    claims::{bind, item, read, user_of},
+    support::*,
+};
+
+const CLAIM: &str = "PersistentVolumeClaim";
+const ATTACHMENT: &str = "VolumeAttachment";
+
+/// A cluster with the nodes `a` and `b`, and the class `late` of the driver `d`.
+async fn start() -> Cluster {
+    let cluster = Cluster::start().await;
+    for name in ["a", "b"] {
+        let mut node = node(name, "4", "4Gi", "50");
+        node.meta_mut().labels.insert("zone".into(), name.into());
+        node.status_mut().declared_features.push(features::PERSISTENT_VOLUMES.into());
+        register(&cluster.server, node).await;
+    }
+    add(&cluster.server, "StorageClass", "late", "provisioner: d, volumeBindingMode: WaitForFirstConsumer").await;
+    cluster
+}
+
+async fn add(server: &Server, kind: &str, name: &str, fields: &str) -> Object {
+    let version = minipod_proto::Kind::from_name(kind).expect("a kind").api_version();
+    let text = format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: {name}}}, {fields}}}");
+    let object = manifest::parse(&text).unwrap_or_else(|problems| panic!("{problems}")).remove(0);
+    server.objects().await.create(create(object)).await.expect("created").into_inner()
+}
+
+async fn add_claim(server: &Server, name: &str, mode: &str) {
+    let spec = format!("storageClassName: late, accessModes: [{mode}], resources: {{requests: {{storage: 1Gi}}}}");
+    add(server, CLAIM, name, &format!("spec: {{{spec}}}")).await;
+}
+
+async fn add_volume(server: &Server, name: &str, mode: &str, more: &str) {
+    let spec = format!("storageClassName: late, accessModes: [{mode}], capacity: {{storage: 1Gi}}");
+    let spec = format!("spec: {{{spec}, csi: {{driver: d, volumeHandle: {name}}}, {more}}}");
+    add(server, "PersistentVolume", name, &spec).await;
+}
+
+/// Makes the volume of a claim, and waits until the two are bound.
+async fn provision(server: &Server, name: &str, mode: &str) {
+    add_volume(server, name, mode, &format!("claimRef: {{namespace: default, name: {name}}}")).await;
+    until_bound(server, name).await;
+}
+
+async fn until_bound(server: &Server, name: &str) {
+    eventually("the binding", || async {
+        let claim = read(server, name).await;
+        if claim.as_ref().is_ok_and(|claim| claim.is_bound()) { Ok(()) } else { Err(format!("{claim:?}")) }
+    })
+    .await;
+}
+
+async fn patch(server: &Server, kind: &str, name: &str, change: Json) -> Result<(), String> {
+    let request = PatchRequest {
+        kind: kind.into(),
+        namespace: if kind == CLAIM { "default" } else { "" }.into(),
+        name: name.into(),
+        status: change.get("status").is_some(),
+        merge_patch: change.to_string().into_bytes().into(),
+    };
+    server.objects().await.patch(request).await.map(drop).map_err(|status| status.message().to_owned())
+}
+
+async fn all(server: &Server, kind: &str) -> Vec<Object> {
+    server.objects().await.list(list(kind)).await.expect("listed").into_inner().items
+}
+
+/// Waits until exactly `count` objects of a kind have this text in their JSON.
+async fn until(server: &Server, count: usize, kind: &str, text: &str) {
+    eventually(text, || async {
+        let found: Vec<String> = all(server, kind).await.iter().map(|it| it.to_json().to_string()).collect();
+        if found.iter().filter(|it| it.contains(text)).count() == count { Ok(()) } else { Err(found.join("\n")) }
+    })
+    .await;
+}
+
+async fn new_user(server: &Server, name: &str, claim: &str) -> Pod {
+    create_pod(server, user_of(name, &[claim.into()])).await
+}
+
+/// Proposes a node, and checks the result: a refusal with this text, or for `None` a binding.
+async fn propose(server: &Server, pod: &Pod, node: &str, refusal: Option<&str>) {
+    let (code, why) = bind(server, vec![item(pod, node)], Mode::Each).await.remove(0);
+    let want = if refusal.is_some() { Code::NoFit } else { Code::Bound };
+    assert!(code == want && why.contains(refusal.unwrap_or_default()), "{} {refusal:?}: {code:?} {why}", pod.name());
+}
+
+async fn remove_pod(server: &Server, name: &str) {
+    let mut force = delete("Pod", "default", name);
+    force.grace_period_seconds = Some(0);
+    server.objects().await.delete(force).await.expect("gone");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_gets_its_volume_for_the_node_of_its_first_pod() {
+    let cluster = start().await;
+    let server = &cluster.server;
+    let term = "{matchExpressions: [{key: zone, operator: In, values: [a]}]}";
+    let on_a = format!("nodeAffinity: {{required: {{nodeSelectorTerms: [{term}]}}}}");
+    add_volume(server, "disk", claims::ONE_POD, &on_a).await;
+    add_claim(server, "first", claims::ONE_POD).await;
+    add_claim(server, "second", claims::ONE_POD).await;
+    let first = new_user(server, "first", "first").await;
+    let second = new_user(server, "second", "second").await;
+    let results = bind(server, vec![item(&first, "a"), item(&second, "a")], Mode::Each).await;
+    assert!(results.iter().all(|(_, why)| why.contains("get their volumes first")), "{results:?}");
+    until_bound(server, "first").await;
+    propose(server, &first, "b", Some("node affinity (disk)")).await;
+    propose(server, &first, "a", None).await;
+    propose(server, &new_user(server, "rival", "first").await, "a", Some("is used by pod")).await;
+
+    // The provisioner refuses one node and accepts the other.
+    until(server, 1, CLAIM, "storage-provisioner").await;
+    propose(server, &second, "b", Some("has made its volume for node a")).await;
+    patch(server, CLAIM, "second", json!({"metadata": {"annotations": {claims::SELECTED_NODE: null}}})).await.unwrap();
+    propose(server, &second, "b", Some("get their volumes first")).await;
+    let selected = read(server, "second").await.expect("there");
+    assert_eq!((selected.selected_node(), selected.node()), (Some("b"), None));
+    provision(server, "second", claims::ONE_POD).await;
+    add(server, "CSINode", "a", "spec: {drivers: [{name: d, nodeID: a, allocatable: {count: 1}}]}").await;
+    propose(server, &second, "a", Some("max volume count")).await;
+    register(server, node("old", "4", "4Gi", "20")).await;
+    propose(server, &second, "old", Some("too old")).await;
+    propose(server, &second, "b", None).await;
+
+    let grow = || patch(server, CLAIM, "second", json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}));
+    assert!(grow().await.is_err_and(|why| why.contains("allowVolumeExpansion")));
+    patch(server, "StorageClass", "late", json!({"allowVolumeExpansion": true})).await.unwrap();
+    grow().await.unwrap();
+    until(server, 2, CLAIM, r#""capacity":{"storage":"1Gi"}"#).await;
+    patch(server, CLAIM, "second", json!({"status": {"capacity": {"storage": "2Gi"}}})).await.unwrap();
+    until(server, 1, CLAIM, r#""capacity":{"storage":"2Gi"}"#).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_volume_for_one_node_goes_to_the_next_only_when_it_is_detached() {
+    let cluster = start().await;
+    let server = &cluster.server;
+    add_claim(server, "disk", claims::ONE_NODE).await;
+    provision(server, "disk", claims::ONE_NODE).await;
+    propose(server, &new_user(server, "old", "disk").await, "a", None).await;
+    until(server, 1, ATTACHMENT, r#""nodeName":"a""#).await;
+    // printf diskda | sha256sum
+    let name = "csi-40980dcfad4a15210a963fc4da1babc558bb19a3869bb561ef9d8500060e574c";
+    patch(server, ATTACHMENT, name, json!({"metadata": {"finalizers": ["external-attacher/d"]}})).await.unwrap();
+    patch(server, ATTACHMENT, name, json!({"status": {"attached": true}})).await.unwrap();
+    until(server, 1, "Node", "kubernetes.io/csi/d^disk").await;
+    patch(server, "Node", "a", json!({"status": {"volumesInUse": ["kubernetes.io/csi/d^disk"]}})).await.unwrap();
+    remove_pod(server, "old").await;
+    propose(server, &new_user(server, "new", "disk").await, "b", None).await;
+    until(server, 1, "Event", "Multi-Attach").await;
+
+    // A shared volume goes to both nodes. Its attachments also show that the server has planned again.
+    add_claim(server, "share", "ReadWriteMany").await;
+    provision(server, "share", "ReadWriteMany").await;
+    for node in ["a", "b"] {
+        let mut pod = user_of(node, &["share".into()]);
+        pod.meta_mut().annotations.insert(node_loss::ANNOTATION.into(), node_loss::MOVE.into());
+        propose(server, &create_pod(server, pod).await, node, None).await;
+    }
+    until(server, 2, "Pod", node_loss::MOVABLE).await;
+    until(server, 2, ATTACHMENT, r#""share""#).await;
+    until(server, 0, ATTACHMENT, "deletionTimestamp").await;
+
+    patch(server, "Node", "a", json!({"status": {"volumesInUse": null}})).await.unwrap();
+    until(server, 1, ATTACHMENT, "deletionTimestamp").await;
+    until(server, 0, "Node", "d^disk").await;
+    until(server, 1, ATTACHMENT, r#""disk""#).await;
+    patch(server, ATTACHMENT, name, json!({"metadata": {"finalizers": null}})).await.unwrap();
+    until(server, 2, ATTACHMENT, r#""nodeName":"b""#).await;
+
+    // The machine of b is off, so it never says that the volume is free.
+    let off =
+        json!({"volumesInUse": ["kubernetes.io/csi/d^disk"], "conditions": [{"type": "Ready", "status": "False"}]});
+    patch(server, "Node", "b", json!({"status": off})).await.unwrap();
+    let taint = json!({"key": node_loss::OUT_OF_SERVICE, "effect": "NoExecute"});
+    patch(server, "Node", "b", json!({"spec": {"taints": [taint]}})).await.unwrap();
+    until(server, 0, ATTACHMENT, r#""nodeName":"b""#).await;
+    until_gone(server, "Pod", "default", "new").await;
+    server.objects().await.delete(delete("Node", "", "a")).await.expect("gone");
+    until(server, 0, ATTACHMENT, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_servers_attach_each_volume_to_one_node() {
+    const VOLUMES: usize = 12;
+    let cluster = start().await;
+    let server = &cluster.server;
+    let other = &Server::start(config(&cluster.etcd)).await;
+    let races = (0..VOLUMES).map(|number| async move {
+        let name = format!("v{number}");
+        add_claim(server, &name, claims::ONE_NODE).await;
+        provision(server, &name, claims::ONE_NODE).await;
+        let on_a = new_user(server, &format!("{name}-a"), &name).await;
+        let on_b = new_user(server, &format!("{name}-b"), &name).await;
+        tokio::join!(propose(other, &on_b, "b", None), propose(server, &on_a, "a", None));
+    });
+    futures_util::future::join_all(races).await;
+    for number in 0..VOLUMES {
+        until(server, 1, ATTACHMENT, &format!("\"v{number}\"")).await;
+    }
+    assert_eq!(all(server, ATTACHMENT).await.len(), VOLUMES);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ephemeral_volume_gets_only_a_claim_of_its_own() {
+    let cluster = start().await;
+    let server = &cluster.server;
+    let claim = "spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}";
+    let volume = format!("{{name: tmp, ephemeral: {{volumeClaimTemplate: {{{claim}}}}}}}");
+    let spec = |more: &str| format!("spec: {{containers: [{{name: c, image: x}}], volumes: [{volume}], {more}}}");
+    add(server, CLAIM, "web-tmp", claim).await;
+    let pod = Pod::try_from(add(server, "Pod", "web", &spec("")).await).expect("a pod");
+    propose(server, &pod, "a", Some("pod is not owner")).await;
+    until(server, 1, "Event", "pod is not owner").await;
+    server.objects().await.delete(delete(CLAIM, "default", "web-tmp")).await.expect("marked");
+    until(server, 1, CLAIM, "ownerReferences").await;
+    propose(server, &pod, "a", None).await;
+    add(server, "Pod", "named", &spec("nodeName: b")).await;
+    until_bound(server, "named-tmp").await;
+    assert_eq!(read(server, "named-tmp").await.expect("there").node(), Some("b"));
+    remove_pod(server, "web").await;
+    until(server, 1, CLAIM, "deletionTimestamp").await;
+}

@@ -1,0 +1,133 @@
+//! Checks the PersistentVolumes of a batch, by the same rules as the scheduler.
+//!
+//! A pod whose claims wait for their first pod is not bound at once. One transaction, a *selection*, gives these claims
+//! the proposed node and reserves their free volumes. The scheduler proposes the pod again when the claims are bound.
+//! Until then a provisioner can still refuse the node.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_apiserver_storage::{Guard, Part, Write, error::ApiError, keys};
+use minipod_controllers::{kinds::persistent_volume::to_object, volumes};
+use minipod_proto::{
+    Kind, Resource, claims,
+    references::Reference,
+    v1::{Object, PersistentVolumeClaim as Claim},
+};
+use minipod_volume_binding::{Choice, Host, Inventory, SELECTED_FOR, has_own_storage};
+
+use super::execute::Candidate;
+use crate::registry::encode;
+
+/// The storage that a batch depends on.
+#[derive(Debug)]
+pub(super) struct Volumes {
+    inventory: Inventory,
+    /// The pods of the batch, each with the keys of its claims.
+    pods: Vec<(Arc<Entry>, Vec<String>)>,
+    claims: BTreeMap<String, Claim>,
+    /// The proposed nodes, each with the claims of its pods. A binding compares the node's ledger, so it fails if the
+    /// node has got another pod.
+    nodes: BTreeMap<String, (Host, Vec<Claim>)>,
+    pub(super) selections: Vec<Selection>,
+}
+
+/// The claims and volumes that change for one pod.
+#[derive(Debug)]
+pub(super) struct Selection {
+    /// The pod's position in the batch.
+    pub(super) position: usize,
+    objects: Vec<(Kind, Object)>,
+}
+
+impl Selection {
+    /// Writes the objects, unless one of them has changed.
+    pub(super) fn transaction(&self) -> Result<Part, ApiError> {
+        let mut part = Part::default();
+        for (kind, object) in &self.objects {
+            let key = keys::object(*kind, &object.key());
+            part.guards.push(Guard::new(key.clone(), object.meta().resource_version.parse().unwrap_or(0)));
+            part.writes.push(Write::Put(key, encode(*kind, &object.key(), object)?));
+        }
+        Ok(part)
+    }
+}
+
+impl Volumes {
+    /// The cache must be at least as new as the claims and the ledgers of the batch.
+    pub(super) fn read<'a>(cache: &Cache, batch: &[Candidate], claims: impl Iterator<Item = &'a Claim>) -> Volumes {
+        let mut nodes = BTreeMap::new();
+        for name in batch.iter().map(Candidate::node) {
+            if let Some(host) = cache.get(Kind::Node, name).and_then(|node| node.object.as_node().map(Host::of)) {
+                nodes.entry(name.to_owned()).or_insert_with(|| (host, claims_on(cache, name)));
+            }
+        }
+        Volumes {
+            inventory: volumes::inventory(cache),
+            pods: batch.iter().map(|it| (Arc::clone(&it.pod), it.needs.claims.clone())).collect(),
+            claims: claims.map(|claim| (claim.key(), claim.clone())).collect(),
+            nodes,
+            selections: Vec::new(),
+        }
+    }
+
+    /// The error is the reason why the pod at `position` cannot have its volumes on the node.
+    pub(super) fn admits(&self, position: usize, node: &str) -> Result<(), String> {
+        self.choices(position, node).map(drop)
+    }
+
+    fn choices(&self, position: usize, node: &str) -> Result<Vec<Choice>, String> {
+        let Some((entry, keys)) = self.pods.get(position) else { return Ok(Vec::new()) };
+        let Some(pod) = entry.object.as_pod() else { return Ok(Vec::new()) };
+        let mut own: Vec<&Claim> = keys.iter().filter_map(|key| self.claims.get(key)).collect();
+        own.iter().try_for_each(|claim| claims::check_owner(pod, claim))?;
+        own.retain(|claim| !claim.is_directory());
+        if own.is_empty() && !has_own_storage(pod) {
+            return Ok(Vec::new());
+        }
+        // A pod that names its node waits there.
+        if let Some(wait) = self.inventory.wait_of_pod(&own).filter(|_| pod.node_name().is_none()) {
+            return Err(wait.into_message());
+        }
+        let (host, present) = self.nodes.get(node).ok_or("the node does not exist")?;
+        self.inventory.fit(&own, host, &Vec::from_iter(present))
+    }
+
+    /// Records that the pod at `position` goes to a node that admits it.
+    pub(super) fn place(&mut self, position: usize, node: &str) {
+        let choices = self.choices(position, node).unwrap_or_default();
+        let Some((pod, keys)) = self.pods.get(position) else { return };
+        let mut objects = Vec::new();
+        for choice in choices {
+            let Some(claim) = self.claims.get_mut(&choice.claim) else { continue };
+            claim.select_node(node);
+            claim.meta_mut().annotations.insert(SELECTED_FOR.to_owned(), pod.outline.uid.to_string());
+            objects.push((Kind::PersistentVolumeClaim, claim.clone().into()));
+            if let Some(volume) = choice.volume.and_then(|name| self.inventory.reserve(&name, claim)) {
+                objects.push((Kind::PersistentVolume, to_object(&volume)));
+            }
+        }
+        if !objects.is_empty() {
+            self.selections.push(Selection { position, objects });
+        }
+        if let Some((_, present)) = self.nodes.get_mut(node) {
+            present.extend(keys.iter().filter_map(|key| self.claims.get(key)).cloned());
+        }
+    }
+}
+
+/// The claims of the node's pods that have not ended.
+fn claims_on(cache: &Cache, node: &str) -> Vec<Claim> {
+    let mut found = Vec::new();
+    for entry in cache.pods_of(node) {
+        for reference in &entry.outline.references {
+            if let Reference::Claim(name) = reference
+                && entry.object.as_pod().is_some_and(|pod| !pod.is_terminal())
+                && let Some(claim) = cache.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", entry.namespace()))
+            {
+                found.extend(claim.object.as_claim().cloned());
+            }
+        }
+    }
+    found
+}

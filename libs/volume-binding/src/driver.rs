@@ -1,0 +1,105 @@
+//! The objects by which a CSI driver describes itself: CSIDriver, CSINode and CSIStorageCapacity.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::{
+    quantity::Quantity,
+    selector::LabelSelector,
+    v1::{self, Document},
+};
+use serde::{Deserialize, de::DeserializeOwned};
+
+#[derive(Deserialize)]
+struct WithSpec<Spec> {
+    spec: Spec,
+}
+
+fn spec_of<Spec: DeserializeOwned + Default>(document: &Document) -> Spec {
+    serde_json::from_str(&document.content).map(|read: WithSpec<Spec>| read.spec).unwrap_or_default()
+}
+
+/// The spec of a CSIDriver.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CsiDriver {
+    /// Whether volumes need a VolumeAttachment. The default is true.
+    pub attach_required: Option<bool>,
+    /// Whether the driver publishes its free space.
+    pub storage_capacity: bool,
+}
+
+impl CsiDriver {
+    /// Reads a document.
+    #[must_use]
+    pub fn read(document: &Document) -> CsiDriver {
+        spec_of(document)
+    }
+}
+
+/// The spec of a CSINode.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct CsiNode {
+    drivers: Vec<NodeDriver>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct NodeDriver {
+    name: String,
+    allocatable: Allocatable,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Allocatable {
+    count: Option<usize>,
+}
+
+impl CsiNode {
+    pub(crate) fn read(document: &Document) -> CsiNode {
+        spec_of(document)
+    }
+
+    pub(crate) fn has(&self, driver: &str) -> bool {
+        self.drivers.iter().any(|it| it.name == driver)
+    }
+
+    /// The drivers that limit their number of volumes on the node, each with its limit.
+    pub(crate) fn limits(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.drivers.iter().filter_map(|driver| Some((driver.name.as_str(), driver.allocatable.count?)))
+    }
+}
+
+/// A CSIStorageCapacity.
+#[derive(Debug)]
+pub(crate) struct Capacity {
+    class: String,
+    nodes: LabelSelector,
+    largest_volume: Quantity,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct CapacityContent {
+    storage_class_name: String,
+    node_topology: v1::LabelSelector,
+    capacity: Option<String>,
+    maximum_volume_size: Option<String>,
+}
+
+impl Capacity {
+    /// `None` if the object has no size or no topology, and so offers nothing.
+    pub(crate) fn read(document: &Document) -> Option<Capacity> {
+        let content: CapacityContent = serde_json::from_str(&document.content).ok()?;
+        Some(Capacity {
+            class: content.storage_class_name,
+            nodes: LabelSelector::from_message(&content.node_topology).ok()?,
+            largest_volume: content.maximum_volume_size.or(content.capacity)?.parse().ok()?,
+        })
+    }
+
+    pub(crate) fn has_room(&self, class: &str, size: &Quantity, labels: &BTreeMap<String, String>) -> bool {
+        self.class == class && self.largest_volume >= *size && self.nodes.matches(labels)
+    }
+}

@@ -1,0 +1,26 @@
+//! Decides on which nodes a pod can have its PersistentVolumes. The scheduler asks this for every node, and the API
+//! server asks again for the node that the scheduler proposes. The directories of the built-in class are no part of it.
+//!
+//! | module | what it has |
+//! |---|---|
+//! | [`volume`], [`class`], [`driver`] | the fields of the kinds of storage |
+//! | `inventory` | all such objects of a cluster |
+//! | `wait` | the reasons that hold on every node |
+//! | `fit` | the reasons against one node, and the choice of free volumes |
+
+pub mod class;
+pub mod driver;
+mod fit;
+mod inventory;
+#[cfg(test)]
+mod tests;
+pub mod volume;
+mod wait;
+
+pub use fit::{Choice, Host, has_own_storage};
+pub use inventory::Inventory;
+pub use wait::Wait;
+
+/// Annotation of a claim: the uid of the pod for which its node was selected. Schedulers keep that pod's room on the
+/// node until the volume exists.
+pub const SELECTED_FOR: &str = "minipod.dev/selected-for";

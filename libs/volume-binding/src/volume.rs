@@ -1,0 +1,252 @@
+//! A PersistentVolume.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::{
+    Kind, Resource, claims,
+    quantity::Quantity,
+    scheduling,
+    selector::LabelSelector,
+    v1::{Document, NodeSelector, ObjectMeta, ObjectReference, PersistentVolumeClaim, Time},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json};
+
+/// The finalizer that keeps a volume while it is bound to a claim.
+pub const PROTECTION: &str = "kubernetes.io/pv-protection";
+/// Annotation of a volume that the binder may use. Earlier releases stored volumes without effect, and those lack it
+/// until a client writes them.
+pub const ENFORCED: &str = "minipod.dev/enforced";
+/// Annotation of a volume: the provisioner that has made it, and that deletes it.
+pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+/// Annotation of a volume whose `claimRef` the API server has chosen, and no user.
+pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+
+/// A PersistentVolume. It keeps the fields that it does not know.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Volume {
+    /// The document has the metadata apart from its content.
+    #[serde(skip)]
+    pub meta: ObjectMeta,
+    /// The storage, and the claim that has it.
+    pub spec: Spec,
+    /// The phase.
+    pub status: Status,
+}
+
+/// The spec of a PersistentVolume.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+#[allow(missing_docs)]
+pub struct Spec {
+    pub capacity: BTreeMap<String, String>,
+    pub access_modes: Vec<String>,
+    pub claim_ref: Option<ObjectReference>,
+    pub persistent_volume_reclaim_policy: ReclaimPolicy,
+    pub storage_class_name: String,
+    pub mount_options: Vec<String>,
+    pub volume_mode: String,
+    pub node_affinity: Option<NodeAffinity>,
+    pub volume_attributes_class_name: Option<String>,
+    /// All other fields of the spec are sources, such as `nfs`. A valid volume has one.
+    #[serde(flatten)]
+    pub sources: Map<String, Json>,
+}
+
+/// The nodes that can reach a volume.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+#[allow(missing_docs)]
+pub struct NodeAffinity {
+    pub required: Option<NodeSelector>,
+}
+
+/// The identity of a CSI driver's volume. Several PersistentVolumes may have the same one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[allow(missing_docs)]
+pub struct CsiVolume {
+    pub driver: String,
+    pub volume_handle: String,
+}
+
+/// The fate of a volume after the deletion of its claim.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[allow(missing_docs)]
+pub enum ReclaimPolicy {
+    Delete,
+    Recycle,
+    #[default]
+    #[serde(other)]
+    Retain,
+}
+
+/// The status of a PersistentVolume.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+#[allow(missing_docs)]
+pub struct Status {
+    pub phase: Phase,
+    pub message: String,
+    pub reason: String,
+    pub last_phase_transition_time: Option<Time>,
+}
+
+/// The phase of a PersistentVolume.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[allow(missing_docs)]
+pub enum Phase {
+    Available,
+    Bound,
+    Released,
+    Failed,
+    #[default]
+    #[serde(other)]
+    Pending,
+}
+
+impl Volume {
+    /// Reads a document. `None` if its content is no PersistentVolume.
+    #[must_use]
+    pub fn read(document: &Document) -> Option<Volume> {
+        let volume: Volume = serde_json::from_str(&document.content).ok()?;
+        Some(Volume { meta: document.meta().clone(), ..volume })
+    }
+
+    /// The driver's name for the volume, if its source is `csi`.
+    #[must_use]
+    pub fn csi(&self) -> Option<CsiVolume> {
+        CsiVolume::deserialize(self.spec.sources.get("csi")?).ok()
+    }
+
+    /// Whether several nodes may use the volume at once.
+    #[must_use]
+    pub fn is_for_many_nodes(&self) -> bool {
+        self.spec.access_modes.iter().any(|mode| claims::MANY_NODES.contains(&mode.as_str()))
+    }
+
+    /// Whether the node affinity allows the node with this name and these labels.
+    #[must_use]
+    pub fn allows_node(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
+        let required = self.spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref());
+        required.is_none_or(|selector| scheduling::node_selector_matches(selector, labels, name))
+    }
+
+    /// Why the volume lacks the size or the modes that a claim asks for; `None` if it has them.
+    #[must_use]
+    pub fn mismatch(&self, claim: &PersistentVolumeClaim) -> Option<&'static str> {
+        let Some(wanted) = &claim.spec else { return Some("cannot serve a claim without a spec") };
+        let attributes = self.spec.volume_attributes_class_name.as_deref().unwrap_or_default();
+        if self.meta.deletion_timestamp.is_some() {
+            Some("is being deleted")
+        } else if self.size() < claims::size(claim).and_then(|size| size.parse().ok()) {
+            Some("is too small")
+        } else if self.spec.volume_mode != wanted.volume_mode {
+            Some("has another volumeMode")
+        } else if attributes != wanted.volume_attributes_class_name {
+            Some("has another volumeAttributesClassName")
+        } else if !wanted.access_modes.iter().all(|mode| self.spec.access_modes.contains(mode)) {
+            Some("lacks one of the claim's accessModes")
+        } else {
+            None
+        }
+    }
+
+    /// Why a claim that names this volume does not get it; `None` if it does.
+    #[must_use]
+    pub fn refusal(&self, claim: &PersistentVolumeClaim) -> Option<&'static str> {
+        // A claim that names its volume and no class takes a volume without a class too.
+        let stated_class = claim.spec.as_ref().map_or("", |spec| spec.storage_class_name.as_str());
+        if self.is_dormant() {
+            Some("is from an earlier release, and has no effect until you write it again")
+        } else if self.is_bound_to(claim) || self.is_reserved_for(claim) {
+            None
+        } else if self.spec.claim_ref.is_some() {
+            Some("has another or a former claim in its spec.claimRef")
+        } else if ![stated_class, claim.class()].contains(&self.spec.storage_class_name.as_str()) {
+            Some("has another storageClassName")
+        } else {
+            self.mismatch(claim)
+        }
+    }
+
+    /// Whether the volume is free, and fits a claim that names no volume.
+    #[must_use]
+    pub fn is_offered_to(&self, claim: &PersistentVolumeClaim) -> bool {
+        let selector = claim.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        self.spec.claim_ref.is_none()
+            && self.spec.storage_class_name == claim.class()
+            && !self.is_dormant()
+            && self.mismatch(claim).is_none()
+            && selector.is_none_or(|it| LabelSelector::from_message(it).is_ok_and(|it| it.matches(&self.meta.labels)))
+    }
+
+    /// Of the volumes that fit, a claim gets the one with the lowest rank.
+    #[must_use]
+    pub fn rank(&self) -> (usize, Option<Quantity>) {
+        (self.spec.access_modes.len(), self.size())
+    }
+
+    /// Whether a claim takes the volume because of its `claimRef`. The classes need not agree then.
+    #[must_use]
+    pub fn is_promised_to(&self, claim: &PersistentVolumeClaim) -> bool {
+        self.is_reserved_for(claim) && !self.is_dormant() && (self.is_bound_to(claim) || self.mismatch(claim).is_none())
+    }
+
+    /// Writes the claim with its uid into `claimRef`.
+    pub fn reserve(&mut self, claim: &PersistentVolumeClaim) {
+        if self.spec.claim_ref.replace(reference_to(claim)).is_none() {
+            self.meta.annotations.insert(BOUND_BY_CONTROLLER.to_owned(), "yes".to_owned());
+        }
+    }
+
+    /// The size; `None` if it is missing or no quantity.
+    #[must_use]
+    pub fn size(&self) -> Option<Quantity> {
+        self.spec.capacity.get(claims::STORAGE)?.parse().ok()
+    }
+
+    /// Whether the volume is from an earlier release, and no client has written it since.
+    #[must_use]
+    pub fn is_dormant(&self) -> bool {
+        !self.meta.annotations.contains_key(ENFORCED)
+    }
+
+    /// Whether the volume stands for the directory that minipod has made for its claim.
+    #[must_use]
+    pub fn is_built_in(&self) -> bool {
+        let is_named_after = |claim: &ObjectReference| self.meta.name.strip_prefix("pvc-") == Some(claim.uid.as_str());
+        self.meta.annotations.get(PROVISIONED_BY).is_some_and(|provisioner| provisioner == claims::PROVISIONER)
+            && self.spec.claim_ref.as_ref().is_some_and(is_named_after)
+    }
+
+    /// Whether `claimRef` names this claim, with its uid or without any.
+    #[must_use]
+    pub fn is_reserved_for(&self, claim: &PersistentVolumeClaim) -> bool {
+        self.spec.claim_ref.as_ref().is_some_and(|named| {
+            named.namespace == claim.namespace()
+                && named.name == claim.name()
+                && (named.uid.is_empty() || named.uid == claim.uid())
+        })
+    }
+
+    /// Whether `claimRef` has the uid of this claim.
+    #[must_use]
+    pub fn is_bound_to(&self, claim: &PersistentVolumeClaim) -> bool {
+        self.spec.claim_ref.as_ref().is_some_and(|named| named.uid == claim.uid())
+    }
+}
+
+/// The `claimRef` for a claim.
+#[must_use]
+pub fn reference_to(claim: &PersistentVolumeClaim) -> ObjectReference {
+    ObjectReference {
+        api_version: Kind::PersistentVolumeClaim.api_version().to_owned(),
+        kind: Kind::PersistentVolumeClaim.name().to_owned(),
+        namespace: claim.namespace().to_owned(),
+        name: claim.name().to_owned(),
+        uid: claim.uid().to_owned(),
+        ..ObjectReference::default()
+    }
+}

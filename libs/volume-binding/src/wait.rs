@@ -1,0 +1,106 @@
+//! Says why a pod must wait for its claims, whatever its node.
+
+use minipod_proto::{Resource, unsupported, v1::PersistentVolumeClaim as Claim};
+
+use crate::Inventory;
+
+/// Why a claim has no usable volume. Each variant has the message for users.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Wait {
+    /// The claim has found its volume, and the API server is about to bind the two.
+    Binding(String),
+    /// A provisioner has to make the volume.
+    Provisioner(String),
+    /// No volume fits, and nobody makes one.
+    NoVolume(String),
+    /// The claim has had a volume, and that is gone.
+    Lost(String),
+}
+
+impl Wait {
+    /// The message for users.
+    #[must_use]
+    pub fn into_message(self) -> String {
+        let (Wait::Binding(text) | Wait::Provisioner(text) | Wait::NoVolume(text) | Wait::Lost(text)) = self;
+        text
+    }
+
+    /// Whether the wait should end without a user's help.
+    #[must_use]
+    pub fn is_in_progress(&self) -> bool {
+        matches!(self, Wait::Binding(_) | Wait::Provisioner(_))
+    }
+}
+
+impl Inventory {
+    /// Why no node can be chosen for a pod with these claims, of which none is a directory. While a claim lacks its
+    /// node, those that have one do not count: the pod must be placed to give it one.
+    #[must_use]
+    pub fn wait_of_pod(&self, claims: &[&Claim]) -> Option<Wait> {
+        let has_open_claim = claims.iter().any(|claim| self.needs_node(claim));
+        let counted =
+            claims.iter().filter(|it| !(has_open_claim && it.selected_node().is_some() && it.volume_name().is_empty()));
+        counted.filter_map(|claim| self.wait_of(claim)).min_by_key(Wait::is_in_progress)
+    }
+
+    /// `None` if the claim has its volume, or only waits for its first pod.
+    #[must_use]
+    pub fn wait_of(&self, claim: &Claim) -> Option<Wait> {
+        if !claim.volume_name().is_empty() {
+            return self.wait_for_named(claim);
+        }
+        let name = claim.name();
+        let class_name = claim.class();
+        let class = self.classes.get(class_name);
+        let provisioner = class.and_then(|class| class.external_provisioner());
+        let has_offer = self.offers(claim).next().is_some();
+        let is_promised = self.volumes().any(|volume| volume.is_promised_to(claim));
+        if !is_promised && self.needs_node(claim) && (has_offer || provisioner.is_some()) {
+            return None;
+        }
+        if is_promised || (has_offer && claim.selected_node().is_none()) {
+            return Some(being_bound(claim));
+        }
+        if let Some(provisioner) = provisioner {
+            let place = claim.selected_node().map(|node| format!(" for node {node}")).unwrap_or_default();
+            return Some(Wait::Provisioner(format!(
+                "persistentvolumeclaim {name:?} waits until the provisioner {provisioner} has made its volume{place}. \
+                 If this lasts, read the claim's events, and check that the provisioner runs"
+            )));
+        }
+        let why = match class {
+            _ if class_name.is_empty() => "it has no storage class".to_owned(),
+            None => format!("its storage class {class_name:?} does not exist"),
+            Some(_) => claim.why_no_directory().unwrap_or_else(|| format!("its class {class_name:?} makes none")),
+        };
+        Some(Wait::NoVolume(format!("no available PersistentVolume fits persistentvolumeclaim {name:?}, and {why}")))
+    }
+
+    fn wait_for_named(&self, claim: &Claim) -> Option<Wait> {
+        let subject = format!("PersistentVolume {:?} of persistentvolumeclaim {:?}", claim.volume_name(), claim.name());
+        if claim.is_lost() {
+            return Some(Wait::Lost(format!("the {subject} is gone or has another claim, so the claim is Lost")));
+        }
+        let Some(volume) = self.volumes.get(claim.volume_name()) else {
+            // A scheduler may see a claim before its new volume.
+            let is_new = claim.is_bound() || claim.selected_node().is_some();
+            let text = format!("the {subject} does not exist");
+            return Some(if is_new { Wait::Binding(text) } else { Wait::NoVolume(text) });
+        };
+        if let Some(why) = volume.refusal(claim) {
+            return Some(Wait::NoVolume(format!("the {subject} {why}")));
+        }
+        for source in volume.spec.sources.keys() {
+            if let Some(advice) = unsupported::volume_alternative(source) {
+                return Some(Wait::NoVolume(format!(
+                    "nodes cannot mount the type {source} of the {subject}: {advice}"
+                )));
+            }
+        }
+        (!claim.is_bound() || !volume.is_bound_to(claim)).then(|| being_bound(claim))
+    }
+}
+
+fn being_bound(claim: &Claim) -> Wait {
+    Wait::Binding(format!("persistentvolumeclaim {:?} is not bound to its PersistentVolume yet", claim.name()))
+}

@@ -1,0 +1,96 @@
+//! Watches the kinds that an [`Inventory`] keeps.
+
+use minipod_client::cache::{Delta, Deltas, Reflector};
+use minipod_client::{Client, Query};
+use minipod_proto::v1::{Document, Object, ObjectMeta};
+use minipod_proto::{Kind, Resource};
+use minipod_volume_binding::Inventory;
+
+/// A document of the kind at `INDEX` in [`Inventory::KINDS`]. A reflector takes the kind from the type.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Watched<const INDEX: usize> {
+    #[prost(message, required, tag = "1")]
+    document: Document,
+}
+
+/// A change of one object.
+pub(crate) struct Change {
+    pub kind: Kind,
+    pub key: String,
+    /// `None` if the object is deleted.
+    pub document: Option<Document>,
+}
+
+/// One watch for each kind.
+pub(crate) struct StorageWatch(
+    Deltas<Watched<0>>,
+    Deltas<Watched<1>>,
+    Deltas<Watched<2>>,
+    Deltas<Watched<3>>,
+    Deltas<Watched<4>>,
+);
+
+impl StorageWatch {
+    pub(crate) fn start(client: &Client) -> StorageWatch {
+        StorageWatch(watch(client), watch(client), watch(client), watch(client), watch(client))
+    }
+
+    /// The next change; `None` at the end of one kind's list. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Option<Change> {
+        tokio::select! {
+            Some(delta) = self.0.next() => change(&delta),
+            Some(delta) = self.1.next() => change(&delta),
+            Some(delta) = self.2.next() => change(&delta),
+            Some(delta) = self.3.next() => change(&delta),
+            Some(delta) = self.4.next() => change(&delta),
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Handles changes until the first lists are complete.
+    pub(crate) async fn first_lists(&mut self, mut handle: impl FnMut(Change)) {
+        for _ in Inventory::KINDS {
+            while let Some(change) = self.next().await {
+                handle(change);
+            }
+        }
+    }
+}
+
+fn watch<const INDEX: usize>(client: &Client) -> Deltas<Watched<INDEX>> {
+    Reflector::new(client, Query::all()).start_deltas_only()
+}
+
+fn change<const INDEX: usize>(delta: &Delta<Watched<INDEX>>) -> Option<Change> {
+    let object = delta.object()?;
+    let document = (!matches!(delta, Delta::Deleted(_))).then(|| object.document.clone());
+    Some(Change { kind: Watched::<INDEX>::KIND, key: object.key(), document })
+}
+
+impl<const INDEX: usize> Resource for Watched<INDEX> {
+    const KIND: Kind = Inventory::KINDS[INDEX];
+
+    fn meta(&self) -> &ObjectMeta {
+        self.document.meta()
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        self.document.meta_mut()
+    }
+
+    fn set_type(&mut self) {}
+}
+
+impl<const INDEX: usize> TryFrom<Object> for Watched<INDEX> {
+    type Error = Object;
+
+    fn try_from(object: Object) -> Result<Self, Object> {
+        Document::try_from(object).map(|document| Watched { document })
+    }
+}
+
+impl<const INDEX: usize> From<Watched<INDEX>> for Object {
+    fn from(watched: Watched<INDEX>) -> Object {
+        watched.document.into()
+    }
+}

@@ -1,0 +1,113 @@
+//! Finds the nodes on which a pod cannot have its PersistentVolumes, or its `nfs`, `csi` and `ephemeral` volumes.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use minipod_client::cache::Delta;
+use minipod_proto::v1::{Node, PersistentVolumeClaim as Claim, Pod};
+use minipod_proto::{Resource, claims};
+use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, has_own_storage};
+
+use crate::plan::needs::{GROUP, Refusals};
+use crate::storage_watch::Change;
+
+/// The storage of the cluster, and its use on each node.
+#[derive(Debug, Default)]
+pub(crate) struct Volumes {
+    inventory: Inventory,
+    hosts: BTreeMap<String, Host>,
+    /// All claims, by `namespace/name`.
+    claims: HashMap<String, Arc<Claim>>,
+    /// The node and the claims of each pod that is bound or has a reservation, by the pod's uid.
+    uses: HashMap<String, (String, Vec<String>)>,
+    /// Whether a verdict may be outdated.
+    pub(crate) has_changed: bool,
+}
+
+/// The effect of its volumes on a waiting pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Verdict {
+    /// Why no node will do for now.
+    pub wait: Option<String>,
+    /// The node for which the pod's volumes are being made. The pod keeps its room there.
+    pub reservation: Option<String>,
+    pub refusals: Refusals,
+}
+
+/// A member of a pod group gets no reservation. It would count as placed, and the others would be bound without it.
+pub(crate) fn may_reserve(pod: &Pod) -> bool {
+    !pod.is_terminating() && !pod.meta().annotations.contains_key(GROUP)
+}
+
+impl Volumes {
+    pub(crate) fn apply(&mut self, change: Change) {
+        self.inventory.set(change.kind, &change.key, change.document.as_ref());
+        self.has_changed = true;
+    }
+
+    pub(crate) fn apply_node(&mut self, delta: &Delta<Node>) {
+        match delta {
+            Delta::Added(node) | Delta::Modified { new: node, .. } => {
+                let before = self.hosts.insert(node.name().to_owned(), Host::of(node));
+                self.has_changed |= before.as_ref() != self.hosts.get(node.name());
+            }
+            Delta::Deleted(node) => drop(self.hosts.remove(node.name())),
+            Delta::Synced { .. } => {}
+        }
+    }
+
+    pub(crate) fn apply_claim(&mut self, delta: &Delta<Claim>) {
+        match delta {
+            Delta::Added(claim) | Delta::Modified { new: claim, .. } => {
+                self.claims.insert(claim.key(), Arc::clone(claim))
+            }
+            Delta::Deleted(claim) => self.claims.remove(&claim.key()),
+            Delta::Synced { .. } => return,
+        };
+        self.has_changed = true;
+    }
+
+    /// Records on which node a pod uses these claims, if on any.
+    pub(crate) fn set_use(&mut self, uid: &str, node: Option<&str>, keys: &[String]) {
+        let before = match node.filter(|_| !keys.is_empty()) {
+            Some(node) => self.uses.insert(uid.to_owned(), (node.to_owned(), keys.to_vec())),
+            None => self.uses.remove(uid),
+        };
+        self.has_changed |= before.as_ref() != self.uses.get(uid);
+    }
+
+    /// `keys` are the pod's claims. Those that do not exist are left out.
+    pub(crate) fn verdict(&self, pod: &Pod, keys: &[String]) -> Verdict {
+        let mut own: Vec<&Claim> = self.get(keys).collect();
+        if let Err(why) = own.iter().try_for_each(|claim| claims::check_owner(pod, claim)) {
+            return Verdict { wait: Some(why), ..Verdict::default() };
+        }
+        own.retain(|claim| !claim.is_directory());
+        if own.is_empty() && !has_own_storage(pod) {
+            return Verdict::default();
+        }
+        let Some(wait) = self.inventory.wait_of_pod(&own) else {
+            return Verdict { refusals: self.refusals(pod, &own), ..Verdict::default() };
+        };
+        own.retain(|claim| claim.meta().annotations.get(SELECTED_FOR).is_some_and(|uid| uid == pod.uid()));
+        let selected = own.iter().find_map(|claim| claim.selected_node());
+        let reservation = selected.filter(|_| wait.is_in_progress() && may_reserve(pod)).map(str::to_owned);
+        Verdict { wait: Some(wait.into_message()), reservation, refusals: Refusals::new() }
+    }
+
+    fn refusals(&self, pod: &Pod, own: &[&Claim]) -> Refusals {
+        let mut present: HashMap<&str, Vec<&Claim>> = HashMap::new();
+        for (_, (node, keys)) in self.uses.iter().filter(|(uid, _)| *uid != pod.uid()) {
+            present.entry(node).or_default().extend(self.get(keys));
+        }
+        let refusals = self.hosts.iter().filter_map(|(name, host)| {
+            let present = present.get(name.as_str()).map(Vec::as_slice).unwrap_or_default();
+            self.inventory.fit(own, host, present).err().map(|why| (name.clone(), why))
+        });
+        refusals.collect()
+    }
+
+    fn get<'a>(&'a self, keys: &[String]) -> impl Iterator<Item = &'a Claim> {
+        keys.iter().filter_map(|key| self.claims.get(key)).map(Arc::as_ref)
+    }
+}
