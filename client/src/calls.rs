@@ -443,13 +443,38 @@ impl Client {
         name: &str,
         merge_patch: &str,
     ) -> Result<Object, ClientError> {
+        self.send_patch(kind, namespace, name, merge_patch, false).await
+    }
+
+    /// As [`Client::patch_object`], for the object's status.
+    ///
+    /// # Errors
+    /// As [`Client::patch`].
+    pub async fn patch_status(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+        merge_patch: &str,
+    ) -> Result<Object, ClientError> {
+        self.send_patch(kind, namespace, name, merge_patch, true).await
+    }
+
+    async fn send_patch(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+        merge_patch: &str,
+        status: bool,
+    ) -> Result<Object, ClientError> {
         let operation = Operation::new("patch", subject(kind, namespace, name));
         let request = PatchRequest {
             kind: kind.name().to_owned(),
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             merge_patch: merge_patch.as_bytes().to_vec().into(),
-            status: false,
+            status,
         };
         let call = |mut api: ObjectsClient<Transport>, request| async move { api.patch(request).await };
         self.objects(operation, Retry::NeverSent, request, call).await

@@ -158,6 +158,12 @@ impl Paths {
         self.data.join("devices.json")
     }
 
+    /// The records of the mounts of [external volumes](crate::volumes::external).
+    #[must_use]
+    pub fn mount_records(&self) -> PathBuf {
+        self.data.join("mounts")
+    }
+
     /// Everything that the agent makes in its run directory.
     #[must_use]
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
@@ -169,7 +175,13 @@ impl Paths {
     pub fn in_data_dir(&self) -> Vec<PathBuf> {
         let mut all = vec![self.pods_data(), self.claims(), self.images(), self.logs(), self.users(), self.devices()];
         all.extend([self.pod_cidr(), self.cluster(), self.api_servers(), self.starts(), self.network_rules()]);
-        all.extend([self.mount_points(false), self.mount_points(true), self.network_policies(), self.own_var()]);
+        all.extend([
+            self.mount_points(false),
+            self.mount_points(true),
+            self.network_policies(),
+            self.mount_records(),
+            self.own_var(),
+        ]);
         // The files of the pod network and of the node's login.
         all.extend(["ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)));
         all

@@ -125,6 +125,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.keep_devices() => {}
         // Never returns.
+        () = agent.keep_volumes() => {}
+        // Never returns.
         () = agent.keep_machine_prepared(&config) => {}
         // Never returns.
         () = agent.network.keep_repaired() => {}

@@ -130,6 +130,25 @@ impl Cluster {
         output_of(command.args(arguments))
     }
 
+    /// Repeats minictl until its output has this part, and returns the output.
+    pub async fn until_said(&self, arguments: &[&str], part: &str) -> String {
+        wait::until(part, || async {
+            let said = text(&self.minictl(arguments).stdout);
+            if said.contains(part) { Ok(said) } else { Err(said) }
+        })
+        .await
+    }
+
+    /// Creates the objects of a manifest.
+    ///
+    /// # Panics
+    /// When the manifest is wrong, or the API server refuses an object.
+    pub async fn create_all(&self, manifest: &str) {
+        for object in minipod_proto::manifest::parse(manifest).unwrap_or_else(|problems| panic!("{problems}")) {
+            self.client().create_object(object, false).await.unwrap_or_else(|error| panic!("{error}: {manifest}"));
+        }
+    }
+
     /// Creates a pod.
     ///
     /// # Panics

@@ -8,7 +8,7 @@
 //! - [`hollow`] simulates nodes, for tests of the control plane. [`plane`] starts a control plane without nodes.
 //!   [`wire`] calls the API with little CPU time, so that a benchmark measures the servers and not its own client.
 //!   [`target`] makes connections with or without a login. `rest` is a client of Kubernetes' HTTP API.
-//! - [`faults`] cuts the network links of nodes, and waits for pods to move.
+//! - [`faults`] cuts the network links of nodes, and waits for pods to move. [`storage`] has a CSI driver.
 //! - [`port`] finds free ports for servers. [`registry`] starts an image registry; the node agent's tests use the same
 //!   code.
 //! - [`e2e`] is the benchmark `schedule-e2e`, [`scale`] the benchmark `apiserver`, and [`access`]
@@ -28,6 +28,7 @@ pub mod port;
 pub mod registry;
 pub mod rest;
 pub mod scale;
+pub mod storage;
 pub mod target;
 pub mod wait;
 pub mod wire;

@@ -31,7 +31,7 @@ usage: cargo xtask COMMAND
                          compose-etcd crates node clusters clusters-etcd vm chaos
   test FILTER             only the tests whose names contain FILTER
   vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: CI's selection;
-                         --power: one whose power is cut)
+                         --power: one whose power is cut; --nfs: two nodes with an NFS share)
   chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
   chaos --all             every fault with all its seeds; goes on where it was stopped
   upgrade-test            build versions 0.1.0 and 0.1.1, and upgrade their clusters while pods run

@@ -33,6 +33,7 @@ pub const BASE: &[Need] = &[
     need("python3-kubernetes", "/usr/lib/python3/dist-packages/kubernetes", "a client of Kubernetes' API"),
     need("nftables", "nft", "the nodes' packet rules"),
     need("iptables", "iptables", "the packet rules of whoever else is on a node"),
+    need("e2fsprogs", "mkfs.ext4", "formats the disks of local volumes"),
     need("runc", "runc", "the runtime that containers are compared with"),
     need("binutils", "objcopy", "strips the programs of a release"),
     need("tzdata", "/usr/share/zoneinfo/Europe/Berlin", "the time zones of CronJobs"),
@@ -90,6 +91,14 @@ pub const MACHINE: &[Need] = &[
     need("nftables", "nft", "the nodes' packet rules"),
     need("iptables", "iptables", "the packet rules of whoever else is on a node"),
     need("apparmor", "apparmor_parser", "loads the nodes' profiles: its kernel has AppArmor"),
+];
+
+/// Packages that the programs of NFS need in the virtual machine.
+pub const NFS_LIBRARIES: &[Need] = &[
+    need("libtirpc3", "/lib/x86_64-linux-gnu/libtirpc.so.3", "remote calls"),
+    need("libwrap0", "/usr/lib/x86_64-linux-gnu/libwrap.so.0", "a library of rpc.mountd"),
+    need("libxml2", "/usr/lib/x86_64-linux-gnu/libxml2.so.2", "a library of rpc.mountd"),
+    need("netbase", "/etc/protocols", "the names of protocols and ports"),
 ];
 
 /// Packages that `cargo xtask compose` needs.

@@ -9,10 +9,11 @@ use minipod_proto::{
     selector::FieldSelector,
     v1::{
         AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateJoinTokenRequest, CreateManyRequest,
-        CreateRequest, CreateTokenRequest, DeleteRequest, EvictRequest, ExecFrame, ExplainRequest, FitRequest,
-        GetRequest, ListRequest, LogsRequest, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest,
-        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest, TimelineRequest, UpdateRequest,
-        UsageRequest, WatchRequest, agent_message, copy_frame, exec_frame, port_frame,
+        CreateRequest, CreateTokenRequest, DeleteRequest, DescribeVolumeRequest, EvictRequest, ExecFrame,
+        ExpansionReport, ExplainRequest, FitRequest, GetRequest, ListRequest, LogsRequest, NodeVolumesReport, Object,
+        PatchRequest, PodTokenRequest, PortFrame, PreemptRequest, RegisterRequest, ReportUnschedulableRequest,
+        ResizeRequest, ReviewPageRequest, TimelineRequest, UpdateRequest, UsageRequest, WatchRequest, agent_message,
+        copy_frame, exec_frame, port_frame,
     },
 };
 use prost::{DecodeError, Message};
@@ -214,6 +215,10 @@ pub fn needs(path: &str) -> Option<Needs> {
                 Rights(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
             }
             "Versions/Get" => Login,
+
+            "NodeVolumes/Describe" => Node(|bytes| Ok(DescribeVolumeRequest::decode(bytes)?.node)),
+            "NodeVolumes/Report" => Node(|bytes| Ok(NodeVolumesReport::decode(bytes)?.node)),
+            "NodeVolumes/ReportExpansion" => Node(|bytes| Ok(ExpansionReport::decode(bytes)?.node)),
 
             "NodeAccess/Accept" => Rights(|bytes| {
                 let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;

@@ -33,12 +33,12 @@ use minipod_identity::{
     user::{MASTERS, NODES, SCHEDULER},
 };
 use minipod_proto::{
-    Kind,
+    Kind, Resource,
     accounts::{self, DEFAULT_ACCOUNT, DEFAULT_LIFE_S, TokenSpec},
     v1::{
         CanIRequest, CanIResponse, CreateJoinTokenRequest, CreateJoinTokenResponse, CreateTokenRequest,
         DeleteJoinTokenRequest, DeleteJoinTokenResponse, JoinRequest, JoinResponse, JoinTokenInfo,
-        ListJoinTokensRequest, ListJoinTokensResponse, PodTokenRequest, RenewRequest, ReviewTokenRequest,
+        ListJoinTokensRequest, ListJoinTokensResponse, Pod, PodTokenRequest, RenewRequest, ReviewTokenRequest,
         ReviewTokenResponse, Time, TokenResponse, WhoAmIRequest, WhoAmIResponse, identities_server,
     },
 };
@@ -218,6 +218,27 @@ impl IdentitiesApi {
         self.object_id(Kind::ServiceAccount, namespace, name, "").await
     }
 
+    /// Makes a token that ends with the pod. The empty audience is the API server, and 0 seconds are the default.
+    pub(crate) async fn token_of_pod(
+        &self,
+        pod: &Pod,
+        audience: String,
+        seconds: i64,
+    ) -> Result<TokenResponse, Status> {
+        // The code is not UNAVAILABLE, so that the agent can distinguish a missing key from an unreachable server.
+        let no_key = |_| Status::failed_precondition("this API server has no key for tokens yet");
+        tokio::time::timeout(KEY_TIMEOUT, self.pki.wait()).await.map_err(no_key)?;
+        let objects = Bound {
+            namespace: pod.namespace().to_owned(),
+            serviceaccount: self.account_id(pod.namespace(), &pod.spec().service_account_name).await?,
+            pod: Some(ObjectId { name: pod.name().to_owned(), uid: pod.uid().to_owned() }),
+            node: self.object_id(Kind::Node, "", &pod.spec().node_name, "").await.ok(),
+            ..Bound::default()
+        };
+        let audiences = Some(audience).filter(|audience| !audience.is_empty()).into_iter().collect();
+        self.access.make_token(WantedToken { objects, audiences, seconds })
+    }
+
     /// Makes a token of a service account for a user.
     ///
     /// # Errors
@@ -338,22 +359,13 @@ impl identities_server::Identities for IdentitiesApi {
         self.check_not_deleted(Kind::Pod, &pod)?;
         let life_s = if expiration_seconds == 0 { DEFAULT_LIFE_S } else { expiration_seconds };
         let requested_token = TokenSpec { audience: audience.clone(), life_s };
-        let spec =
-            pod.object.as_pod().map(|pod| pod.spec()).filter(|spec| accounts::tokens(spec).contains(&requested_token));
-        let spec = spec.ok_or_else(|| {
+        let pod = pod.object.as_pod().filter(|pod| accounts::tokens(pod.spec()).contains(&requested_token));
+        let pod = pod.ok_or_else(|| {
             Status::invalid_argument(format!(
                 "audience, expirationSeconds: found {audience:?}, {life_s}: want those of a token that pod {key} mounts"
             ))
         })?;
-        // The code is not UNAVAILABLE, so that the agent can distinguish a missing key from an unreachable server.
-        let no_key = |_| Status::failed_precondition("this API server has no key for tokens yet");
-        tokio::time::timeout(KEY_TIMEOUT, self.pki.wait()).await.map_err(no_key)?;
-        let serviceaccount = self.account_id(&namespace, &spec.service_account_name).await?;
-        let (pod, node) = (Some(ObjectId { name, uid }), self.object_id(Kind::Node, "", &node, "").await.ok());
-        let objects = Bound { namespace, node, pod, serviceaccount, ..Bound::default() };
-        let audiences = Some(audience).filter(|audience| !audience.is_empty()).into_iter().collect();
-        let wanted = WantedToken { objects, audiences, seconds: expiration_seconds };
-        Ok(Response::new(self.access.make_token(wanted)?))
+        Ok(Response::new(self.token_of_pod(pod, audience, expiration_seconds).await?))
     }
 
     async fn review_token(

@@ -8,10 +8,6 @@ const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 /// The reason why a node may not register with the labels of `given`; `None` if it may. `known` is the Node in the
 /// store. The node may repeat a reserved label that it has already.
 pub fn refusal(known: Option<&Node>, given: &Node) -> Option<String> {
-    let is_reserved = |key: &str| {
-        let rest = key.split_once('/').and_then(|(domain, _)| domain.strip_suffix(RESERVED_DOMAIN));
-        rest.is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))
-    };
     let is_stored = |key: &String, value| known.is_some_and(|known| known.meta().labels.get(key) == Some(value));
     let (key, value) = given.meta().labels.iter().find(|&(key, value)| is_reserved(key) && !is_stored(key, value))?;
     Some(format!(
@@ -19,4 +15,10 @@ pub fn refusal(known: Option<&Node>, given: &Node) -> Option<String> {
          as an administrator with minictl label node",
         format!("{key}={value}")
     ))
+}
+
+/// Whether only an administrator may set the label with this key.
+pub(crate) fn is_reserved(key: &str) -> bool {
+    let rest = key.split_once('/').and_then(|(domain, _)| domain.strip_suffix(RESERVED_DOMAIN));
+    rest.is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))
 }

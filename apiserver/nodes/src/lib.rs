@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`register`] | creates and refreshes Node objects, and gives each its pod addresses ([`cidr`], [`ranges`]) |
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
+//! | [`volumes`] | tells nodes how to mount PersistentVolumes, and records their CSI drivers |
 //! | `old_pods` | gives pods the form for agents of earlier releases |
 //! | [`reports`] | the agent's reports while they wait for the store |
 //! | [`routes`] | the table of routes between the nodes, and the messages that send it to the agents |
@@ -42,5 +43,6 @@ mod routes;
 pub mod session;
 mod shutdown;
 pub mod sources;
+pub mod volumes;
 
 pub use self::routes::RouteTable;

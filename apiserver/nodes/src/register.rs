@@ -310,6 +310,7 @@ pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeSta
     }
     if let Some(before) = before {
         reported.volumes_attached.clone_from(&before.volumes_attached);
+        reported.volumes_in_use.clone_from(&before.volumes_in_use);
         outage::date_transitions(&mut reported, before, now);
     }
     reported

@@ -12,6 +12,7 @@ use minipod_apiserver_grpc::{
     images::ImagesApi,
     inspections::InspectionsApi,
     node_pages::NodePagesApi,
+    node_volumes::NodeVolumesApi,
     nodes::{NodeAccessApi, NodesApi},
     objects::ObjectsApi,
     pod_access::PodAccessApi,
@@ -31,9 +32,9 @@ use minipod_proto::{
         cluster_keys_server::ClusterKeysServer, explaining_server::ExplainingServer,
         identities_server::IdentitiesServer, images_server::ImagesServer, inspections_server::InspectionsServer,
         key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, node_pages_server::NodePagesServer,
-        pod_access_server::PodAccessServer, relays_server::RelaysServer, scheduling_server::SchedulingServer,
-        store_admin_server::StoreAdminServer, stores_server::StoresServer, timelines_server::TimelinesServer,
-        usage_server::UsageServer, versions_server::VersionsServer,
+        node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, relays_server::RelaysServer,
+        scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
+        timelines_server::TimelinesServer, usage_server::UsageServer, versions_server::VersionsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -131,6 +132,7 @@ pub fn services(
     let own = parts.sessions.identity().clone();
     let identities = Arc::new(IdentitiesApi::new(chain(), parts.pki.clone(), own, parts.members.clone()));
     services.add_service(IdentitiesServer::from_arc(Arc::clone(&identities)));
+    services.add_service(NodeVolumesServer::new(NodeVolumesApi::new(chain(), Arc::clone(&identities))));
     // A server with a replicated embedded store receives relayed requests at the store's peer address instead.
     if !matches!(config.store, StoreAt::Replica(_)) {
         let relays = RelayApi::new(tunnels(), parts.pki.clone());

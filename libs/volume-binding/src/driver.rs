@@ -26,9 +26,50 @@ pub struct CsiDriver {
     pub attach_required: Option<bool>,
     /// Whether the driver publishes its free space.
     pub storage_capacity: bool,
+    /// Whether the driver learns for which pod it mounts a volume.
+    pub pod_info_on_mount: bool,
+    /// Whether a mounted volume is published again and again, with new tokens and Secrets.
+    pub requires_republish: bool,
+    /// The volumes whose files the node gives to a pod's `fsGroup`.
+    pub fs_group_policy: FsGroupPolicy,
+    /// The tokens of the pod that the driver gets.
+    pub token_requests: Vec<TokenRequest>,
+    volume_lifecycle_modes: Vec<String>,
+}
+
+/// The values of `spec.fsGroupPolicy`.
+#[derive(Debug, Default, Deserialize)]
+pub enum FsGroupPolicy {
+    /// No volume.
+    None,
+    /// Every volume.
+    File,
+    /// A volume for one node that names its file system.
+    #[default]
+    #[serde(other)]
+    ReadWriteOnceWithFsType,
+}
+
+/// A token of a pod's service account.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TokenRequest {
+    /// Empty for the API server.
+    pub audience: String,
+    /// 0 for the default.
+    pub expiration_seconds: i64,
 }
 
 impl CsiDriver {
+    /// Whether the driver has volumes of this mode: `Persistent`, or `Ephemeral` for inline volumes.
+    #[must_use]
+    pub fn offers(&self, mode: &str) -> bool {
+        match self.volume_lifecycle_modes.as_slice() {
+            [] => mode == "Persistent",
+            modes => modes.iter().any(|offered| offered == mode),
+        }
+    }
+
     /// Reads a document.
     #[must_use]
     pub fn read(document: &Document) -> CsiDriver {

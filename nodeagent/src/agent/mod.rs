@@ -36,6 +36,7 @@ use crate::housekeeping::{Housekeeper, HousekeepingSettings};
 use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
 use crate::kubelet_dirs::KubeletDirs;
+use crate::manifest::Uid;
 use crate::metrics::Metrics;
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable;
@@ -185,6 +186,8 @@ impl Agent {
             start_inputs: start_inputs.clone(),
         });
         let sources = Arc::new(Sources::load(paths.sources()));
+        let tokens = Arc::new(Tokens::new(config.max_token_age_ms));
+        let mounter = crate::volumes::external::mounter(&node, &paths, kubelet_dirs.clone(), &tokens)?;
         let security = Arc::new(security(config, users));
         let host = Arc::new(PodHost {
             settings: pod_settings(config),
@@ -196,7 +199,8 @@ impl Agent {
             services: services.clone(),
             policies: policies.clone(),
             sources: sources.clone(),
-            tokens: Arc::new(Tokens::new(config.max_token_age_ms)),
+            tokens,
+            mounter,
             refreshing: Mutex::default(),
             outbox: outbox.clone(),
             images: images.clone(),
@@ -308,6 +312,12 @@ impl Agent {
     /// Keeps a session with one of the API servers, and renews the pods' service account tokens. Never returns.
     pub async fn keep_session(&self) {
         tokio::join!(self.sessions.run(self), self.keep_tokens());
+    }
+
+    /// Registers CSI drivers, and looks after the mounted volumes. Never returns.
+    pub async fn keep_volumes(&self) {
+        let is_gone = |uid: &str| self.host.states.has_snapshot() && !self.pods.has(&Uid(uid.to_owned()));
+        self.host.mounter.run(self.host.kubelet_dirs.until_prepared(), is_gone).await;
     }
 
     /// The API servers that the agent has learned of in its sessions, `https://HOST:PORT` each.

@@ -78,6 +78,7 @@ impl SessionHandler for Agent {
             Some(Message::Claim(claim)) => {
                 self.host.sources.claim(&claim);
                 let meta = claim.metadata.unwrap_or_default();
+                self.host.mounter.note_claim(&meta.namespace, &meta.name);
                 self.refresh_users_of(meta.namespace, Reference::Claim(meta.name)).await;
             }
             // Volumes keep their contents, as in Kubernetes. New containers that need this object wait for it.

@@ -192,10 +192,16 @@ fn secret_content(secret: &Secret) -> Content {
 pub const CLAIM_UID: &str = "uid";
 /// A key that the content of a claim has if the agent must not make a directory for the claim.
 pub const CLAIM_HAD_DIRECTORY: &str = "had-directory";
+/// A key that the content of a claim has if the claim is no directory. The value is its PersistentVolume, once bound.
+pub const CLAIM_VOLUME: &str = "volume";
 
 fn claim_content(claim: &PersistentVolumeClaim) -> Content {
     let uid = claim.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
     let mut data = BTreeMap::from([(CLAIM_UID.to_owned(), uid.into_bytes())]);
+    if !claim.is_directory() {
+        let volume = if claim.is_bound() { claim.volume_name() } else { "" };
+        data.insert(CLAIM_VOLUME.to_owned(), volume.into());
+    }
     if !claim.may_get_directory() {
         data.insert(CLAIM_HAD_DIRECTORY.to_owned(), Vec::new());
     }

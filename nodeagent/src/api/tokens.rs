@@ -84,6 +84,12 @@ impl Tokens {
         self.session.send_replace(channel);
     }
 
+    /// The connection of the present session, and of each later one.
+    #[must_use]
+    pub fn sessions(&self) -> watch::Receiver<Option<Channel>> {
+        self.session.subscribe()
+    }
+
     /// Waits until there is a session, and returns its connection.
     pub async fn connection(&self) -> Option<Channel> {
         self.session.subscribe().wait_for(Option::is_some).await.ok()?.clone()

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use minipod_nodeagent_storage::Mounter;
 use minipod_proto::v1::Pod;
 use tokio::sync::watch;
 
@@ -67,6 +68,8 @@ pub struct PodHost {
     pub sources: Arc<Sources>,
     /// The tokens of the pods' service accounts.
     pub tokens: Arc<Tokens>,
+    /// Mounts the volumes of drivers, file servers and PersistentVolumes.
+    pub mounter: Arc<Mounter>,
     /// Held while volumes are updated, so that older contents never replace newer ones.
     pub refreshing: Mutex<()>,
     /// Queues the reports and events of pods for the API server.
@@ -152,6 +155,7 @@ pub(super) mod tests {
     use crate::node::machine::Machine;
     use crate::seccomp::Profiles;
     use crate::security::users::{Span, UserRanges};
+    use crate::volumes::external::mounter;
 
     /// A `PodHost` whose directories are below `dir`. Pods cannot start, because `/bin/true` stands in for the helper
     /// programs.
@@ -208,6 +212,7 @@ pub(super) mod tests {
         Arc::new(PodHost {
             tokens: Arc::new(Tokens::new(1_000)),
             kubelet_dirs: KubeletDirs::choose(crate::kubelet_dirs::View::Own, &paths),
+            mounter: mounter(&node, &paths, Default::default(), &Tokens::new(1_000)).expect("no records"),
             refreshing: Mutex::default(),
             settings: PodSettings { max_restart_backoff_ms: 300_000, ..PodSettings::default() },
             node,

@@ -102,6 +102,12 @@ impl PodStates {
         !self.has_snapshot.swap(true, Ordering::Relaxed)
     }
 
+    /// Whether the agent has learned since its start which pods the node should have.
+    #[must_use]
+    pub fn has_snapshot(&self) -> bool {
+        self.has_snapshot.load(Ordering::Relaxed)
+    }
+
     /// The present state of a pod.
     #[must_use]
     pub fn get(&self, uid: &Uid) -> Option<PodState> {

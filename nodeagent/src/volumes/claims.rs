@@ -16,7 +16,7 @@ use minipod_podshim::lookup::open_within;
 use minipod_proto::Resource;
 use minipod_proto::claims::directory_name;
 use minipod_proto::references::Reference;
-use minipod_proto::v1::{ClaimDirectories, ClaimRemoveRequest, PersistentVolumeClaimVolumeSource, Pod};
+use minipod_proto::v1::{ClaimDirectories, ClaimRemoveRequest, Pod};
 use nix::dir::Dir;
 use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, open};
 use nix::sys::stat::{Mode, SFlag, fstat};
@@ -65,22 +65,17 @@ fn file_name(namespace: &str, name: &str, uid: &str) -> Option<String> {
 /// The directory, below `claims`, of the claim that a volume of the pod names. `None` if the agent does not know the
 /// claim.
 #[must_use]
-pub fn claim_dir(
-    claims: &Path,
-    pod: &Pod,
-    source: &PersistentVolumeClaimVolumeSource,
-    facts: &PodFacts,
-) -> Option<PathBuf> {
-    let known = facts.sources.get(&Reference::Claim(source.claim_name.clone()))?;
+pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, facts: &PodFacts) -> Option<PathBuf> {
+    let known = facts.sources.get(&Reference::Claim(claim.to_owned()))?;
     let uid = std::str::from_utf8(known.file(CLAIM_UID)?).ok()?;
-    Some(claims.join(file_name(pod.namespace(), &source.claim_name, uid)?))
+    Some(claims.join(file_name(pod.namespace(), claim, uid)?))
 }
 
 /// Whether the claim has had a directory, here or on a former machine with this node's name. The agent never makes
 /// another one, because the pod would take the empty directory for its data.
 #[must_use]
-pub fn had_directory(source: &PersistentVolumeClaimVolumeSource, facts: &PodFacts) -> bool {
-    let known = facts.sources.get(&Reference::Claim(source.claim_name.clone()));
+pub fn had_directory(claim: &str, facts: &PodFacts) -> bool {
+    let known = facts.sources.get(&Reference::Claim(claim.to_owned()));
     known.is_some_and(|known| known.file(CLAIM_HAD_DIRECTORY).is_some())
 }
 
@@ -133,6 +128,11 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
     if let Some(group) = group.filter(|group| existing_gid.is_some_and(|existing_gid| existing_gid != *group)) {
         change_group_of_tree(dir, group).map_err(file_error("give to the pod's group", dir))?;
     }
+    replace_link(link, dir)
+}
+
+/// Makes `link` a symbolic link to `dir`.
+pub(super) fn replace_link(link: &Path, dir: &Path) -> Result<(), FileError> {
     if let Some(parent) = link.parent() {
         std::fs::create_dir_all(parent).map_err(file_error("create", parent))?;
     }
@@ -150,7 +150,7 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
 ///
 /// Programs of other pods may change the files and directories at the same time. So the function opens each file
 /// relative to the descriptor of the claim's directory. Then a changed path cannot lead out of that directory.
-fn change_group_of_tree(claim_dir: &Path, group: u32) -> io::Result<()> {
+pub(super) fn change_group_of_tree(claim_dir: &Path, group: u32) -> io::Result<()> {
     let directory = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let resolve_flags = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_XDEV;
     let top = open(claim_dir, directory, Mode::empty())?;

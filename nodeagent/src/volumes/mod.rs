@@ -1,9 +1,10 @@
 //! Creates and removes the volumes of pods: emptyDir on disk or in memory, images, claims, and volumes with generated
 //! files ([`projection`]: configMap, secret, downwardAPI, projected). A hostPath is only checked here. The container
-//! mounts it directly from the node.
+//! mounts it directly from the node. [`external`] has the volumes of drivers and file servers.
 
 pub mod account;
 pub mod claims;
+pub mod external;
 mod mounts;
 pub mod nested;
 mod pinned;
@@ -19,6 +20,7 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use minipod_nodeagent_storage::MountError;
 use minipod_podshim::protocol::IdRange;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{HostPathVolumeSource, Pod, Volume};
@@ -41,13 +43,31 @@ pub enum VolumeError {
     /// This agent does not support this kind of volume.
     #[error("volume {0:?} is of a kind that this agent does not support")]
     Unsupported(String),
-    /// The volume needs a CSI driver.
-    #[error("volume {volume:?}: the CSI driver {driver:?} is not on this node: minipod runs no CSI drivers")]
-    NoDriver {
+    /// An external volume is not mounted yet.
+    #[error("MountVolume.SetUp failed for volume {volume:?}")]
+    Mount {
         /// The volume's name.
         volume: String,
-        /// The driver's name.
-        driver: String,
+        /// The reason.
+        source: Box<MountError>,
+    },
+    /// An external volume is not unmounted yet.
+    #[error("UnmountVolume.TearDown failed for volume {volume:?}")]
+    Unmount {
+        /// The volume's name.
+        volume: String,
+        /// The reason.
+        source: Box<MountError>,
+    },
+    /// A container takes a block device for a directory, or the reverse.
+    #[error("Unable to attach or mount volumes: volume {volume} has volumeMode {mode}, but is specified in {list}")]
+    Mode {
+        /// The volume's name.
+        volume: String,
+        /// The claim's `volumeMode`.
+        mode: &'static str,
+        /// The container's field.
+        list: &'static str,
     },
     /// An emptyDir asks for a medium such as huge pages.
     #[error("volume {volume:?}: this node has no medium {medium:?}: want Memory, or none for the disk")]
@@ -114,6 +134,8 @@ pub struct VolumeInputs<'a> {
     pub claims: &'a Path,
     /// For each image volume: the image's layers, the uppermost first.
     pub images: &'a BTreeMap<String, Vec<PathBuf>>,
+    /// The names of the [`external`] volumes, which the caller has mounted.
+    pub external: &'a [String],
     /// The ids of the pod's own user namespace. `None`: the pod uses the node's ids.
     pub users: Option<IdRange>,
 }
@@ -154,15 +176,14 @@ pub fn prepare_each<'a>(
     paths: &PodPaths,
     inputs: &VolumeInputs<'_>,
 ) -> Result<(), VolumeError> {
-    let VolumeInputs { facts, writing, claims: all_claims, images, users } = *inputs;
+    let VolumeInputs { facts, writing, claims: all_claims, images, external, users } = *inputs;
     for volume in volumes {
         if let Some(source) = &volume.host_path {
-            let path = facts.kubelet_dirs.prepare_host_path(Path::new(&source.path))?.to_string_lossy().into_owned();
-            check_host_path(&volume.name, &HostPathVolumeSource { path, ..source.clone() })?;
+            prepare_host_path(&volume.name, source, facts)?;
             continue;
         }
-        if let Some(source) = &volume.csi {
-            return Err(VolumeError::NoDriver { volume: volume.name.clone(), driver: source.driver.clone() });
+        if external.contains(&volume.name) {
+            continue;
         }
         let dir = paths.volume(&volume.name);
         if volume.image.is_some() {
@@ -170,15 +191,20 @@ pub fn prepare_each<'a>(
             mount_image(&dir, images.get(&volume.name).ok_or_else(missing)?)?;
             continue;
         }
-        if let Some(source) = &volume.persistent_volume_claim {
-            let missing = || VolumeError::NoClaim { volume: volume.name.clone(), claim: source.claim_name.clone() };
-            let claim_dir = claims::claim_dir(all_claims, pod, source, facts);
-            if claims::had_directory(source, facts) && !claim_dir.as_deref().is_some_and(Path::is_dir) {
-                return Err(VolumeError::LostClaim { volume: volume.name.clone(), claim: source.claim_name.clone() });
+        if let Some(claim) = minipod_proto::claims::of_volume(pod, volume) {
+            let missing = || VolumeError::NoClaim { volume: volume.name.clone(), claim: claim.clone() };
+            // The claim has arrived after the caller has mounted the external volumes.
+            if external::is_external(pod, volume, facts) {
+                return Err(missing());
+            }
+            let claim_dir = claims::claim_dir(all_claims, pod, &claim, facts);
+            if claims::had_directory(&claim, facts) && !claim_dir.as_deref().is_some_and(Path::is_dir) {
+                return Err(VolumeError::LostClaim { volume: volume.name.clone(), claim });
             }
             let claim_dir = claim_dir.ok_or_else(missing)?;
+            external::check_mode(pod, &volume.name, false)?;
             // A pod that only reads the volume must not change its files' group.
-            let group = fs_group(pod).filter(|_| !source.read_only);
+            let group = fs_group(pod).filter(|_| !is_read_only(volume));
             claims::prepare(&claim_dir, &dir, group, writing)?;
             continue;
         }
@@ -262,9 +288,23 @@ fn write_files(
 }
 
 /// The group that owns the pod's volumes (`fsGroup`).
-fn fs_group(pod: &Pod) -> Option<u32> {
+pub(crate) fn fs_group(pod: &Pod) -> Option<u32> {
     let context = pod.spec.as_ref()?.security_context.as_ref()?;
     context.fs_group.and_then(|group| u32::try_from(group).ok())
+}
+
+/// Whether the pod's spec allows no container to write to a claim, a share or a driver's volume.
+pub(crate) fn is_read_only(volume: &Volume) -> bool {
+    volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only)
+        || volume.nfs.as_ref().is_some_and(|nfs| nfs.read_only)
+        || volume.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true))
+}
+
+/// Checks a hostPath, and returns its place on the machine.
+fn prepare_host_path(volume: &str, source: &HostPathVolumeSource, facts: &PodFacts) -> Result<PathBuf, VolumeError> {
+    let path = facts.kubelet_dirs.prepare_host_path(&Path::new("/").join(&source.path))?;
+    check_host_path(volume, &HostPathVolumeSource { path: path.to_string_lossy().into_owned(), ..source.clone() })?;
+    Ok(path)
 }
 
 /// Checks that the node's path is of the type that the volume demands. For some types it creates a missing path.
@@ -386,7 +426,14 @@ mod tests {
         prepare(
             pod,
             paths,
-            &VolumeInputs { facts: &facts, writing: &writing, claims: Path::new("/"), images: &images, users },
+            &VolumeInputs {
+                facts: &facts,
+                writing: &writing,
+                claims: Path::new("/"),
+                images: &images,
+                external: &[],
+                users,
+            },
         )
     }
 
@@ -450,12 +497,8 @@ mod tests {
 
         let dir = tempfile::tempdir().expect("tempdir");
         let paths = Paths::new(dir.path(), dir.path()).pod(&Uid("u".into()));
-        let mut with_driver = pod("", "");
-        with_driver.spec_mut().volumes = vec![Volume { csi: Some(Box::default()), ..volume }];
-        for (pod, expected) in [(with_driver, "runs no CSI drivers"), (pod("HugePages", ""), "has no medium")] {
-            let error = prepare_for(&pod, &paths, None).expect_err(expected);
-            assert!(error.to_string().contains(expected) && !paths.volume("v").exists(), "{error}");
-        }
+        let error = prepare_for(&pod("HugePages", ""), &paths, None).expect_err("no medium");
+        assert!(error.to_string().contains("has no medium") && !paths.volume("v").exists(), "{error}");
     }
 
     #[test]
@@ -587,7 +630,14 @@ mod tests {
         prepare(
             &pod,
             &paths,
-            &VolumeInputs { facts: &before, writing: &writing, claims: Path::new("/"), images: &images, users: None },
+            &VolumeInputs {
+                facts: &before,
+                writing: &writing,
+                claims: Path::new("/"),
+                images: &images,
+                external: &[],
+                users: None,
+            },
         )
         .expect("prepare (needs root)");
         let errors = refresh(&pod, &paths, &facts(&["stays"], "new"), (&writing, None));

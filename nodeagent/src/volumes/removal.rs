@@ -17,6 +17,8 @@ pub fn remove_tree(dir: &Path) -> Result<(), VolumeError> {
     // Returns early for a missing directory, because reading the list of mounts is slow on a node with many pods.
     match dir.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        // The mounts and the files behind a link are not the pod's.
+        Ok(found) if found.is_symlink() => return Ok(std::fs::remove_file(dir).map_err(file_error("remove", dir))?),
         _ => {}
     }
     unmount_below(dir)?;

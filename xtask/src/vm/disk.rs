@@ -159,6 +159,11 @@ fn length(content: &[u8]) -> u32 {
     u32::try_from(content.len()).unwrap_or(u32::MAX)
 }
 
+/// The directory from which [`root`] makes the disk.
+pub fn tree(work: &Path) -> PathBuf {
+    work.join("root")
+}
+
 /// Makes the disk image with the root file system. It holds `files` without their debug information, the other files
 /// that the tests need, and the `script` that runs the tests. With `journal`, the file system can recover after a power
 /// cut.
@@ -167,7 +172,7 @@ fn length(content: &[u8]) -> u32 {
 /// When a file is missing or cannot be written.
 pub fn root(kernel: &Kernel, files: &[PathBuf], script: &str, journal: bool, work: &Path) -> Result<PathBuf, String> {
     run::step("make the machine's disk");
-    let root = work.join("root");
+    let root = tree(work);
     for dir in ["bin", "sbin", "dev", "proc", "sys", "run", "tmp", "root", "etc", "var"] {
         make_dir(&root.join(dir))?;
     }

@@ -6,6 +6,7 @@
 
 mod disk;
 mod machine;
+mod nfs;
 
 use crate::{
     chaos, images,
@@ -89,11 +90,14 @@ const SELECTION: &[Suite] = &[
 /// The chaos test that sets the clock.
 const CLOCK: Suite = suite("tests", chaos::PROGRAM, &["--ignored", "--show-output", "f20_clock_jumps"]);
 
+/// The test of NFS, which not every kernel has.
+const NFS: Suite = suite("tests", "nfs", &["--ignored", "--nocapture"]);
+
 /// The test of a node that loses its power several times.
 const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapture"])];
 
 /// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs the selection of
-/// `cargo xtask test`. `--power` runs the test during which the machine loses its power.
+/// `cargo xtask test`. `--power` runs the test during which the machine loses its power, and `--nfs` that of NFS.
 ///
 /// # Errors
 /// When something is missing, a test fails in the machine, or the machine does not end in time.
@@ -101,6 +105,7 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
     match filters {
         ["--quick"] => return quick(),
         ["--power"] => return suites(POWER, &[], Boot { has_power_cuts: true, ..FULL }),
+        ["--nfs"] => return suites(&[NFS], &[], FULL),
         _ => {}
     }
     suites(ALL, filters, FULL)
@@ -189,6 +194,9 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     files.extend(BINARIES.iter().map(|name| run::bin_dir().join(name)));
     if chosen.iter().any(|(suite, ..)| suite.dir == CLOCK.dir) {
         files.extend(CLUSTER_BINARIES.iter().map(|name| run::bin_dir().join(name)));
+    }
+    if chosen.iter().any(|(suite, ..)| suite.program == NFS.program) {
+        nfs::add(&disk::tree(&work.0))?;
     }
     let kernel = disk::Kernel::fetched()?;
     let initramfs = disk::initramfs(&kernel, &work.0)?;

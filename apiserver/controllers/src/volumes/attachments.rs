@@ -72,6 +72,7 @@ struct Source {
 #[serde(default, rename_all = "camelCase")]
 struct Status {
     attached: bool,
+    attachment_metadata: BTreeMap<String, String>,
     attach_error: Option<VolumeError>,
 }
 
@@ -199,6 +200,26 @@ fn volumes_of(pod: &Pod, view: &dyn View) -> Vec<Volume> {
 fn is_attach_required(driver: &str, view: &dyn View) -> bool {
     let stated = view.get(Kind::CSIDriver, driver).and_then(|it| CsiDriver::read(it.as_document()?).attach_required);
     stated.unwrap_or(true)
+}
+
+/// The facts by which a driver finds an attached volume on its node.
+///
+/// # Errors
+/// The message for users, while the node must not use the volume.
+pub fn publish_context(volume: &CsiVolume, node: &str, view: &dyn View) -> Result<BTreeMap<String, String>, String> {
+    let name = attachment_name(volume, node);
+    let object = view.get(Kind::VolumeAttachment, &name);
+    let Some(document) = object.as_ref().and_then(|object| object.as_document()) else {
+        return Err(format!("the volume is not attached to node {node} yet"));
+    };
+    let Content { status, .. } = serde_json::from_str(&document.content).unwrap_or_default();
+    let state = match status.attach_error {
+        _ if document.meta().deletion_timestamp.is_some() => "is being detached".to_owned(),
+        _ if status.attached => return Ok(status.attachment_metadata),
+        Some(error) => format!("has failed: {}", error.message),
+        None => format!("waits for the attacher of the driver {}: check that its pod runs", volume.driver),
+    };
+    Err(format!("volumeattachment {name} {state}"))
 }
 
 /// The name that Kubernetes gives to an attachment.

@@ -13,8 +13,8 @@ use super::env::Environment;
 use super::expand::expand;
 use super::spec::{Input, SharedMemory, text};
 use crate::image::ImageConfig;
-use crate::volumes::is_in_memory;
 use crate::volumes::projection::is_projection;
+use crate::volumes::{is_in_memory, is_read_only};
 
 /// The default of `terminationMessagePath`: the file in which a container can say why it ended.
 const TERMINATION_LOG: &str = "/dev/termination-log";
@@ -169,8 +169,7 @@ fn volume_mount(
         "Bidirectional" => Propagation::Bidirectional,
         _ => Propagation::None,
     };
-    let of_claim = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only);
-    let readonly = mount.read_only || of_claim || is_projection(volume) || volume.image.is_some();
+    let readonly = mount.read_only || is_read_only(volume) || is_projection(volume) || volume.image.is_some();
     Ok(Mount {
         recursive: true,
         shallow_readonly: !matches!(mount.recursive_read_only.as_str(), "Enabled" | "IfPossible"),

@@ -226,7 +226,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
         stdin_once: container.stdin && container.stdin_once,
         pid_of: String::new(),
         apparmor_profile: input.apparmor_profile.clone(),
-        devices: Vec::new(),
+        devices: crate::volumes::external::devices(input.pod, input.container, input.paths),
         hooks: Vec::new(),
     })
 }

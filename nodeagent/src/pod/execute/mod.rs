@@ -6,6 +6,7 @@ mod containers;
 mod directories;
 mod error;
 mod etc_files;
+mod external_volumes;
 mod helpers;
 mod hooks;
 mod image;
@@ -185,8 +186,11 @@ async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Resu
         Step::RemoveHelper { name } => Box::pin(helpers::remove(job, name.clone())).await,
         Step::StopSandbox => stop_sandbox(&job).await,
         Step::DetachNetwork => detach_network(job).await,
-        Step::RemovePodData => blocking(move || remove_data(&job)).await,
-        Step::RemovePodDir => blocking(move || remove_all(&job)).await,
+        Step::RemovePodData | Step::RemovePodDir => {
+            external_volumes::unmount(&job).await?;
+            let remove = if *step == Step::RemovePodDir { remove_all } else { remove_data };
+            blocking(move || remove(&job)).await
+        }
     }
 }
 
@@ -221,6 +225,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
     let (mut images, mut lowers) = (BTreeMap::new(), BTreeMap::new());
     let volumes: Vec<_> = volumes_of(job.pod.spec(), job.pod.spec().helper_run_as(owner)).collect();
     let needs_tokens = owner.is_empty() || volumes.iter().any(|volume| volume.projected.is_some());
+    let external = Box::pin(external_volumes::mount(&job, &volumes)).await?;
     for volume in volumes {
         let Some(source) = &volume.image else { continue };
         let obtained = obtain_image(&job, &source.reference, &source.pull_policy, owner);
@@ -244,6 +249,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
             writing: &host.sources.writing,
             claims: &host.paths.claims(),
             images: &lowers,
+            external: &external,
             users: host.security.hold_users(&job.pod, &job.uid)?,
         };
         let paths = host.paths.pod(&job.uid);

@@ -22,6 +22,7 @@ use crate::pod::plan::resize::{follows_helpers, is_in_progress};
 use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::plan::{LEASE_EXPIRED, shutdown};
 use crate::pod::shim::ShimError;
+use crate::volumes::VolumeError;
 
 /// Numbers of consecutive failures, from which the delays before the next attempts follow.
 #[derive(Default)]
@@ -32,6 +33,8 @@ pub(super) struct Failures {
     pub images: BTreeMap<String, u32>,
     /// Failed attempts to get an image of the pod's volumes.
     pub volume_images: u32,
+    /// The last error of a volume.
+    volume_error: String,
     /// The number of consecutive sandboxes that ended before a container ran in them.
     pub sandboxes: u32,
 }
@@ -304,12 +307,18 @@ impl Worker {
                 (*failures, step_delay_ms(*failures))
             }
         };
-        if failures.is_power_of_two() && !matches!(error, StepError::NoSandbox) {
+        // A volume waits for one thing after the other, and `minictl why` shows the newest event.
+        let has_new_reason = matches!(error, StepError::Volume(_)) && self.failures.volume_error != text;
+        if has_new_reason {
+            self.failures.volume_error.clone_from(&text);
+        }
+        if (failures.is_power_of_two() || has_new_reason) && !matches!(error, StepError::NoSandbox) {
             let reason = match &step {
                 Step::PrepareVolumes => "FailedMount",
                 Step::Resize { .. } => "ResizeError",
                 Step::SpawnShim | Step::CreateSandbox { .. } | Step::AttachNetwork { .. } => "FailedCreatePodSandBox",
                 Step::KillContainer { .. } | Step::StopSandbox | Step::CleanUpShim => "FailedKillPod",
+                _ if matches!(error, StepError::Volume(VolumeError::Unmount { .. })) => "FailedUnmount",
                 _ => "FailedSync",
             };
             self.pod_event(Severity::Warning, reason, text);

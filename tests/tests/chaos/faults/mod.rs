@@ -10,6 +10,7 @@ mod logins;
 pub mod network;
 mod processes;
 mod store;
+mod volumes;
 
 use std::time::Duration;
 
@@ -68,6 +69,7 @@ faults! {
     f34_bad_registry: images::bad_registry, USUAL;
     f35_expired_certificate: logins::expired_certificate, USUAL;
     f36_old_supervisor: processes::old_supervisor, USUAL;
+    f37_kill_during_mounts: volumes::kill_between_steps, Setup { slowness: 4, ..USUAL };
     #[ignore = "takes ten minutes: cargo xtask chaos outage"]
     outage: long_outage, USUAL;
 }

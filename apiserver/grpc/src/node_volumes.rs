@@ -1,0 +1,152 @@
+//! The service NodeVolumes. [`minipod_apiserver_nodes::volumes`] makes its decisions.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use minipod_apiserver_nodes::volumes::{
+    describe::{Described, TOKENS_ATTRIBUTE, describe},
+    drivers, expansion,
+};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
+use minipod_controllers::volumes::attachments;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{
+        DescribeVolumeRequest, DriverVolume, ExpansionAnswer, ExpansionReport, NodeVolumesAnswer, NodeVolumesReport,
+        Object, Pod, PodVolumeName, VolumeDescription, node_volumes_server::NodeVolumes,
+    },
+};
+use minipod_volume_binding::{
+    driver::TokenRequest,
+    volume::{CsiVolume, Volume},
+};
+use tonic::{Request, Response, Status};
+
+use crate::identities::IdentitiesApi;
+
+/// After this time the node learns why its volume is not attached, and asks again.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two looks into the cache meanwhile.
+const ATTACH_POLL: Duration = Duration::from_millis(100);
+
+/// The service NodeVolumes.
+pub struct NodeVolumesApi {
+    chain: Arc<WriteChain>,
+    identities: Arc<IdentitiesApi>,
+}
+
+impl NodeVolumesApi {
+    /// Makes the service.
+    pub fn new(chain: Arc<WriteChain>, identities: Arc<IdentitiesApi>) -> NodeVolumesApi {
+        NodeVolumesApi { chain, identities }
+    }
+
+    /// Reads a pod of the node and describes its volume. The cache has all earlier writes afterwards, such as a detach
+    /// that has begun before the node reported the volume as in use.
+    async fn find(&self, node: &str, name: &PodVolumeName) -> Result<(Pod, Described), Status> {
+        let registry = &self.chain.registry;
+        let key = keys::object_key(Kind::Pod, &name.namespace, &name.pod)?;
+        registry.catch_up().await?;
+        let pod = registry.cache.get(Kind::Pod, &key).and_then(|entry| entry.object.as_pod().cloned());
+        let Some(pod) = pod.filter(|pod| pod.uid() == name.uid && pod.node_name() == Some(node)) else {
+            return Err(Status::not_found(format!("node {node:?} has no pod {key} with uid {:?}", name.uid)));
+        };
+        let described = describe(&*registry.cache, &pod, &name.volume).map_err(Status::failed_precondition)?;
+        Ok((pod, described))
+    }
+
+    async fn publish_context(&self, csi: &DriverVolume, node: &str) -> Result<BTreeMap<String, String>, Status> {
+        let volume = CsiVolume { driver: csi.driver.clone(), volume_handle: csi.handle.clone() };
+        let deadline = tokio::time::Instant::now() + ATTACH_TIMEOUT;
+        loop {
+            match attachments::publish_context(&volume, node, &*self.chain.registry.cache) {
+                Err(_) if tokio::time::Instant::now() < deadline => tokio::time::sleep(ATTACH_POLL).await,
+                result => return result.map_err(Status::failed_precondition),
+            }
+        }
+    }
+
+    /// The pod's tokens in the form that drivers read.
+    async fn tokens(&self, pod: &Pod, requests: Vec<TokenRequest>) -> Result<String, Status> {
+        let mut tokens = serde_json::Map::new();
+        for TokenRequest { audience, expiration_seconds } in requests {
+            let made = self.identities.token_of_pod(pod, audience.clone(), expiration_seconds).await?;
+            tokens.insert(audience, serde_json::json!({"token": made.token, "expirationTimestamp": made.expires}));
+        }
+        Ok(serde_json::Value::Object(tokens).to_string())
+    }
+
+    async fn record(&self, mut report: NodeVolumesReport) -> Result<NodeVolumesAnswer, ApiError> {
+        let registry = &self.chain.registry;
+        let key = keys::object_key(Kind::Node, "", &report.node)?;
+        // Without this, an outdated Node in the cache could make a needed write look needless.
+        registry.catch_up().await?;
+        let mut refused_drivers = BTreeMap::new();
+        let decide = |object: &Object| {
+            let Some(stored) = object.as_node() else { return Ok(Verdict::Keep) };
+            let recorded = drivers::record(stored, &report);
+            refused_drivers = recorded.refused;
+            Ok(if recorded.node == *stored { Verdict::Keep } else { Verdict::put(recorded.node) })
+        };
+        let written = registry.modify(Kind::Node, &key, decide).await?.object;
+        for (driver, reason) in &refused_drivers {
+            let message = format!("The CSI driver {driver:?} is not registered: {reason}");
+            self.chain.recorder.of_node(written.meta(), ("Warning", "DriverRefused", message));
+        }
+        report.drivers.retain(|driver| !refused_drivers.contains_key(&driver.name));
+        let entry = registry.cache.get(Kind::CSINode, &key);
+        let stored = entry.as_ref().and_then(|entry| entry.object.as_document());
+        match written.as_node().and_then(|node| drivers::csi_node(node, &report.drivers, stored)) {
+            Some(object) if stored.is_some() => self.chain.update_as_server(object).await?,
+            Some(object) => self.chain.create_if_missing(object).await?,
+            None => {}
+        }
+        Ok(NodeVolumesAnswer { refused_drivers })
+    }
+}
+
+#[tonic::async_trait]
+impl NodeVolumes for NodeVolumesApi {
+    async fn describe(&self, request: Request<DescribeVolumeRequest>) -> Result<Response<VolumeDescription>, Status> {
+        let DescribeVolumeRequest { node, volume, await_attachment } = request.into_inner();
+        let (pod, Described { mut volume, tokens }) = self.find(&node, &volume.unwrap_or_default()).await?;
+        if let Some(csi) = &mut volume.csi {
+            if await_attachment && csi.needs_attachment {
+                csi.publish_context = self.publish_context(csi, &node).await?;
+            }
+            if !tokens.is_empty() {
+                csi.pod_attributes.insert(TOKENS_ATTRIBUTE.to_owned(), self.tokens(&pod, tokens).await?);
+            }
+        }
+        Ok(Response::new(volume))
+    }
+
+    async fn report(&self, request: Request<NodeVolumesReport>) -> Result<Response<NodeVolumesAnswer>, Status> {
+        Ok(Response::new(self.record(request.into_inner()).await?))
+    }
+
+    async fn report_expansion(&self, request: Request<ExpansionReport>) -> Result<Response<ExpansionAnswer>, Status> {
+        let report = request.into_inner();
+        let registry = &self.chain.registry;
+        let (pod, Described { volume, .. }) =
+            self.find(&report.node, &report.volume.clone().unwrap_or_default()).await?;
+        let key = keys::object_key(Kind::PersistentVolumeClaim, pod.namespace(), &volume.claim)?;
+        let decide = |object: &Object| {
+            let entry = registry.cache.get(Kind::PersistentVolume, &volume.name);
+            let persistent = entry.and_then(|entry| Volume::read(entry.object.as_document()?));
+            let both = object.as_claim().zip(persistent);
+            let next =
+                both.and_then(|(claim, persistent)| expansion::record(claim, &persistent, &report, registry.now()));
+            Ok(next.map_or(Verdict::Keep, Verdict::put))
+        };
+        let claim = registry.modify(Kind::PersistentVolumeClaim, &key, decide).await?.object;
+        let subject = format!("for volume {:?} on node {}", volume.name, report.node);
+        let event = match report.error.as_str() {
+            "" => ("Normal", "FileSystemResizeSuccessful", format!("MountVolume.NodeExpandVolume succeeded {subject}")),
+            error => ("Warning", "VolumeResizeFailed", format!("NodeExpandVolume failed {subject}: {error}")),
+        };
+        self.chain.recorder.of_pod(pod.meta(), event.clone());
+        self.chain.recorder.of_controlled(Kind::PersistentVolumeClaim, claim.meta(), event);
+        Ok(Response::new(ExpansionAnswer {}))
+    }
+}

@@ -1,0 +1,228 @@
+//! Finds out how a node has to mount one volume of a pod.
+
+use std::collections::BTreeMap;
+
+use minipod_controllers::View;
+use minipod_proto::v1::{
+    CsiVolumeSource, DriverVolume, HostPathVolumeSource, NfsVolumeSource, PersistentVolumeClaim, Pod, Volume,
+    VolumeDescription, object,
+};
+use minipod_proto::{Kind, Resource, claims};
+use minipod_volume_binding::driver::{CsiDriver, FsGroupPolicy, TokenRequest};
+use minipod_volume_binding::volume::Volume as PersistentVolume;
+use serde::Deserialize;
+use sha2::{Digest, Sha256};
+
+use super::expansion;
+
+/// The prefix of the attributes that tell a driver about the pod.
+const POD_ATTRIBUTE: &str = "csi.storage.k8s.io/";
+/// The attribute with the tokens that a driver asks for.
+pub const TOKENS_ATTRIBUTE: &str = "csi.storage.k8s.io/serviceAccount.tokens";
+
+/// A description without the tokens and the attachment, which the caller adds.
+#[derive(Debug, Default)]
+pub struct Described {
+    /// The answer for the node.
+    pub volume: VolumeDescription,
+    /// The tokens of the pod's service account that the driver asks for.
+    pub tokens: Vec<TokenRequest>,
+}
+
+/// The sources of a PersistentVolume that nodes mount.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Sources {
+    host_path: Option<HostPathVolumeSource>,
+    local: Option<Local>,
+    nfs: Option<NfsVolumeSource>,
+    csi: Option<Csi>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Local {
+    path: String,
+    fs_type: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Csi {
+    driver: String,
+    volume_handle: String,
+    read_only: bool,
+    fs_type: String,
+    volume_attributes: BTreeMap<String, String>,
+    node_stage_secret_ref: Option<SecretReference>,
+    node_publish_secret_ref: Option<SecretReference>,
+    node_expand_secret_ref: Option<SecretReference>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SecretReference {
+    namespace: String,
+    name: String,
+}
+
+/// Describes the pod's volume with this name.
+///
+/// # Errors
+/// The message for users, if the volume cannot be mounted now.
+pub fn describe(view: &dyn View, pod: &Pod, name: &str) -> Result<Described, String> {
+    let volume = pod.spec().volumes.iter().find(|volume| volume.name == name);
+    let volume = volume.ok_or_else(|| format!("pod {} has no volume {name:?}", pod.key()))?;
+    let inline = VolumeDescription { name: name.to_owned(), ..VolumeDescription::default() };
+    match (claims::of_volume(pod, volume), &volume.nfs, &volume.csi) {
+        (Some(claim), ..) => of_claim(view, pod, &claim),
+        (_, Some(nfs), _) => Ok(Described { volume: with_share(inline, nfs), tokens: Vec::new() }),
+        (.., Some(csi)) => with_driver(view, pod, inline, &inline_source(pod, name, csi)),
+        _ => Err(format!("volume {name:?} is no claim, no NFS share and no volume of a driver")),
+    }
+}
+
+fn of_claim(view: &dyn View, pod: &Pod, name: &str) -> Result<Described, String> {
+    let object = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
+    let claim = object.as_ref().and_then(|object| object.as_claim());
+    let claim = claim.ok_or_else(|| format!("persistentvolumeclaim {name:?} not found"))?;
+    claims::check_owner(pod, claim)?;
+    let persistent = bound_volume(view, pod, claim)?;
+    // A pod may name a claim twice. It is mounted once, and the mounts of containers may then be read-only.
+    let mut uses = pod.spec().volumes.iter().filter(|volume| claims::of_volume(pod, volume).as_deref() == Some(name));
+    let is_read_only = |volume: &Volume| volume.persistent_volume_claim.as_ref().is_some_and(|it| it.read_only);
+    let base = VolumeDescription {
+        name: persistent.meta.name.clone(),
+        claim: name.to_owned(),
+        block: persistent.spec.volume_mode == "Block",
+        read_only: uses.all(is_read_only),
+        access_modes: persistent.spec.access_modes.clone(),
+        mount_options: persistent.spec.mount_options.clone(),
+        ..VolumeDescription::default()
+    };
+    let sources = Sources::deserialize(&persistent.spec.sources);
+    let volume = match sources.map_err(|error| format!("persistentvolume {:?}: {error}", base.name))? {
+        Sources { csi: Some(source), .. } => {
+            let mut described = with_driver(view, pod, base, &source)?;
+            let csi = described.volume.csi.get_or_insert_default();
+            csi.awaits_expansion = expansion::awaits_node(claim);
+            csi.size_bytes = expansion::size_on_nodes(claim, &persistent);
+            if csi.size_bytes > 0 {
+                csi.expand_secrets = secret(view, source.node_expand_secret_ref.as_ref())?;
+            }
+            return Ok(described);
+        }
+        Sources { local: Some(Local { path, fs_type }), .. } => VolumeDescription { local_path: path, fs_type, ..base },
+        Sources { nfs: Some(nfs), .. } if !base.block => with_share(base, &nfs),
+        Sources { host_path, .. } if host_path.is_some() && !base.block => VolumeDescription { host_path, ..base },
+        _ => {
+            let found = persistent.spec.sources.keys().next().map_or("nothing", String::as_str);
+            let wanted = if base.block { "local or csi for volumeMode Block" } else { "local, hostPath, nfs or csi" };
+            return Err(format!("persistentvolume {:?}: found the type {found}: want {wanted}", base.name));
+        }
+    };
+    Ok(Described { volume, tokens: Vec::new() })
+}
+
+/// Anybody can write a volume's name into a claim. So the volume must name the claim too.
+fn bound_volume(view: &dyn View, pod: &Pod, claim: &PersistentVolumeClaim) -> Result<PersistentVolume, String> {
+    let object = view.get(Kind::PersistentVolume, claim.volume_name());
+    let volume = object.as_ref().and_then(|object| PersistentVolume::read(object.as_document()?));
+    let Some(volume) = volume.filter(|volume| claim.is_bound() && volume.is_bound_to(claim) && !volume.is_dormant())
+    else {
+        return Err(format!("persistentvolumeclaim {:?} is not bound to a PersistentVolume", claim.name()));
+    };
+    let node = view.get(Kind::Node, &pod.spec().node_name);
+    if !node
+        .as_ref()
+        .and_then(|node| node.as_node())
+        .is_some_and(|node| volume.allows_node(node.name(), &node.meta().labels))
+    {
+        return Err(format!(
+            "NodeAffinity check failed: the spec.nodeAffinity of persistentvolume {:?} excludes node {}",
+            volume.meta.name,
+            pod.spec().node_name
+        ));
+    }
+    Ok(volume)
+}
+
+fn with_share(volume: VolumeDescription, nfs: &NfsVolumeSource) -> VolumeDescription {
+    let nfs_share = match nfs.server.parse::<std::net::Ipv6Addr>() {
+        Ok(address) => format!("[{address}]:{}", nfs.path),
+        Err(_) => format!("{}:{}", nfs.server, nfs.path),
+    };
+    VolumeDescription { nfs_share, read_only: volume.read_only || nfs.read_only, ..volume }
+}
+
+fn inline_source(pod: &Pod, name: &str, csi: &CsiVolumeSource) -> Csi {
+    let hash: String = Sha256::digest(format!("{}{name}", pod.uid())).iter().map(|it| format!("{it:02x}")).collect();
+    let in_namespace = |name: &str| SecretReference { namespace: pod.namespace().to_owned(), name: name.to_owned() };
+    let mut volume_attributes = csi.volume_attributes.clone();
+    // Drivers trust these attributes, and the author of the pod could forge them.
+    volume_attributes.retain(|key, _| !key.starts_with(POD_ATTRIBUTE));
+    Csi {
+        driver: csi.driver.clone(),
+        volume_handle: format!("csi-{hash}"),
+        read_only: csi.read_only == Some(true),
+        fs_type: csi.fs_type.clone(),
+        volume_attributes,
+        node_publish_secret_ref: csi.node_publish_secret_ref.as_ref().map(|secret| in_namespace(&secret.name)),
+        ..Csi::default()
+    }
+}
+
+fn with_driver(view: &dyn View, pod: &Pod, volume: VolumeDescription, source: &Csi) -> Result<Described, String> {
+    let driver = view.get(Kind::CSIDriver, &source.driver);
+    let driver = driver.as_ref().and_then(|object| object.as_document()).map(CsiDriver::read).unwrap_or_default();
+    let is_inline = volume.claim.is_empty();
+    let mode = if is_inline { "Ephemeral" } else { "Persistent" };
+    if !driver.offers(mode) {
+        return Err(format!(
+            "volume mode {mode:?} not supported by driver {}: want a CSIDriver with it in spec.volumeLifecycleModes",
+            source.driver
+        ));
+    }
+    let read_only = volume.read_only || source.read_only;
+    let is_for_one_node = volume.access_modes.iter().any(|mode| mode == claims::ONE_NODE || mode == claims::ONE_POD);
+    let takes_group = match driver.fs_group_policy {
+        FsGroupPolicy::None => false,
+        FsGroupPolicy::File => true,
+        FsGroupPolicy::ReadWriteOnceWithFsType => !source.fs_type.is_empty() && (is_inline || is_for_one_node),
+    };
+    let facts = [
+        ("pod.name", pod.name()),
+        ("pod.namespace", pod.namespace()),
+        ("pod.uid", pod.uid()),
+        ("serviceAccount.name", &pod.spec().service_account_name),
+        ("ephemeral", if is_inline { "true" } else { "false" }),
+    ];
+    let facts = facts.into_iter().filter(|_| driver.pod_info_on_mount);
+    let csi = DriverVolume {
+        driver: source.driver.clone(),
+        handle: source.volume_handle.clone(),
+        attributes: source.volume_attributes.clone(),
+        pod_attributes: facts.map(|(key, value)| (format!("{POD_ATTRIBUTE}{key}"), value.to_owned())).collect(),
+        stage_secrets: secret(view, source.node_stage_secret_ref.as_ref())?,
+        publish_secrets: secret(view, source.node_publish_secret_ref.as_ref())?,
+        needs_attachment: driver.attach_required != Some(false) && !is_inline,
+        takes_group: takes_group && !read_only,
+        requires_republish: driver.requires_republish,
+        ..DriverVolume::default()
+    };
+    let volume = VolumeDescription { csi: Some(csi), read_only, fs_type: source.fs_type.clone(), ..volume };
+    Ok(Described { volume, tokens: driver.token_requests })
+}
+
+fn secret(view: &dyn View, reference: Option<&SecretReference>) -> Result<BTreeMap<String, String>, String> {
+    let Some(SecretReference { namespace, name }) = reference else { return Ok(BTreeMap::new()) };
+    let found = view.get(Kind::Secret, &format!("{namespace}/{name}"));
+    let Some(object::Kind::Secret(secret)) = found.as_ref().and_then(|object| object.kind.as_ref()) else {
+        return Err(format!("secret {name:?} not found in the namespace {namespace:?}"));
+    };
+    let texts = secret.data.iter().map(|(key, bytes)| match std::str::from_utf8(bytes) {
+        Ok(text) => Ok((key.clone(), text.to_owned())),
+        Err(_) => Err(format!("secret {name:?}: the key {key:?} has binary data: drivers take only UTF-8 text")),
+    });
+    texts.collect()
+}

@@ -1,0 +1,69 @@
+//! The node's part in the expansion of a volume. A driver's resizer enlarges the storage and the PersistentVolume. If
+//! the file system has to grow too, the resizer says so in the claim's status, and a node finishes the work.
+
+use minipod_proto::Resource;
+use minipod_proto::claims::STORAGE;
+use minipod_proto::quantity::Quantity;
+use minipod_proto::v1::{ExpansionReport, PersistentVolumeClaim, PersistentVolumeClaimCondition, Time};
+use minipod_volume_binding::volume::Volume;
+
+const PENDING: &str = "FileSystemResizePending";
+const FAILED: &str = "NodeResizeError";
+const CONDITIONS: [&str; 4] = [PENDING, FAILED, "Resizing", "ControllerResizeError"];
+const NOT_ON_NODES: &str = "volume.kubernetes.io/node-expansion-not-required";
+/// The most characters of a driver's error in a claim.
+const MESSAGE_CHARS: usize = 1024;
+
+/// Whether the claim waits for a node. Older resizers set only the condition.
+pub(super) fn awaits_node(claim: &PersistentVolumeClaim) -> bool {
+    claim.status.as_ref().is_some_and(|status| match status.allocated_resource_statuses.get(STORAGE) {
+        Some(state) => state == "NodeResizePending" || state == "NodeResizeInProgress",
+        None => status.conditions.iter().any(|condition| condition.r#type == PENDING),
+    })
+}
+
+/// The bytes that a node has to expand the volume to, or 0. The other nodes of a shared volume follow the first one.
+pub(super) fn size_on_nodes(claim: &PersistentVolumeClaim, volume: &Volume) -> i64 {
+    let size = if awaits_node(claim) {
+        volume.size()
+    } else if claim.is_for_many_nodes() && !claim.meta().annotations.contains_key(NOT_ON_NODES) {
+        claim.status.as_ref().and_then(|status| status.capacity.get(STORAGE)?.parse().ok())
+    } else {
+        None
+    };
+    size.map_or(0, Quantity::value_ceil)
+}
+
+/// The claim after a node's report. `None` if the report changes nothing, or is about an earlier size.
+#[must_use]
+pub fn record(
+    claim: &PersistentVolumeClaim,
+    volume: &Volume,
+    report: &ExpansionReport,
+    now: Time,
+) -> Option<PersistentVolumeClaim> {
+    let size = volume.size().filter(|size| awaits_node(claim) && size.value_ceil() == report.size_bytes)?;
+    let mut next = claim.clone();
+    let status = next.status.get_or_insert_default();
+    if report.error.is_empty() {
+        status.capacity.insert(STORAGE.to_owned(), size.to_string());
+        status.allocated_resource_statuses.remove(STORAGE);
+        status.conditions.retain(|condition| !CONDITIONS.contains(&condition.r#type.as_str()));
+        return Some(next);
+    }
+    if report.is_infeasible {
+        status.allocated_resource_statuses.insert(STORAGE.to_owned(), "NodeResizeInfeasible".to_owned());
+    } else if status.conditions.iter().any(|condition| condition.r#type == FAILED) {
+        // A node tries again after each change of the claim, and a driver's words may differ each time.
+        return None;
+    }
+    status.conditions.retain(|condition| condition.r#type != FAILED);
+    status.conditions.push(PersistentVolumeClaimCondition {
+        r#type: FAILED.to_owned(),
+        status: "True".to_owned(),
+        last_transition_time: Some(now),
+        message: report.error.chars().take(MESSAGE_CHARS).collect(),
+        ..PersistentVolumeClaimCondition::default()
+    });
+    Some(next)
+}

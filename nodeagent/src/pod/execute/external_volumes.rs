@@ -1,0 +1,76 @@
+//! Mounts and unmounts the volumes of a pod that come from drivers, file servers and PersistentVolumes.
+
+use std::time::Duration;
+
+use minipod_nodeagent_storage::{MountError, MountRequest};
+use minipod_proto::v1::{PodVolumeName, Volume};
+
+use super::{Job, StepError, blocking};
+use crate::api::events::{Severity, pod_event};
+use crate::manifest::key_of;
+use crate::report::chain;
+use crate::volumes::{VolumeError, external, fs_group};
+
+/// After this time an event says what the pod waits for. The waits for a driver's start and for an attachment are
+/// shorter, and have their own messages.
+const SLOW: Duration = Duration::from_secs(20);
+
+/// Mounts those of the volumes that are external, and returns their names.
+pub(super) async fn mount(job: &Job, volumes: &[&Volume]) -> Result<Vec<String>, StepError> {
+    let mut mounted = Vec::new();
+    let facts = job.host.facts(&job.pod);
+    for volume in volumes.iter().filter(|volume| external::is_external(&job.pod, volume, &facts)) {
+        let slow = format!("volume {:?} is not ready yet: its driver, disk or server is slow or silent", volume.name);
+        warn_if_slow(job, "FailedMount", slow, mount_one(job, volume.name.clone())).await?;
+        mounted.push(volume.name.clone());
+    }
+    Ok(mounted)
+}
+
+async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
+    let kubelet_dirs = job.host.kubelet_dirs.clone();
+    blocking(move || Ok(kubelet_dirs.prepare()?)).await?;
+    let (namespace, pod) = key_of(&job.pod);
+    let name = PodVolumeName { namespace, pod, uid: job.uid.0.clone(), volume: volume.clone() };
+    let request = MountRequest { name, fs_group: fs_group(&job.pod), given_up: &job.given_up };
+    let mounted = match job.host.mounter.mount(request).await {
+        Ok(mounted) => mounted,
+        Err(MountError::GivenUp) => return Err(StepError::GivenUp),
+        Err(source) => return Err(VolumeError::Mount { volume, source: Box::new(source) }.into()),
+    };
+    let job = job.clone();
+    let link = move || {
+        let paths = job.host.paths.pod(&job.uid);
+        if let Some(error) = external::link(&job.pod, &volume, mounted, &paths, &job.host.facts(&job.pod))? {
+            warn(&job, "FailedFSGroup", format!("volume {volume:?} keeps its owners: {}", chain(&error)));
+        }
+        Ok(())
+    };
+    blocking(link).await.map(drop)
+}
+
+/// Unmounts the pod's external volumes.
+pub(super) async fn unmount(job: &Job) -> Result<(), StepError> {
+    if !job.host.mounter.has_mounts(&job.uid.0) {
+        return Ok(());
+    }
+    let slow = "a volume is not unmounted yet: its driver, disk or server is slow or silent".to_owned();
+    let unmounted = Box::pin(job.host.mounter.unmount(&job.uid.0));
+    match warn_if_slow(job, "FailedUnmount", slow, unmounted).await.pop() {
+        Some((volume, source)) => Err(VolumeError::Unmount { volume, source: Box::new(source) }.into()),
+        None => Ok(()),
+    }
+}
+
+async fn warn_if_slow<T>(job: &Job, reason: &str, message: String, work: impl Future<Output = T>) -> T {
+    let mut work = Box::pin(work);
+    if let Ok(result) = tokio::time::timeout(SLOW, &mut work).await {
+        return result;
+    }
+    warn(job, reason, message);
+    work.await
+}
+
+fn warn(job: &Job, reason: &str, message: String) {
+    job.host.outbox.event(pod_event(&job.pod, &job.uid, Severity::Warning, reason, message));
+}

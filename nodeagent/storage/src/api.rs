@@ -1,0 +1,64 @@
+//! Calls the service NodeVolumes of the API server, on the connection of the agent's session.
+
+use std::time::Duration;
+
+use minipod_proto::v1::node_volumes_client::NodeVolumesClient;
+use minipod_proto::v1::{
+    DescribeVolumeRequest, ExpansionReport, NodeVolumesAnswer, NodeVolumesReport, PodVolumeName, VolumeDescription,
+};
+use tokio::sync::watch;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+use crate::MountError;
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than the API server waits for an attachment.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(crate) struct Api {
+    pub node: String,
+    pub session: watch::Receiver<Option<Channel>>,
+}
+
+impl Api {
+    pub(crate) async fn describe(&self, volume: PodVolumeName) -> Result<VolumeDescription, MountError> {
+        let request = DescribeVolumeRequest { node: self.node.clone(), volume: Some(volume), await_attachment: false };
+        answer(self.client().await?.describe(request)).await
+    }
+
+    pub(crate) async fn describe_attached(&self, volume: PodVolumeName) -> Result<VolumeDescription, MountError> {
+        let request = DescribeVolumeRequest { node: self.node.clone(), volume: Some(volume), await_attachment: true };
+        answer(self.client().await?.describe(request)).await
+    }
+
+    pub(crate) async fn report(&self, report: NodeVolumesReport) -> Result<NodeVolumesAnswer, MountError> {
+        answer(self.client().await?.report(report)).await
+    }
+
+    pub(crate) async fn report_expansion(&self, report: ExpansionReport) -> Result<(), MountError> {
+        answer(self.client().await?.report_expansion(report)).await.map(drop)
+    }
+
+    async fn client(&self) -> Result<NodeVolumesClient<Channel>, MountError> {
+        let mut session = self.session.clone();
+        let connected = async { session.wait_for(Option::is_some).await.ok()?.clone() };
+        let channel = tokio::time::timeout(SESSION_TIMEOUT, connected).await.ok().flatten();
+        channel.map(NodeVolumesClient::new).ok_or_else(no_server)
+    }
+}
+
+async fn answer<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, MountError> {
+    match tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| no_server())? {
+        Ok(response) => Ok(response.into_inner()),
+        Err(status) if status.code() == Code::Unimplemented => {
+            Err(MountError::Api("the API server is of an earlier release: upgrade it".to_owned()))
+        }
+        Err(status) => Err(MountError::Api(status.message().to_owned())),
+    }
+}
+
+fn no_server() -> MountError {
+    MountError::Api("no API server answers".to_owned())
+}

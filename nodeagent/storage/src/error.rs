@@ -1,0 +1,49 @@
+//! The errors of mounts and unmounts. Users read them in events.
+
+use std::path::PathBuf;
+
+use minipod_podshim::file_error::FileError;
+
+/// Why a volume is not mounted or not unmounted yet.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    /// The API server does not answer, or says what the volume waits for.
+    #[error("{0}")]
+    Api(String),
+    /// The driver with this name has not registered.
+    #[error(
+        "driver name {0} not found in the list of registered CSI drivers: check that the driver's pod runs on this node"
+    )]
+    NoDriver(String),
+    /// A call to a driver has failed.
+    #[error("{call} of the driver {driver}: rpc error: code = {code:?} desc = {message}")]
+    Driver {
+        /// The driver's name.
+        driver: String,
+        /// The call's name.
+        call: &'static str,
+        /// The code of the failure.
+        code: tonic::Code,
+        /// The driver's words.
+        message: String,
+    },
+    /// The volume or the machine is not as the mount needs it.
+    #[error("{0}")]
+    Unfit(String),
+    /// A driver has reported an unmount that has not happened.
+    #[error("{} is still a mount point", .0.display())]
+    StillMounted(PathBuf),
+    /// A file operation has failed.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The pod or the agent is ending.
+    #[error("given up")]
+    GivenUp,
+}
+
+/// Runs `work` on a thread of its own, because a disk or a file server may not answer.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, MountError> + Send + 'static,
+) -> Result<T, MountError> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| MountError::GivenUp)?
+}

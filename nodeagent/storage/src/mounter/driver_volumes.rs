@@ -1,0 +1,204 @@
+//! The steps for the volumes of CSI drivers.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use minipod_podshim::file_error::file_error;
+use minipod_proto::v1::{DriverVolume, ExpansionReport, VolumeDescription};
+use serde::Serialize;
+use tokio::sync::Notify;
+use tonic::Code;
+
+use super::{Mounted, Mounter, unless};
+use crate::csi::driver::Driver;
+use crate::csi::requests::Requests;
+use crate::csi::v1::Capability;
+use crate::error::{MountError, blocking};
+use crate::records::{CsiRecord, Progress, Record};
+use crate::{layout, mount_points};
+
+/// Some drivers read this file beside a mount point, to find their mounts after a restart.
+pub(super) const FACTS_FILE: &str = "vol_data.json";
+/// Far below the ten minutes for which the shortest token is valid.
+const REPUBLISH_EVERY: Duration = Duration::from_secs(60);
+
+/// The content of [`FACTS_FILE`].
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Facts<'a> {
+    driver_name: &'a str,
+    volume_handle: &'a str,
+    #[serde(rename = "specVolID")]
+    volume_name: &'a str,
+    node_name: &'a str,
+    volume_lifecycle_mode: &'a str,
+}
+
+impl Mounter {
+    pub(super) async fn mount_by_driver(
+        &self,
+        record: Record,
+        volume: &VolumeDescription,
+        csi: &DriverVolume,
+        given_up: &Notify,
+    ) -> Result<Mounted, MountError> {
+        let driver = unless(given_up, self.registry.driver(&csi.driver)).await?;
+        let capabilities = unless(given_up, driver.capabilities()).await?;
+        let takes_group = csi.takes_group && !capabilities.contains(&Capability::MountGroup);
+        let path = (self.on_machine)(&record.target);
+        let mounted = if volume.block { Mounted::Device(path) } else { Mounted::Directory { path, takes_group } };
+        if self.confirmed().contains(&record.target) {
+            return Ok(mounted);
+        }
+        let is_staged = capabilities.contains(&Capability::Stage) && !volume.claim.is_empty();
+        let of_driver = CsiRecord {
+            driver: csi.driver.clone(),
+            handle: csi.handle.clone(),
+            staging: is_staged.then(|| layout::staging(volume, csi)),
+            needs_attachment: csi.needs_attachment,
+            size_bytes: csi.size_bytes,
+        };
+        let record = Record { csi: Some(of_driver.clone()), ..record };
+        let csi = &if csi.needs_attachment { self.await_attachment(&record, given_up).await? } else { csi.clone() };
+
+        let lock = self.volume_locks.of(&of_driver.unique_name());
+        let _volume = unless(given_up, async { Ok(lock.lock().await) }).await?;
+        self.records.save(&record).await?;
+        let requests = Requests { volume, csi, record: &record, capabilities: &capabilities };
+        if let Some(staging) = of_driver.staging.filter(|staging| !self.confirmed().contains(staging)) {
+            self.prepare_path(&staging, &staging, &requests).await?;
+            driver.stage(requests.stage()).await?;
+            self.confirmed().insert(staging);
+        }
+        // The driver makes the target itself, as a directory or as a file.
+        self.prepare_path(record.target.parent().unwrap_or(&record.target), &record.target, &requests).await?;
+        if let Err(error) = driver.publish(requests.publish()).await {
+            // A driver that has restarted may have lost the staged volume, so the next attempt stages again.
+            self.confirmed().remove(&layout::staging(volume, csi));
+            return Err(error);
+        }
+        self.records.save(&Record { progress: Progress::Mounted, ..record.clone() }).await?;
+        self.confirmed().insert(record.target.clone());
+        // The pod starts even if its volume cannot grow. The claim and the pod's events have the reason.
+        if csi.awaits_expansion
+            && let Err(error) = self.expand(&driver, &requests).await
+        {
+            self.retry_later(&record, &error);
+        }
+        self.plan_republish(&record, csi);
+        Ok(mounted)
+    }
+
+    /// The report comes first. The API server begins no detach after it, so an attachment that exists then stays.
+    async fn await_attachment(&self, record: &Record, given_up: &Notify) -> Result<DriverVolume, MountError> {
+        if self.records.get(&record.target).is_none() {
+            self.records.save(&Record { progress: Progress::Reserved, ..record.clone() }).await?;
+        }
+        self.report().await?;
+        driver_part(&unless(given_up, self.api.describe_attached(record.name())).await?).cloned()
+    }
+
+    /// Makes `dir`, and writes [`FACTS_FILE`] beside the mount point of a file system.
+    async fn prepare_path(&self, dir: &Path, mount_point: &Path, requests: &Requests<'_>) -> Result<(), MountError> {
+        let facts = Facts {
+            driver_name: &requests.csi.driver,
+            volume_handle: &requests.csi.handle,
+            volume_name: &requests.volume.name,
+            node_name: &self.api.node,
+            volume_lifecycle_mode: if requests.volume.claim.is_empty() { "Ephemeral" } else { "Persistent" },
+        };
+        let facts = serde_json::to_vec(&facts).ok().filter(|_| !requests.volume.block);
+        let dir = (self.on_machine)(dir);
+        let file = (self.on_machine)(mount_point).with_file_name(FACTS_FILE);
+        blocking(move || {
+            mount_points::make(&dir)?;
+            Ok(facts.map_or(Ok(()), |facts| std::fs::write(&file, facts)).map_err(file_error("write", &file))?)
+        })
+        .await
+    }
+
+    pub(super) async fn unmount_by_driver(&self, record: &Record, csi: &CsiRecord) -> Result<(), MountError> {
+        // The lock is held until the record is gone. So of two pods that end together, the second unstages the volume.
+        let mut _volume = None;
+        if record.progress != Progress::Reserved {
+            let driver = self.registry.driver(&csi.driver).await?;
+            _volume = Some(self.volume_locks.of(&csi.unique_name()).lock_owned().await);
+            self.confirmed().remove(&record.target);
+            driver.unpublish(&csi.handle, &record.target).await?;
+            self.remove_mount_point(&record.target).await?;
+            let shares_stage = |other: &Record| {
+                other.target != record.target
+                    && other.progress != Progress::Reserved
+                    && other.csi.as_ref().is_some_and(|other| other.staging == csi.staging)
+            };
+            if let Some(staging) = csi.staging.as_ref().filter(|_| self.records.select(shares_stage).is_empty()) {
+                self.confirmed().remove(staging);
+                driver.unstage(&csi.handle, staging).await?;
+                self.remove_mount_point(staging).await?;
+            }
+        }
+        self.records.remove(record).await?;
+        self.report_due.notify_one();
+        Ok(())
+    }
+
+    /// Expands a mounted volume if its claim has grown, and publishes it again if its driver asks for that.
+    pub(super) async fn refresh(&self, record: &Record, known: &CsiRecord) -> Result<(), MountError> {
+        let _volume = self.volume_locks.of(&known.unique_name()).lock_owned().await;
+        let volume = self.api.describe_attached(record.name()).await?;
+        let csi = driver_part(&volume)?;
+        let has_grown = csi.awaits_expansion || csi.size_bytes > known.size_bytes;
+        if !has_grown && !csi.requires_republish {
+            return Ok(());
+        }
+        let driver = self.registry.driver(&csi.driver).await?;
+        let capabilities = driver.capabilities().await?;
+        let requests = Requests { volume: &volume, csi, record, capabilities: &capabilities };
+        self.plan_republish(record, csi);
+        if csi.requires_republish {
+            driver.publish(requests.publish()).await?;
+        }
+        if has_grown {
+            self.expand(&driver, &requests).await?;
+            let csi = Some(CsiRecord { size_bytes: csi.size_bytes, ..known.clone() });
+            self.records.save(&Record { csi, ..record.clone() }).await?;
+        }
+        Ok(())
+    }
+
+    fn plan_republish(&self, record: &Record, csi: &DriverVolume) {
+        if csi.requires_republish {
+            self.records.check_at(Instant::now() + REPUBLISH_EVERY, |other| other.target == record.target);
+        }
+    }
+
+    async fn expand(&self, driver: &Driver, requests: &Requests<'_>) -> Result<(), MountError> {
+        let expanded = match requests.capabilities.contains(&Capability::Expand) {
+            true => driver.expand(requests.expand()).await,
+            false if requests.csi.awaits_expansion => {
+                Err(MountError::Unfit(format!("the driver {} cannot expand volumes on a node", driver.name)))
+            }
+            false => Ok(()),
+        };
+        if requests.csi.awaits_expansion {
+            let is_infeasible = matches!(
+                expanded,
+                Err(MountError::Unfit(_)
+                    | MountError::Driver { code: Code::InvalidArgument | Code::OutOfRange | Code::NotFound, .. })
+            );
+            let report = ExpansionReport {
+                node: self.api.node.clone(),
+                volume: Some(requests.record.name()),
+                size_bytes: requests.csi.size_bytes,
+                error: expanded.as_ref().err().map(ToString::to_string).unwrap_or_default(),
+                is_infeasible,
+            };
+            self.api.report_expansion(report).await?;
+        }
+        expanded
+    }
+}
+
+fn driver_part(volume: &VolumeDescription) -> Result<&DriverVolume, MountError> {
+    volume.csi.as_ref().ok_or_else(|| MountError::Unfit(format!("persistentvolume {:?} was replaced", volume.name)))
+}

@@ -1,0 +1,270 @@
+//! Mounts and unmounts the volumes of pods. A step first takes the lock of its pod, and then that of its volume.
+
+mod driver_volumes;
+mod registration;
+mod reports;
+mod upkeep;
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use minipod_podshim::file_error::FileError;
+use minipod_proto::v1::{HostPathVolumeSource, PodVolumeName, VolumeDescription};
+use tokio::sync::{Notify, watch};
+use tonic::transport::Channel;
+
+use crate::api::Api;
+use crate::csi::registry::Registry;
+use crate::error::{MountError, blocking};
+use crate::file_systems::{self, Source};
+use crate::locks::Locks;
+use crate::records::{Progress, Record, Records};
+use crate::{OnMachine, layout, mount_points};
+
+/// The inputs of a [`Mounter`].
+pub struct Settings {
+    /// The node's name.
+    pub node: String,
+    /// The id of this boot of the machine.
+    pub boot_id: String,
+    /// The directory for the records. It must survive a reboot.
+    pub records_dir: PathBuf,
+    /// Finds the node's `/var/lib/kubelet`.
+    pub on_machine: OnMachine,
+    /// The connection of the agent's session, while there is one.
+    pub session: watch::Receiver<Option<Channel>>,
+}
+
+/// Asks for one volume of a pod.
+#[derive(Debug)]
+pub struct MountRequest<'a> {
+    /// The pod and its volume.
+    pub name: PodVolumeName,
+    /// The pod's `fsGroup`.
+    pub fs_group: Option<u32>,
+    /// Notified when the pod ends. That ends a wait, but no call that changes a volume: the driver could finish that
+    /// call after the unmount.
+    pub given_up: &'a Notify,
+}
+
+/// A volume that is ready for containers.
+#[derive(Debug)]
+pub enum Mounted {
+    /// A block device, with its path on the machine.
+    Device(PathBuf),
+    /// A file system.
+    Directory {
+        /// The path on the machine.
+        path: PathBuf,
+        /// Whether the caller has to give the files to the pod's `fsGroup`.
+        takes_group: bool,
+    },
+    /// The caller has to check or make this path.
+    HostPath(HostPathVolumeSource),
+}
+
+/// The mounts and the drivers of a node.
+pub struct Mounter {
+    api: Api,
+    boot_id: String,
+    on_machine: OnMachine,
+    records: Records,
+    registry: Registry,
+    pod_locks: Locks,
+    volume_locks: Locks,
+    /// The paths at which this process has seen a driver stage or publish a volume. After a restart the agent asks
+    /// again, because the machine may have restarted too.
+    confirmed: Mutex<BTreeSet<PathBuf>>,
+    /// Held during a report, so that an older list never replaces a newer one.
+    reporting: tokio::sync::Mutex<()>,
+    report_due: Notify,
+    /// Whether the drivers that ran at the agent's start have had the time to register.
+    knows_drivers: watch::Sender<bool>,
+}
+
+impl std::fmt::Debug for Mounter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Mounter").field("records", &self.records).finish_non_exhaustive()
+    }
+}
+
+impl Mounter {
+    /// Takes over the mounts of an earlier agent.
+    ///
+    /// # Errors
+    /// When a record cannot be read.
+    pub fn load(settings: Settings) -> Result<Arc<Mounter>, FileError> {
+        Ok(Arc::new(Mounter {
+            api: Api { node: settings.node, session: settings.session },
+            boot_id: settings.boot_id,
+            on_machine: settings.on_machine,
+            records: Records::load(settings.records_dir)?,
+            registry: Registry::default(),
+            pod_locks: Locks::default(),
+            volume_locks: Locks::default(),
+            confirmed: Mutex::default(),
+            reporting: tokio::sync::Mutex::default(),
+            report_due: Notify::new(),
+            knows_drivers: watch::Sender::new(false),
+        }))
+    }
+
+    /// Registers drivers, reports to the API server, expands volumes, and unmounts those of the pods whose uid
+    /// `is_gone` selects. The search for drivers begins when `plugin_dirs_exist` is ready. Never returns.
+    pub async fn run(self: &Arc<Self>, plugin_dirs_exist: impl Future<Output = ()>, is_gone: impl Fn(&str) -> bool) {
+        if !(self.on_machine)(Path::new(layout::REGISTRY)).exists() {
+            self.knows_drivers.send_replace(true);
+        }
+        let in_use = async {
+            if self.records.pods().is_empty() {
+                plugin_dirs_exist.await;
+            }
+            tokio::join!(self.keep_registered(), self.keep_mounts(is_gone));
+        };
+        tokio::join!(self.keep_reported(), in_use);
+    }
+
+    /// Mounts a volume, unless it is mounted. After a failure, the pod needs [`Mounter::unmount`] too.
+    ///
+    /// # Errors
+    /// See [`MountError`].
+    pub async fn mount(&self, request: MountRequest<'_>) -> Result<Mounted, MountError> {
+        let MountRequest { name, fs_group, given_up } = request;
+        let _pod = self.pod_locks.of(&name.uid).lock_owned().await;
+        let volume = unless(given_up, self.api.describe(name.clone())).await?;
+        let record = Record {
+            target: layout::target(&name.uid, &volume),
+            namespace: name.namespace,
+            pod: name.pod,
+            pod_uid: name.uid,
+            volume: name.volume,
+            claim: volume.claim.clone(),
+            fs_group,
+            boot_id: self.boot_id.clone(),
+            ..Record::default()
+        };
+        if let Some(other) = self.records.get(&record.target).filter(|other| other.claim != record.claim) {
+            return Err(MountError::Unfit(format!(
+                "the volume {:?} has the same path on the node, because an inline volume and a PersistentVolume are \
+                 both named {:?}: rename the inline volume",
+                other.volume, volume.name
+            )));
+        }
+        match (&volume.host_path, &volume.csi) {
+            (Some(source), _) => Ok(Mounted::HostPath(source.clone())),
+            (_, Some(csi)) => self.mount_by_driver(record, &volume, csi, given_up).await,
+            _ => self.mount_file_system(record, &volume, given_up).await,
+        }
+    }
+
+    async fn mount_file_system(
+        &self,
+        record: Record,
+        volume: &VolumeDescription,
+        given_up: &Notify,
+    ) -> Result<Mounted, MountError> {
+        let is_share = !volume.nfs_share.is_empty();
+        let takes_group = !(is_share || volume.read_only);
+        let mut source = Source::Share;
+        if !is_share {
+            let (path, kind) = unless(given_up, find_local(volume)).await?;
+            if volume.block {
+                return Ok(Mounted::Device(path));
+            }
+            if kind == Source::Directory && volume.mount_options.is_empty() {
+                return Ok(Mounted::Directory { path, takes_group });
+            }
+            if kind == Source::Disk {
+                let _volume = self.volume_locks.of(&path.to_string_lossy()).lock_owned().await;
+                file_systems::format_if_blank(volume).await?;
+            }
+            source = kind;
+        }
+        self.records.save(&record).await?;
+        let path = (self.on_machine)(&record.target);
+        unless(given_up, file_systems::mount(source, volume, &path)).await?;
+        Ok(Mounted::Directory { path, takes_group })
+    }
+
+    /// Whether the pod has anything to unmount.
+    #[must_use]
+    pub fn has_mounts(&self, pod_uid: &str) -> bool {
+        !self.records.select(|record| record.pod_uid == pod_uid).is_empty()
+    }
+
+    /// Unmounts the volumes of a pod. Returns the failures, by the volume's name.
+    pub async fn unmount(&self, pod_uid: &str) -> Vec<(String, MountError)> {
+        let _pod = self.pod_locks.of(pod_uid).lock_owned().await;
+        let mut failures = Vec::new();
+        for record in self.records.select(|record| record.pod_uid == pod_uid) {
+            if let Err(error) = self.unmount_one(&record).await {
+                failures.push((record.volume, error));
+            }
+        }
+        failures
+    }
+
+    async fn unmount_one(&self, record: &Record) -> Result<(), MountError> {
+        if record.progress == Progress::Mounted {
+            // This is not saved, because an unmount must work on a full disk.
+            self.records.remember(Record { progress: Progress::Uncertain, ..record.clone() });
+        }
+        if let Some(csi) = &record.csi {
+            return self.unmount_by_driver(record, csi).await;
+        }
+        file_systems::unmount(&(self.on_machine)(&record.target)).await?;
+        self.remove_mount_point(&record.target).await?;
+        self.records.remove(record).await
+    }
+
+    /// Removes a former target or staging path, and the directories that are empty then.
+    async fn remove_mount_point(&self, path: &Path) -> Result<(), MountError> {
+        let parents: Vec<PathBuf> = layout::own_parents(path).map(|dir| (self.on_machine)(dir)).collect();
+        let path = (self.on_machine)(path);
+        blocking(move || {
+            mount_points::remove(&path)?;
+            // These steps fail for a file that is missing, and for a directory that other volumes still use.
+            let _ = std::fs::remove_file(path.with_file_name(driver_volumes::FACTS_FILE));
+            for dir in parents {
+                let _ = std::fs::remove_dir(dir);
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    fn confirmed(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn unless<T>(given_up: &Notify, wait: impl Future<Output = Result<T, MountError>>) -> Result<T, MountError> {
+    tokio::select! {
+        biased;
+        () = given_up.notified() => Err(MountError::GivenUp),
+        result = wait => result,
+    }
+}
+
+/// The real path of a `local` volume, and its kind. A missing directory is not made, because its disk may be missing.
+async fn find_local(volume: &VolumeDescription) -> Result<(PathBuf, Source), MountError> {
+    let stated = volume.local_path.clone();
+    let wants_device = volume.block;
+    blocking(move || {
+        let unfit = |why: &str| MountError::Unfit(format!("spec.local.path: path {stated:?} {why}"));
+        let unreadable = |error: std::io::Error| match error.kind() {
+            std::io::ErrorKind::NotFound => unfit("does not exist on this node: create it, or mount its disk"),
+            _ => unfit(&format!("cannot be read: {error}")),
+        };
+        let path = Path::new("/").join(&stated).canonicalize().map_err(unreadable)?;
+        match path.metadata().map_err(unreadable)?.file_type() {
+            kind if kind.is_block_device() => Ok((path, Source::Disk)),
+            _ if wants_device => Err(unfit("is no block device, as volumeMode Block needs")),
+            kind if kind.is_dir() => Ok((path, Source::Directory)),
+            _ => Err(unfit("is neither a directory nor a block device")),
+        }
+    })
+    .await
+}

@@ -1,0 +1,100 @@
+//! Registers each driver that puts a socket into the registry's directory, and forgets it when the socket goes.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinHandle;
+
+use super::Mounter;
+use crate::csi::driver::Driver;
+use crate::csi::registration::registration_client::RegistrationClient;
+use crate::csi::registration::{Empty, Outcome, Plugin};
+use crate::csi::registry::{self, Registered, Socket};
+use crate::{csi, layout};
+
+/// The agent lists the directory instead of watching it, because a machine has few instances of inotify.
+const SCAN_EVERY: Duration = Duration::from_millis(500);
+/// The time that running drivers get after the agent's start, before it reports them as missing.
+const START_GRACE: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after a failed registration doubles from the first to the second of these.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(30)];
+
+impl Mounter {
+    pub(super) async fn keep_registered(self: &Arc<Self>) {
+        let dir = (self.on_machine)(Path::new(layout::REGISTRY));
+        let began = Instant::now();
+        // Each socket has its own task, so that a driver which hangs holds up no other.
+        let mut tasks: BTreeMap<Socket, JoinHandle<()>> = BTreeMap::new();
+        loop {
+            let present = registry::sockets(&dir);
+            for (_, task) in tasks.extract_if(.., |socket, _| !present.contains(socket)) {
+                task.abort();
+            }
+            if self.registry.retain(|socket| present.contains(socket)) {
+                self.report_due.notify_one();
+            }
+            if self.registry.infos().len() == present.len() || began.elapsed() > START_GRACE {
+                self.knows_drivers.send_replace(true);
+            }
+            for socket in present {
+                tasks.entry(socket.clone()).or_insert_with(|| tokio::spawn(Arc::clone(self).register(socket)));
+            }
+            tokio::time::sleep(SCAN_EVERY).await;
+        }
+    }
+
+    async fn register(self: Arc<Self>, socket: Socket) {
+        let [mut pause, longest] = RETRY_PAUSES;
+        let mut logged = String::new();
+        while let Err(error) = self.shake_hands(&socket).await {
+            if error != logged {
+                tracing::warn!(socket = %socket.path.display(), error, "a plugin is not registered");
+                logged = error;
+            }
+            tokio::time::sleep(pause).await;
+            pause = longest.min(pause * 2);
+        }
+    }
+
+    async fn shake_hands(&self, socket: &Socket) -> Result<(), String> {
+        let mut client = RegistrationClient::new(csi::socket::channel(&socket.path));
+        let plugin = answer(client.get_info(Empty {})).await?;
+        let admitted = self.admit(socket, plugin).await;
+        let outcome = Outcome { is_registered: admitted.is_ok(), error: admitted.clone().err().unwrap_or_default() };
+        // A refused plugin logs the reason and ends, often without an answer.
+        let told = answer(client.notify_registration_status(outcome)).await;
+        admitted.and(told.map(drop))
+    }
+
+    async fn admit(&self, socket: &Socket, plugin: Plugin) -> Result<(), String> {
+        if let Some(refusal) = registry::refusal(&plugin) {
+            return Err(refusal);
+        }
+        let endpoint = match plugin.endpoint.trim_start_matches("unix://") {
+            "" => socket.path.clone(),
+            path => (self.on_machine)(Path::new(path)),
+        };
+        let driver = Driver { name: plugin.name.clone(), socket: endpoint };
+        let info = driver.node_info().await.map_err(|error| error.to_string())?;
+        self.registry.insert(socket.clone(), Registered { driver, info });
+        // Without an API server the driver stays registered, so that pods can end. The report follows later.
+        let mut answer = self.report().await.unwrap_or_default();
+        self.report_due.notify_one();
+        if let Some(refusal) = answer.refused_drivers.remove(&plugin.name) {
+            self.registry.retain(|other| other != socket);
+            return Err(refusal);
+        }
+        tracing::info!(driver = plugin.name, "a CSI driver has registered");
+        Ok(())
+    }
+}
+
+async fn answer<T>(call: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, String> {
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
+        Ok(answer) => answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned()),
+        Err(_) => Err(format!("no answer within {} s", CALL_TIMEOUT.as_secs())),
+    }
+}

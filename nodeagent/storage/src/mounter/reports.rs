@@ -1,0 +1,46 @@
+//! Tells the API server which drivers the node has, and which volumes must stay attached. Each report has the whole
+//! lists, so it mends whatever an earlier one has left wrong.
+
+use std::time::Duration;
+
+use minipod_proto::v1::{NodeVolumesAnswer, NodeVolumesReport};
+
+use super::Mounter;
+use crate::MountError;
+
+/// The first pause after a failed report. It doubles up to [`REPEAT_EVERY`].
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A node with drivers repeats its report, because somebody may have deleted or changed its CSINode.
+const REPEAT_EVERY: Duration = Duration::from_secs(60);
+
+impl Mounter {
+    pub(super) async fn report(&self) -> Result<NodeVolumesAnswer, MountError> {
+        // A restart of the agent must not take the drivers out of the CSINode for a moment.
+        self.knows_drivers.subscribe().wait_for(|knows| *knows).await.map(drop).map_err(|_| MountError::GivenUp)?;
+        let _reporting = self.reporting.lock().await;
+        let volumes_in_use = self.records.in_use().into_iter().collect();
+        let report = NodeVolumesReport { node: self.api.node.clone(), drivers: self.registry.infos(), volumes_in_use };
+        self.api.report(report).await
+    }
+
+    /// Reports in each new session, also empty lists: an earlier machine with this name may have left entries.
+    pub(super) async fn keep_reported(&self) {
+        let mut session = self.api.session.clone();
+        let mut retry_pause = None;
+        while session.wait_for(Option::is_some).await.is_ok() {
+            retry_pause = match Box::pin(self.report()).await {
+                Ok(_) => None,
+                Err(error) => {
+                    tracing::debug!(%error, "the node's drivers and volumes are not reported yet");
+                    Some(retry_pause.map_or(RETRY_PAUSE, |pause: Duration| REPEAT_EVERY.min(pause * 2)))
+                }
+            };
+            let repeats = retry_pause.is_some() || !self.registry.infos().is_empty();
+            tokio::select! {
+                _ = session.changed() => {}
+                () = self.report_due.notified() => {}
+                () = tokio::time::sleep(retry_pause.unwrap_or(REPEAT_EVERY)), if repeats => {}
+            }
+        }
+    }
+}

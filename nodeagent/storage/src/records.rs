@@ -1,0 +1,228 @@
+//! The records of the node's mounts: one JSON file for each volume of each pod. A record has all that an unmount needs,
+//! so a pod can end without the API server, and after its objects are deleted. It has no secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use minipod_podshim::file_error::{FileError, file_error};
+use minipod_proto::v1::PodVolumeName;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{MountError, blocking};
+use crate::layout::sha256;
+
+/// A volume of a pod that is mounted, or may be.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Record {
+    pub namespace: String,
+    pub pod: String,
+    pub pod_uid: String,
+    /// The name in the pod's `spec.volumes`.
+    pub volume: String,
+    /// Empty for an inline volume.
+    pub claim: String,
+    pub fs_group: Option<u32>,
+    /// As pods know it. No two records have the same.
+    pub target: PathBuf,
+    /// `None` for a file system that the agent mounts itself.
+    pub csi: Option<CsiRecord>,
+    pub progress: Progress,
+    /// The boot of the machine in which the mount was made. No mount survives a reboot.
+    pub boot_id: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct CsiRecord {
+    pub driver: String,
+    pub handle: String,
+    /// `None` if the volume is not staged.
+    pub staging: Option<PathBuf>,
+    pub needs_attachment: bool,
+    /// The size at the last mount or expansion.
+    pub size_bytes: i64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Progress {
+    /// The pod waits for the attachment, and the driver has got no call.
+    Reserved,
+    /// A mount or an unmount has begun.
+    #[default]
+    Uncertain,
+    /// The mount has succeeded.
+    Mounted,
+}
+
+impl Record {
+    pub(crate) fn name(&self) -> PodVolumeName {
+        let Record { namespace, pod, pod_uid, volume, .. } = self.clone();
+        PodVolumeName { namespace, pod, uid: pod_uid, volume }
+    }
+}
+
+impl CsiRecord {
+    /// The volume's name in a Node's `status.volumesInUse`.
+    pub(crate) fn unique_name(&self) -> String {
+        format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
+    }
+}
+
+#[derive(Debug)]
+struct Entry {
+    record: Record,
+    /// When to ask whether the volume has to be expanded or published again.
+    check_at: Option<Instant>,
+}
+
+/// All records, by their targets.
+#[derive(Debug)]
+pub(crate) struct Records {
+    dir: PathBuf,
+    entries: Mutex<BTreeMap<PathBuf, Entry>>,
+}
+
+impl Records {
+    /// Reads the records of an earlier agent. A damaged one is an error: without it, its volume could be detached while
+    /// a pod writes to it.
+    pub(crate) fn load(dir: PathBuf) -> Result<Records, FileError> {
+        let files = match std::fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            listed => listed.map_err(file_error("list", &dir))?,
+        };
+        let mut entries = BTreeMap::new();
+        for path in files.iter().map(std::fs::DirEntry::path) {
+            if path.extension().is_some_and(|extension| extension == "json") {
+                let read = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Record>(&bytes)?));
+                let record = read.map_err(file_error("read the record of a mounted volume", &path))?;
+                entries.insert(record.target.clone(), Entry { record, check_at: Some(Instant::now()) });
+            } else if path.extension().is_some_and(|extension| extension == "new") {
+                std::fs::remove_file(&path).map_err(file_error("remove", &path))?;
+            }
+        }
+        Ok(Records { dir, entries: Mutex::new(entries) })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn get(&self, target: &Path) -> Option<Record> {
+        self.lock().get(target).map(|entry| entry.record.clone())
+    }
+
+    pub(crate) fn select(&self, selects: impl Fn(&Record) -> bool) -> Vec<Record> {
+        self.lock().values().map(|entry| &entry.record).filter(|record| selects(record)).cloned().collect()
+    }
+
+    pub(crate) fn pods(&self) -> BTreeSet<String> {
+        self.lock().values().map(|entry| entry.record.pod_uid.clone()).collect()
+    }
+
+    /// The volumes that must stay attached to the node.
+    pub(crate) fn in_use(&self) -> BTreeSet<String> {
+        let entries = self.lock();
+        let of_drivers = entries.values().filter_map(|entry| entry.record.csi.as_ref());
+        of_drivers.filter(|csi| csi.needs_attachment).map(CsiRecord::unique_name).collect()
+    }
+
+    /// Plans a check of the selected records, unless an earlier one is planned.
+    pub(crate) fn check_at(&self, time: Instant, selects: impl Fn(&Record) -> bool) {
+        for entry in self.lock().values_mut().filter(|entry| selects(&entry.record)) {
+            entry.check_at = Some(entry.check_at.map_or(time, |planned| planned.min(time)));
+        }
+    }
+
+    /// The pod's records whose check is due. Each is returned once.
+    pub(crate) fn take_due(&self, pod_uid: &str, now: Instant) -> Vec<Record> {
+        let mut due = Vec::new();
+        for entry in self.lock().values_mut().filter(|entry| entry.record.pod_uid == pod_uid) {
+            if entry.check_at.take_if(|time| *time <= now).is_some() {
+                due.push(entry.record.clone());
+            }
+        }
+        due
+    }
+
+    /// Returns when the record would survive a power cut.
+    pub(crate) async fn save(&self, record: &Record) -> Result<(), MountError> {
+        if self.get(&record.target).as_ref() == Some(record) {
+            return Ok(());
+        }
+        let path = self.path(record);
+        let copy = record.clone();
+        blocking(move || Ok(write(&path, &copy).map_err(file_error("write", &path))?)).await?;
+        self.remember(record.clone());
+        Ok(())
+    }
+
+    /// Changes a record in memory only.
+    pub(crate) fn remember(&self, record: Record) {
+        let mut entries = self.lock();
+        let check_at = entries.get(&record.target).and_then(|entry| entry.check_at);
+        entries.insert(record.target.clone(), Entry { record, check_at });
+    }
+
+    /// The record must not return after a power cut, because the volume and its driver may be gone by then.
+    pub(crate) async fn remove(&self, record: &Record) -> Result<(), MountError> {
+        let path = self.path(record);
+        blocking(move || match std::fs::remove_file(&path).and_then(|()| sync_parent(&path)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error("remove", &path)(error).into()),
+            _ => Ok(()),
+        })
+        .await?;
+        self.lock().remove(&record.target);
+        Ok(())
+    }
+
+    fn path(&self, record: &Record) -> PathBuf {
+        let hash = sha256(record.target.as_os_str().as_encoded_bytes());
+        self.dir.join(format!("{}_{}.json", record.pod_uid, &hash[..16]))
+    }
+}
+
+fn write(path: &Path, record: &Record) -> io::Result<()> {
+    if let Some(dir) = path.parent().filter(|dir| !dir.exists()) {
+        std::fs::create_dir_all(dir)?;
+        sync_parent(dir)?;
+    }
+    let draft = path.with_extension("new");
+    let mut file = File::create(&draft)?;
+    file.write_all(&serde_json::to_vec(record)?)?;
+    file.sync_all()?;
+    std::fs::rename(&draft, path)?;
+    sync_parent(path)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_volume_is_in_use_until_its_last_record_is_gone() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let load = || Records::load(dir.path().join("mounts"));
+        let csi = CsiRecord { driver: "d".into(), handle: "h".into(), needs_attachment: true, ..CsiRecord::default() };
+        let both = ["/a", "/b"].map(|path| Record { target: path.into(), csi: Some(csi.clone()), ..Record::default() });
+        for record in &both {
+            load().expect("loaded").save(record).await.expect("saved");
+        }
+        for record in &both {
+            let records = load().expect("loaded");
+            assert_eq!(Vec::from_iter(records.in_use()), ["kubernetes.io/csi/d^h"]);
+            records.remove(record).await.expect("removed");
+        }
+        assert!(load().expect("loaded").in_use().is_empty());
+        std::fs::write(dir.path().join("mounts/damaged.json"), "{").expect("written");
+        assert!(load().expect_err("damaged").to_string().contains("damaged.json"));
+    }
+}

@@ -1,0 +1,119 @@
+//! Volumes of the tests' CSI driver. The chaos test f37 kills the driver, the agent and the machine.
+
+use minipod_client::DeleteOptions;
+use minipod_proto::Kind;
+use minipod_proto::v1::Pod;
+use minipod_tests::cluster::Cluster;
+use minipod_tests::storage::{DRIVER, Fault, TestDriver, pod_with_claim, pod_with_volume, shell};
+use minipod_tests::wait;
+
+use super::{LoopDevice, with_device, with_group};
+
+const SECRET: &str = "{apiVersion: v1, kind: Secret, metadata: {name: login}, stringData: {password: sesame}}";
+
+fn assert_has(calls: &[String], parts: &[&str]) {
+    assert!(parts.iter().all(|part| calls.last().is_some_and(|call| call.contains(part))), "{parts:?}: {calls:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_volume_is_staged_once_grows_and_moves_to_another_node() {
+    let device = LoopDevice::new();
+    let mut cluster = Cluster::start(&[("a", "1Gi"), ("b", "1Gi")]).await;
+    let driver = TestDriver::install(&cluster).await;
+    for node in ["a", "b"] {
+        driver.start_on(&cluster, node).await;
+    }
+    cluster.until_said(&["get", "csinode", "a", "-o", "yaml"], "nodeID: id-of-a").await;
+    cluster.until_said(&["get", "node", "a", "-o", "yaml"], &format!("{DRIVER}/rack: a")).await;
+    cluster.create_all(SECRET).await;
+    driver.create_volume(&cluster, "db", "nodeStageSecretRef: {name: login, namespace: default}", "").await;
+    for name in ["first", "second"] {
+        cluster.create(with_group(pod_with_claim(name, "a", "db"))).await;
+        assert_eq!(shell(&cluster, name, "stat -c %g /data/kept").await, "4321");
+    }
+    assert_eq!(driver.calls("a stage db").len(), 1);
+    assert_has(&driver.calls("a stage db"), &["sesame", r#""lun": "7""#]);
+    assert_has(&driver.calls("a publish db"), &[r#"pod.name": "second""#, "vault", "expirationTimestamp"]);
+
+    // The external resizer makes these two writes.
+    driver.set(Fault::Fail, "before-expand", "db");
+    cluster.until_said(&["patch", "pv", "db", "-p", "{spec: {capacity: {storage: 2Gi}}}"], "patched").await;
+    let pending = r#"{"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}}"#;
+    cluster.client().patch_status(Kind::PersistentVolumeClaim, "default", "db", pending).await.expect("patched");
+    cluster.until_said(&["get", "pvc", "db", "-o", "yaml"], "the test fails before-expand").await;
+    driver.clear("before-expand", "db");
+
+    let inline = format!("csi: {{driver: {DRIVER}, readOnly: true, nodePublishSecretRef: {{name: login}}}}");
+    cluster.create(pod_with_volume("inline", "b", &inline)).await;
+    assert!(shell(&cluster, "inline", "touch /data/file 2>&1; true").await.contains("Read-only"));
+    assert_has(&driver.calls("b publish csi-"), &["sesame", r#"ephemeral": "true""#, "read_only: true"]);
+    let attributes = format!("volumeAttributes: {{device: {}}}", device.path);
+    driver.create_volume(&cluster, "raw", &attributes, "volumeMode: Block").await;
+    cluster.create(with_device(pod_with_claim("raw", "b", "raw"))).await;
+    shell(&cluster, "raw", "test -b /dev/data && echo written > /dev/data").await;
+    assert!(std::fs::read(&device.path).expect("read").starts_with(b"written"));
+
+    cluster.create(pod_with_claim("third", "b", "db")).await;
+    cluster.until_said(&["why", "third"], "Multi-Attach").await;
+    cluster.until_said(&["get", "pvc", "db"], "2Gi").await;
+    assert_has(&driver.calls("a expand db"), &["2147483648"]);
+    cluster.delete_completely("first").await;
+    assert!(driver.calls("a unstage db").is_empty());
+    shell(&cluster, "second", "echo last > /data/word").await;
+    cluster.delete_completely("second").await;
+    assert_eq!(shell(&cluster, "third", "cat /data/word").await, "last");
+    for name in ["third", "inline", "raw"] {
+        cluster.delete_completely(name).await;
+    }
+    driver.until_all_free(&cluster).await;
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_driver_that_fails_hangs_or_lies_holds_up_only_its_pod() {
+    let mut cluster = Cluster::start(&[("a", "1Gi")]).await;
+    let driver = TestDriver::install(&cluster).await;
+    let points = ["before-register", "before-info", "before-capabilities"];
+    points.iter().for_each(|point| driver.set(Fault::Fail, point, "a"));
+    driver.set(Fault::Hang, "after-stage", "hangs");
+    driver.start_on(&cluster, "a").await;
+    for name in ["hangs", "fails"] {
+        driver.create_volume(&cluster, name, "", "").await;
+    }
+    cluster.create(pod_with_claim("hangs", "a", "hangs")).await;
+    for point in points {
+        driver.until_reached(point, "a").await;
+        driver.clear(point, "a");
+    }
+    driver.until_reached("after-stage", "hangs").await;
+
+    let fail_in_turn = async |points: [&str; 2]| {
+        for point in points {
+            cluster.until_said(&["why", "fails"], &format!("the test fails {point}")).await;
+            driver.clear(point, "fails");
+        }
+    };
+    let of_mount = ["before-stage", "after-publish"];
+    let of_unmount = ["before-unpublish", "after-unstage"];
+    of_mount.iter().chain(&of_unmount).for_each(|point| driver.set(Fault::Fail, point, "fails"));
+    cluster.create(pod_with_claim("fails", "a", "fails")).await;
+    fail_in_turn(of_mount).await;
+    assert_eq!(shell(&cluster, "fails", "cat /data/kept").await, "fails");
+    tokio::join!(cluster.delete_completely("fails"), fail_in_turn(of_unmount));
+
+    // The pod is deleted during a call. The driver finishes the mount, and then only pretends to undo it.
+    std::fs::write(driver.path("lie-hangs"), "").expect("written");
+    let pod = cluster.pod("hangs").await.expect("the pod");
+    cluster.client().delete::<Pod>("default", "hangs", &DeleteOptions::default()).await.expect("deleted");
+    driver.clear("after-stage", "hangs");
+    cluster.until_said(&["why", "hangs"], "is still a mount point").await;
+    std::fs::remove_file(driver.path("lie-hangs")).expect("removed");
+    cluster.leaves_nothing(&pod).await;
+    driver.until_all_free(&cluster).await;
+
+    // A driver whose topology contradicts the node's labels is told so.
+    cluster.until_said(&["label", "node", "a", "--overwrite", &format!("{DRIVER}/rack=other")], "a").await;
+    driver.kill_on(&cluster, "a").await;
+    wait::until_true("the refusal", || !driver.calls("topology value collision").is_empty()).await;
+    cluster.local.stop().expect("taken down");
+}

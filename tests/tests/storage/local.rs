@@ -1,0 +1,63 @@
+//! Directories and disks that the user brings, and ephemeral claims.
+
+use minipod_proto::v1::PersistentVolumeClaim;
+use minipod_tests::cluster::Cluster;
+use minipod_tests::storage::{pod_with_claim, pod_with_volume, shell, volume_with_claim};
+use minipod_tests::wait;
+
+use super::{LoopDevice, with_device, with_group};
+
+const ONE_NODE: &str = "accessModes: [ReadWriteOnce]";
+
+fn local(path: &str) -> String {
+    format!(
+        "local: {{path: {path}}}, persistentVolumeReclaimPolicy: Delete, nodeAffinity: {{required: {{\
+         nodeSelectorTerms: [{{matchExpressions: [{{key: kubernetes.io/hostname, operator: In, values: [a]}}]}}]}}}}"
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pods_use_the_directories_and_disks_of_a_node_and_the_data_stays() {
+    let mut cluster = Cluster::start(&[("a", "1Gi")]).await;
+    let top = tempfile::tempdir().expect("tempdir");
+    let [dir, made] = ["dir", "made"].map(|name| top.path().join(name).display().to_string());
+    let [disk, raw] = [LoopDevice::new(), LoopDevice::new()];
+    let host_path = format!("hostPath: {{path: {made}, type: DirectoryOrCreate}}");
+    for (name, source) in [("dir", local(&dir)), ("disk", local(&disk.path)), ("made", host_path)] {
+        cluster.create_all(&volume_with_claim(name, &source, ONE_NODE)).await;
+        cluster.create(with_group(pod_with_claim(name, "a", name))).await;
+    }
+    cluster.until_said(&["why", "dir"], "does not exist on this node").await;
+    std::fs::create_dir(&dir).expect("the agent has not made it");
+    for (name, group) in [("dir", "4321"), ("disk", "4321"), ("made", "0")] {
+        assert_eq!(shell(&cluster, name, "echo kept > /data/file; stat -c %g /data/file").await, group, "{name}");
+        cluster.delete_completely(name).await;
+        cluster.create(pod_with_claim(name, "a", name)).await;
+        assert_eq!(shell(&cluster, name, "cat /data/file").await, "kept", "{name}");
+        cluster.delete_completely(name).await;
+    }
+    cluster.until_said(&["delete", "pvc", "dir"], "deleted").await;
+    cluster.until_said(&["get", "pv", "dir"], "Failed").await;
+    assert_eq!(std::fs::read_to_string(format!("{dir}/file")).expect("kept"), "kept\n");
+
+    cluster.create_all(&volume_with_claim("raw", &local(&raw.path), &format!("{ONE_NODE}, volumeMode: Block"))).await;
+    cluster.create(pod_with_claim("wrong", "a", "raw")).await;
+    cluster.until_said(&["why", "wrong"], "has volumeMode Block, but is specified in volumeMounts").await;
+    cluster.create(with_device(pod_with_claim("raw", "a", "raw"))).await;
+    shell(&cluster, "raw", "test -b /dev/data && echo written > /dev/data").await;
+    assert!(std::fs::read(&raw.path).expect("read").starts_with(b"written"));
+
+    let template = format!("{{spec: {{{ONE_NODE}, resources: {{requests: {{storage: 1Gi}}}}}}}}");
+    cluster.create(pod_with_volume("brief", "a", &format!("ephemeral: {{volumeClaimTemplate: {template}}}"))).await;
+    shell(&cluster, "brief", "touch /data/file").await;
+    cluster.until_said(&["get", "pvc", "brief-data"], "Bound").await;
+    cluster.delete_completely("brief").await;
+    wait::until("the claim to go with its pod", || async {
+        match cluster.client().get::<PersistentVolumeClaim>("default", "brief-data").await {
+            Err(error) if error.is_not_found() => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
+    cluster.local.stop().expect("taken down");
+}
