@@ -116,6 +116,11 @@ async fn kubectl_works_with_running_pods() {
 }
 
 #[tokio::test]
+async fn volumes_are_made_for_the_nodes_of_their_pods() {
+    Shell::start().await.play(include_str!("volumes.txt"));
+}
+
+#[tokio::test]
 async fn the_commands_of_the_pages_work() {
     let commands = PAGES
         .iter()
