@@ -42,6 +42,14 @@ pub fn install() -> Result<PathBuf, String> {
             Command::new("micromamba").args(["create", "-y", "-c", "conda-forge", "-p"]).arg(&root).args(PACKAGES),
         )?;
     }
+    if !root.join("bin/promtool").exists() {
+        // conda-forge's Prometheus lacks promtool. Debian 12 has it in `prometheus`, and not in a package of its own.
+        let debian = root.join("debian");
+        let unpack = |package| setup::unpack(&[package], &debian.join("package"), &debian);
+        unpack("promtool").or_else(|_| unpack("prometheus"))?;
+        let moved = std::fs::rename(debian.join("usr/bin/promtool"), root.join("bin/promtool"));
+        moved.map_err(|e| format!("take promtool from {}: {e}", debian.display()))?;
+    }
     Ok(root.join("bin"))
 }
 
