@@ -120,6 +120,7 @@ impl SessionHandler for Agent {
     }
 
     fn heartbeat(&self) {
+        self.streams.pages.close_unused_files();
         // Work on pods leaves freed memory in the allocator. After such work the agent returns that memory to the
         // kernel, at most once for each refresh of the node's status.
         if self.node.refresh_status() && self.host.steps.take_has_worked() {

@@ -29,7 +29,7 @@ const WORKER_OPERATIONS: &[Operation] = &[
     ("kill", &["kill-container", "stop-sandbox", "detach-network"]),
 ];
 const STORAGE_OPERATIONS: &[Operation] =
-    &[("volume_mount", &["prepare-volumes"]), ("volume_unmount", &["remove-pod-data"])];
+    &[("volume_mount", &["prepare-volumes"]), ("volume_unmount", &["remove-pod-data", "remove-pod-dir"])];
 
 pub(super) fn page(pages: &Pages) -> String {
     let host = &pages.host;

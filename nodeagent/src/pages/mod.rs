@@ -20,12 +20,13 @@ use prost::bytes::Bytes;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use crate::clock::wall_ms;
+use crate::clock::{boot_ms, wall_ms};
 use crate::pod::host::PodHost;
 use crate::report::chain;
 use crate::stats::cgroup::Reader;
 use crate::stats::disks::Disks;
 use crate::stats::node::NodeStats;
+use crate::stats::open_files::OpenFiles;
 use crate::stats::pods;
 use exposition::{Exposition, labels};
 
@@ -42,6 +43,7 @@ pub struct Pages {
     started_wall_ms: u64,
     /// Found once, because the table of mounts is long on a node with many pods.
     cgroups: OnceLock<Cgroups>,
+    cgroup_files: Arc<OpenFiles>,
     disks: Disks,
     cpu_rates: Mutex<cpu_rates::CpuRates>,
     permits: Arc<Semaphore>,
@@ -57,6 +59,7 @@ impl Pages {
             login,
             started_wall_ms: wall_ms(),
             cgroups: OnceLock::new(),
+            cgroup_files: Arc::default(),
             disks: Disks::default(),
             cpu_rates: Mutex::default(),
             permits: Arc::new(Semaphore::new(PAGES_AT_ONCE)),
@@ -77,6 +80,11 @@ impl Pages {
             pages.make(page, only_cpu_and_memory)
         });
         made.await.map_err(|_| ending())?.map(Bytes::from)
+    }
+
+    /// Closes the files that no page has needed for a while. Call this every few seconds.
+    pub fn close_unused_files(&self) {
+        self.cgroup_files.close_unused(boot_ms());
     }
 
     fn make(&self, page: Page, only_cpu_and_memory: bool) -> Result<String, Status> {
@@ -112,6 +120,6 @@ impl Pages {
                 self.cgroups.get_or_init(|| found)
             }
         };
-        Ok(Reader::open(cgroups, &self.cgroup_root))
+        Ok(Reader::open(cgroups, &self.cgroup_root, Arc::clone(&self.cgroup_files)))
     }
 }

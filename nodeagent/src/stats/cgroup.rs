@@ -1,16 +1,19 @@
 //! Reads the counters of cgroups, of version 1 and 2.
 //!
-//! A page needs thousands of these files, and their system calls are most of its cost. So each file takes three calls
-//! and a short path, and all files share one buffer.
+//! A page needs thousands of these files, and their system calls are most of its cost. So each file takes one call,
+//! and all files share one buffer.
 
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_podshim::cgroup::Cgroups;
-use nix::fcntl::{OFlag, open, openat};
+use nix::fcntl::{OFlag, open};
 use nix::sys::stat::Mode;
 
 use super::kernel_tables::{DeviceIo, device_io, numbers};
+use super::open_files::OpenFiles;
+use crate::clock::boot_ms;
 
 /// The kernel returns each of the files whole with one read if it fits. `memory.stat` has 2 KiB, and `io.stat` 100
 /// bytes for each device.
@@ -80,6 +83,7 @@ pub struct Reader {
     is_v2: bool,
     /// The directory of all pods, for each controller.
     roots: Vec<(String, OwnedFd)>,
+    files: Arc<OpenFiles>,
     buffer: Vec<u8>,
 }
 
@@ -92,12 +96,17 @@ pub fn from_ticks(ticks: u64) -> Duration {
 impl Reader {
     /// `root` is the name of the cgroup of all pods.
     #[must_use]
-    pub fn open(cgroups: &Cgroups, root: &str) -> Reader {
+    pub fn open(cgroups: &Cgroups, root: &str, files: Arc<OpenFiles>) -> Reader {
         let directories = cgroups.root(root).directories().into_iter();
         let roots = directories.filter_map(|(controller, dir)| {
             Some((controller, open(&dir, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).ok()?))
         });
-        Reader { is_v2: matches!(cgroups, Cgroups::V2(_)), roots: roots.collect(), buffer: vec![0; BUFFER_BYTES] }
+        Reader {
+            is_v2: matches!(cgroups, Cgroups::V2(_)),
+            roots: roots.collect(),
+            files,
+            buffer: vec![0; BUFFER_BYTES],
+        }
     }
 
     /// The use of CPU and memory; `None` if the cgroup is gone.
@@ -164,14 +173,9 @@ impl Reader {
             system,
             peak_bytes: self.number(cgroup, if self.is_v2 { "memory.peak" } else { "memory.max_usage_in_bytes" }),
             oom_kills: self.table(cgroup, events, ["oom_kill"])?[0],
-            threads: self.threads(cgroup),
+            threads: self.number(cgroup, "pids.current"),
             io: self.read(cgroup, "io.stat").unwrap_or_default().lines().filter_map(device_io).collect(),
         })
-    }
-
-    /// The number of threads in the cgroup and below it.
-    pub fn threads(&mut self, cgroup: &str) -> Option<u64> {
-        self.number(cgroup, "pids.current")
     }
 
     fn number(&mut self, cgroup: &str, file: &str) -> Option<u64> {
@@ -185,9 +189,7 @@ impl Reader {
     fn read(&mut self, cgroup: &str, file: &str) -> Option<&str> {
         let (controller, _) = file.split_once('.')?;
         let (_, root) = self.roots.iter().find(|(name, _)| self.is_v2 || name == controller)?;
-        let path = [cgroup, file].join("/");
-        let opened = openat(root, path.as_str(), OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty()).ok()?;
-        let length = nix::unistd::read(&opened, &mut self.buffer).ok()?;
+        let length = self.files.read(root, [cgroup, file].join("/"), &mut self.buffer, boot_ms())?;
         std::str::from_utf8(self.buffer.get(..length)?).ok()
     }
 }

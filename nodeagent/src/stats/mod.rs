@@ -5,6 +5,7 @@ pub mod cgroup;
 pub mod disks;
 pub mod kernel_tables;
 pub mod node;
+pub mod open_files;
 pub mod pods;
 #[cfg(test)]
 mod tests;

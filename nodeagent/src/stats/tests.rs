@@ -44,7 +44,7 @@ fn both_versions_of_cgroups_give_the_same_figures() {
         }
         let controllers = ["cpu", "cpuacct", "memory", "pids"].map(|name| (name, hierarchy(name)));
         let cgroups = if is_v2 { Cgroups::V2(hierarchy("")) } else { Cgroups::V1(controllers.into()) };
-        let mut reader = Reader::open(&cgroups, "root");
+        let mut reader = Reader::open(&cgroups, "root", Arc::default());
         let memory = Memory {
             usage_bytes: 1000,
             working_set_bytes: 700,
