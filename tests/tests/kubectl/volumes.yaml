@@ -27,7 +27,11 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: db}}}
       containers:
-        - {name: db, image: "busybox:1", command: [sleep, "999"], volumeMounts: [{name: data, mountPath: /data}]}
+        - name: db
+          image: minipod.local/busybox
+          imagePullPolicy: Never
+          command: [sleep, "999"]
+          volumeMounts: [{name: data, mountPath: /data}]
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
