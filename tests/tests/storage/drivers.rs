@@ -18,7 +18,7 @@ fn assert_has(calls: &[String], parts: &[&str]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_volume_is_staged_once_grows_and_moves_to_another_node() {
     let device = LoopDevice::new();
-    let mut cluster = Cluster::start(&[("a", "1Gi"), ("b", "1Gi")]).await;
+    let cluster = Cluster::start(&[("a", "1Gi"), ("b", "1Gi")]).await;
     let driver = TestDriver::install(&cluster).await;
     for node in ["a", "b"] {
         driver.start_on(&cluster, node).await;
@@ -71,7 +71,7 @@ async fn a_volume_is_staged_once_grows_and_moves_to_another_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_driver_that_fails_hangs_or_lies_holds_up_only_its_pod() {
-    let mut cluster = Cluster::start(&[("a", "1Gi")]).await;
+    let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let driver = TestDriver::install(&cluster).await;
     let points = ["before-register", "before-info", "before-capabilities"];
     points.iter().for_each(|point| driver.set(Fault::Fail, point, "a"));

@@ -18,7 +18,7 @@ fn local(path: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_use_the_directories_and_disks_of_a_node_and_the_data_stays() {
-    let mut cluster = Cluster::start(&[("a", "1Gi")]).await;
+    let cluster = Cluster::start(&[("a", "1Gi")]).await;
     let top = tempfile::tempdir().expect("tempdir");
     let [dir, made] = ["dir", "made"].map(|name| top.path().join(name).display().to_string());
     let [disk, raw] = [LoopDevice::new(), LoopDevice::new()];
