@@ -236,10 +236,10 @@ impl SocketPath {
         let dir = File::open(dir)?;
         Ok(Self { path: Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name), _dir: dir })
     }
-}
 
-impl AsRef<Path> for SocketPath {
-    fn as_ref(&self) -> &Path {
+    /// The short path. It is valid only while `self` lives.
+    #[must_use]
+    pub fn path(&self) -> &Path {
         &self.path
     }
 }

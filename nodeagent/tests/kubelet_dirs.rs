@@ -40,7 +40,8 @@ fn a_collector_finds_the_logs_of_a_pod_from_before_the_move_across_a_rotation() 
 
         let script = "link=$(ls /var/log/containers/uid-collected_default_app-*.log); echo found
             until grep -qs 'F 4000' $link; do sleep 0.05; done
-            seq 0 4000 >/v/all; cat $(readlink $link).1 $link | cut -d' ' -f4 | cmp - /v/all; echo result $?";
+            seq 0 4000 >/v/all
+            cat $(ls -r $(readlink $link).*) $link | cut -d' ' -f4 | cmp - /v/all; echo result $?";
         node.api.put(mounting("uid-reader", "/var/log", script)).await;
         node.wait_log("uid-reader", "app", "found").await;
         fs::write(data.join("pods").join(uid).join("volumes/v/go"), "").expect("a file");

@@ -115,8 +115,8 @@ impl Plugin {
 /// When nothing listens there.
 pub async fn channel(socket: PathBuf) -> Result<Channel, tonic::transport::Error> {
     let connector = tower::service_fn(move |_| {
-        let path = SocketPath::new(&socket);
-        async move { UnixStream::connect(path?).await.map(TokioIo::new) }
+        let socket = SocketPath::new(&socket);
+        async move { UnixStream::connect(socket?.path()).await.map(TokioIo::new) }
     });
     Endpoint::from_static("http://localhost").connect_with_connector(connector).await
 }

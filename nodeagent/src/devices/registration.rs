@@ -48,7 +48,7 @@ impl DeviceManager {
                 let _ = fs::remove_file(entry.path());
             }
         }
-        let listener = UnixListener::bind(SocketPath::new(&socket)?)?;
+        let listener = UnixListener::bind(SocketPath::new(&socket)?.path())?;
         loop {
             let (stream, _) = listener.accept().await?;
             tokio::spawn(Arc::clone(self).serve_connection(stream));

@@ -117,7 +117,7 @@ fn links_have_the_kubelets_names() {
 #[test]
 fn a_socket_may_have_a_long_path() {
     let dir = tempfile::Builder::new().prefix(&"d".repeat(120)).tempdir().expect("a directory");
-    let path = || SocketPath::new(&dir.path().join("s")).expect("a path");
-    let _listener = UnixListener::bind(path()).expect("bound");
-    UnixStream::connect(path()).expect("connected");
+    let socket = SocketPath::new(&dir.path().join("s")).expect("a path");
+    let _listener = UnixListener::bind(socket.path()).expect("bound");
+    UnixStream::connect(socket.path()).expect("connected");
 }
