@@ -225,6 +225,12 @@ async fn an_ephemeral_volume_gets_only_a_claim_of_its_own() {
     server.objects().await.delete(delete(CLAIM, "default", "web-tmp")).await.expect("marked");
     until(server, 1, CLAIM, "ownerReferences").await;
     propose(server, &pod, "a", None).await;
+    add(server, CLAIM, "other-tmp", claim).await;
+    let mut other = user_of("other", &[]);
+    other.spec_mut().volumes = vec![pod.spec().volumes[0].clone()];
+    other.spec_mut().node_name = "a".into();
+    let refused = server.objects().await.create(create(other)).await.expect_err("the claim is not its own");
+    assert!(refused.message().contains("pod is not owner"), "{refused}");
     add(server, "Pod", "named", &spec("nodeName: b")).await;
     until_bound(server, "named-tmp").await;
     assert_eq!(read(server, "named-tmp").await.expect("there").node(), Some("b"));

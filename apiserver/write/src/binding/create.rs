@@ -9,7 +9,7 @@
 use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
 use minipod_proto::{
-    Kind, Resource, scheduling,
+    Kind, Resource, claims, scheduling,
     v1::{BindResult, Node, Object, Pod, bind_result::Code},
 };
 
@@ -40,6 +40,10 @@ impl Binder {
         if dry_run {
             return Stored::new(kind, key, object, 0);
         }
+        // A pod whose name is taken gets that error instead.
+        if !self.registry.cache.has(kind, &key) {
+            self.check_ephemeral_claims(pod)?;
+        }
         let needs = decide::needs_of(pod, &key).map_err(|result| ApiError::Invalid(result.message))?;
         let needs = decide::PodNeeds {
             charge: minipod_apiserver_storage::ledger::Charge { names_node: true, ..needs.charge },
@@ -62,6 +66,19 @@ impl Binder {
         }
         outcome(&result, &key, node)?;
         Stored::new(kind, key, object, result.revision)
+    }
+
+    /// The binding leaves out the claims of a new pod's ephemeral volumes. If a directory has such a name already, it
+    /// is somebody else's, and the node must not mount it.
+    fn check_ephemeral_claims(&self, pod: &Pod) -> Result<(), ApiError> {
+        for name in claims::all_of_pod(pod) {
+            let stored = self.registry.cache.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
+            if let Some(claim) = stored.as_ref().and_then(|it| it.object.as_claim()).filter(|it| it.is_directory()) {
+                let refuse = |why| ApiError::Precondition(format!("spec.volumes: {why}: that claim must go first"));
+                claims::check_owner(pod, claim).map_err(refuse)?;
+            }
+        }
+        Ok(())
     }
 }
 
