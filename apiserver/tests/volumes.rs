@@ -178,10 +178,12 @@ async fn a_volume_for_one_node_goes_to_the_next_only_when_it_is_detached() {
     patch(server, ATTACHMENT, name, json!({"metadata": {"finalizers": null}})).await.unwrap();
     until(server, 2, ATTACHMENT, r#""nodeName":"b""#).await;
 
-    // The machine of b is off, so it never says that the volume is free.
+    // The machines are off, so b never says that the volume is free.
     let off =
         json!({"volumesInUse": ["kubernetes.io/csi/d^disk"], "conditions": [{"type": "Ready", "status": "False"}]});
-    patch(server, "Node", "b", json!({"status": off})).await.unwrap();
+    for node in ["a", "b"] {
+        patch(server, "Node", node, json!({"status": off})).await.unwrap();
+    }
     let taint = json!({"key": node_loss::OUT_OF_SERVICE, "effect": "NoExecute"});
     patch(server, "Node", "b", json!({"spec": {"taints": [taint]}})).await.unwrap();
     until(server, 0, ATTACHMENT, r#""nodeName":"b""#).await;

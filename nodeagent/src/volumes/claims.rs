@@ -10,6 +10,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use minipod_podshim::lookup::open_within;
@@ -126,13 +127,14 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
         return Ok(());
     }
     if let Some(group) = group.filter(|group| existing_gid.is_some_and(|existing_gid| existing_gid != *group)) {
-        change_group_of_tree(dir, group).map_err(file_error("give to the pod's group", dir))?;
+        change_group_of_tree(dir, group, &AtomicBool::new(false))
+            .map_err(file_error("give to the pod's group", dir))?;
     }
     replace_link(link, dir)
 }
 
 /// Makes `link` a symbolic link to `dir`.
-pub(super) fn replace_link(link: &Path, dir: &Path) -> Result<(), FileError> {
+pub(crate) fn replace_link(link: &Path, dir: &Path) -> Result<(), FileError> {
     if let Some(parent) = link.parent() {
         std::fs::create_dir_all(parent).map_err(file_error("create", parent))?;
     }
@@ -150,7 +152,10 @@ pub(super) fn replace_link(link: &Path, dir: &Path) -> Result<(), FileError> {
 ///
 /// Programs of other pods may change the files and directories at the same time. So the function opens each file
 /// relative to the descriptor of the claim's directory. Then a changed path cannot lead out of that directory.
-pub(super) fn change_group_of_tree(claim_dir: &Path, group: u32) -> io::Result<()> {
+///
+/// A file that cannot be changed does not end the work, but `stop` does.
+pub(super) fn change_group_of_tree(claim_dir: &Path, group: u32, stop: &AtomicBool) -> io::Result<()> {
+    let mut outcome = Ok(());
     let directory = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let resolve_flags = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_XDEV;
     let top = open(claim_dir, directory, Mode::empty())?;
@@ -161,6 +166,9 @@ pub(super) fn change_group_of_tree(claim_dir: &Path, group: u32) -> io::Result<(
             continue;
         };
         for entry in Dir::from_fd(dir.try_clone()?)?.iter() {
+            if stop.load(Ordering::Relaxed) {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
             let entry = entry?;
             let name = entry.file_name();
             if matches!(name.to_bytes(), b"." | b"..") {
@@ -169,12 +177,14 @@ pub(super) fn change_group_of_tree(claim_dir: &Path, group: u32) -> io::Result<(
             let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
             let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_XDEV);
             let Ok(file) = open_within(&dir, name, how) else { continue };
-            if change_group_of_file(&file, group)? {
-                pending_dirs.push(path.join(OsStr::from_bytes(name.to_bytes())));
+            match change_group_of_file(&file, group) {
+                Ok(true) => pending_dirs.push(path.join(OsStr::from_bytes(name.to_bytes()))),
+                Ok(false) => {}
+                Err(error) => outcome = outcome.and(Err(error)),
             }
         }
     }
-    change_group_of_file(&top, group).map(drop)
+    change_group_of_file(&top, group).and(outcome)
 }
 
 /// Changes the group of a file, and lets that group read and write the file. Returns whether the file is a directory.
@@ -203,7 +213,7 @@ pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveE
     let file =
         file_name(namespace, name, uid).ok_or_else(|| RemoveError::Name(format!("{namespace}/{name} {uid:?}")))?;
     let dir = paths.claims().join(file);
-    if let Some(pod) = pod_using(paths, &dir) {
+    if let Some(pod) = pod_linked_to(paths, |target| target.file_name() == dir.file_name()) {
         return Err(RemoveError::Used(pod));
     }
     let gone = paths.claims().join(format!("{GONE}{uid}"));
@@ -216,13 +226,12 @@ pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveE
     Ok(())
 }
 
-/// The uid of a pod with a volume that links to the claim's directory `dir`, if there is one.
-fn pod_using(paths: &Paths, dir: &Path) -> Option<String> {
+/// The uid of a pod with a volume whose link `leads_there` selects, if there is one.
+pub(super) fn pod_linked_to(paths: &Paths, leads_there: impl Fn(&Path) -> bool) -> Option<String> {
     let pods = std::fs::read_dir(paths.pods_data()).into_iter().flatten().flatten();
     let mut users = pods.filter(|pod| {
         let volumes = std::fs::read_dir(pod.path().join("volumes")).into_iter().flatten().flatten();
-        let leads_there = |target: PathBuf| target.file_name() == dir.file_name();
-        volumes.into_iter().any(|volume| std::fs::read_link(volume.path()).is_ok_and(leads_there))
+        volumes.into_iter().any(|volume| std::fs::read_link(volume.path()).is_ok_and(|target| leads_there(&target)))
     });
     users.next().map(|pod| pod.file_name().to_string_lossy().into_owned())
 }

@@ -4,10 +4,12 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use minipod_nodeagent_storage::{Mounted, Mounter, Settings};
 use minipod_podshim::file_error::{FileError, file_error};
 use minipod_podshim::protocol::Device;
+use minipod_proto::Resource;
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{Container, Pod, Volume};
 
@@ -41,43 +43,36 @@ pub fn is_external(pod: &Pod, volume: &Volume, facts: &PodFacts) -> bool {
     volume.csi.is_some() || volume.nfs.is_some() || known.is_some_and(|known| known.file(CLAIM_VOLUME).is_some())
 }
 
-/// Makes a mounted volume ready for the pod's containers. Blocks, on a dead file server without an end.
-///
-/// Returns the failure to give the files to the pod's fsGroup, if there was one. As in Kubernetes, the pod starts
-/// nevertheless, because many file servers let no client change owners.
+/// The place of a mounted volume on the machine. Blocks, on a dead file server without an end.
 ///
 /// # Errors
-/// When the path is not what the pod needs.
-pub fn link(
-    pod: &Pod,
-    volume: &str,
-    mounted: Mounted,
-    paths: &PodPaths,
-    facts: &PodFacts,
-) -> Result<Option<FileError>, VolumeError> {
+/// When the volume is not what the pod needs.
+pub fn place(pod: &Pod, volume: &str, mounted: Mounted, facts: &PodFacts) -> Result<PathBuf, VolumeError> {
     check_mode(pod, volume, matches!(mounted, Mounted::Device(_)))?;
-    let (path, group): (PathBuf, _) = match mounted {
-        Mounted::Directory { path, takes_group } => (path, fs_group(pod).filter(|_| takes_group)),
-        Mounted::Device(path) => (path, None),
-        Mounted::HostPath(source) => (prepare_host_path(volume, &source, facts)?, None),
-    };
-    let link = paths.volume(volume);
-    let is_first_time = !std::fs::read_link(&link).is_ok_and(|target| target == path);
-    let changed = group.map_or(Ok(()), |group| change_group(&path, group, is_first_time && changes_always(pod)));
-    claims::replace_link(&link, &path)?;
-    Ok(changed.err())
+    match mounted {
+        Mounted::Directory { path, .. } | Mounted::Device(path) => Ok(path),
+        Mounted::HostPath(source) => prepare_host_path(volume, &source, facts),
+    }
 }
 
-fn changes_always(pod: &Pod) -> bool {
-    pod.spec().security_context.as_ref().is_none_or(|context| context.fs_group_change_policy != "OnRootMismatch")
-}
-
-fn change_group(dir: &Path, group: u32, always: bool) -> Result<(), FileError> {
+/// Gives the files in `dir` to the pod's fsGroup. Blocks until that is done or `stop` is set.
+///
+/// This happens only while no pod has a link to `dir`. A running database may not bear other modes of its files.
+///
+/// # Errors
+/// When some file keeps its group.
+pub fn change_group(pod: &Pod, dir: &Path, paths: &Paths, stop: &AtomicBool) -> Result<(), FileError> {
+    let Some(group) = fs_group(pod) else { return Ok(()) };
     let top = dir.metadata().map_err(file_error("look at", dir))?;
-    if !always && top.gid() == group && top.mode() & 0o2070 == 0o2070 {
+    let policy = pod.spec().security_context.as_ref().map(|context| context.fs_group_change_policy.as_str());
+    let is_right = policy == Some("OnRootMismatch") && top.gid() == group && top.mode() & 0o2070 == 0o2070;
+    // An inline volume is new after a reboot, although the pod's link is old.
+    let is_in_use = claims::pod_linked_to(paths, |target| target == dir)
+        .is_some_and(|user| user != pod.uid() || top.gid() == group);
+    if is_right || is_in_use {
         return Ok(());
     }
-    claims::change_group_of_tree(dir, group).map_err(file_error("give to the pod's group", dir))
+    claims::change_group_of_tree(dir, group, stop).map_err(file_error("give to the pod's group", dir))
 }
 
 /// Checks that containers name a block device only in `volumeDevices`, and a directory only in `volumeMounts`.

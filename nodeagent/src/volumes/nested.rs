@@ -39,8 +39,10 @@ pub fn prepare(pod: &Pod, paths: &PodPaths, mounts: &[Mount], writing: &Mutex<()
         let volume = pod.spec().volumes.iter().find(|volume| paths.volume(&volume.name) == dir);
         let made = match volume {
             Some(volume) if is_projection(volume) => {
+                // The inner volume may be on a dead file server, and all pods need this lock.
+                let ends_in_dir = is_dir(inner);
                 let _guard = writing.lock().unwrap_or_else(PoisonError::into_inner);
-                make_mount_point(dir, &path, is_dir(inner))
+                make_mount_point(dir, &path, ends_in_dir)
             }
             Some(volume) if volume.empty_dir.is_some() => make_in_empty_dir(dir, &path, is_dir(inner)),
             _ => Ok(()),

@@ -41,6 +41,15 @@ pub enum MountError {
     GivenUp,
 }
 
+impl MountError {
+    /// Whether a driver has refused a call, and does not go on with it.
+    pub(crate) fn is_final(&self) -> bool {
+        use tonic::Code::{Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unavailable};
+        let MountError::Driver { code, .. } = self else { return false };
+        ![Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unavailable].contains(code)
+    }
+}
+
 /// Runs `work` on a thread of its own, because a disk or a file server may not answer.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, MountError> + Send + 'static,

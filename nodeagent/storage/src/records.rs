@@ -32,6 +32,8 @@ pub(crate) struct Record {
     /// `None` for a file system that the agent mounts itself.
     pub csi: Option<CsiRecord>,
     pub progress: Progress,
+    /// Whether the target has to be a mount point. Some drivers only write files there.
+    pub is_mount_point: bool,
     /// The boot of the machine in which the mount was made. No mount survives a reboot.
     pub boot_id: String,
 }
@@ -50,7 +52,7 @@ pub(crate) struct CsiRecord {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Progress {
-    /// The pod waits for the attachment, and the driver has got no call.
+    /// The driver has nothing to undo: it has got no call, or has refused the first one.
     Reserved,
     /// A mount or an unmount has begun.
     #[default]

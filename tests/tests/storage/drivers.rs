@@ -1,11 +1,11 @@
 //! Volumes of the tests' CSI driver. The chaos test f37 kills the driver, the agent and the machine.
 
 use minipod_client::DeleteOptions;
-use minipod_proto::Kind;
 use minipod_proto::v1::Pod;
+use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::Cluster;
 use minipod_tests::storage::{DRIVER, Fault, TestDriver, pod_with_claim, pod_with_volume, shell};
-use minipod_tests::wait;
+use minipod_tests::{kernel, wait};
 
 use super::{LoopDevice, with_device, with_group};
 
@@ -99,7 +99,22 @@ async fn a_driver_that_fails_hangs_or_lies_holds_up_only_its_pod() {
     cluster.create(pod_with_claim("fails", "a", "fails")).await;
     fail_in_turn(of_mount).await;
     assert_eq!(shell(&cluster, "fails", "cat /data/kept").await, "fails");
+
+    // An administrator unmounts the volume. The next container must not get the empty mount point.
+    let uid = cluster.pod("fails").await.expect("the pod").uid().to_owned();
+    let data_dir = cluster.local.names().expect("the cluster is up").node_data_dir(0);
+    nix::mount::umount(&data_dir.join("pods").join(&uid).join("volumes/data")).expect("unmounted");
+    shell(&cluster, "fails", "touch /first-run").await;
+    kernel::kill(kernel::containers(&uid)["app"].pid);
+    assert_eq!(shell(&cluster, "fails", "test ! -e /first-run && ls /data").await, "kept");
     tokio::join!(cluster.delete_completely("fails"), fail_in_turn(of_unmount));
+
+    // A volume that the driver has refused needs no call to be free again.
+    driver.set(Fault::Fail, "before-stage", "fails");
+    driver.set(Fault::Fail, "before-unpublish", "fails");
+    cluster.create(pod_with_claim("refused", "a", "fails")).await;
+    driver.until_reached("before-stage", "fails").await;
+    cluster.delete_completely("refused").await;
 
     // The pod is deleted during a call. The driver finishes the mount, and then only pretends to undo it.
     std::fs::write(driver.path("lie-hangs"), "").expect("written");

@@ -59,14 +59,14 @@ pub fn plan(view: &dyn View, now: Time) -> Vec<Step> {
 }
 
 /// The name of a volume that a user has reserved for this claim. Such a claim must not get an empty directory, even if
-/// its first pod comes before the binder.
+/// its first pod comes before the binder, or the volume does not fit.
 #[must_use]
 pub fn reserved_for(claim: &PersistentVolumeClaim, view: &dyn View) -> Option<String> {
     let quoted_name = format!("{:?}", claim.name());
     let listed = view.list(Kind::PersistentVolume, "");
     let may_name_claim = |object: &Object| object.as_document().is_some_and(|it| it.content.contains(&quoted_name));
     let mut volumes = listed.iter().filter(|object| may_name_claim(object)).filter_map(|object| read(object));
-    volumes.find(|volume| volume.is_promised_to(claim)).map(|volume| volume.meta.name)
+    volumes.find(|volume| volume.is_reserved_for(claim) && !volume.is_dormant()).map(|volume| volume.meta.name)
 }
 
 /// Whether the directory of a deleted claim must stay. `volume` is the PersistentVolume of that directory.

@@ -3,6 +3,8 @@
 //! Each creation compares and writes the key [`keys::ATTACHMENTS`]. A server reads that key before it plans. So its
 //! plan has seen every attachment, or its transaction fails, and two servers cannot give one volume to two nodes.
 
+use std::time::Instant;
+
 use minipod_apiserver_cache::{Cache, entry::Entry};
 use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
 use minipod_apiserver_write::{
@@ -13,10 +15,10 @@ use minipod_controllers::volumes::attachments::{self, Detach, Plan};
 use minipod_proto::{
     Kind,
     references::Reference,
-    v1::{AttachedVolume, Object, Pod},
+    v1::{AttachedVolume, Node, Object, Pod},
 };
 
-use super::{reporter::Reporter, until_due};
+use super::{deleted_nodes::DeletedNodes, reporter::Reporter, until_due};
 
 pub(super) async fn run(chain: &WriteChain) {
     let registry = &chain.registry;
@@ -32,7 +34,8 @@ pub(super) async fn run(chain: &WriteChain) {
         )
     });
     let mut reporter = Reporter::default();
-    let mut has_failed = false;
+    let mut deleted_nodes = DeletedNodes::default();
+    let mut is_unfinished = false;
     let mut is_used = false;
     loop {
         let matters = |entry: &Entry| match entry.object.stored_kind() {
@@ -41,14 +44,18 @@ pub(super) async fn run(chain: &WriteChain) {
             Kind::Pod => is_used && has_claims(entry),
             _ => is_used,
         };
-        until_due(&follower, has_failed, matters).await;
+        until_due(&follower, is_unfinished, matters).await;
         registry.settings.until(|settings| settings.has_controllers).await;
         is_used = registry.cache.count(Kind::VolumeAttachment) > 0
             || registry.cache.all(Kind::PersistentVolume).iter().any(|volume| is_of_driver(volume));
         let plan = plan(&registry.cache);
         reporter.report(&chain.recorder, plan.notices);
         let mut results = Vec::new();
-        for step in plan.detach {
+        let nodes = if is_used { registry.cache.all(Kind::Node) } else { Vec::new() };
+        let readiness = nodes.iter().map(|it| (it.key.clone(), it.object.as_node().is_some_and(Node::is_ready)));
+        deleted_nodes.update(readiness.collect(), Instant::now());
+        let (later, due): (Vec<_>, Vec<_>) = plan.detach.into_iter().partition(|it| deleted_nodes.may_write(&it.node));
+        for step in due {
             results.push(detach(registry, step).await);
         }
         if !plan.attach.is_empty() {
@@ -57,7 +64,7 @@ pub(super) async fn run(chain: &WriteChain) {
         for (node, attached) in plan.statuses {
             results.push(write_status(registry, &node, attached).await);
         }
-        has_failed = results.iter().any(Result::is_err);
+        is_unfinished = !later.is_empty() || results.iter().any(Result::is_err);
         if let Some(error) = results.into_iter().find_map(Result::err) {
             tracing::debug!(%error, "the attachments are checked again soon");
         }

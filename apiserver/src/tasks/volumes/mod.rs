@@ -3,6 +3,7 @@
 
 mod attachments;
 mod binder;
+mod deleted_nodes;
 mod ephemeral;
 mod reporter;
 

@@ -1,7 +1,10 @@
 //! Finds the PersistentVolumes and StorageClasses that an earlier version has stored without effect.
 
 use minipod_proto::{Kind, v1::Object};
-use minipod_volume_binding::{class::displaces_built_in, volume::ENFORCED};
+use minipod_volume_binding::{
+    class::displaces_built_in,
+    volume::{ENFORCED, ReclaimPolicy, Volume},
+};
 
 use crate::check::facts::Facts;
 use crate::check::finding::Judgement;
@@ -15,6 +18,18 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
                 && (kind == Kind::PersistentVolume || displaces_built_in(stored))
             {
                 let name = &stored.meta().name;
+                let would_delete = Volume::read(stored).is_some_and(|volume| {
+                    volume.spec.claim_ref.is_some()
+                        && volume.spec.persistent_volume_reclaim_policy == ReclaimPolicy::Delete
+                });
+                if would_delete {
+                    out.warnings.push(format!(
+                        "{kind} {name} {state}, because an earlier version has stored it. If its claim is gone, its \
+                         driver deletes the data after the next write. To keep the data: minictl patch pv {name} -p \
+                         '{{spec: {{persistentVolumeReclaimPolicy: Retain}}}}'"
+                    ));
+                    continue;
+                }
                 out.warnings.push(format!(
                     "{kind} {name} {state}, because an earlier version has stored it. To use it, write it again: \
                      minictl annotate {} {name} reviewed=yes",

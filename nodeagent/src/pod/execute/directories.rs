@@ -33,6 +33,17 @@ pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
     Ok(record::save_spec(&paths.run, &job.pod)?)
 }
 
+/// Does the part of [`remove_data`] that other pods wait for. The data directory stays, so that the step is repeated.
+pub(super) fn free_resources(job: &Job) -> Result<(), StepError> {
+    remove_cgroups(&job.host.launch(&job.uid)).map_err(StepError::Shim)?;
+    job.host.devices.release(&job.uid, None);
+    let paths = job.host.paths.pod(&job.uid);
+    for dir in crate::volumes::empty_dirs(&job.pod, &paths).into_values().chain([paths.roots()]) {
+        remove_tree(&dir)?;
+    }
+    Ok(())
+}
+
 pub(super) fn remove_data(job: &Job) -> Result<(), StepError> {
     remove_cgroups(&job.host.launch(&job.uid)).map_err(StepError::Shim)?;
     job.host.devices.release(&job.uid, None);

@@ -1,14 +1,18 @@
 //! Mounts and unmounts the volumes of a pod that come from drivers, file servers and PersistentVolumes.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use minipod_nodeagent_storage::{MountError, MountRequest};
+use minipod_nodeagent_storage::{MountError, MountRequest, Mounted};
 use minipod_proto::v1::{PodVolumeName, Volume};
 
-use super::{Job, StepError, blocking};
+use super::{Job, StepError, blocking, unless_given_up};
 use crate::api::events::{Severity, pod_event};
 use crate::manifest::key_of;
 use crate::report::chain;
+use crate::volumes::claims::replace_link;
 use crate::volumes::{VolumeError, external, fs_group};
 
 /// After this time an event says what the pod waits for. The waits for a driver's start and for an attachment are
@@ -38,15 +42,36 @@ async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
         Err(MountError::GivenUp) => return Err(StepError::GivenUp),
         Err(source) => return Err(VolumeError::Mount { volume, source: Box::new(source) }.into()),
     };
-    let job = job.clone();
-    let link = move || {
-        let paths = job.host.paths.pod(&job.uid);
-        if let Some(error) = external::link(&job.pod, &volume, mounted, &paths, &job.host.facts(&job.pod))? {
-            warn(&job, "FailedFSGroup", format!("volume {volume:?} keeps its owners: {}", chain(&error)));
-        }
-        Ok(())
-    };
-    blocking(link).await.map(drop)
+    let link = job.host.paths.pod(&job.uid).volume(&volume);
+    let stop = Arc::new(AtomicBool::new(false));
+    let work = tokio::task::spawn_blocking({
+        let job = job.clone();
+        let stop = Arc::clone(&stop);
+        move || make_ready(&job, &volume, mounted, &stop)
+    });
+    let ready = unless_given_up(job, async { work.await.map_err(|_| StepError::Interrupted) }).await;
+    stop.store(true, Ordering::Relaxed);
+    let path = ready??;
+    blocking(move || Ok(replace_link(&link, &path)?)).await.map(drop)
+}
+
+/// Returns the volume's place. As in Kubernetes, the pod starts even if its fsGroup does not get the files, because
+/// many file servers let no client change owners.
+fn make_ready(job: &Job, volume: &str, mounted: Mounted, stop: &AtomicBool) -> Result<PathBuf, VolumeError> {
+    let takes_group = matches!(mounted, Mounted::Directory { takes_group: true, .. });
+    let path = external::place(&job.pod, volume, mounted, &job.host.facts(&job.pod))?;
+    if takes_group && let Err(error) = external::change_group(&job.pod, &path, &job.host.paths, stop) {
+        warn(job, "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
+    }
+    Ok(path)
+}
+
+/// Mounts those volumes again that somebody else has unmounted. A new container would get the empty mount point.
+pub(super) async fn restore(job: &Job) -> Result<(), StepError> {
+    for volume in job.host.mounter.lost_mounts(&job.uid.0) {
+        Box::pin(mount_one(job, volume)).await?;
+    }
+    Ok(())
 }
 
 /// Unmounts the pod's external volumes.
@@ -54,6 +79,9 @@ pub(super) async fn unmount(job: &Job) -> Result<(), StepError> {
     if !job.host.mounter.has_mounts(&job.uid.0) {
         return Ok(());
     }
+    // The unmount may take any time, and other pods need the devices and the disk space.
+    let ended = job.clone();
+    blocking(move || super::directories::free_resources(&ended)).await?;
     let slow = "a volume is not unmounted yet: its driver, disk or server is slow or silent".to_owned();
     let unmounted = Box::pin(job.host.mounter.unmount(&job.uid.0));
     match warn_if_slow(job, "FailedUnmount", slow, unmounted).await.pop() {

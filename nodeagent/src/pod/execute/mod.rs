@@ -136,7 +136,10 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     let host = job.host.clone();
     // This comes before the permit, so that a plugin that hangs delays no other pods.
     let devices = match step {
-        Step::StartContainer { name, .. } => containers::obtain_devices(&job, name).await?,
+        Step::StartContainer { name, .. } => {
+            external_volumes::restore(&job).await?;
+            containers::obtain_devices(&job, name).await?
+        }
         _ => None,
     };
     // Permits limit the number of running steps. The agent also waits for steps with a permit before it exits or starts

@@ -318,6 +318,7 @@ impl Worker {
                 Step::Resize { .. } => "ResizeError",
                 Step::SpawnShim | Step::CreateSandbox { .. } | Step::AttachNetwork { .. } => "FailedCreatePodSandBox",
                 Step::KillContainer { .. } | Step::StopSandbox | Step::CleanUpShim => "FailedKillPod",
+                _ if matches!(error, StepError::Volume(VolumeError::Mount { .. })) => "FailedMount",
                 _ if matches!(error, StepError::Volume(VolumeError::Unmount { .. })) => "FailedUnmount",
                 _ => "FailedSync",
             };

@@ -68,7 +68,8 @@ impl Driver {
         answer.map(Response::into_inner).map_err(|status| MountError::Driver {
             driver: self.name.clone(),
             call,
-            code: status.code(),
+            // Only a failure of the connection has a source.
+            code: if std::error::Error::source(&status).is_some() { Code::Unavailable } else { status.code() },
             message: status.message().to_owned(),
         })
     }

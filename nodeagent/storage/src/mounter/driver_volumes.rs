@@ -47,7 +47,7 @@ impl Mounter {
         let takes_group = csi.takes_group && !capabilities.contains(&Capability::MountGroup);
         let path = (self.on_machine)(&record.target);
         let mounted = if volume.block { Mounted::Device(path) } else { Mounted::Directory { path, takes_group } };
-        if self.confirmed().contains(&record.target) {
+        if self.confirmed().contains(&record.target) && !self.lacks_mount(&record) {
             return Ok(mounted);
         }
         let is_staged = capabilities.contains(&Capability::Stage) && !volume.claim.is_empty();
@@ -63,22 +63,8 @@ impl Mounter {
 
         let lock = self.volume_locks.of(&of_driver.unique_name());
         let _volume = unless(given_up, async { Ok(lock.lock().await) }).await?;
-        self.records.save(&record).await?;
         let requests = Requests { volume, csi, record: &record, capabilities: &capabilities };
-        if let Some(staging) = of_driver.staging.filter(|staging| !self.confirmed().contains(staging)) {
-            self.prepare_path(&staging, &staging, &requests).await?;
-            driver.stage(requests.stage()).await?;
-            self.confirmed().insert(staging);
-        }
-        // The driver makes the target itself, as a directory or as a file.
-        self.prepare_path(record.target.parent().unwrap_or(&record.target), &record.target, &requests).await?;
-        if let Err(error) = driver.publish(requests.publish()).await {
-            // A driver that has restarted may have lost the staged volume, so the next attempt stages again.
-            self.confirmed().remove(&layout::staging(volume, csi));
-            return Err(error);
-        }
-        self.records.save(&Record { progress: Progress::Mounted, ..record.clone() }).await?;
-        self.confirmed().insert(record.target.clone());
+        self.stage_and_publish(&driver, &requests, of_driver.staging.as_deref()).await?;
         // The pod starts even if its volume cannot grow. The claim and the pod's events have the reason.
         if csi.awaits_expansion
             && let Err(error) = self.expand(&driver, &requests).await
@@ -87,6 +73,67 @@ impl Mounter {
         }
         self.plan_republish(&record, csi);
         Ok(mounted)
+    }
+
+    async fn stage_and_publish(
+        &self,
+        driver: &Driver,
+        requests: &Requests<'_>,
+        staging: Option<&Path>,
+    ) -> Result<(), MountError> {
+        let record = requests.record;
+        let is_first_call = self.records.get(&record.target).is_none_or(|it| it.progress == Progress::Reserved);
+        self.records.save(record).await?;
+        if let Some(staging) = staging.filter(|staging| !(is_first_call && self.is_staged(staging))) {
+            self.prepare_path(staging, staging, requests).await?;
+            if let Err(error) = driver.stage(requests.stage()).await {
+                if is_first_call && error.is_final() && !self.shares_stage(record) {
+                    self.forget_attempt(record, staging).await?;
+                }
+                return Err(error);
+            }
+            self.confirmed().insert(staging.to_owned());
+        }
+        // The driver makes the target itself, as a directory or as a file.
+        self.prepare_path(record.target.parent().unwrap_or(&record.target), &record.target, requests).await?;
+        if let Err(error) = driver.publish(requests.publish()).await {
+            if is_first_call && error.is_final() && staging.is_none() {
+                self.forget_attempt(record, &record.target).await?;
+            }
+            return Err(error);
+        }
+        if self.lacks_mount(record) {
+            return Err(MountError::Unfit(format!(
+                "the volume's mount is gone, and the driver {} does not make it again: delete the pod",
+                driver.name
+            )));
+        }
+        let is_mount_point = mount_points::is_mounted(&(self.on_machine)(&record.target))?;
+        self.records.save(&Record { progress: Progress::Mounted, is_mount_point, ..record.clone() }).await?;
+        self.confirmed().insert(record.target.clone());
+        Ok(())
+    }
+
+    /// Without a mount at the path, only the driver knows. It may have lost the mount in a restart.
+    fn is_staged(&self, staging: &Path) -> bool {
+        self.confirmed().contains(staging) && mount_points::is_mounted(&(self.on_machine)(staging)).unwrap_or(false)
+    }
+
+    /// Whether another pod has the staged volume of this record.
+    fn shares_stage(&self, record: &Record) -> bool {
+        let staging = |record: &Record| record.csi.as_ref().and_then(|csi| csi.staging.clone());
+        let shares = |other: &Record| {
+            other.target != record.target && other.progress != Progress::Reserved && staging(other) == staging(record)
+        };
+        !self.records.select(shares).is_empty()
+    }
+
+    /// After a call that has left nothing at `path`, the pod can end without its driver.
+    async fn forget_attempt(&self, record: &Record, path: &Path) -> Result<(), MountError> {
+        if self.remove_mount_point(path).await.is_ok() {
+            self.records.save(&Record { progress: Progress::Reserved, ..record.clone() }).await?;
+        }
+        Ok(())
     }
 
     /// The report comes first. The API server begins no detach after it, so an attachment that exists then stays.
@@ -126,12 +173,7 @@ impl Mounter {
             self.confirmed().remove(&record.target);
             driver.unpublish(&csi.handle, &record.target).await?;
             self.remove_mount_point(&record.target).await?;
-            let shares_stage = |other: &Record| {
-                other.target != record.target
-                    && other.progress != Progress::Reserved
-                    && other.csi.as_ref().is_some_and(|other| other.staging == csi.staging)
-            };
-            if let Some(staging) = csi.staging.as_ref().filter(|_| self.records.select(shares_stage).is_empty()) {
+            if let Some(staging) = csi.staging.as_ref().filter(|_| !self.shares_stage(record)) {
                 self.confirmed().remove(staging);
                 driver.unstage(&csi.handle, staging).await?;
                 self.remove_mount_point(staging).await?;

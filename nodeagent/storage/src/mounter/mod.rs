@@ -134,8 +134,11 @@ impl Mounter {
         let MountRequest { name, fs_group, given_up } = request;
         let _pod = self.pod_locks.of(&name.uid).lock_owned().await;
         let volume = unless(given_up, self.api.describe(name.clone())).await?;
+        let target = layout::target(&name.uid, &volume);
+        let earlier = self.records.get(&target);
         let record = Record {
-            target: layout::target(&name.uid, &volume),
+            target,
+            is_mount_point: volume.csi.is_none() || earlier.as_ref().is_some_and(|earlier| earlier.is_mount_point),
             namespace: name.namespace,
             pod: name.pod,
             pod_uid: name.uid,
@@ -145,7 +148,7 @@ impl Mounter {
             boot_id: self.boot_id.clone(),
             ..Record::default()
         };
-        if let Some(other) = self.records.get(&record.target).filter(|other| other.claim != record.claim) {
+        if let Some(other) = earlier.filter(|other| other.claim != record.claim) {
             return Err(MountError::Unfit(format!(
                 "the volume {:?} has the same path on the node, because an inline volume and a PersistentVolume are \
                  both named {:?}: rename the inline volume",
@@ -185,7 +188,19 @@ impl Mounter {
         self.records.save(&record).await?;
         let path = (self.on_machine)(&record.target);
         unless(given_up, file_systems::mount(source, volume, &path)).await?;
-        Ok(Mounted::Directory { path, takes_group })
+        let users = self.records.select(|other| other.namespace == record.namespace && other.claim == record.claim);
+        Ok(Mounted::Directory { path, takes_group: takes_group && users.len() == 1 })
+    }
+
+    /// The names of the pod's volumes whose mount is gone. [`Mounter::mount`] brings them back.
+    #[must_use]
+    pub fn lost_mounts(&self, pod_uid: &str) -> Vec<String> {
+        let records = self.records.select(|record| record.pod_uid == pod_uid);
+        records.into_iter().filter(|record| self.lacks_mount(record)).map(|record| record.volume).collect()
+    }
+
+    fn lacks_mount(&self, record: &Record) -> bool {
+        record.is_mount_point && !mount_points::is_mounted(&(self.on_machine)(&record.target)).unwrap_or(false)
     }
 
     /// Whether the pod has anything to unmount.
