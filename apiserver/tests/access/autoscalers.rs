@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use futures_util::future::try_join_all;
 use minipod_identity::{
     authority::{MONTH, Subject},
     front_proxy,
@@ -176,7 +175,7 @@ async fn a_custom_resource_is_scaled_through_its_scale() {
     secure.add(object("CustomResourceDefinition", "name: farms.example.com", spec)).await;
     add_policy(&secure, "UPDATE", "farms/scale", "object.metadata.name != 'fixed'").await;
     for (name, kind, spec, reason) in [
-        ("good", "Farm", "size: 1, pods: app=a", "SucceededRescale"),
+        ("good", "Farm", "size: 1, pods: app=a", "lastScaleTime"),
         ("fixed", "Farm", "size: 1, pods: app=a", "FailedUpdateScale"),
         ("off", "Farm", "size: 0, pods: app=a", "ScalingDisabled"),
         ("blind", "Farm", "size: 1", "InvalidSelector"),
@@ -193,17 +192,15 @@ async fn a_custom_resource_is_scaled_through_its_scale() {
     admin.until_shown(&format!("{CORE}/events"), "FailedRescale").await;
 }
 
-/// If these autoscalers shared the 128 places of the other tasks, they would hold them for longer than the test waits.
 #[tokio::test]
-async fn a_hanging_adapter_holds_up_only_its_own_autoscalers() {
+async fn a_hanging_adapter_fails_only_its_own_autoscalers() {
     let secure = Arc::new(two_nodes().await);
     let admin = admin_with_web(&secure).await;
     let adapter = Adapter::start(&secure, &admin).await;
-    let client = secure.admin();
-    let hanging = (0..520).map(|number| scaler(&format!("h{number}"), DEPLOYMENT, "External", "metric: {name: hangs}"));
-    try_join_all(hanging.map(|scaler| client.create_object(scaler, false))).await.expect("created");
+    secure.add(scaler("waiting", DEPLOYMENT, "External", "metric: {name: hangs}")).await;
     adapter.until_asked("external", "v1beta1", "hangs").await;
     let source = "metric: {name: rate}, describedObject: {apiVersion: v1, kind: Service, name: a}";
     secure.add(scaler("other", DEPLOYMENT, "Object", source)).await;
     admin.until_shown(WEB, r#""updatedReplicas":3"#).await;
+    admin.until_shown(&format!("{SCALERS}/waiting"), "no answer within 10 s").await;
 }

@@ -109,6 +109,15 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             ],
             &[CONTAINERS, IMAGES],
         ),
+        Kind::CertificateSigningRequest => (
+            &[
+                AGE,
+                ("SIGNERNAME", Text(".spec.signerName")),
+                ("REQUESTOR", Text(".spec.username")),
+                ("CONDITION", With(request_state)),
+            ],
+            &[],
+        ),
         Kind::HorizontalPodAutoscaler => (
             &[
                 ("REFERENCE", Text(".spec.scaleTargetRef.name")),
@@ -292,6 +301,16 @@ fn targets(scaler: &Json) -> String {
         )
     };
     elements(&scaler["spec"]["metrics"]).map(source).map(one).collect::<Vec<_>>().join(", ")
+}
+
+/// The state of a CertificateSigningRequest: `Approved,Issued`.
+fn request_state(request: &Json) -> String {
+    let status = &request["status"];
+    let has = |name: &str| elements(&status["conditions"]).any(|it| it["type"] == name);
+    let mut words = vec![["Denied", "Approved"].into_iter().find(|name| has(name)).unwrap_or("Pending")];
+    words.extend(has("Failed").then_some("Failed"));
+    words.extend(status["certificate"].is_string().then_some("Issued"));
+    words.join(",")
 }
 
 /// The used and the allowed amounts of a quota: `pods: 2/10`.
