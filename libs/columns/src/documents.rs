@@ -181,6 +181,17 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             &[("VOLUMEMODE", Text(".spec.volumeMode"))],
         ),
         Kind::ComponentStatus => (&[("STATUS", With(health)), ("MESSAGE", Text(".conditions[0].message"))], &[]),
+        Kind::VolumeAttachment => (
+            &[
+                ("ATTACHER", Text(".spec.attacher")),
+                ("PV", Text(".spec.source.persistentVolumeName")),
+                ("NODE", Text(".spec.nodeName")),
+                ("ATTACHED", Text(".status.attached")),
+                AGE,
+            ],
+            &[],
+        ),
+        Kind::CSINode => (&[("DRIVERS", Any(".spec.drivers[*].name")), AGE], &[]),
         Kind::VolumeAttributesClass => (&[("DRIVERNAME", Text(".driverName")), AGE], &[]),
         Kind::ResourceClaim => (&[("STATE", With(claim_state)), AGE], &[]),
         Kind::ResourceSlice => (

@@ -152,7 +152,9 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
         }
         Some(object::Kind::PersistentVolumeClaim(claim)) => {
             let modes = claim.spec.iter().flat_map(|spec| &spec.access_modes).map(|mode| short_mode(mode));
-            let (node, size) = (claim.node().unwrap_or_default(), claims::size(claim).unwrap_or_default());
+            let node = claim.node().unwrap_or_default();
+            let capacity = claim.status.as_ref().and_then(|status| status.capacity.get(claims::STORAGE));
+            let size = capacity.map(String::as_str).or(claims::size(claim)).unwrap_or_default();
             let modes = modes.collect::<Vec<_>>().join(",");
             cells.extend([name, claim_status(claim), or_none(node), size.to_owned(), modes, old]);
             vec![or_none(claim.volume_name()), or_none(claim.class())]
@@ -282,6 +284,8 @@ fn short_mode(mode: &str) -> &str {
     match mode {
         claims::ONE_NODE => "RWO",
         claims::ONE_POD => "RWOP",
+        "ReadWriteMany" => "RWX",
+        "ReadOnlyMany" => "ROX",
         other => other,
     }
 }
