@@ -241,7 +241,6 @@ fn check_supported(
     let own_users = spec.has_own_users();
     let proc_mount = context.map_or("", |context| context.proc_mount.as_str());
     let unsupported_fields = [
-        (!container.volume_devices.is_empty(), "volumeDevices"),
         (
             !(matches!(proc_mount, "" | "Default") || proc_mount == "Unmasked" && own_users),
             "securityContext.procMount without hostUsers: false",
