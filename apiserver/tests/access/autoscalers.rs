@@ -168,7 +168,8 @@ async fn a_custom_resource_is_scaled_through_its_scale() {
     let secure = Arc::new(two_nodes().await);
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let adapter = Adapter::start(&secure, &admin).await;
-    let spec = "spec: {group: example.com, scope: Namespaced, names: {plural: farms, kind: Farm}, versions: [{name: v1, \
+    let spec = "spec: {group: example.com, scope: Namespaced, names: {plural: farms, kind: Farm}, \
+        versions: [{name: v1, \
         served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: \
         true}}, subresources: {scale: {specReplicasPath: .spec.size, statusReplicasPath: .status.size, \
         labelSelectorPath: .spec.pods}}}]}";
