@@ -16,7 +16,7 @@ use minipod_apiserver_write::{
     request::{Operation, WriteRequest},
 };
 use minipod_controllers::volumes::attachments::is_out_of_service;
-use minipod_proto::{Kind, node_loss};
+use minipod_proto::{Kind, features::PERSISTENT_VOLUMES, node_loss, v1::Node};
 
 use super::contact::check_interval;
 
@@ -51,9 +51,13 @@ pub async fn run(chain: Arc<WriteChain>, grace: Duration) {
 
 /// Records the result as an event. The error is the pod's key.
 async fn evict_if_due(chain: &WriteChain, node: &Entry, pod: Arc<Entry>) -> Result<(), String> {
+    // On the node of an earlier release, the taint may be from a time when it gave up no pods.
+    let is_off = |node: &Node| {
+        is_out_of_service(node) && node.status().declared_features.iter().any(|it| it == PERSISTENT_VOLUMES)
+    };
     // No agent will report the end of this pod. A movable pod leaves when its lease has ended.
     if pod.outline.is_terminating
-        && node.object.as_node().is_some_and(is_out_of_service)
+        && node.object.as_node().is_some_and(is_off)
         && !pod.object.as_pod().is_some_and(node_loss::is_movable)
     {
         let same_node = Guard::new(keys::object(Kind::Node, &node.key), node.revision);

@@ -52,6 +52,17 @@ fn size(claim: &Claim) -> Option<Quantity> {
     claims::size(claim)?.parse().ok()
 }
 
+/// A volume's node affinity for users, such as `zone In [a, b] and ssd Exists []`.
+fn affinity_text(volume: &Volume) -> String {
+    let selector = volume.spec.node_affinity.iter().flat_map(|affinity| &affinity.required);
+    let terms = selector.flat_map(|selector| &selector.node_selector_terms).map(|term| {
+        let parts = term.match_expressions.iter().chain(&term.match_fields);
+        let parts = parts.map(|it| format!("{} {} [{}]", it.key, it.operator, it.values.join(", ")));
+        parts.collect::<Vec<_>>().join(" and ")
+    });
+    terms.collect::<Vec<_>>().join(", or ")
+}
+
 impl Inventory {
     /// Checks whether a node can have these claims of a pod, of which none is a directory. `present` has the claims of
     /// the node's other pods.
@@ -71,7 +82,11 @@ impl Inventory {
             let mut volume = self.volumes.get(claim.volume_name());
             if let Some(volume) = volume {
                 if !volume.allows_node(&host.name, &host.labels) {
-                    return Err(format!("didn't match PersistentVolume's node affinity ({})", volume.meta.name));
+                    return Err(format!(
+                        "didn't match PersistentVolume's node affinity ({}): {}",
+                        volume.meta.name,
+                        affinity_text(volume)
+                    ));
                 }
             } else if self.needs_node(claim) {
                 volume = self.choose(claim, host, &choices)?;

@@ -163,7 +163,7 @@ impl Volume {
         } else if self.is_bound_to(claim) || self.is_reserved_for(claim) {
             None
         } else if self.spec.claim_ref.is_some() {
-            Some("has another or a former claim in its spec.claimRef")
+            Some("has another or a former claim in its spec.claimRef; remove that field to use a Released volume again")
         } else if ![stated_class, claim.class()].contains(&self.spec.storage_class_name.as_str()) {
             Some("has another storageClassName")
         } else {

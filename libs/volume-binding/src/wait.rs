@@ -1,8 +1,9 @@
 //! Says why a pod must wait for its claims, whatever its node.
 
-use minipod_proto::{Resource, unsupported, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Resource, claims, unsupported, v1::PersistentVolumeClaim as Claim};
 
 use crate::Inventory;
+use crate::volume::Phase;
 
 /// Why a claim has no usable volume. Each variant has the message for users.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,9 +69,21 @@ impl Inventory {
                  If this lasts, read the claim's events, and check that the provisioner runs"
             )));
         }
+        let of_class = self.volumes().filter(|volume| volume.spec.storage_class_name == class_name);
+        let mut near = of_class.filter(|volume| volume.status.phase != Phase::Bound);
+        let near =
+            near.find_map(|volume| Some(format!("The volume {:?} {}", volume.meta.name, volume.refusal(claim)?)));
+        if let Some(near) = near.filter(|_| class_name != claims::CLASS) {
+            return Some(Wait::NoVolume(format!(
+                "no available PersistentVolume fits persistentvolumeclaim {name:?}. {near}"
+            )));
+        }
         let why = match class {
             _ if class_name.is_empty() => "it has no storage class".to_owned(),
             None => format!("its storage class {class_name:?} does not exist"),
+            Some(class) if class.provisioner == claims::PROVISIONER && class_name != claims::CLASS => {
+                format!("its provisioner serves only the class {}: use that class in the claim", claims::CLASS)
+            }
             Some(_) => claim.why_no_directory().unwrap_or_else(|| format!("its class {class_name:?} makes none")),
         };
         Some(Wait::NoVolume(format!("no available PersistentVolume fits persistentvolumeclaim {name:?}, and {why}")))

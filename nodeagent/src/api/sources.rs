@@ -194,10 +194,15 @@ pub const CLAIM_UID: &str = "uid";
 pub const CLAIM_HAD_DIRECTORY: &str = "had-directory";
 /// A key that the content of a claim has if the claim is no directory. The value is its PersistentVolume, once bound.
 pub const CLAIM_VOLUME: &str = "volume";
+/// The key of the uid of the claim's controller, if it has one.
+pub const CLAIM_OWNER: &str = "owner";
 
 fn claim_content(claim: &PersistentVolumeClaim) -> Content {
     let uid = claim.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
     let mut data = BTreeMap::from([(CLAIM_UID.to_owned(), uid.into_bytes())]);
+    if let Some(owner) = claim.metadata.as_ref().and_then(|meta| meta.controller()) {
+        data.insert(CLAIM_OWNER.to_owned(), owner.uid.clone().into_bytes());
+    }
     if !claim.is_directory() {
         let volume = if claim.is_bound() { claim.volume_name() } else { "" };
         data.insert(CLAIM_VOLUME.to_owned(), volume.into());

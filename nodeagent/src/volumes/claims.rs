@@ -15,7 +15,7 @@ use std::sync::{Mutex, PoisonError};
 
 use minipod_podshim::lookup::open_within;
 use minipod_proto::Resource;
-use minipod_proto::claims::directory_name;
+use minipod_proto::claims::{directory_name, is_ephemeral};
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{ClaimDirectories, ClaimRemoveRequest, Pod};
 use nix::dir::Dir;
@@ -25,7 +25,7 @@ use nix::unistd::{Gid, fchownat};
 
 use super::make_on_disk;
 use super::removal::remove_tree;
-use crate::api::sources::{CLAIM_HAD_DIRECTORY, CLAIM_UID};
+use crate::api::sources::{CLAIM_HAD_DIRECTORY, CLAIM_OWNER, CLAIM_UID};
 use crate::manifest::Uid;
 use crate::paths::Paths;
 use crate::pod_facts::PodFacts;
@@ -68,6 +68,10 @@ fn file_name(namespace: &str, name: &str, uid: &str) -> Option<String> {
 #[must_use]
 pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, facts: &PodFacts) -> Option<PathBuf> {
     let known = facts.sources.get(&Reference::Claim(claim.to_owned()))?;
+    // Another claim may happen to have the name of an ephemeral volume's claim.
+    if is_ephemeral(pod, claim) && known.file(CLAIM_OWNER)?.as_slice() != pod.uid().as_bytes() {
+        return None;
+    }
     let uid = std::str::from_utf8(known.file(CLAIM_UID)?).ok()?;
     Some(claims.join(file_name(pod.namespace(), claim, uid)?))
 }

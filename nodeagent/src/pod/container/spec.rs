@@ -169,7 +169,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
     let Input { pod, container, .. } = *input;
     let context = container.security_context.as_deref();
     let spec = pod.spec();
-    check_supported(spec, container, context)?;
+    check_supported(spec, context)?;
     let environment = environment(pod, container, &input.image.env, input.facts)?;
     let user = user(context, spec.security_context.as_ref(), input.image_user)?;
     check_ids_in_namespace(input.users, &user)?;
@@ -233,11 +233,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
 
 /// Refuses fields that this agent does not support. The API server already refuses them. If such a field still arrives,
 /// the start must fail instead of ignoring the field.
-fn check_supported(
-    spec: &PodSpec,
-    container: &Container,
-    context: Option<&SecurityContext>,
-) -> Result<(), ConfigError> {
+fn check_supported(spec: &PodSpec, context: Option<&SecurityContext>) -> Result<(), ConfigError> {
     let own_users = spec.has_own_users();
     let proc_mount = context.map_or("", |context| context.proc_mount.as_str());
     let unsupported_fields = [

@@ -270,10 +270,15 @@ async fn find_local(volume: &VolumeDescription) -> Result<(PathBuf, Source), Mou
     blocking(move || {
         let unfit = |why: &str| MountError::Unfit(format!("spec.local.path: path {stated:?} {why}"));
         let unreadable = |error: std::io::Error| match error.kind() {
-            std::io::ErrorKind::NotFound => unfit("does not exist on this node: create it, or mount its disk"),
+            std::io::ErrorKind::NotFound => {
+                unfit("does not exist on this node: mount its disk or restore it; create it only if the volume is new")
+            }
             _ => unfit(&format!("cannot be read: {error}")),
         };
-        let path = Path::new("/").join(&stated).canonicalize().map_err(unreadable)?;
+        if !stated.starts_with('/') {
+            return Err(unfit("is relative: want one that begins with /"));
+        }
+        let path = Path::new(&stated).canonicalize().map_err(unreadable)?;
         match path.metadata().map_err(unreadable)?.file_type() {
             kind if kind.is_block_device() => Ok((path, Source::Disk)),
             _ if wants_device => Err(unfit("is no block device, as volumeMode Block needs")),
