@@ -18,7 +18,7 @@ fn export() -> Child {
     run(&format!(
         "modprobe nfsd; modprobe nfsv4; mount -t nfsd none /proc/fs/nfsd
          mkdir -p {SHARE} /var/lib/nfs/v4recovery; touch /var/lib/nfs/etab /var/lib/nfs/rmtab
-         exportfs -o rw,fsid=0,no_root_squash,no_subtree_check,insecure '*:{SHARE}'"
+         exportfs -i -o rw,fsid=0,no_root_squash,no_subtree_check,insecure '*:{SHARE}'"
     ));
     Command::new("rpc.mountd").args(["--foreground", "-N", "2", "-N", "3"]).spawn().expect("rpc.mountd")
 }
