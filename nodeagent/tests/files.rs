@@ -121,6 +121,27 @@ fn last_words_are_the_files_or_the_logs() {
 }
 
 #[test]
+fn a_container_waits_while_its_sub_path_leads_out_of_the_volume() {
+    on_a_node(|| async {
+        let node = Node::with_agent().await;
+        let parts = [("i:link", "ln -s /etc /v/part"), ("a:mender", "sleep 1000"), ("a:app", "echo started")];
+        let mut pod = scripts("uid-part", "Never", 0, &parts);
+        pod.spec_mut().containers[1].volume_mounts[0].sub_path = "part".into();
+        node.api.put(pod).await;
+        let waits = |status: &PodStatus| {
+            waiting_reason(container(status, "app")) == Some("CreateContainerConfigError")
+                && container(status, "mender").ready
+        };
+        node.wait("uid-part", "the reason", waits).await;
+        let command = ["rm", "/v/part"].map(str::to_owned).to_vec();
+        let start = ExecStart { container: "mender".into(), command, ..ExecStart::default() };
+        let mut tunnel = node.api.open("uid-part", Request::Exec(start)).await;
+        while tunnel.next().await.is_some_and(|frame| !matches!(frame, Frame::End(_))) {}
+        assert_eq!(node.wait_log("uid-part", "app", "started").await, "started\n");
+    });
+}
+
+#[test]
 fn an_init_container_leaves_variables_in_a_file() {
     on_a_node(|| async {
         let node = Node::with_agent().await;

@@ -14,7 +14,7 @@ use minipod_proto::references::Reference;
 use minipod_proto::v1::{Container, Pod, Volume};
 
 use super::{VolumeError, claims, fs_group, prepare_host_path};
-use crate::api::sources::CLAIM_VOLUME;
+use crate::api::sources::{CLAIM_VOLUME, Content};
 use crate::api::tokens::Tokens;
 use crate::kubelet_dirs::KubeletDirs;
 use crate::node::local::LocalNode;
@@ -35,11 +35,11 @@ pub fn mounter(node: &LocalNode, paths: &Paths, dirs: KubeletDirs, tokens: &Toke
     })
 }
 
-/// Whether the volume is one of these. A claim that the agent does not know yet is not.
+/// Whether the volume is one of these. A claim that `find` does not know yet is not.
 #[must_use]
-pub fn is_external(pod: &Pod, volume: &Volume, facts: &PodFacts) -> bool {
+pub fn is_external(pod: &Pod, volume: &Volume, find: impl FnOnce(&Reference) -> Option<Arc<Content>>) -> bool {
     let claim = minipod_proto::claims::of_volume(pod, volume).map(Reference::Claim);
-    let known = claim.and_then(|claim| facts.sources.get(&claim));
+    let known = claim.and_then(|claim| find(&claim));
     volume.csi.is_some() || volume.nfs.is_some() || known.is_some_and(|known| known.file(CLAIM_VOLUME).is_some())
 }
 

@@ -194,7 +194,7 @@ pub fn prepare_each<'a>(
         if let Some(claim) = minipod_proto::claims::of_volume(pod, volume) {
             let missing = || VolumeError::NoClaim { volume: volume.name.clone(), claim: claim.clone() };
             // The claim has arrived after the caller has mounted the external volumes.
-            if external::is_external(pod, volume, facts) {
+            if external::is_external(pod, volume, |claim| facts.sources.get(claim).cloned()) {
                 return Err(missing());
             }
             let claim_dir = claims::claim_dir(all_claims, pod, &claim, facts);

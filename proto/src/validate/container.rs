@@ -67,7 +67,6 @@ fn ephemeral(walk: &mut Walk, debug: &EphemeralContainer, spec: &PodSpec) {
         ("resizePolicy", !debug.resize_policy.is_empty()),
         ("restartPolicy", !debug.restart_policy.is_empty()),
         ("restartPolicyRules", !debug.restart_policy_rules.is_empty()),
-        ("volumeDevices", !debug.volume_devices.is_empty()),
         ("livenessProbe", debug.liveness_probe.is_some()),
         ("readinessProbe", debug.readiness_probe.is_some()),
         ("startupProbe", debug.startup_probe.is_some()),

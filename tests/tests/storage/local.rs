@@ -51,6 +51,21 @@ async fn pods_use_the_directories_and_disks_of_a_node_and_the_data_stays() {
     shell(&cluster, "raw", "test -b /dev/data && echo written > /dev/data").await;
     assert!(std::fs::read(&raw.path).expect("read").starts_with(b"written"));
 
+    // A volume that no container uses holds up nothing. A debug container can still get one.
+    let mut unused = pod_with_claim("unused", "a", "raw");
+    unused.spec_mut().containers[0].volume_mounts.clear();
+    let mut absent = pod_with_volume("unused", "a", "csi: {driver: absent}").spec().volumes[0].clone();
+    absent.name = "absent".into();
+    unused.spec_mut().volumes.push(absent);
+    cluster.create(unused).await;
+    let mut unused = cluster.until_phase("unused", "Running").await;
+    let debug = serde_json::json!({"name": "debug", "image": "minipod.local/busybox", "imagePullPolicy": "Never",
+        "command": ["head", "-1", "/dev/data"], "volumeDevices": [{"name": "data", "devicePath": "/dev/data"}]});
+    unused.spec_mut().ephemeral_containers.push(serde_json::from_value(debug).expect("a container"));
+    unused.metadata.get_or_insert_default().resource_version.clear();
+    cluster.client().update_ephemeral_containers(unused).await.expect("added");
+    cluster.until_said(&["logs", "unused", "-c", "debug"], "written").await;
+
     let template = format!("{{spec: {{{ONE_NODE}, resources: {{requests: {{storage: 1Gi}}}}}}}}");
     cluster.create(pod_with_volume("brief", "a", &format!("ephemeral: {{volumeClaimTemplate: {template}}}"))).await;
     shell(&cluster, "brief", "touch /data/file").await;

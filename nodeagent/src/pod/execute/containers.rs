@@ -182,6 +182,7 @@ pub(super) async fn start_container(
     let (job, spec, process) = ready.await.map_err(|_| StepError::Interrupted)??;
     failpoint("start-container:before-request");
     let started = shim(&job)?.start(spec).await.map_err(|error| match blame_limit(&job, error) {
+        error if error.is_about_sub_path() => StepError::Config(crate::report::chain(&error)),
         error if error.is_containers_fault() => StepError::NotStarted { container: name.to_owned(), source: error },
         error => StepError::Shim(error),
     })?;

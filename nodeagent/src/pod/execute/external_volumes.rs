@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minipod_nodeagent_storage::{MountError, MountRequest, Mounted};
-use minipod_proto::v1::{PodVolumeName, Volume};
+use minipod_proto::Resource;
+use minipod_proto::v1::{Container, PodVolumeName, Volume};
 
-use super::{Job, StepError, blocking, unless_given_up};
+use super::{Job, StepError, blocking, container, unless_given_up};
 use crate::api::events::{Severity, pod_event};
 use crate::manifest::key_of;
 use crate::report::chain;
@@ -19,16 +20,45 @@ use crate::volumes::{VolumeError, external, fs_group};
 /// shorter, and have their own messages.
 const SLOW: Duration = Duration::from_secs(20);
 
-/// Mounts those of the volumes that are external, and returns their names.
+/// Returns the names of the external volumes among these, and mounts those that a container uses.
 pub(super) async fn mount(job: &Job, volumes: &[&Volume]) -> Result<Vec<String>, StepError> {
-    let mut mounted = Vec::new();
-    let facts = job.host.facts(&job.pod);
-    for volume in volumes.iter().filter(|volume| external::is_external(&job.pod, volume, &facts)) {
-        let slow = format!("volume {:?} is not ready yet: its driver, disk or server is slow or silent", volume.name);
-        warn_if_slow(job, "FailedMount", slow, mount_one(job, volume.name.clone())).await?;
-        mounted.push(volume.name.clone());
+    let mut names = Vec::new();
+    for volume in volumes.iter().filter(|volume| is_external(job, volume)) {
+        if job.pod.spec().all_containers().any(|container| uses(container, volume)) {
+            mount_with_warning(job, volume.name.clone()).await?;
+        }
+        names.push(volume.name.clone());
     }
-    Ok(mounted)
+    Ok(names)
+}
+
+/// Mounts what a container that is about to start still lacks. A debug container or a helper may be the first to use a
+/// volume. And if somebody else has unmounted one, the container must not get the empty mount point.
+pub(super) async fn mount_missing(job: &Job, name: &str) -> Result<(), StepError> {
+    for volume in job.pod.spec().volumes.iter().filter(|volume| is_external(job, volume)) {
+        let is_linked = job.host.paths.pod(&job.uid).volume(&volume.name).is_symlink();
+        if !is_linked && uses(&*container(job, name)?, volume) {
+            Box::pin(mount_with_warning(job, volume.name.clone())).await?;
+        }
+    }
+    for volume in job.host.mounter.lost_mounts(&job.uid.0) {
+        Box::pin(mount_with_warning(job, volume)).await?;
+    }
+    Ok(())
+}
+
+fn is_external(job: &Job, volume: &Volume) -> bool {
+    external::is_external(&job.pod, volume, |claim| job.host.sources.known(job.pod.namespace()).remove(claim))
+}
+
+fn uses(container: &Container, volume: &Volume) -> bool {
+    container.volume_mounts.iter().any(|mount| mount.name == volume.name)
+        || container.volume_devices.iter().any(|device| device.name == volume.name)
+}
+
+async fn mount_with_warning(job: &Job, volume: String) -> Result<(), StepError> {
+    let slow = format!("volume {volume:?} is not ready yet: its driver, disk or server is slow or silent");
+    warn_if_slow(job, "FailedMount", slow, mount_one(job, volume)).await
 }
 
 async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
@@ -64,14 +94,6 @@ fn make_ready(job: &Job, volume: &str, mounted: Mounted, stop: &AtomicBool) -> R
         warn(job, "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
     }
     Ok(path)
-}
-
-/// Mounts those volumes again that somebody else has unmounted. A new container would get the empty mount point.
-pub(super) async fn restore(job: &Job) -> Result<(), StepError> {
-    for volume in job.host.mounter.lost_mounts(&job.uid.0) {
-        Box::pin(mount_one(job, volume)).await?;
-    }
-    Ok(())
 }
 
 /// Unmounts the pod's external volumes.

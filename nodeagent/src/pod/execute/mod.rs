@@ -137,7 +137,7 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     // This comes before the permit, so that a plugin that hangs delays no other pods.
     let devices = match step {
         Step::StartContainer { name, .. } => {
-            external_volumes::restore(&job).await?;
+            external_volumes::mount_missing(&job, name).await?;
             containers::obtain_devices(&job, name).await?
         }
         _ => None,

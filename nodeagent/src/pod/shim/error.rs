@@ -54,6 +54,12 @@ impl ShimError {
         matches!(self, Self::Refused(refused) if refused.fault() == Fault::Container)
     }
 
+    /// Whether a `subPath` cannot be used. Another container may still mend that.
+    #[must_use]
+    pub fn is_about_sub_path(&self) -> bool {
+        matches!(self, Self::Refused(refused) if refused.step == "open subPath")
+    }
+
     /// The exit code with which a shell reports that it cannot run a program: 127 if the program does not exist, and
     /// 126 for other reasons. `None` if the error has nothing to do with the program.
     #[must_use]
