@@ -109,6 +109,14 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             ],
             &[CONTAINERS, IMAGES],
         ),
+        Kind::APIService => (
+            &[
+                ("SERVICE", Any(".spec.service.name")),
+                ("AVAILABLE", Any(".status.conditions[?(@.type==\"Available\")].status")),
+                AGE,
+            ],
+            &[],
+        ),
         Kind::CertificateSigningRequest => (
             &[
                 AGE,

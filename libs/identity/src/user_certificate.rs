@@ -43,8 +43,8 @@ impl UserRequest {
         let key =
             request.verify_signature().ok().and_then(|()| SubjectPublicKeyInfo::from_der(info.subject_pki.raw).ok());
         let key = key.ok_or(
-            "its signature is wrong, or its key is not supported: want P-256, P-384, Ed25519, or RSA with 2048 to 8192 \
-             bits",
+            "its signature is wrong, or its key is not supported: want Ed25519, RSA with 2048 to 8192 bits, or P-256 \
+             or P-384 with a signature by SHA-256 or SHA-384",
         )?;
         let users: Vec<String> = info.subject.iter_common_name().map(allowed_name).collect::<Result<_, _>>()?;
         let [user] = <[String; 1]>::try_from(users)

@@ -160,8 +160,7 @@ impl<'a> Decision<'a> {
             Some(wish) => history.smooth(spec.behavior.as_ref(), present, wish.replicas, now),
             None => Smoothed { steady: present, allowed: present },
         };
-        let bounded = self.bound(smoothed);
-        let wanted = if present == 0 { 0 } else { bounded };
+        let wanted = if present == 0 { 0 } else { self.bound(smoothed) };
         let (status, reason, message) = match (self.context.refusal, wish.as_ref().map(|wish| wish.replicas)) {
             (Some(refusal), _) if wanted != present => ("False", "FailedUpdateScale", refusal),
             _ if wanted != present => ("True", "SucceededRescale", "the autoscaler has changed the replicas"),
