@@ -161,7 +161,8 @@ pub fn pod_with_volume(name: &str, node: &str, source: &str) -> Pod {
         "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{\
          nodeSelector: {{kubernetes.io/hostname: {node}}}, volumes: [{{name: data, {source}}}], \
          containers: [{{name: app, image: minipod.local/busybox, imagePullPolicy: IfNotPresent, \
-         command: [sh, -c, 'trap exit TERM; sleep 3600 & wait'], volumeMounts: [{{name: data, mountPath: /data}}]}}]}}}}"
+         command: [sh, -c, 'trap exit TERM; sleep 3600 & wait'], \
+         volumeMounts: [{{name: data, mountPath: /data}}]}}]}}}}"
     ))
 }
 
