@@ -109,13 +109,15 @@ impl NodeVolumesApi {
 impl NodeVolumes for NodeVolumesApi {
     async fn describe(&self, request: Request<DescribeVolumeRequest>) -> Result<Response<VolumeDescription>, Status> {
         let DescribeVolumeRequest { node, volume, await_attachment } = request.into_inner();
-        let (pod, Described { mut volume, tokens }) = self.find(&node, &volume.unwrap_or_default()).await?;
+        let (pod, Described { mut volume, tokens, are_tokens_secrets }) =
+            self.find(&node, &volume.unwrap_or_default()).await?;
         if let Some(csi) = &mut volume.csi {
             if await_attachment && csi.needs_attachment {
                 csi.publish_context = self.publish_context(csi, &node).await?;
             }
             if !tokens.is_empty() {
-                csi.pod_attributes.insert(TOKENS_ATTRIBUTE.to_owned(), self.tokens(&pod, tokens).await?);
+                let place = if are_tokens_secrets { &mut csi.publish_secrets } else { &mut csi.pod_attributes };
+                place.insert(TOKENS_ATTRIBUTE.to_owned(), self.tokens(&pod, tokens).await?);
             }
         }
         Ok(Response::new(volume))

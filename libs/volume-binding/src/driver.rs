@@ -34,6 +34,8 @@ pub struct CsiDriver {
     pub fs_group_policy: FsGroupPolicy,
     /// The tokens of the pod that the driver gets.
     pub token_requests: Vec<TokenRequest>,
+    /// Whether the tokens come with the secrets of a call, which drivers do not log.
+    pub service_account_token_in_secrets: bool,
     volume_lifecycle_modes: Vec<String>,
 }
 

@@ -83,7 +83,7 @@ impl Inventory {
             if let Some(volume) = volume {
                 if !volume.allows_node(&host.name, &host.labels) {
                     return Err(format!(
-                        "didn't match PersistentVolume's node affinity ({}): {}",
+                        "node(s) didn't match PersistentVolume's node affinity ({}): {}",
                         volume.meta.name,
                         affinity_text(volume)
                     ));
@@ -114,7 +114,9 @@ impl Inventory {
         }
         let name = claim.name();
         let Some(class) = self.classes.get(claim.class()).filter(|it| it.external_provisioner().is_some()) else {
-            return Err(format!("didn't find available persistent volumes to bind to persistentvolumeclaim {name:?}"));
+            return Err(format!(
+                "node(s) didn't find available persistent volumes to bind to persistentvolumeclaim {name:?}"
+            ));
         };
         if !class.allows_topology(&host.labels) {
             return Err(format!("it is outside of the allowedTopologies of the storage class {}", claim.class()));
@@ -131,7 +133,7 @@ impl Inventory {
             && let Some(size) = size(claim)
             && !self.capacities.values().any(|capacity| capacity.has_room(claim.class(), &size, &host.labels))
         {
-            return Err(format!("did not have enough free storage for persistentvolumeclaim {name:?}"));
+            return Err(format!("node(s) did not have enough free storage for persistentvolumeclaim {name:?}"));
         }
         Ok(None)
     }

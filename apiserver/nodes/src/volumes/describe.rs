@@ -27,6 +27,8 @@ pub struct Described {
     pub volume: VolumeDescription,
     /// The tokens of the pod's service account that the driver asks for.
     pub tokens: Vec<TokenRequest>,
+    /// Whether they belong into the secrets. Otherwise they are an attribute.
+    pub are_tokens_secrets: bool,
 }
 
 /// The sources of a PersistentVolume that nodes mount.
@@ -76,7 +78,7 @@ pub fn describe(view: &dyn View, pod: &Pod, name: &str) -> Result<Described, Str
     let inline = VolumeDescription { name: name.to_owned(), ..VolumeDescription::default() };
     match (claims::of_volume(pod, volume), &volume.nfs, &volume.csi) {
         (Some(claim), ..) => of_claim(view, pod, &claim),
-        (_, Some(nfs), _) => Ok(Described { volume: with_share(inline, nfs), tokens: Vec::new() }),
+        (_, Some(nfs), _) => Ok(Described { volume: with_share(inline, nfs), ..Described::default() }),
         (.., Some(csi)) => with_driver(view, pod, inline, &inline_source(pod, name, csi)),
         _ => Err(format!("volume {name:?} is no claim, no NFS share and no volume of a driver")),
     }
@@ -121,7 +123,7 @@ fn of_claim(view: &dyn View, pod: &Pod, name: &str) -> Result<Described, String>
             return Err(format!("persistentvolume {:?}: found the type {found}: want {wanted}", base.name));
         }
     };
-    Ok(Described { volume, tokens: Vec::new() })
+    Ok(Described { volume, ..Described::default() })
 }
 
 /// Anybody can write a volume's name into a claim. So the volume must name the claim too.
@@ -211,7 +213,7 @@ fn with_driver(view: &dyn View, pod: &Pod, volume: VolumeDescription, source: &C
         ..DriverVolume::default()
     };
     let volume = VolumeDescription { csi: Some(csi), read_only, fs_type: source.fs_type.clone(), ..volume };
-    Ok(Described { volume, tokens: driver.token_requests })
+    Ok(Described { volume, tokens: driver.token_requests, are_tokens_secrets: driver.service_account_token_in_secrets })
 }
 
 fn secret(view: &dyn View, reference: Option<&SecretReference>) -> Result<BTreeMap<String, String>, String> {

@@ -2,12 +2,13 @@
 //! the file system has to grow too, the resizer says so in the claim's status, and a node finishes the work.
 
 use minipod_proto::Resource;
-use minipod_proto::claims::STORAGE;
+use minipod_proto::claims::{self, STORAGE};
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{ExpansionReport, PersistentVolumeClaim, PersistentVolumeClaimCondition, Time};
 use minipod_volume_binding::volume::Volume;
 
 const PENDING: &str = "FileSystemResizePending";
+const IN_PROGRESS: &str = "NodeResizeInProgress";
 const FAILED: &str = "NodeResizeError";
 const CONDITIONS: [&str; 4] = [PENDING, FAILED, "Resizing", "ControllerResizeError"];
 const NOT_ON_NODES: &str = "volume.kubernetes.io/node-expansion-not-required";
@@ -17,7 +18,7 @@ const MESSAGE_CHARS: usize = 1024;
 /// Whether the claim waits for a node. Older resizers set only the condition.
 pub(super) fn awaits_node(claim: &PersistentVolumeClaim) -> bool {
     claim.status.as_ref().is_some_and(|status| match status.allocated_resource_statuses.get(STORAGE) {
-        Some(state) => state == "NodeResizePending" || state == "NodeResizeInProgress",
+        Some(state) => state == "NodeResizePending" || state == IN_PROGRESS,
         None => status.conditions.iter().any(|condition| condition.r#type == PENDING),
     })
 }
@@ -32,6 +33,13 @@ pub(super) fn size_on_nodes(claim: &PersistentVolumeClaim, volume: &Volume) -> i
         None
     };
     size.map_or(0, Quantity::value_ceil)
+}
+
+/// Whether the user has changed the size since the resizer has begun. The volume's own size may be rounded up.
+fn has_new_request(claim: &PersistentVolumeClaim) -> bool {
+    let bytes = |text: &str| text.parse().ok().map(Quantity::value_ceil);
+    let begun = claim.status.as_ref().and_then(|status| status.allocated_resources.get(STORAGE));
+    begun.is_some_and(|begun| bytes(begun) != claims::size(claim).and_then(bytes))
 }
 
 /// The claim after a node's report. `None` if the report changes nothing, or is about an earlier size.
@@ -51,9 +59,12 @@ pub fn record(
         status.conditions.retain(|condition| !CONDITIONS.contains(&condition.r#type.as_str()));
         return Some(next);
     }
-    if report.is_infeasible {
-        status.allocated_resource_statuses.insert(STORAGE.to_owned(), "NodeResizeInfeasible".to_owned());
-    } else if status.conditions.iter().any(|condition| condition.r#type == FAILED) {
+    // The resizer takes up a changed request only when the present size is given up.
+    let has_failed_before = status.conditions.iter().any(|condition| condition.r#type == FAILED);
+    let is_given_up = report.is_infeasible || (has_failed_before && has_new_request(claim));
+    let state = if is_given_up { "NodeResizeInfeasible" } else { IN_PROGRESS };
+    let before = status.allocated_resource_statuses.insert(STORAGE.to_owned(), state.to_owned());
+    if has_failed_before && before.as_deref() == Some(state) {
         // A node tries again after each change of the claim, and a driver's words may differ each time.
         return None;
     }

@@ -113,6 +113,16 @@ fn only_a_report_about_the_present_size_ends_an_expansion() {
     let failed = after(claim, 1024, "busy", false).expect("a condition");
     assert_eq!(after(&failed, 1024, "busy again", false), None);
     assert!(!expansion::awaits_node(&after(&failed, 1024, "too large", true).expect("the end")));
+    let mut changed = failed.clone();
+    changed.status.get_or_insert_default().allocated_resources.insert("storage".into(), "1Ki".into());
+    changed
+        .spec
+        .get_or_insert_default()
+        .resources
+        .get_or_insert_default()
+        .requests
+        .insert("storage".into(), "9".into());
+    assert!(!expansion::awaits_node(&after(&changed, 1024, "busy", false).expect("given up")));
     let done = after(&failed, 1024, "", false).and_then(|claim| claim.status).expect("a status");
     assert!(done.capacity["storage"] == "1Ki" && done.conditions.is_empty(), "{done:?}");
     assert!(done.allocated_resource_statuses.is_empty());

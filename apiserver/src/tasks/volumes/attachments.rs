@@ -51,9 +51,11 @@ pub(super) async fn run(chain: &WriteChain) {
         let plan = plan(&registry.cache);
         reporter.report(&chain.recorder, plan.notices);
         let mut results = Vec::new();
-        let nodes = if is_used { registry.cache.all(Kind::Node) } else { Vec::new() };
-        let readiness = nodes.iter().map(|it| (it.key.clone(), it.object.as_node().is_some_and(Node::is_ready)));
-        deleted_nodes.update(readiness.collect(), Instant::now());
+        if is_used {
+            let nodes = registry.cache.all(Kind::Node);
+            let readiness = nodes.iter().map(|it| (it.key.clone(), it.object.as_node().is_some_and(Node::is_ready)));
+            deleted_nodes.update(readiness.collect(), Instant::now());
+        }
         let (later, due): (Vec<_>, Vec<_>) = plan.detach.into_iter().partition(|it| deleted_nodes.may_write(&it.node));
         for step in due {
             results.push(detach(registry, step).await);
