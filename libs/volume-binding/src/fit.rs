@@ -1,4 +1,4 @@
-//! Checks the volumes of a pod against one node. Where programs look for Kubernetes' phrase, a reason begins with it.
+//! Checks the volumes of a pod against one node. Some reasons use Kubernetes' phrases, which programs look for.
 
 use std::{
     cmp::Reverse,

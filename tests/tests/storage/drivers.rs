@@ -126,7 +126,7 @@ async fn a_driver_that_fails_hangs_or_lies_holds_up_only_its_pod() {
     cluster.leaves_nothing(&pod).await;
     driver.until_all_free(&cluster).await;
 
-    // A driver whose topology contradicts the node's labels is told so.
+    // The agent refuses a driver whose topology contradicts the node's labels, and gives it the reason.
     cluster.until_said(&["label", "node", "a", "--overwrite", &format!("{DRIVER}/rack=other")], "a").await;
     driver.kill_on(&cluster, "a").await;
     wait::until_true("the refusal", || !driver.calls("topology value collision").is_empty()).await;
