@@ -35,6 +35,8 @@ const NOT_IN_JSON: &[&str] = &[
     "ObjectMeta.managedFieldsJson",
     EMPTY_CLASS,
     "NodeStatus.refusedPorts",
+    "NodeStatus.gateway",
+    "NodeStatus.movingAddresses",
     "PodSpec.helpers",
     "PodSpec.additions",
     "PodStatus.helpers",
@@ -181,6 +183,8 @@ const BOXED: &[&str] = &[
     "Volume.nfs",
     "Volume.ephemeral",
     "PodStatus.resources",
+    "NodeStatus.gateway",
+    "NodeStatus.movingAddresses",
 ];
 
 fn main() {

@@ -62,7 +62,10 @@ Job:
 CronJob: {object: {spec: {schedule: '@daily', jobTemplate: *job}}, change: {spec: {suspend: true}}}
 Endpoints: {object: {}, change: {subsets: [{addresses: [{ip: 192.0.2.1}], ports: [{port: 80}]}]}}
 EndpointSlice: {object: {addressType: IPv4, endpoints: [{addresses: [192.0.2.1]}]}, change: {ports: [{port: 80}]}}
-Ingress: {object: {spec: {rules: [{host: example.com}]}}, change: {spec: {ingressClassName: b}}, status: *balancer}
+Ingress:
+  object: {spec: {ingressClassName: a, rules: [{host: example.com}]}}
+  change: {spec: {ingressClassName: b}}
+  status: *balancer
 IngressClass: {object: {spec: {controller: example.com/a}}}
 IPAddress: {name: 192.0.2.1, object: {spec: {parentRef: {resource: services, name: a}}}}
 NetworkPolicy: {object: {spec: {podSelector: {}}}, change: {spec: {ingress: [{ports: [{port: 80}]}]}}}
@@ -111,3 +114,8 @@ Sidecar: &sidecar
   object: {spec: {selector: {matchLabels: {app: a}}, container: {name: helper, image: a}}}
   change: {spec: {container: {image: b}}}
 ClusterSidecar: *sidecar
+VolumeMove: {object: {spec: {claim: a}}}
+VolumeRestore: {object: {spec: {destination: a, backup: b, claims: [{name: a}]}}}
+BackupDestination: {object: {spec: {directory: {node: a, path: /a}}}, change: {spec: {directory: {path: /b}}}}
+BackupPlan: &plan {object: {spec: {destination: a, schedule: 0 0 29 2 *}}, change: {spec: {keep: 3}}}
+ClusterBackupPlan: *plan

@@ -9,6 +9,7 @@ mod binders;
 mod claims;
 mod direct;
 mod evictions;
+mod gateway;
 mod gathering;
 mod identity;
 mod leases;

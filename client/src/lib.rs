@@ -22,6 +22,7 @@
 mod access;
 pub mod cache;
 mod calls;
+mod claim_data;
 mod client;
 mod cluster_keys;
 pub mod daemon;
@@ -29,6 +30,7 @@ mod discovery;
 mod error;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
+mod gateway;
 mod http;
 mod identities;
 mod inspections;

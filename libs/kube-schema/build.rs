@@ -32,7 +32,7 @@ fn main() -> Result<(), Failure> {
     let descriptors = out.join("descriptors.bin");
     let mut protoc = Command::new(env::var_os("PROTOC").unwrap_or_else(|| "protoc".into()));
     protoc.current_dir(find_definitions(&out)?).args(["--include_imports", "--include_source_info", "-I.", "-o"]);
-    protoc.arg(&descriptors).arg("-I").arg(env::current_dir()?.join("own")).arg("sidecar.proto");
+    protoc.arg(&descriptors).arg("-I").arg(env::current_dir()?.join("own")).args(["sidecar.proto", "volumes.proto"]);
     run(protoc.args(GROUPS.split(' ').map(|group| format!("{group}/generated.proto"))))?;
     let (mut table, mut texts) = (String::new(), String::new());
     for file in FileDescriptorSet::decode(fs::read(descriptors)?.as_slice())?.file {

@@ -16,6 +16,9 @@ use crate::local::{self, LocalError};
 /// kubectl's variable with the paths of kubeconfig files.
 pub const KUBECTL_VARIABLE: &str = "KUBECONFIG";
 
+/// A hint with more names than this would fill the screen.
+const MAX_NAMES: usize = 10;
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
@@ -146,6 +149,17 @@ pub enum CliError {
         /// The command that tells more.
         hint: String,
     },
+    /// The state of the cluster does not allow the command, or the work that it has asked for has failed.
+    #[error("{message}")]
+    Failed {
+        /// The object, and the reason.
+        message: String,
+        /// Advice, such as the next command.
+        hint: String,
+    },
+    /// A repository of backups cannot be read.
+    #[error(transparent)]
+    Backup(#[from] minipod_backup::Error),
     /// A command in a container ended with this code. minictl exits with the same code.
     #[error("the command ended with exit code {0}")]
     Exit(i32),
@@ -158,6 +172,22 @@ impl CliError {
     /// A mistake on the command line.
     pub fn usage(message: impl Into<String>, hint: impl Into<String>) -> CliError {
         CliError::Usage { message: message.into(), hint: hint.into() }
+    }
+
+    /// A failure with advice.
+    pub fn failed(message: impl Into<String>, hint: impl Into<String>) -> CliError {
+        CliError::Failed { message: message.into(), hint: hint.into() }
+    }
+
+    /// There is no `what` of this name. The hint has the first `known` names, or else the command `to_create` one.
+    #[must_use]
+    pub fn unknown(what: &str, name: &str, known: &[&str], to_create: &str) -> CliError {
+        let hint = match known.split_at_checked(MAX_NAMES) {
+            Some((first, rest @ [_, ..])) => format!("want one of: {}, or {} more", first.join(", "), rest.len()),
+            _ if known.is_empty() => format!("there is none yet: {to_create}"),
+            _ => format!("want one of: {}", known.join(", ")),
+        };
+        CliError::failed(format!("there is no {what} {name:?}"), hint)
     }
 
     /// Converts the error of a write to standard output. A broken pipe becomes `Closed`.
@@ -238,7 +268,9 @@ impl CliError {
             CliError::NoPod { owner, namespace } => Some(format!(
                 "see the reason: minictl why {owner} -n {namespace}; or wait for one: --pod-running-timeout=1m"
             )),
-            CliError::Usage { hint, .. } | CliError::Release { hint, .. } => Some(hint.clone()),
+            CliError::Usage { hint, .. } | CliError::Release { hint, .. } | CliError::Failed { hint, .. } => {
+                Some(hint.clone())
+            }
             CliError::StoreMember(RemoteError::Connect { .. }) => Some(
                 "the API server serves its store where --store-listen says; without --endpoints minictl asks the API server".to_owned(),
             ),

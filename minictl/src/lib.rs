@@ -5,6 +5,7 @@
 //! cli          the list of all commands: parses the command line and calls the command
 //! commands     one file for each command, with its options
 //!
+//! operations   starts and follows moves, backups and restores
 //! resources    finds custom resources, and sends requests to Kubernetes' HTTP API
 //! targets      finds the objects that a command line names, such as `pod/web`
 //! pod_choice   chooses a pod of a workload or a Service, for words such as `deploy/web`
@@ -19,6 +20,7 @@
 //! built_in     the images and examples that come with minipod
 //! args         values of options, such as durations and output formats
 //! objects      objects as JSON, and their names in messages
+//! sites        host names of Ingresses, and their URLs
 //! error        why a command failed, with advice for the user
 //!
 //! check        checks the invariants of a live cluster
@@ -42,9 +44,11 @@ pub mod local;
 mod manifests;
 mod members;
 mod objects;
+mod operations;
 mod pod_choice;
 mod resources;
 mod services;
+mod sites;
 mod targets;
 pub mod view;
 mod waiting;

@@ -83,7 +83,9 @@ fn kind_of(word: &str) -> Result<Kind, CliError> {
     let with_group =
         word.split_once('.').and_then(|(name, group)| Kind::parse(name).filter(|kind| kind.group() == group));
     Kind::parse(word).or(with_group).or(all).ok_or_else(|| {
-        CliError::usage(format!("there is no kind {word:?} for this command"), "see all kinds: minictl api-resources")
+        let hint = "see all kinds: minictl api-resources. For a custom resource, minictl has only apply, create, get, \
+                    describe, explain and delete, with one kind at a time; kubectl has the rest";
+        CliError::usage(format!("there is no kind {word:?} for this command"), hint)
     })
 }
 

@@ -4,7 +4,9 @@
 mod support;
 
 // Tests.
+mod claim_data;
 mod cli;
+mod gateway;
 mod help;
 mod kubectl;
 mod sidecars;

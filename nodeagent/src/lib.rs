@@ -32,6 +32,7 @@
 //!  agent                    puts the parts together, and handles the messages of the API server
 //!  config                   the command-line flags
 //!  housekeeping, streams    evictions and the removal of images; the requests of users
+//!  claim_data               moves, saves and restores the data of claims
 //!  kubelet_port             the optional port 10250
 //!  pages                    the kubelet's metrics and summary
 //!  stats                    measures cgroups, network interfaces and volumes
@@ -42,14 +43,17 @@
 //!  api                      the session, reports, ConfigMaps and Secrets
 //!  kubelet_dirs             /var/lib/kubelet and /var/log, as this node's pods see them
 //!  paths                    the agent's files
+//!  freezer                  stops the processes of pods for a moment
 //!  manifest, metrics
 //! ```
 #![deny(unsafe_code)]
 
 pub mod agent;
 pub mod api;
+pub mod claim_data;
 pub mod config;
 pub mod devices;
+pub mod freezer;
 pub mod housekeeping;
 pub mod kubelet_dirs;
 pub mod kubelet_port;

@@ -128,6 +128,18 @@ impl Paths {
         self.run.join("dns.lock")
     }
 
+    /// The directory of the gateway, see [`crate::node::gateway`]. It has private keys.
+    #[must_use]
+    pub fn gateway(&self) -> PathBuf {
+        self.run.join("gateway")
+    }
+
+    /// The directory of the process that holds moving addresses, see [`crate::node::moving_addresses`].
+    #[must_use]
+    pub fn moving_addresses(&self) -> PathBuf {
+        self.run.join("addresses")
+    }
+
     /// The file with the id of the cluster that the node's pods belong to, see [`crate::api::cluster`].
     #[must_use]
     pub fn cluster(&self) -> PathBuf {
@@ -167,7 +179,9 @@ impl Paths {
     /// Everything that the agent makes in its run directory.
     #[must_use]
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
-        vec![self.pods_run(), self.sources(), self.dns_lock(), self.kubelet_mount_note(), self.run.join("agent.lock")]
+        let of_residents = [self.dns_lock(), self.gateway(), self.moving_addresses()];
+        let others = [self.pods_run(), self.sources(), self.kubelet_mount_note(), self.run.join("agent.lock")];
+        of_residents.into_iter().chain(others).collect()
     }
 
     /// Everything that the agent makes in its data directory.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::agent::{Agent, AgentError};
 use crate::api::dialer::Dialer;
 use crate::config::Config;
-use crate::node::dns;
+use crate::node::{dns, gateway, moving_addresses};
 use crate::pod::failpoints;
 use crate::{report, reset};
 use minipod_client::Servers;
@@ -33,8 +33,11 @@ pub fn command() -> clap::Command {
 /// Runs the agent with this command line, until a signal ends it.
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
-    if words.get(1).is_some_and(|first| first == dns::FLAG) {
-        return end(dns::serve(&words[2..]));
+    match words.get(1).and_then(|first| first.to_str()) {
+        Some(dns::FLAG) => return end(dns::serve(&words[2..])),
+        Some(gateway::process::FLAG) => return end(gateway::process::serve(&words[2..])),
+        Some(moving_addresses::process::FLAG) => return end(moving_addresses::process::serve(&words[2..])),
+        _ => {}
     }
     let (config, has_servers) = Config::read(words);
     if let Some(extent) = config.reset {
@@ -100,6 +103,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     agent.policies.apply().await;
     agent.reserve_servers();
     agent.services.apply().await;
+    // Before the registration, so that the node's status keeps a gateway that runs.
+    agent.node.set_gateway(agent.gateway.apply().await);
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
     tracing::info!(node = agent.node.name, adopted, "the agent is up");
@@ -136,6 +141,10 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.services.keep(|refused| agent.node.set_refused_ports(refused)) => {}
         // Never returns.
         () = agent.policies.keep() => {}
+        // Never returns.
+        () = agent.gateway.keep(|gateway| agent.node.set_gateway(gateway)) => {}
+        // Never returns.
+        () = agent.keep_addresses() => {}
         () = until_end => {}
     }
     let pods = agent.drain(DRAIN_TIMEOUT).await;

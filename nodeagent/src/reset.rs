@@ -12,7 +12,7 @@ use minipod_podshim::process::Pidfd;
 use crate::agent::lock_dir;
 use crate::config::{Config, ResetExtent};
 use crate::kubelet_dirs::{KubeletDirs, PLUGIN_DIRS};
-use crate::node::dns;
+use crate::node::{gateway, moving_addresses, resident};
 use crate::paths::Paths;
 use crate::pod::shim::find::running_supervisors;
 use crate::volumes::removal::{remove_tree, unmount_below};
@@ -33,10 +33,13 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     // Taking the lock fails if an agent is running.
     let _lock = config.run_dir.is_dir().then(|| lock_dir(&config.run_dir)).transpose()?;
     kill_pods(&paths, &config.cgroup_root)?;
-    dns::stop(&paths.dns_lock())?;
+    resident::stop(&paths.dns_lock())?;
+    gateway::kill(&paths)?;
+    moving_addresses::kill(&paths)?;
     net::remove_from_machine(&config.bridge)?;
     apparmor::unload_default();
     unmount_below(&paths.pods_data())?;
+    unmount_below(&paths.claims().join(crate::volumes::disk::DISKS))?;
     let kubelet_dirs = KubeletDirs::choose(config.kubelet_view(), &paths);
     for dir in kubelet_dirs.mount_roots(&paths) {
         unmount_below(&dir)?;
@@ -62,16 +65,18 @@ fn remove_kubelet_dirs(dirs: &KubeletDirs, paths: &Paths) -> Outcome {
 }
 
 fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
+    // An empty name would stand for the cgroup of the whole machine.
+    if Path::new(cgroup_root).file_name().is_none() {
+        return Err(format!("--cgroup-root: {cgroup_root:?}, want the name of the pods' cgroup").into());
+    }
+    // With cgroup version 1, a frozen process cannot be killed.
+    crate::freezer::Freezer::new(cgroup_root).thaw_all();
     // The supervisors are killed first, so that none of them starts a process meanwhile.
     if let Ok(pods) = paths.pods_run().canonicalize() {
         for (pid, _) in running_supervisors(&pods)? {
             // An error means that the process has ended already.
             let _ = Pidfd::open(pid).and_then(|supervisor| supervisor.signal(libc::SIGKILL));
         }
-    }
-    // An empty name would stand for the cgroup of the whole machine.
-    if Path::new(cgroup_root).file_name().is_none() {
-        return Err(format!("--cgroup-root: {cgroup_root:?}, want the name of the pods' cgroup").into());
     }
     let all_pods = Cgroups::detect()?.root(cgroup_root);
     all_pods.kill_until_empty()?;

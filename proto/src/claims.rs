@@ -4,10 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Resource, claim_class,
-    v1::{
-        PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod, TypedLocalObjectReference, TypedObjectReference, Volume,
-    },
+    Resource, claim_class, claim_data,
+    v1::{PersistentVolumeClaim, Pod, TypedLocalObjectReference, TypedObjectReference, Volume},
 };
 
 /// Annotation of a claim: the name of the node that has its directory. Only the API server writes it then. In any other
@@ -64,8 +62,8 @@ pub enum Directory<'a> {
     At(&'a str),
 }
 
-/// The name of a claim's directory. The uid alone would be unique; the namespace and the name help people to find the
-/// directory. None of them can contain an underscore.
+/// The name of a claim's directory. `uid` is a [`claim_data::copy_id`]. It alone would be unique. The namespace and the
+/// name help people to find the directory. None of them can contain an underscore.
 pub fn directory_name(namespace: &str, name: &str, uid: &str) -> String {
     format!("{namespace}_{}_{uid}", name.chars().take(NAME_CHARS).collect::<String>())
 }
@@ -147,9 +145,10 @@ pub(crate) fn set_defaults(claim: &mut PersistentVolumeClaim) {
     }
 }
 
-/// The first field of a claim's spec that a new, empty directory would not satisfy.
-fn foreign_field(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
-    let has_other_class = !matches!(spec.storage_class_name.as_str(), "" | CLASS);
+/// The first field of the claim's spec that a new, empty directory would not satisfy.
+fn foreign_field(claim: &PersistentVolumeClaim) -> Option<&'static str> {
+    let spec = claim.spec.as_ref()?;
+    let has_other_class = !claim.has_own_provisioner();
     let fields = [
         ("storageClassName", has_other_class || spec.empty_storage_class_name.is_some()),
         ("volumeName", !spec.volume_name.is_empty()),
@@ -195,8 +194,13 @@ impl PersistentVolumeClaim {
 
     /// Whether the claim has a directory on a node, or gets one with its first pod.
     pub fn is_directory(&self) -> bool {
-        self.node().is_some()
-            || (!self.is_barred_from_directory() && self.spec.as_ref().and_then(foreign_field).is_none())
+        self.node().is_some() || (!self.is_barred_from_directory() && foreign_field(self).is_none())
+    }
+
+    /// Whether the claim's class is the built-in one, or another class with its provisioner.
+    fn has_own_provisioner(&self) -> bool {
+        let class = self.spec.as_ref().map_or("", |spec| &spec.storage_class_name);
+        matches!(class, "" | CLASS) || self.data().policy.is_some()
     }
 
     /// Whether the claim gets no directory, whatever its spec is.
@@ -222,10 +226,12 @@ impl PersistentVolumeClaim {
 
     /// Why an unbound claim of the built-in class gets no directory; `None` for any other claim.
     pub fn why_no_directory(&self) -> Option<String> {
-        let is_waiting = self.class() == CLASS && self.node().is_none() && self.volume_name().is_empty();
-        let field = self.spec.as_ref().and_then(foreign_field).filter(|_| is_waiting)?;
+        let class = self.class();
+        let is_own = !class.is_empty() && self.has_own_provisioner();
+        let field = foreign_field(self).filter(|_| is_own && self.node().is_none() && self.volume_name().is_empty())?;
+        let subject = if class == CLASS { "the built-in class" } else { "the class" };
         Some(format!(
-            "the built-in class {CLASS} makes only empty directories on one node, which do not satisfy the \
+            "{subject} {class} makes only empty directories on one node, which do not satisfy the \
              spec.{field} of persistentvolumeclaim {:?}. The claim needs a PersistentVolume or another class",
             self.name()
         ))
@@ -300,12 +306,14 @@ impl PersistentVolumeClaim {
         self.place(node.as_deref());
     }
 
-    /// Takes the node, the directory and the phase from the stored claim. No update can change them.
+    /// Takes the node, the directory, its record and the phase from the stored claim. No update can change them.
     pub fn keep_place_of(&mut self, stored: &PersistentVolumeClaim) {
         let annotations = &mut self.meta_mut().annotations;
-        match stored.meta().annotations.get(DIRECTORY) {
-            Some(directory) => drop(annotations.insert(DIRECTORY.to_owned(), directory.clone())),
-            None => drop(annotations.remove(DIRECTORY)),
+        for name in [DIRECTORY, claim_data::ANNOTATION] {
+            match stored.meta().annotations.get(name) {
+                Some(value) => drop(annotations.insert(name.to_owned(), value.clone())),
+                None => drop(annotations.remove(name)),
+            }
         }
         self.place(stored.node());
         if stored.is_lost() && stored.node().is_some() {

@@ -8,3 +8,7 @@ pub const INSPECTION: &str = "Inspection";
 pub const HELPERS: &str = "Helpers";
 /// The node's agent mounts PersistentVolumes, and the volumes `nfs`, `csi` and `ephemeral`.
 pub const PERSISTENT_VOLUMES: &str = "PersistentVolumes";
+/// The node's agent moves, saves and restores the data of claims, and knows the epochs of their directories.
+pub const CLAIM_WORK: &str = "ClaimWork";
+/// The node's agent runs a gateway while the cluster has routes.
+pub const GATEWAY: &str = "Gateway";

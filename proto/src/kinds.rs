@@ -92,7 +92,7 @@ const CUSTOM: Row = Row {
 };
 
 kinds! {
-    59 kinds;
+    64 kinds;
     Pod "pods" "po" "v1" Namespaced Typed All;
     Node "nodes" "no" "v1" Cluster Typed;
     Namespace "namespaces" "ns" "v1" Cluster Typed;
@@ -125,7 +125,7 @@ kinds! {
     ComponentStatus "componentstatuses" "cs" "v1" Cluster Json;
     Endpoints "endpoints" "ep" "v1" Namespaced Json;
     EndpointSlice "endpointslices" "" "discovery.k8s.io/v1" Namespaced Json;
-    Ingress "ingresses" "ing" "networking.k8s.io/v1" Namespaced Json Status Idle;
+    Ingress "ingresses" "ing" "networking.k8s.io/v1" Namespaced Json Status;
     IngressClass "ingressclasses" "" "networking.k8s.io/v1" Cluster Json;
     IPAddress "ipaddresses" "ip" "networking.k8s.io/v1" Cluster Json Idle;
     NetworkPolicy "networkpolicies" "netpol" "networking.k8s.io/v1" Namespaced Json;
@@ -152,6 +152,11 @@ kinds! {
     ResourceClaim "resourceclaims" "" "resource.k8s.io/v1" Namespaced Json Status Idle;
     ResourceClaimTemplate "resourceclaimtemplates" "" "resource.k8s.io/v1" Namespaced Json Idle;
     ResourceSlice "resourceslices" "" "resource.k8s.io/v1" Cluster Json Idle;
+    VolumeMove "volumemoves" "" "minipod.dev/v1" Namespaced Json Status;
+    VolumeRestore "volumerestores" "" "minipod.dev/v1" Namespaced Json Status;
+    BackupDestination "backupdestinations" "" "minipod.dev/v1" Cluster Json;
+    BackupPlan "backupplans" "" "minipod.dev/v1" Namespaced Json Status;
+    ClusterBackupPlan "clusterbackupplans" "" "minipod.dev/v1" Cluster Json Status;
 }
 
 impl Kind {

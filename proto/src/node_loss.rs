@@ -67,6 +67,12 @@ pub fn record_claims(pod: &mut Pod, are_shared: bool, now: Time) {
     }
 }
 
+/// Lets a pod whose claims fail over run with a lease. Its claims still keep it on a lost node, until their standby
+/// copies are promoted.
+pub fn require_lease(pod: &mut Pod, now: Time) {
+    pod.status_mut().set_condition(MOVABLE, "True", "", "", now);
+}
+
 fn has_shared_claims(pod: &Pod) -> bool {
     pod.spec().additions.as_ref().is_some_and(|additions| additions.shared_claims)
 }

@@ -45,6 +45,8 @@ enum DataLocation {
     Lost(String),
     /// The claim is being deleted, so no new pod may use it.
     Deleting,
+    /// The data is being moved or restored. The text says so to users.
+    Held(String),
     /// The claim is no directory. [`Volumes`] knows the nodes that can have it.
     Volume,
 }
@@ -84,12 +86,13 @@ impl Claims {
         self.volumes.apply_claim(&delta);
         let (claim, location) = match delta {
             Delta::Added(claim) | Delta::Modified { new: claim, .. } => {
-                let location = match claim.node() {
+                let location = match (claim.node(), claim.data().why_held(claim.name())) {
                     _ if claim.meta().deletion_timestamp.is_some() => DataLocation::Deleting,
-                    Some(node) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
-                    Some(node) => DataLocation::Node(node.to_owned()),
-                    None if claim.is_directory() => DataLocation::Undecided,
-                    None => DataLocation::Volume,
+                    (_, Some(why)) => DataLocation::Held(why),
+                    (Some(node), _) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
+                    (Some(node), _) => DataLocation::Node(node.to_owned()),
+                    (None, _) if claim.is_directory() => DataLocation::Undecided,
+                    (None, _) => DataLocation::Volume,
                 };
                 (claim, Some(location))
             }
@@ -206,6 +209,7 @@ impl Claims {
                     continue;
                 }
                 Some(DataLocation::Deleting) => format!("persistentvolumeclaim {name:?} is being deleted"),
+                Some(DataLocation::Held(why)) => why.clone(),
                 Some(DataLocation::Lost(node)) => claims::lost(name, node),
                 Some(DataLocation::Volume) => continue,
                 None if claims::is_ephemeral(pod, name) => {

@@ -9,6 +9,8 @@
 //!   [`wire`] calls the API with little CPU time, so that a benchmark measures the servers and not its own client.
 //!   [`target`] makes connections with or without a login. `rest` is a client of Kubernetes' HTTP API.
 //! - [`faults`] cuts the network links of nodes, and waits for pods to move. [`storage`] has a CSI driver.
+//! - [`databases`] runs PostgreSQL and SQLite on claims, and records which transactions they acknowledge.
+//! - [`web`] has a web site, its routes and its clients.
 //! - [`port`] finds free ports for servers. [`registry`] starts an image registry; the node agent's tests use the same
 //!   code.
 //! - [`e2e`] is the benchmark `schedule-e2e`, [`scale`] the benchmark `apiserver`, and [`access`]
@@ -17,6 +19,7 @@
 
 pub mod access;
 pub mod cluster;
+pub mod databases;
 pub mod e2e;
 pub mod faults;
 pub mod hollow;
@@ -31,4 +34,5 @@ pub mod scale;
 pub mod storage;
 pub mod target;
 pub mod wait;
+pub mod web;
 pub mod wire;

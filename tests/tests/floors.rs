@@ -36,6 +36,7 @@ const UNSAFE_ALLOWED: &[&str] = &[
 /// Modules whose child modules must not depend on each other in a circle. Each entry is a directory and its module
 /// path.
 const WITHOUT_CIRCLES: &[(&str, &str)] = &[
+    ("apiserver/claim-data/src", "crate"),
     ("client/src", "crate"),
     ("libs/component-base/src", "crate"),
     ("minictl/src", "crate"),

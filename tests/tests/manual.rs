@@ -1,5 +1,6 @@
 //! Runs the commands of docs/using.md on a real cluster, as they stand on the page.
 
+mod backups;
 pub mod shell;
 mod sidecars;
 

@@ -18,6 +18,9 @@ use serde_json::Value;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
+use crate::gateway::client::{Client, until_answer};
+use crate::gateway::site::ingress;
+
 const PAGE: &str = include_str!("../../docs/tracing.md");
 /// The trace and the span of the program that runs minictl.
 const CALLER: (&str, &str) = ("11112222333344445555666677778888", "aaaabbbbccccdddd");
@@ -210,11 +213,23 @@ async fn a_pod_has_one_trace_and_a_timeline() {
     the_trace_goes_on_after_a_restart_of_the_agent(&mut cluster, &collector).await;
     the_trace_is_no_part_of_the_manifest(&cluster).await;
     a_pod_that_never_starts_has_a_trace_of_its_own(&cluster, &collector).await;
+    a_request_through_the_gateway_joins_the_trace_of_its_client(&cluster, &collector).await;
     let commands = PAGE.split("```\n").skip(1).step_by(2).flat_map(str::lines).filter(|line| line.contains("minictl "));
     let outputs: Vec<String> = commands.map(|command| shell(&cluster, command)).collect();
     assert!(outputs.iter().any(|output| output.contains("STAGE")), "the page's commands are not found");
     the_status_replaces_a_silent_node(&mut cluster).await;
     cluster.local.stop().expect("taken down");
+}
+
+async fn a_request_through_the_gateway_joins_the_trace_of_its_client(cluster: &Cluster, collector: &Collector) {
+    let (trace, span) = ("99998888777766665555444433332222", CALLER.1);
+    cluster.create_all(&ingress("web", "web.localhost")).await;
+    let node = cluster.local.names().expect("the cluster is up").node_ip(0);
+    // The Ingress has no Service, which does not matter here.
+    until_answer(node, "web.localhost", "/", "503");
+    let mut client = Client::new(node).with_header(&format!("traceparent: 00-{trace}-{span}-01"));
+    client.get("web.localhost", "/").expect("an answer");
+    collector.until_trace((trace, span), &["gateway gateway.request"]).await;
 }
 
 async fn the_timeline_needs_no_collector(cluster: &Cluster) {

@@ -3,7 +3,7 @@
 
 use crate::{dist, images, judge, run, setup};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// A benchmark of `cargo xtask bench`.
@@ -24,6 +24,9 @@ const BENCHES: &[Bench] = &[
     Bench { name: "login", binary: "minipod-bench", arguments: &["login"], needs: &[] },
     Bench { name: "up", binary: "minipod-bench", arguments: &["up"], needs: &[] },
     Bench { name: "failover", binary: "minipod-bench", arguments: &["failover"], needs: &[] },
+    Bench { name: "volumes", binary: "minipod-bench", arguments: &["volumes"], needs: setup::VOLUME_PEERS },
+    // This program is a bench target of the gateway's crate.
+    Bench { name: "gateway", binary: "gateway", arguments: &[], needs: setup::GATEWAY_PEERS },
     Bench { name: "scheduler", binary: "minipod-scheduler-bench", arguments: &[], needs: &[] },
     Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], needs: &[] },
     // These two compare with a real control plane of Kubernetes, which `judge` installs.
@@ -50,21 +53,51 @@ pub fn run(name: &str, rest: &[&str]) -> Result<(), String> {
     let bench = BENCHES.iter().find(|bench| bench.name == name).ok_or_else(known)?;
     setup::install(setup::BASE)?;
     setup::install(bench.needs)?;
+    if name == "volumes" {
+        setup::install(setup::CHAOS)?;
+    }
+    let mut command = if name == "gateway" { in_own_network(&build_bench_target(bench)?) } else { prepare(bench)? };
+    command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
+    run::step(&format!("measure {name}"));
+    let done = command.stdin(Stdio::null()).output().map_err(|e| format!("start {}: {e}", run::shown(&command)))?;
+    let figures = figures(&String::from_utf8_lossy(&done.stdout))?;
+    // The figures of a benchmark that has failed in a later part are still valid.
+    if !figures.is_empty() {
+        report(name, &figures)?;
+    }
+    if done.status.success() { Ok(()) } else { Err(format!("{} failed: {}", run::shown(&command), done.status)) }
+}
+
+/// Builds minipod's programs and the benchmark's, and returns the command for the benchmark.
+fn prepare(bench: &Bench) -> Result<Command, String> {
     dist::build_release(&[bench.binary])?;
     images::build_base()?;
     // The benchmarks measure the programs as users have them: stripped, and all daemons in one file.
     let programs = dist::install_programs(&run::target().join("bench/installed"))?;
-    run::step(&format!("measure {name}"));
     let program = run::release_dir().join(bench.binary);
-    let mut command = if name == "apiserver" { in_own_network(&program) } else { Command::new(program) };
-    command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
+    let mut command = if bench.name == "apiserver" { in_own_network(&program) } else { Command::new(program) };
     command.env("MINIPOD_BIN_DIR", programs).env("MINIPOD_IMAGES", images::dir());
-    if matches!(name, "kubernetes-api" | "workloads") {
+    if matches!(bench.name, "kubernetes-api" | "workloads") {
         command.env("MINIPOD_JUDGES", judge::install()?);
     }
-    let figures = figures(&run::output(&mut command)?)?;
+    Ok(command)
+}
+
+/// Builds a bench target of the gateway's crate, and returns its program. That program is also the gateway.
+fn build_bench_target(bench: &Bench) -> Result<PathBuf, String> {
+    run::step("build for release");
+    let mut cargo = run::cargo_command();
+    cargo.args(["bench", "--locked", "--no-run", "--package=minipod-nodeagent-gateway", "--bench", bench.binary]);
+    let messages = run::output(cargo.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit()))?;
+    // Only cargo knows the hash in the program's name.
+    let program = messages.rsplit_once(r#""executable":""#).and_then(|(_, rest)| rest.split_once('"'));
+    program.map(|(path, _)| path.into()).ok_or_else(|| format!("{} has named no program", run::shown(&cargo)))
+}
+
+/// Prints the table, and writes the JSON file.
+fn report(name: &str, figures: &[(String, String)]) -> Result<(), String> {
     let widest = figures.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
-    for (key, value) in &figures {
+    for (key, value) in figures {
         println!("{key:widest$}  {value:>14}");
     }
     let lines: Vec<String> = figures.iter().map(|(key, value)| format!("  \"{key}\": {value}")).collect();

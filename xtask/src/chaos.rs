@@ -19,6 +19,8 @@ const CLOCK: &str = "f20_clock_jumps";
 /// The faults that could make the cluster lose or duplicate something, by the prefixes of their names. They run with
 /// ten seeds, and all other faults with two.
 const WITH_TEN_SEEDS: [&str; 7] = ["f10", "f12", "f13", "f15", "f16", "f24", "f25"];
+/// More rounds than any test of claims has. Without this number, as in CI, such a test runs only its first rounds.
+const ALL_ROUNDS: &str = "100";
 
 #[derive(Debug, PartialEq, Eq)]
 enum Request<'a> {
@@ -81,6 +83,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
 fn command(program: &Program, seed: u64) -> Command {
     let mut command = run::outside_of_xtask(&program.executable);
     command.current_dir(&program.dir).env("MINIPOD_CHAOS_SEED", seed.to_string());
+    command.env("MINIPOD_CHAOS_ROUNDS", ALL_ROUNDS);
     command
 }
 

@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 13] = [
+const TARGETS: [(&str, Option<&str>); 16] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -21,6 +21,9 @@ const TARGETS: [(&str, Option<&str>); 13] = [
     ("rules_file", None),
     ("cel", Some("apiserver/cel/testdata")),
     ("pattern", None),
+    ("tree_copy", None),
+    ("gateway_path", None),
+    ("gateway_headers", None),
 ];
 
 /// The version of cargo-fuzz that the targets were written for.

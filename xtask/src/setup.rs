@@ -30,6 +30,8 @@ pub const BASE: &[Need] = &[
     need("docker-registry", "docker-registry", "the registry of the pull tests"),
     need("skopeo", "skopeo", "fills it"),
     need("dnsmasq-base", "dnsmasq", "the nameserver of the machines that run docs/install.md"),
+    need("pebble", "pebble", "the CA and the nameserver of the tests of ACME"),
+    need("openssl", "openssl", "checks the certificates of the gateway"),
     need("python3-kubernetes", "/usr/lib/python3/dist-packages/kubernetes", "a client of Kubernetes' API"),
     need("nftables", "nft", "the nodes' packet rules"),
     need("iptables", "iptables", "the packet rules of whoever else is on a node"),
@@ -49,7 +51,14 @@ pub const DEBOOTSTRAP: &[Need] = &[
 /// Packages whose daemons Debian starts after installation and at each boot, with their systemd units. The tests start
 /// their own daemons. Debian's daemons would occupy ports that a user needs, such as 2379, which docs/store.md uses for
 /// the API server's store.
-const DAEMONS: &[(&str, &str)] = &[("etcd-server", "etcd"), ("docker-registry", "docker-registry")];
+const DAEMONS: &[(&str, &str)] = &[
+    ("haproxy", "haproxy"),
+    ("nginx", "nginx"),
+    ("etcd-server", "etcd"),
+    ("docker-registry", "docker-registry"),
+    ("postgresql", "postgresql"),
+    ("openssh-server", "ssh"),
+];
 
 /// Packages that the images of the example tomcat-war need.
 pub const TOMCAT: &[Need] =
@@ -64,8 +73,13 @@ const JAVA: &str = "default-jre-headless";
 /// This package depends on the newest kernel for virtual machines of the installed Debian version.
 const KERNEL: &str = "linux-image-cloud-amd64";
 
-/// Packages that the chaos tests need.
+/// Packages that the chaos tests and the tests of claims' data need. The demo does without them.
 pub const CHAOS: &[Need] = &[
+    need("btrfs-progs", "mkfs.btrfs", "the disks of claims with a standby copy"),
+    need("restic", "restic", "checks and restores the backups"),
+    // The package has no file of its own, and the paths of the server's programs contain its version.
+    need("postgresql", "/var/lib/dpkg/info/postgresql.list", "a database on a claim"),
+    need("sqlite3", "sqlite3", "a database on a claim"),
     need("strace", "strace", "makes a daemon's syncs slow, or lets them fail"),
     need("vde-switch", "vde_switch", "leads a machine's packets out of the kernel"),
     need("vde-wirefilter", "wirefilter", "delays and reorders them"),
@@ -78,6 +92,19 @@ pub const PODMAN: &[Need] = &[
     need("conmon", "conmon", "podman's monitor of a container"),
     need("catatonit", "/usr/bin/catatonit", "podman's pause"),
     need("containernetworking-plugins", "/usr/lib/cni/bridge", "podman's network"),
+];
+
+/// Packages that the benchmark `gateway` needs. Debian does not have its third peer, traefik.
+pub const GATEWAY_PEERS: &[Need] = &[
+    need("nginx", "nginx", "the benchmark compares with it"),
+    need("haproxy", "haproxy", "the benchmark compares with it"),
+];
+
+/// Packages that the benchmark `volumes` needs in addition to [`CHAOS`].
+pub const VOLUME_PEERS: &[Need] = &[
+    need("rsync", "rsync", "the benchmark compares a move with it"),
+    need("openssh-server", "sshd", "carries rsync's data, as TLS carries minipod's"),
+    need("openssh-client", "ssh", "carries rsync's data, as TLS carries minipod's"),
 ];
 
 /// Packages that `cargo xtask vm-test` needs.

@@ -8,14 +8,16 @@ use minipod_proto::{
     Kind, Resource, defaults,
     selector::FieldSelector,
     v1::{
-        AcceptNodeRequest, AgentMessage, BindBatchRequest, CopyFrame, CreateJoinTokenRequest, CreateManyRequest,
-        CreateRequest, CreateTokenRequest, DeleteRequest, DescribeVolumeRequest, EvictRequest, ExecFrame,
-        ExpansionReport, ExplainRequest, FitRequest, GetRequest, ListRequest, LogsRequest, NodeVolumesReport, Object,
-        PatchRequest, PodTokenRequest, PortFrame, PreemptRequest, RegisterRequest, ReportUnschedulableRequest,
+        AcceptNodeRequest, AccessLogRequest, AgentMessage, BackupName, BindBatchRequest, CopyFrame,
+        CreateJoinTokenRequest, CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest,
+        DescribeVolumeRequest, DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest,
+        ExplainRouteRequest, FitRequest, GetRequest, ListRequest, LogsRequest, MeasureClaimsRequest, NodeVolumesReport,
+        Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest, RegisterRequest, ReportUnschedulableRequest,
         ResizeRequest, ReviewPageRequest, TimelineRequest, UpdateRequest, UsageRequest, WatchRequest, agent_message,
         copy_frame, exec_frame, port_frame,
     },
 };
+use minipod_routing::gateway_api;
 use prost::{DecodeError, Message};
 
 use crate::{join_tokens::Daemon, plain_http, reviews::Review};
@@ -80,7 +82,8 @@ pub const METRICS: &str = "metrics.k8s.io";
 /// Whether the call at this path can last as long as its caller likes.
 #[must_use]
 pub fn is_long(path: &str) -> bool {
-    const CALLS: [&str; 13] = [
+    const CALLS: [&str; 14] = [
+        "ReadBackup",
         "Watch",
         "Logs",
         "Exec",
@@ -210,11 +213,38 @@ pub fn needs(path: &str) -> Option<Needs> {
                 Ok(vec![of_pod("get", "", request.namespace, request.pod)])
             }),
 
+            // The service checks the right for each other object that its answer names.
+            "Gateway/Explain" => Rights(|bytes| {
+                let ExplainRouteRequest { namespace, name, kind, .. } = ExplainRouteRequest::decode(bytes)?;
+                Ok(vec![of_route(&kind, namespace, name)])
+            }),
+            // The log has clients' addresses and paths, as the logs of the pods behind the Ingress do.
+            "Gateway/AccessLog" => Rights(|bytes| {
+                let AccessLogRequest { namespace, name, kind, .. } = AccessLogRequest::decode(bytes)?;
+                let logs = of_pod("get", "log", namespace.clone(), String::new());
+                Ok(vec![of_route(&kind, namespace, name), logs])
+            }),
+
             "Usage/Nodes" => Rights(|_| Ok(vec![Right::new("list", "", "nodes")])),
             "Usage/Pods" => {
                 Rights(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
             }
             "Versions/Get" => Login,
+
+            "ClaimData/Measure" => Rights(|bytes| {
+                let MeasureClaimsRequest { namespace, claim } = MeasureClaimsRequest::decode(bytes)?;
+                let verb = if claim.is_empty() { "list" } else { "get" };
+                Ok(vec![of_kind(verb, Kind::PersistentVolumeClaim.name(), "", namespace, claim)])
+            }),
+            "ClaimData/Discard" => Rights(|bytes| {
+                let DiscardCopiesRequest { namespace, claim } = DiscardCopiesRequest::decode(bytes)?;
+                Ok(vec![of_kind("delete", Kind::PersistentVolumeClaim.name(), "", namespace, claim)])
+            }),
+            "ClaimData/ListBackups" => Rights(|bytes| of_backup(bytes, "list", "backups")),
+            "ClaimData/ReadBackup" => Rights(|bytes| of_backup(bytes, "get", "backups")),
+            "ClaimData/DeleteBackup" => Rights(|bytes| of_backup(bytes, "delete", "backups")),
+            // The verb is not `get`, so that a role that may read everything does not allow this call.
+            "ClaimData/Password" => Rights(|bytes| of_backup(bytes, "export", "backuppasswords")),
 
             "NodeVolumes/Describe" => Node(|bytes| Ok(DescribeVolumeRequest::decode(bytes)?.node)),
             "NodeVolumes/Report" => Node(|bytes| Ok(NodeVolumesReport::decode(bytes)?.node)),
@@ -359,6 +389,15 @@ fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace:
     Right { subresource, namespace, name, ..Right::new(verb, group, resource) }
 }
 
+/// The right to read an Ingress, or the object of the Gateway API with this kind.
+fn of_route(kind: &str, namespace: String, name: String) -> Right {
+    match gateway_api::ApiKind::parse(kind) {
+        Some(kind) => Right { namespace, name, ..Right::new("get", gateway_api::GROUP, kind.plural()) },
+        // The service refuses an unknown kind.
+        None => of_kind("get", Kind::Ingress.name(), "", namespace, name),
+    }
+}
+
 fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name: String) -> Right {
     of_kind(verb, Kind::Pod.name(), subresource, namespace, name)
 }
@@ -366,6 +405,14 @@ fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name
 /// A right for a resource of minipod's own API group, in all namespaces.
 fn own(verb: &'static str, resource: &str) -> Right {
     Right::new(verb, OWN, resource)
+}
+
+/// The right for a call about backups. The cluster's repository is a resource of its own, because a role for all
+/// namespaces must not open the store and the keys.
+fn of_backup(bytes: &[u8], verb: &'static str, resource: &str) -> Result<Vec<Right>, DecodeError> {
+    let BackupName { namespace, name, .. } = BackupName::decode(bytes)?;
+    let scope = if namespace.is_empty() { "cluster" } else { "" };
+    Ok(vec![Right { namespace, name, ..own(verb, &format!("{scope}{resource}")) }])
 }
 
 /// One right for each distinct namespace. If `namespaces` is empty, the result is the right in all namespaces.

@@ -4,9 +4,17 @@
 //! A Service has asked for most of its ports since its creation. The API server records later additions in the
 //! annotation [`ADDED_AT`], so that an old Service cannot take the port of a younger one with an update.
 
-use std::{collections::BTreeMap, fmt, net::IpAddr};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    net::{IpAddr, Ipv4Addr},
+};
 
-use minipod_proto::{Kind, v1::Object};
+use minipod_proto::{
+    Kind,
+    v1::{ConfigMap, Object},
+};
+use minipod_routing::pool::{self, Pool};
 
 use crate::{
     SharedObject, View,
@@ -21,6 +29,9 @@ pub const ADDED_AT: &str = "minipod.dev/ports-added-at";
 pub const SWITCH_NAMESPACE: &str = "kube-system";
 /// With the value `off`, the nodes do not answer for LoadBalancers. The other value is `on`.
 pub const BALANCER_SWITCH: &str = "minipod.dev/load-balancer";
+/// The annotations that MetalLB and kube-vip have in place of `loadBalancerIP`. Each has a list with commas.
+const ADDRESS_ANNOTATIONS: [&str; 3] =
+    ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs", "kube-vip.io/loadbalancerIPs"];
 const BALANCER: &str = "LoadBalancer";
 /// Nodes forward only the cluster IP of this Service.
 const API_SERVICE: &str = "default/kubernetes";
@@ -34,6 +45,33 @@ pub fn is_balancer_on(view: &dyn View) -> bool {
 pub(crate) fn switches_off(namespace: &Object) -> bool {
     let meta = namespace.meta();
     meta.name == SWITCH_NAMESPACE && meta.annotations.get(BALANCER_SWITCH).is_some_and(|value| value == "off")
+}
+
+/// The key of the ConfigMap with the cluster's moving addresses.
+#[must_use]
+pub fn pool_key() -> String {
+    format!("{}/{}", minipod_routing::NAMESPACE, pool::CONFIG_MAP)
+}
+
+/// That ConfigMap, if the cluster has it.
+#[must_use]
+pub fn stored_pool(view: &dyn View) -> Option<ConfigMap> {
+    Object::clone(&*view.get(Kind::ConfigMap, &pool_key())?).try_into().ok()
+}
+
+/// The cluster's moving addresses.
+#[must_use]
+pub fn pool(view: &dyn View) -> Pool {
+    stored_pool(view).map(|stored| pool_in(&stored, view)).unwrap_or_default()
+}
+
+/// While the built-in LoadBalancer is off, the pool has no addresses for Services.
+pub(crate) fn pool_in(stored: &ConfigMap, view: &dyn View) -> Pool {
+    let pool = Pool::read(&stored.data);
+    if is_balancer_on(view) {
+        return pool;
+    }
+    Pool { gateway: pool.gateway, api: pool.api, problems: pool.problems, ..Pool::default() }
 }
 
 /// A port with its protocol. Its text is like `TCP/80`.
@@ -80,6 +118,13 @@ pub struct Exposure {
     pub ports: Vec<Port>,
     /// Its `nodePort`s.
     pub node_ports: Vec<Port>,
+    /// After [`Exposure::with_pool`]: the address that a LoadBalancer has from the pool, instead of [`Place::Nodes`].
+    pub moving_address: Option<Ipv4Addr>,
+    /// After [`Exposure::with_pool`]: the addresses that the Service does not get, each as a sentence.
+    pub denied: Vec<String>,
+    /// The address that it wants from the pool: its `loadBalancerIP`, or else that of an annotation. It may be empty or
+    /// invalid.
+    pub named_address: String,
     created_ms: i64,
     added_ms: BTreeMap<String, i64>,
 }
@@ -113,9 +158,49 @@ impl Exposure {
             places,
             ports: spec.ports.iter().filter_map(|port| numbered(port, port.port)).collect(),
             node_ports: spec.ports.iter().filter_map(|port| numbered(port, port.node_port?)).collect(),
+            moving_address: None,
+            denied: Vec::new(),
+            named_address: named_address(service, spec),
             created_ms: created_ms(service),
             added_ms: entries.filter_map(entry).collect(),
         }
+    }
+
+    /// Whether this is a LoadBalancer for the pool. One that is older than the pool keeps the nodes' ports, until it
+    /// names an address of the pool.
+    pub(crate) fn uses_pool(&self, pool: &Pool) -> bool {
+        let is_younger = |since_s| self.since_ms(&Place::Nodes) / 1_000 >= since_s;
+        let names_one = self.named_address.parse().is_ok_and(|named| pool.addresses.contains(&named));
+        self.places.contains(&Place::Nodes)
+            && !pool.addresses.is_empty()
+            && (pool.since_s.is_some_and(is_younger) || names_one || pool.address_of(&self.key).is_some())
+    }
+
+    /// The exposure in a cluster with this pool. No Service gets a moving address as an external IP.
+    #[must_use]
+    pub fn with_pool(mut self, pool: &Pool) -> Exposure {
+        let is_moving = |place: &mut Place| matches!(*place, Place::Address(IpAddr::V4(ip)) if pool.contains(ip));
+        let moving = self.places.extract_if(.., is_moving);
+        self.denied =
+            moving.map(|ip| format!("the external IP {ip}: it is one of the cluster's moving addresses")).collect();
+        if !self.uses_pool(pool) {
+            return self;
+        }
+        self.places.retain(|place| *place != Place::Nodes);
+        self.moving_address = pool.address_of(&self.key);
+        let named = &self.named_address;
+        let why = match named.parse() {
+            _ if self.moving_address.is_some() => None,
+            _ if named.is_empty() => {
+                (pool.given.len() == pool.addresses.len()).then(|| "the pool has no free one".into())
+            }
+            Ok(ip) if pool.addresses.contains(&ip) => {
+                pool.given.contains_key(&ip).then(|| format!("another Service has the loadBalancerIP {ip}"))
+            }
+            _ => Some(format!("the loadBalancerIP {named:.50} is not in the pool")),
+        };
+        self.denied.extend(why.map(|why| format!("an address: {why}")));
+        self
     }
 
     /// The addresses among the places.
@@ -161,8 +246,15 @@ impl Exposure {
     }
 }
 
+fn named_address(service: &Object, spec: &Spec) -> String {
+    let annotated = ADDRESS_ANNOTATIONS.iter().find_map(|key| service.meta().annotations.get(*key));
+    let of_ipv4 = annotated.and_then(|list| list.split(',').map(str::trim).find(|address| !address.contains(':')));
+    of_ipv4.filter(|_| spec.load_balancer_ip.is_empty()).unwrap_or(&spec.load_balancer_ip).to_owned()
+}
+
 /// Whether a Service may have a place. Looking for words is much faster than parsing each Service.
-pub(crate) fn may_have_places(service: &Object) -> bool {
+#[must_use]
+pub fn may_have_places(service: &Object) -> bool {
     has_words(service, r#""LoadBalancer""#) || has_words(service, r#""externalIPs""#)
 }
 
@@ -172,7 +264,8 @@ fn has_words(service: &Object, words: &str) -> bool {
 
 fn others(view: &dyn View, key: &str, is_candidate: impl Fn(&SharedObject) -> bool) -> Vec<Exposure> {
     let candidates = view.list(Kind::Service, "").into_iter().filter(is_candidate);
-    candidates.map(|service| Exposure::of(&service)).filter(|other| other.key != key).collect()
+    let pool = pool(view);
+    candidates.map(|service| Exposure::of(&service).with_pool(&pool)).filter(|other| other.key != key).collect()
 }
 
 /// The other Services that have a place and one of the ports of `own`.
@@ -205,6 +298,16 @@ mod tests {
     use minipod_proto::manifest;
 
     use super::*;
+
+    #[test]
+    fn an_annotation_of_metallb_stands_for_load_balancer_ip() {
+        let named = ["", "loadBalancerIP: 192.0.2.9"].map(|spec| {
+            let meta = "{name: a, annotations: {metallb.io/loadBalancerIPs: '2001:db8::1, 192.0.2.1'}}";
+            let json = manifest::parse_value(&format!("{{metadata: {meta}, spec: {{{spec}}}}}")).expect("YAML");
+            Exposure::of(&Object::from_json(Kind::Service, json).expect("a Service")).named_address
+        });
+        assert_eq!(named, ["192.0.2.1", "192.0.2.9"]);
+    }
 
     #[test]
     fn additions_are_recorded_and_a_client_cannot_change_the_record() {

@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, [`cron_job`] | the pods and the status of these kinds |
 //! | `endpoints` | the EndpointSlices, the Endpoints and the status of a Service |
+//! | [`address_pool`] | which LoadBalancer has which address of the pool |
 //! | [`exposure`] | which Service has asked first for a port of the nodes or at an external IP |
 //! | [`autoscaler`] | the number of replicas |
 //! | [`sidecar`] | the helpers of pods, and their releases |
@@ -23,6 +24,7 @@
 //! | [`policies`] | the NetworkPolicies in the form that nodes need |
 #![forbid(unsafe_code)]
 
+pub mod address_pool;
 pub mod autoscaler;
 pub mod brake;
 pub mod collector;

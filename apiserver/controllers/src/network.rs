@@ -71,7 +71,9 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn View) -> Option<Serv
         endpoints,
         ..ServiceRoute::default()
     };
-    expose(&service, &Exposure::with_spec(&stored.object, spec), exposure::is_balancer_on(view), &mut route);
+    let exposure = Exposure::with_spec(&stored.object, spec);
+    let exposure = if exposure.places.is_empty() { exposure } else { exposure.with_pool(&exposure::pool(view)) };
+    expose(&service, &exposure, exposure::is_balancer_on(view), &mut route);
     Some(route)
 }
 
@@ -87,6 +89,10 @@ fn expose(service: &Service, exposure: &Exposure, is_balancer_on: bool, route: &
             route.external_ips.push(ip.to_owned());
             route.external_ips_since_ms.push(balancer_since_ms);
         }
+    } else if let Some(address) = exposure.moving_address {
+        route.moving_address = address.to_string();
+        route.external_ips.push(address.to_string());
+        route.external_ips_since_ms.push(balancer_since_ms);
     } else if exposure.places.contains(&Place::Nodes) {
         route.is_load_balancer = true;
         route.load_balancer_since_ms = balancer_since_ms;

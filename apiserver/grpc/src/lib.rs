@@ -6,6 +6,7 @@ mod decode;
 pub mod encoded;
 pub mod explaining;
 mod frames;
+pub mod gateway;
 pub mod identities;
 pub mod images;
 pub mod inspections;

@@ -1,7 +1,7 @@
 //! The strategy of PersistentVolumeClaims.
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_proto::{Resource, claims, problem::Problem, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Resource, claim_data, claims, problem::Problem, v1::PersistentVolumeClaim as Claim};
 
 use crate::{Subresource, WriteContext, storage::protect, strategy::Strategy};
 
@@ -13,6 +13,7 @@ impl Strategy for ClaimStrategy {
     fn prepare_create(&self, claim: &mut Claim, _: &WriteContext) {
         let is_barred = claim.is_barred_from_directory();
         let selected = claim.meta().annotations.get(claims::SELECTED_NODE).cloned();
+        claim.adopt_data();
         claim.status = None;
         claim.place(None);
         claim.take_annotated_class();
@@ -79,8 +80,10 @@ impl Strategy for ClaimStrategy {
 /// turn the claim into a directory.
 fn keep_place(old: &Claim, new: &mut Claim) {
     if old.is_directory() {
-        new.keep_place_of(old);
-    } else if old.is_barred_from_directory() || new.meta().annotations.contains_key(claims::SELECTED_NODE) {
+        return new.keep_place_of(old);
+    }
+    new.meta_mut().annotations.remove(claim_data::ANNOTATION);
+    if old.is_barred_from_directory() || new.meta().annotations.contains_key(claims::SELECTED_NODE) {
         new.bar_from_directory();
     } else {
         new.meta_mut().annotations.remove(claims::DIRECTORY);

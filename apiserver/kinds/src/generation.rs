@@ -48,5 +48,7 @@ pub(crate) fn is_counted(kind: Kind) -> bool {
             | Kind::Custom
             | Kind::Sidecar
             | Kind::ClusterSidecar
+            | Kind::BackupPlan
+            | Kind::ClusterBackupPlan
     )
 }

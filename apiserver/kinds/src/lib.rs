@@ -7,6 +7,7 @@
 
 mod certificate_request;
 mod claim;
+mod claim_data;
 mod create;
 mod custom_resource;
 mod definition;
@@ -83,6 +84,11 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::HorizontalPodAutoscaler => &dormant::AutoscalerStrategy,
         Kind::CustomResourceDefinition => &definition::DefinitionStrategy,
         Kind::Sidecar | Kind::ClusterSidecar => &sidecar::SidecarStrategy,
+        Kind::VolumeMove
+        | Kind::VolumeRestore
+        | Kind::BackupDestination
+        | Kind::BackupPlan
+        | Kind::ClusterBackupPlan => &claim_data::ClaimDataStrategy,
         Kind::Custom => &custom_resource::CustomResourceStrategy,
         _ => &strategy::SharedRulesOnly,
     }

@@ -2,7 +2,7 @@
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
-    node_loss,
+    Resource, node_loss,
     resources::is_extended,
     v1::{Node, NodeStatus},
 };
@@ -23,13 +23,18 @@ impl Strategy for NodeStrategy {
         new.spec_mut().pod_cidr.clone_from(&old.spec().pod_cidr);
         new.spec_mut().pod_cidrs.clone_from(&old.spec().pod_cidrs);
         node_loss::date_taints(new, &old.spec().taints, context.now);
+        if old.spec().unschedulable && !new.spec().unschedulable {
+            new.meta_mut().annotations.remove(minipod_volume_binding::LEAVE_CLAIMS);
+        }
     }
 
     fn prepare_subresource(&self, _: Subresource, stored: &mut Node, sent: &Node) -> Result<(), ApiError> {
-        // JSON lacks this field, and the agent reports it only when it changes.
+        // JSON lacks these fields, and the agent reports them only when they change.
         let refused_ports = stored.status().refused_ports.clone();
+        let gateway = stored.status().gateway.clone();
+        let moving_addresses = stored.status().moving_addresses.clone();
         let status = sent.status.clone().map(|status| follow_capacity(stored.status(), status));
-        stored.status = status.map(|status| NodeStatus { refused_ports, ..status });
+        stored.status = status.map(|status| NodeStatus { refused_ports, gateway, moving_addresses, ..status });
         Ok(())
     }
 }

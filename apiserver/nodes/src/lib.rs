@@ -13,6 +13,8 @@
 //! | [`reports`] | the agent's reports while they wait for the store |
 //! | [`routes`] | the table of routes between the nodes, and the messages that send it to the agents |
 //! | `network` | the table of Services and NetworkPolicies, and the messages that send it to the agents |
+//! | [`gateway`] | the table of the gateway, and the messages that send it to the agents |
+//! | [`moving_addresses`] | sends the addresses for which the nodes elect a holder |
 //! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
 //! | [`outage`] | records events about silent nodes |
 //! | [`shutdown`] | records the shutdown of a machine, and moves its pods |
@@ -28,8 +30,10 @@ pub mod cidr;
 pub mod control_plane;
 pub mod copies;
 mod extended_resources;
+pub mod gateway;
 pub mod labels;
 mod lease;
+pub mod moving_addresses;
 pub mod network;
 mod old_pods;
 pub mod other_cluster;

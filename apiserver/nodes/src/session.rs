@@ -4,7 +4,7 @@
 //! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
 //! - `store` writes the agent's reports into the store.
 //! - `send` sends pods (from the cache's watch), their NetworkPolicies, and acknowledgements.
-//! - `send_tables` sends routes, Services and the addresses of API servers.
+//! - `send_tables` sends routes, Services, the table of the gateway and the addresses of API servers.
 //! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
 
@@ -29,7 +29,7 @@ use minipod_apiserver_storage::{Guard, Outcome, Part, StoreError, Write, error::
 use minipod_apiserver_tunnels::sessions::{Ending, SessionSlot, Sessions};
 use minipod_apiserver_write::{
     events::Recorder,
-    registry::{Registry, UsualReport, Verdict, delete},
+    registry::{Registry, UsualReport, Verdict, delete, returns_after_eviction, successor},
 };
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
@@ -46,7 +46,9 @@ use tonic::Status;
 
 use crate::{
     RouteTable,
+    gateway::{AgentGateway, GatewayTables},
     lease::Renewals,
+    moving_addresses::{self, AddressLists},
     network::{AgentRules, RuleTables},
     old_pods,
     outage::{self, CONNECTED},
@@ -88,6 +90,10 @@ pub struct Shared {
     pub rules: RuleTables,
     /// The NetworkPolicies.
     pub policies: PolicyTables,
+    /// The routes of the gateway.
+    pub gateway: GatewayTables,
+    /// The addresses that move between the nodes.
+    pub addresses: AddressLists,
     /// A session ends when its agent is silent for this long.
     pub grace: Duration,
 }
@@ -171,6 +177,7 @@ async fn run(
         routes: AgentRoutes::new(hello.routes_version),
         rules: hello.wants_network_rules.then(|| AgentRules::new(shared.rules.clone())),
         policies: hello.wants_network_rules.then(|| AgentPolicies::new(shared.policies.clone(), old_agent)),
+        gateway: hello.runs_gateway.then(|| AgentGateway::new(shared.gateway.clone(), &node)),
     };
     let session = Session {
         shared: &shared,
@@ -240,6 +247,7 @@ struct AgentTables {
     routes: AgentRoutes,
     rules: Option<AgentRules>,
     policies: Option<AgentPolicies>,
+    gateway: Option<AgentGateway>,
 }
 
 struct Session<'a> {
@@ -327,7 +335,7 @@ impl Session<'_> {
 
     /// Sends the snapshot of the node's pods, and then everything else.
     async fn send(&self, slot: &mut SessionSlot, mut pods: Subscription, tables: AgentTables) -> Option<Status> {
-        let AgentTables { routes, mut rules, mut policies } = tables;
+        let AgentTables { routes, mut rules, mut policies, gateway } = tables;
         // The first pods must find the names of Services, and their policies.
         if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
             let mut first = rules.next().await;
@@ -349,7 +357,7 @@ impl Session<'_> {
         // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
         loops.push(Box::pin(self.send_changes(slot, pods, sources, policies)));
-        loops.push(Box::pin(self.send_tables(routes, rules)));
+        loops.push(Box::pin(self.send_tables(routes, rules, gateway)));
         loops.next().await.flatten()
     }
 
@@ -385,10 +393,19 @@ impl Session<'_> {
         }
     }
 
-    async fn send_tables(&self, mut agent_routes: AgentRoutes, mut rules: Option<AgentRules>) -> Option<Status> {
+    async fn send_tables(
+        &self,
+        mut agent_routes: AgentRoutes,
+        mut rules: Option<AgentRules>,
+        mut gateway: Option<AgentGateway>,
+    ) -> Option<Status> {
         // The clone reports the present table as changed, because nobody has read the original receiver. So each
         // session sends the table at its start.
         let mut routes = self.shared.routes.clone();
+        let mut addresses = gateway.is_some().then(|| self.shared.addresses.clone());
+        if let Some(addresses) = &mut addresses {
+            addresses.mark_changed();
+        }
         let mut servers = self.shared.sessions.servers.subscribe();
         // The agent got the list of API servers when it registered. More servers may have started since then, so the
         // session sends the list again unless this server is the only one.
@@ -404,6 +421,11 @@ impl Session<'_> {
                     agent_routes.update(table, self.node)
                 }
                 Some(message) = OptionFuture::from(rules.as_mut().map(AgentRules::next)) => message,
+                Some(messages) = OptionFuture::from(gateway.as_mut().map(AgentGateway::next)) => {
+                    self.send_all(messages).await?;
+                    continue;
+                }
+                Some(message) = OptionFuture::from(addresses.as_mut().map(moving_addresses::next)) => message,
                 Ok(()) = servers.changed() => {
                     let message = server_message::Message::ApiServers(self.shared.api_servers());
                     EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) }))
@@ -612,7 +634,11 @@ impl Session<'_> {
         // deletion mark. `modify_while` ensures that: before it accepts `Keep`, it checks the pod in the store.
         let removed = registry.modify_while(Kind::Pod, key, Some(self.guard), |object| {
             let pod = self.reported_pod(object, report)?;
-            Ok(if pod.is_terminating() { delete::give_up(object, None, registry.now()) } else { Verdict::Keep })
+            Ok(match pod.is_terminating() {
+                true if returns_after_eviction(pod) => Verdict::put(successor(pod, registry.now())?.0),
+                true => delete::give_up(object, None, registry.now()),
+                false => Verdict::Keep,
+            })
         });
         removed.await.map(drop)
     }

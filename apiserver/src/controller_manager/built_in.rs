@@ -62,6 +62,7 @@ fn storage_class() -> Json {
     json!({
         "metadata": {"name": claims::CLASS, "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
         "provisioner": claims::PROVISIONER,
+        "parameters": {"moveOnDrain": "true"},
         "allowVolumeExpansion": true,
         "volumeBindingMode": "WaitForFirstConsumer",
     })

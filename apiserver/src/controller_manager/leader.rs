@@ -16,6 +16,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::LeaderSeen;
+use minipod_apiserver_claim_data::runner::Lead;
 use minipod_apiserver_storage::{Guard, Outcome, Write, keys};
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::registry::Registry;
@@ -24,7 +25,7 @@ use tokio::sync::Mutex;
 /// The minimum and maximum of the term: the time after a renewal during which no other server takes over.
 const TERM: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
 
-pub(super) struct Leader {
+pub(crate) struct Leader {
     registry: Arc<Registry>,
     /// This server's id and address, with a blank between them.
     name: String,
@@ -83,5 +84,15 @@ impl Leader {
             // If this fails, the next server only waits longer.
             let _ = self.registry.storage.txn(vec![guard], vec![gone]).await;
         }
+    }
+}
+
+impl Lead for Leader {
+    fn may_lead(&self) -> bool {
+        Leader::may_lead(self)
+    }
+
+    async fn confirm(&self) -> bool {
+        Leader::confirm(self).await
     }
 }

@@ -46,7 +46,8 @@ pub struct Controllers {
     usage: UsageApi,
     /// Limits the autoscalers that ask the nodes at the same time.
     measurements: Semaphore,
-    leader: Leader,
+    /// The jobs on the data of claims follow the same election.
+    pub(crate) leader: Arc<Leader>,
     queue_metrics: QueueMetrics,
     started: Time,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
@@ -66,7 +67,7 @@ impl Controllers {
         node_grace: Duration,
         metrics: &Registry,
     ) -> Arc<Controllers> {
-        let leader = Leader::new(Arc::clone(&chain.registry), server, node_grace);
+        let leader = Arc::new(Leader::new(Arc::clone(&chain.registry), server, node_grace));
         Arc::new(Controllers {
             started: chain.registry.now(),
             chain,

@@ -202,7 +202,7 @@ impl Config {
     }
 
     /// A function that returns the present names and addresses for this server's certificate.
-    pub(super) fn hosts(&self, settings: SettingsSlot) -> impl Fn() -> Vec<String> + Send + use<> {
+    pub(super) fn hosts(&self, settings: SettingsSlot) -> impl Fn() -> Vec<String> + Send + Sync + use<> {
         let listen = self.secure.map_or(SocketAddr::from(([0, 0, 0, 0], 0)), |secure| secure.address);
         let (advertise, names) = (self.advertise.clone(), self.pki.names.clone());
         move || {

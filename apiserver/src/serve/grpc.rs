@@ -3,11 +3,13 @@
 use std::{io, sync::Arc, time::Duration};
 
 use minipod_apiserver_auth::{door::Connection, guard::GuardLayer};
+use minipod_apiserver_claim_data::service::ClaimDataApi;
 use minipod_apiserver_grpc::{
     REQUEST_LIMIT_BYTES,
     cluster_keys::ClusterKeysApi,
     encoded,
     explaining::ExplainingApi,
+    gateway::GatewayApi,
     identities::IdentitiesApi,
     images::ImagesApi,
     inspections::InspectionsApi,
@@ -29,9 +31,10 @@ use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES
 use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
-        cluster_keys_server::ClusterKeysServer, explaining_server::ExplainingServer,
-        identities_server::IdentitiesServer, images_server::ImagesServer, inspections_server::InspectionsServer,
-        key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, node_pages_server::NodePagesServer,
+        claim_data_server::ClaimDataServer, cluster_keys_server::ClusterKeysServer,
+        explaining_server::ExplainingServer, gateway_server::GatewayServer, identities_server::IdentitiesServer,
+        images_server::ImagesServer, inspections_server::InspectionsServer, key_peers_server::KeyPeersServer,
+        node_access_server::NodeAccessServer, node_pages_server::NodePagesServer,
         node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, relays_server::RelaysServer,
         scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
         timelines_server::TimelinesServer, usage_server::UsageServer, versions_server::VersionsServer,
@@ -123,7 +126,9 @@ pub fn services(
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(TimelinesServer::new(TimelinesApi::new(registry(), tunnels())));
     services.add_service(UsageServer::new(UsageApi::new(registry(), tunnels())));
+    services.add_service(GatewayServer::new(GatewayApi::new(chain(), tunnels(), parts.gateway.subscribe())));
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&parts.chain.access))));
+    services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
@@ -170,6 +175,8 @@ fn nodes(parts: &Parts, config: &Config, (routes, rules, policies): NodeTables) 
         routes,
         rules,
         policies,
+        gateway: parts.gateway.subscribe(),
+        addresses: parts.addresses.subscribe(),
         grace: config.node_grace,
     };
     NodesApi::new(registrar, Arc::new(shared), Arc::clone(&parts.tunnels))

@@ -37,9 +37,10 @@ use minipod_apiserver_auth::{
     oidc::Provider,
 };
 use minipod_apiserver_cache::{Cache, feed};
+use minipod_apiserver_claim_data as claim_data;
 use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_members::{Members, cluster_keys::Keeper};
-use minipod_apiserver_nodes::{RouteTable, network::RuleTables, policies::PolicyTables};
+use minipod_apiserver_nodes::{RouteTable, gateway::GatewayTable, network::RuleTables, policies::PolicyTables};
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_tunnels::{
     Tunnels,
@@ -98,6 +99,10 @@ type NodeTables = (watch::Receiver<Arc<RouteTable>>, RuleTables, PolicyTables);
 
 /// The parts that the loops and the services share.
 struct Parts {
+    /// The newest list of the addresses that move between the nodes.
+    addresses: watch::Sender<Option<minipod_proto::v1::MovingAddresses>>,
+    /// The newest table of the gateway.
+    gateway: watch::Sender<Option<Arc<GatewayTable>>>,
     chain: Arc<WriteChain>,
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
@@ -108,6 +113,7 @@ struct Parts {
     access: Arc<Access>,
     pki: PkiSlot,
     keeper: Arc<Keeper>,
+    claim_data: Arc<claim_data::Cluster>,
 }
 
 /// Starts a server. It serves at once, but answers UNAVAILABLE until it has reached the store.
@@ -168,7 +174,23 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
             Arc::clone(&metrics),
         )),
     });
-    let parts = Parts { chain, registry, sessions, tunnels, recorder, members, metrics, access, pki: slot, keeper };
+    let claim_data = claim_data::Cluster::new(&chain, &tunnels, &sessions, &keeper, config.node_grace);
+    let gateway = watch::Sender::new(None);
+    let parts = Parts {
+        addresses: watch::Sender::new(None),
+        gateway,
+        chain,
+        registry,
+        sessions,
+        tunnels,
+        recorder,
+        members,
+        metrics,
+        access,
+        pki: slot,
+        keeper,
+        claim_data,
+    };
 
     let metrics_address = match config.metrics_listen {
         Some(wanted) => {
@@ -185,6 +207,9 @@ pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartE
     let services = grpc::services(&parts, &config, tables, reporter)?;
     let (plain, secure) = (ports.plain_address, ports.secure_address);
     parts.start_pki(&config, &shutdown);
+    let api_port = secure.map_or(0, |address| address.port());
+    let chain = Arc::clone(&parts.chain);
+    tasks::spawn(tasks::moving_addresses::run(chain, parts.pki.clone(), api_port, parts.addresses.clone()), &shutdown);
     let connections = ports.open(parts.pki.clone(), &shutdown);
     let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlainRule::Everybody))));
     let guard = GuardLayer::new(Arc::clone(&parts.access), audit, open_port, Arc::clone(&parts.metrics));
@@ -246,6 +271,12 @@ impl Parts {
             config.node_grace,
             &self.metrics,
         );
+        tasks::spawn(claim_data::runner::run(Arc::clone(&self.claim_data), Arc::clone(&controllers.leader)), shutdown);
+        let (chain, leader) = (Arc::clone(&self.chain), Arc::clone(&controllers.leader));
+        tasks::spawn(
+            tasks::site_certificates::run(chain, self.pki.clone(), self.gateway.subscribe(), leader),
+            shutdown,
+        );
         tokio::spawn(run_controllers(controllers, self.registry.settings.clone(), shutdown.clone()));
     }
 
@@ -253,7 +284,16 @@ impl Parts {
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
         let settings = self.registry.settings.clone();
-        tasks::spawn(pki::run(Arc::clone(&self.keeper), settings.clone(), config.hosts(settings), url), shutdown);
+        tasks::spawn(
+            pki::run(
+                Arc::clone(&self.keeper),
+                settings.clone(),
+                config.hosts(settings),
+                self.addresses.subscribe(),
+                url,
+            ),
+            shutdown,
+        );
         if config.secure.is_some() {
             tasks::spawn(tasks::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
             tasks::spawn(tasks::api_endpoints::run(Arc::clone(&self.chain), Arc::clone(&self.sessions)), shutdown);
@@ -304,6 +344,7 @@ impl Parts {
         let (tables, rules) = watch::channel(None);
         tasks::spawn(network::run(registry(), self.members.clone(), tables), shutdown);
         let policies = tasks::policies::start(registry(), shutdown);
+        tasks::spawn(tasks::gateway::run(chain(), self.gateway.clone()), shutdown);
         tasks::spawn(events::run(chain(), queue), shutdown);
         tasks::spawn(health::run(reporter, cache()), shutdown);
         tasks::spawn(memory::run(cache()), shutdown);

@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use minipod_apiserver_cache::{Filter, entry::Entry};
+use minipod_apiserver_claim_data::remove_spares_of_deleted;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, Verdict};
@@ -93,15 +94,17 @@ async fn remove_if_unused(registry: &Registry, tunnels: &Tunnels, entry: &Entry)
     if is_held(claim.meta()) || is_used(registry, claim)? {
         return Ok(());
     }
+    let is_retained = claim.node().is_some() && is_retained(registry, claim).await?;
+    remove_spares_of_deleted(registry, tunnels, claim, is_retained).await?;
     if let Some(node) = claim.node()
         // If the node no longer exists, the claim's data is gone with it.
         && registry.read(Kind::Node, node).await?.is_some()
-        && !is_retained(registry, claim).await?
+        && !is_retained
     {
         let request = ClaimRemoveRequest {
             namespace: claim.namespace().to_owned(),
             name: claim.name().to_owned(),
-            uid: claim.uid().to_owned(),
+            uid: claim.copy_id(),
         };
         let removed = async {
             let mut tunnel = tunnels.open(node, Request::ClaimRemove(request), "").await?;

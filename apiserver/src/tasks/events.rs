@@ -11,13 +11,12 @@ use minipod_apiserver_cache::Filter;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
-    events::{PendingEvent, Queue},
-    registry::Verdict,
+    events::Queue,
     request::{Operation, WriteRequest},
 };
 use minipod_proto::{
     Kind,
-    v1::{Event, EventSource, Object, ObjectReference, object},
+    v1::{Object, object},
 };
 
 /// Maximum number of events that are written in a burst. After a burst, at most [`PER_SECOND`] events are written each
@@ -35,8 +34,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of old events that are deleted at the same time: about as many as fit into one transaction of the
 /// store.
 const SWEPT_AT_ONCE: usize = 128;
-/// Longest message, in characters; longer ones are cut.
-const MESSAGE_LIMIT: usize = 1_024;
 
 /// Writes the events of a queue.
 pub async fn run(chain: Arc<WriteChain>, mut queue: Queue) {
@@ -54,7 +51,7 @@ pub async fn run(chain: Arc<WriteChain>, mut queue: Queue) {
                 last_event = Instant::now();
                 if !tokens.take(last_event) {
                     queue.dropped.increment();
-                } else if let Err(error) = store(&chain, &pending).await {
+                } else if let Err(error) = chain.store_event(&pending).await {
                     tracing::debug!(%error, "an event is lost");
                 }
             }
@@ -83,66 +80,6 @@ impl TokenBucket {
         }
         has_token
     }
-}
-
-async fn store(chain: &WriteChain, pending: &PendingEvent) -> Result<(), ApiError> {
-    let report = &pending.report;
-    let now = chain.registry.now();
-    let name = name_of(pending);
-    let counted = chain
-        .registry
-        .modify(Kind::Event, &format!("{}/{name}", report.namespace), |old| {
-            let mut object = old.clone();
-            if let Some(object::Kind::Event(event)) = &mut object.kind {
-                event.count = event.count.saturating_add(1);
-                event.last_timestamp = Some(now);
-            }
-            Ok(Verdict::put(object))
-        })
-        .await;
-    match counted {
-        Err(ApiError::NotFound { .. }) => {}
-        done => return done.map(drop),
-    }
-    let mut event = Event {
-        involved_object: Some(ObjectReference {
-            kind: pending.kind.name().into(),
-            namespace: if pending.kind.namespaced() { report.namespace.clone() } else { String::new() },
-            name: report.pod.clone(),
-            uid: report.uid.clone(),
-            api_version: pending.kind.api_version().into(),
-            field_path: report.field_path.clone(),
-            ..ObjectReference::default()
-        }),
-        reason: report.reason.clone(),
-        message: report.message.chars().take(MESSAGE_LIMIT).collect(),
-        source: Some(EventSource { component: pending.component.clone(), host: pending.host.clone() }),
-        first_timestamp: Some(now),
-        last_timestamp: Some(now),
-        count: 1,
-        r#type: if report.r#type == "Warning" { "Warning".into() } else { "Normal".into() },
-        reporting_component: pending.component.clone(),
-        reporting_instance: pending.host.clone(),
-        ..Event::default()
-    };
-    let meta = event.metadata.get_or_insert_default();
-    meta.namespace.clone_from(&report.namespace);
-    meta.name = name;
-    chain.create_if_missing(event.into()).await
-}
-
-/// The name of the Event object. Equal events get the same name, so that they are counted in one object.
-fn name_of(pending: &PendingEvent) -> String {
-    let report = &pending.report;
-    let parts = [&report.uid, &report.reason, &report.message, &report.field_path, &pending.component, &pending.host];
-    // FNV-1a gives the same result after restarts and in other builds, which the standard hasher does not promise. A
-    // collision only merges the counts of two events.
-    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-    for byte in parts.into_iter().flat_map(|part| part.bytes().chain([0])) {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
-    let stem: String = report.pod.chars().take(200).collect();
-    format!("{}.{hash:016x}", stem.trim_end_matches(['.', '-']))
 }
 
 /// Deletes old events. No new events are written meanwhile, so the deletions run concurrently to finish quickly.

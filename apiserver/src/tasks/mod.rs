@@ -12,7 +12,10 @@
 //! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
 //! | [`routes`] | keeps the table of routes between the nodes |
 //! | [`network`] | keeps the table of Services for the nodes |
+//! | [`moving_addresses`] | assigns pool addresses to LoadBalancers, and lists the moving addresses for the nodes |
 //! | [`policies`] | keeps the table of NetworkPolicies for the nodes |
+//! | [`site_certificates`] | issues, orders and renews the certificates of the gateway's hosts |
+//! | [`gateway`] | keeps the table of the gateway for the nodes, the host records, and the status of Ingresses |
 //! | [`events`] | writes Event objects, and deletes old ones |
 //! | [`space`] | checks how full the store is |
 //! | [`snapshots`] | saves snapshots of the store by a schedule |
@@ -41,10 +44,12 @@ pub mod compaction;
 pub mod contact;
 pub mod credentials;
 pub mod events;
+pub mod gateway;
 pub mod health;
 pub mod logins;
 pub mod lost;
 pub mod memory;
+pub mod moving_addresses;
 pub mod namespaces;
 pub mod network;
 pub mod pki;
@@ -54,6 +59,7 @@ pub mod roles;
 pub mod routes;
 pub mod service_links;
 pub mod settings;
+pub mod site_certificates;
 pub mod snapshots;
 pub mod space;
 pub mod taints;

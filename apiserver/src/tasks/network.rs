@@ -30,7 +30,8 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
     let cache = &*registry.cache;
     super::routes::caught_up(cache, &registry.storage).await;
     let range = registry.settings.until(|_| true).await.services;
-    let follower = cache.follow(|kind, _| matches!(kind, Kind::Service | Kind::EndpointSlice | Kind::Namespace));
+    let follower =
+        cache.follow(|kind, _| matches!(kind, Kind::Service | Kind::EndpointSlice | Kind::Namespace | Kind::ConfigMap));
     let mut services = Services::default();
     let mut reserver = Reserver { members, range, of_store: Vec::new(), due: Instant::now() };
     let mut number = 0;
@@ -93,6 +94,12 @@ impl Services {
             self.slices.clear();
             cache.all(Kind::EndpointSlice).into_iter().map(|entry| (None, Some(entry))).collect()
         });
+        let is_pool =
+            |entry: &Arc<Entry>| entry.object.stored_kind() == Kind::ConfigMap && entry.key == exposure::pool_key();
+        if changes.iter().flat_map(|(before, after)| before.iter().chain(after)).any(is_pool) {
+            let exposed = cache.all(Kind::Service).into_iter().filter(|it| exposure::may_have_places(&it.object));
+            stale.extend(exposed.map(|entry| Arc::from(entry.key.as_str())));
+        }
         for (before, after) in changes {
             stale.extend(before.and_then(|entry| self.note(&entry, false)));
             stale.extend(after.and_then(|entry| self.note(&entry, true)));

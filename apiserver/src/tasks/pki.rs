@@ -1,12 +1,14 @@
 //! Gets the cluster's CA and its keys for Secrets, and renews this server's certificate and `admin.conf`.
 
 use std::{
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use super::retry::retry;
 use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_apiserver_nodes::moving_addresses::AddressLists;
 use minipod_apiserver_pki::{Pki, logins};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::settings::SettingsSlot;
@@ -17,14 +19,20 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 const RENEW_AFTER: Duration = Duration::from_secs(240 * 86_400);
 
 /// Gets the CA, hands it to the rest of this server through `keeper.slot`, and then renews certificates for ever.
-/// `hosts` returns the present names and addresses of the server. `url` is its address for users; `None` without a TLS
-/// port.
+/// `own_hosts` returns the present names and addresses of the server. `moving` may have one more address. `url` is the
+/// server's address for users; `None` without a TLS port.
 pub async fn run(
     keeper: Arc<Keeper>,
     settings: SettingsSlot,
-    hosts: impl Fn() -> Vec<String> + Send,
+    own_hosts: impl Fn() -> Vec<String> + Send + Sync,
+    mut moving: AddressLists,
     url: Option<String>,
 ) {
+    let newest = moving.clone();
+    let hosts = || {
+        let of_api = newest.borrow().as_ref().map(|list| list.of_api.clone()).filter(|address| !address.is_empty());
+        Vec::from_iter(own_hosts().into_iter().chain(of_api).collect::<BTreeSet<String>>())
+    };
     // The certificate has the first address of the cluster's range of Services.
     let mut services = settings.until(|_| true).await.services;
     let mut certified_hosts = hosts();
@@ -41,8 +49,11 @@ pub async fn run(
     keeper.slot.set(pki);
     let pki = keeper.slot.wait().await;
     loop {
-        if let Ok(changed) = tokio::time::timeout(CHECK_EVERY, settings.until(|now| now.services != services)).await {
-            services = changed.services;
+        // All arms are cancel safe.
+        tokio::select! {
+            changed = settings.until(|now| now.services != services) => services = changed.services,
+            Ok(()) = moving.changed() => {}
+            () = tokio::time::sleep(CHECK_EVERY) => {}
         }
         renew_logins(&pki);
         let present_hosts = hosts();

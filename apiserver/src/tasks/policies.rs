@@ -10,7 +10,7 @@ use minipod_apiserver_cache::{Follower, States, entry::Entry};
 use minipod_apiserver_nodes::policies::{PolicyTable, PolicyTables};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::shutdown::Shutdown;
-use minipod_controllers::policies::{Resolver, address_of};
+use minipod_controllers::policies::{Resolver, address_of, address_of_gateway};
 use minipod_proto::Kind;
 use tokio::sync::watch;
 
@@ -21,7 +21,7 @@ const SETTLE: Duration = Duration::from_millis(5);
 pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
     let follower = registry.cache.follow(|kind, has_policies| match kind {
         Kind::NetworkPolicy => true,
-        Kind::Pod | Kind::Namespace => has_policies,
+        Kind::Pod | Kind::Node | Kind::Namespace => has_policies,
         _ => false,
     });
     let (sender, table) = watch::channel(PolicyTable::default());
@@ -57,9 +57,10 @@ async fn run(registry: Arc<Registry>, follower: Arc<Follower>, table: watch::Sen
 fn concerned((before, after): &States) -> Option<(Kind, &str)> {
     fn selected_by(entry: Option<&Arc<Entry>>) -> Option<impl PartialEq> {
         let object = &entry?.object;
-        let address = match object.as_pod() {
-            Some(pod) => Some(address_of(pod)?),
-            None => None,
+        let address = match (object.as_pod(), object.as_node()) {
+            (Some(pod), _) => Some(address_of(pod)?),
+            (_, Some(node)) => Some(address_of_gateway(node)?),
+            _ => None,
         };
         Some((&object.meta().labels, address))
     }

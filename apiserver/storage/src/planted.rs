@@ -12,6 +12,12 @@ pub enum Bug {
     WatchStartsLate,
     /// A pod is replaced as soon as its node is silent, before its supervisor has ended it.
     MoveBeforeDeadline,
+    /// A standby copy is promoted although the old pod may still run.
+    PromoteWithoutProof,
+    /// The move of a claim with a standby copy leaves out the snapshot after the pods' end.
+    LastCopySkipped,
+    /// A move deletes the old directory before the new one is complete.
+    OldCopyDeletedEarly,
 }
 
 impl Bug {
@@ -22,8 +28,19 @@ impl Bug {
             Bug::LedgerNotCompared => "bug:ledger-not-compared",
             Bug::WatchStartsLate => "bug:watch-starts-late",
             Bug::MoveBeforeDeadline => "bug:move-before-deadline",
+            Bug::PromoteWithoutProof => "bug:promote-without-proof",
+            Bug::LastCopySkipped => "bug:last-copy-skipped",
+            Bug::OldCopyDeletedEarly => "bug:old-copy-deleted-early",
         };
         fail::fail_point!(_name, |_| true);
         false
     }
+}
+
+/// The directory in which a chaos test names the steps at which moves and backups must wait, as in
+/// `FAILPOINTS=data-steps=return(DIR)`. Always `None` without the feature `failpoints`.
+#[must_use]
+pub fn steps_dir() -> Option<String> {
+    fail::fail_point!("data-steps", |dir| dir);
+    None
 }

@@ -36,6 +36,7 @@ async fn a_new_cluster_has_the_objects_of_every_cluster() {
         ("/apis/rbac.authorization.k8s.io/v1/clusterroles/system:monitoring", "/metrics"),
         ("/apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical", "2000001000"),
         ("/apis/storage.k8s.io/v1/storageclasses/local-path", "WaitForFirstConsumer"),
+        ("/apis/networking.k8s.io/v1/ingressclasses/minipod", "is-default-class"),
         ("/api/v1/namespaces/default/endpoints/kubernetes", &port),
         (SLICE, &port),
         (SERVICE_CIDR, "10.43.0.0/16"),

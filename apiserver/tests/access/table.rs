@@ -68,7 +68,14 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
             with!(PreemptRequest { victims, nominees }).encode_to_vec()
         }
         "Usage/Pods" => with!(UsageRequest { namespace }).encode_to_vec(),
+        "ClaimData/Measure" => with!(MeasureClaimsRequest { namespace }).encode_to_vec(),
+        "ClaimData/Discard" => with!(DiscardCopiesRequest { namespace }).encode_to_vec(),
+        "ClaimData/ListBackups" | "ClaimData/ReadBackup" | "ClaimData/DeleteBackup" | "ClaimData/Password" => {
+            with!(BackupName { namespace }).encode_to_vec()
+        }
         "Timelines/Get" => with!(TimelineRequest { namespace }).encode_to_vec(),
+        "Gateway/Explain" => with!(ExplainRouteRequest { namespace }).encode_to_vec(),
+        "Gateway/AccessLog" => with!(AccessLogRequest { namespace }).encode_to_vec(),
         "Explaining/Explain" => with!(ExplainRequest { namespace }).encode_to_vec(),
         "Explaining/Fit" => with!(FitRequest { pods: vec![with!(Pod { metadata })] }).encode_to_vec(),
         "Identities/CreateToken" => with!(CreateTokenRequest { namespace }).encode_to_vec(),

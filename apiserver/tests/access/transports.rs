@@ -254,8 +254,16 @@ fn comparable(object: &Object) -> Json {
         time.take();
     }
     // Tasks of the server write these at their own pace.
-    if let Some(Kind::Namespace | Kind::CustomResourceDefinition | Kind::PodDisruptionBudget | Kind::APIService) =
-        object.kind_of()
+    if let Some(
+        Kind::Namespace
+        | Kind::CustomResourceDefinition
+        | Kind::PodDisruptionBudget
+        | Kind::APIService
+        | Kind::VolumeMove
+        | Kind::VolumeRestore
+        | Kind::BackupPlan
+        | Kind::ClusterBackupPlan,
+    ) = object.kind_of()
     {
         json["status"].take();
     }

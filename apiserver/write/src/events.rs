@@ -8,7 +8,7 @@ use std::sync::Arc;
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
 use minipod_proto::{
     Kind,
-    v1::{EventReport, ObjectMeta, bind_batch_request::Item},
+    v1::{EventReport, Object, ObjectMeta, bind_batch_request::Item},
 };
 use tokio::sync::mpsc;
 
@@ -23,6 +23,8 @@ const NODES_NAMESPACE: &str = "default";
 pub struct PendingEvent {
     /// The kind of the object that the event is about.
     pub kind: Kind,
+    /// The `apiVersion` and the `kind` of a custom resource.
+    pub custom_type: Option<(String, String)>,
     /// The fields `pod` and `uid` hold the name and the uid of the object, even if the object is not a pod.
     pub report: EventReport,
     /// The component that reports the event.
@@ -35,7 +37,13 @@ pub struct PendingEvent {
 
 impl PendingEvent {
     fn new(kind: Kind, report: EventReport, component: &str) -> PendingEvent {
-        PendingEvent { kind, report, component: component.to_owned(), host: String::new(), precedes_start: false }
+        let component = component.to_owned();
+        PendingEvent { kind, custom_type: None, report, component, host: String::new(), precedes_start: false }
+    }
+
+    /// An event of a built-in controller. `what` has its type, reason and message.
+    pub fn of_controlled(kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) -> PendingEvent {
+        PendingEvent::new(kind, report((&meta.namespace, &meta.name, &meta.uid), what), "controllers")
     }
 
     /// An event about a pod. `what` has its type, reason and message. An empty `component` stands for the scheduler.
@@ -97,7 +105,15 @@ impl Recorder {
 
     /// As [`Recorder::of_node`], about a workload or another object that one of the built-in controllers manages.
     pub fn of_controlled(&self, kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) {
-        self.record(PendingEvent::new(kind, report((&meta.namespace, &meta.name, &meta.uid), what), "controllers"));
+        self.record(PendingEvent::of_controlled(kind, meta, what));
+    }
+
+    /// As [`Recorder::of_controlled`], also for a custom resource in a namespace.
+    pub fn of_object(&self, object: &Object, what: (&str, &str, String)) {
+        let Some(kind) = object.kind_of() else { return };
+        let custom = object.as_document().filter(|_| kind == Kind::Custom);
+        let custom_type = custom.map(|it| (it.api_version.clone(), it.kind.clone()));
+        self.record(PendingEvent { custom_type, ..PendingEvent::of_controlled(kind, object.meta(), what) });
     }
 
     /// Records that a pod was bound.

@@ -24,7 +24,9 @@ pub mod request;
 pub mod resource;
 pub mod settings;
 
-pub use admission::{priority::BUILT_IN_CLASSES, service_links::mark_old_namespaces};
+pub use admission::{
+    ingress_class::built_in_ingress_class, priority::BUILT_IN_CLASSES, service_links::mark_old_namespaces,
+};
 #[cfg(test)]
 #[path = "../../tests/support/test_rng.rs"]
 #[allow(dead_code, reason = "other tests share the file, and use more of it")]

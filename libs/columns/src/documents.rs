@@ -44,6 +44,40 @@ const SELECTOR: Column = ("SELECTOR", Selector(".spec.selector"));
 const TEMPLATE: &[Column] = &[CONTAINERS, IMAGES, SELECTOR];
 const READY: Column = ("READY", Share(".status.readyReplicas", ".spec.replicas"));
 
+/// [`columns`] for the kinds that move, back up and restore data.
+fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
+    const STATUS: Column = ("STATUS", Any(".status.phase"));
+    const MESSAGE: &[Column] = &[("MESSAGE", Any(".status.message"))];
+    const TO: Column = ("TO", Any(".status.toNode"));
+    match kind {
+        Kind::VolumeMove => {
+            (&[("CLAIM", Text(".spec.claim")), ("FROM", Any(".status.fromNode")), TO, STATUS, AGE], MESSAGE)
+        }
+        Kind::VolumeRestore => {
+            (&[("BACKUP", Text(".spec.backup")), ("CLAIMS", Text(".spec.claims[*].name")), TO, STATUS, AGE], MESSAGE)
+        }
+        Kind::BackupDestination => (
+            &[
+                ("NODE", Any(".spec.directory.node")),
+                ("PATH", Any(".spec.directory.path")),
+                ("BUCKET", Any(".spec.s3.bucket")),
+                AGE,
+            ],
+            &[("ENDPOINT", Any(".spec.s3.endpoint")), ("PREFIX", Any(".spec.s3.prefix"))],
+        ),
+        _ => (
+            &[
+                ("DESTINATION", Text(".spec.destination")),
+                ("SCHEDULE", Any(".spec.schedule")),
+                ("LAST BACKUP", Since(".status.lastBackupAt")),
+                STATUS,
+                AGE,
+            ],
+            MESSAGE,
+        ),
+    }
+}
+
 /// The columns of a kind that follow the column NAME, and the additional columns of `-o wide`.
 fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
     match kind {
@@ -229,6 +263,11 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
                 ("SELECTOR", SelectorOrAll(".spec.selector")),
             ],
         ),
+        Kind::VolumeMove
+        | Kind::VolumeRestore
+        | Kind::BackupDestination
+        | Kind::BackupPlan
+        | Kind::ClusterBackupPlan => data_columns(kind),
         _ => (&[AGE], &[]),
     }
 }

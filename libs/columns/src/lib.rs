@@ -37,11 +37,10 @@ pub struct Columns<'a> {
     pub api_servers: Option<&'a [String]>,
 }
 
-/// The warning that goes with objects of a kind that minipod only stores. An Ingress has none: a reader would get it
-/// also while an ingress controller works. The writer of an Ingress still gets it.
+/// The warning that goes with objects of a kind that minipod only stores.
 #[must_use]
 pub fn warning(kind: Kind) -> Option<String> {
-    kind.idle_warning().filter(|_| kind != Kind::Ingress)
+    kind.idle_warning()
 }
 
 /// The titles of the columns for objects of a kind.

@@ -1,11 +1,12 @@
 //! Code that all of minipod's daemons share: logging and traces (`telemetry`, `trace`), the orderly shutdown
 //! (`shutdown`), `/healthz` and `/metrics` (`http`, `metrics`), delays between retries (`backoff`), connections for
 //! many small calls (`coalesce`, `window`), the limit of open files (`open_file_limit`), the allocator
-//! (`memory`), the machine's clocks (`clock`), panics (`panics`), the texts of errors (`report`), and the program's
-//! version (`version`).
+//! (`memory`), the machine's clocks (`clock`), panics (`panics`), the texts of errors (`report`), byte streams for
+//! blocking code (`blocking_pipe`), and the program's version (`version`).
 #![deny(unsafe_code)]
 
 pub mod backoff;
+pub mod blocking_pipe;
 pub mod clock;
 pub mod coalesce;
 pub mod http;

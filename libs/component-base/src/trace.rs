@@ -59,6 +59,28 @@ pub fn passed_on(caller: &str) -> String {
     if caller.is_empty() { String::new() } else { sampled(&context(caller)) }
 }
 
+/// Begins the span of a request that a gateway serves for an Ingress, in the trace of `caller` if that is a
+/// traceparent. Also returns the traceparent for the backend. The gateway records the fields that are empty here.
+#[must_use]
+pub fn gateway_request(ingress: &str, caller: &str) -> (tracing::Span, Option<String>) {
+    use tracing::field::Empty;
+    let span = tracing::info_span!(
+        target: TARGET,
+        parent: None,
+        "gateway.request",
+        otel.kind = "server",
+        k8s.ingress = ingress,
+        http.request.method = Empty,
+        http.response.status_code = Empty,
+        server.address = Empty,
+        network.peer.address = Empty,
+    );
+    // This fails only for a span that has started or that no layer exports.
+    let _ = span.set_parent(context(caller));
+    let traceparent = format(&span.context());
+    (span, traceparent)
+}
+
 /// A span that ends when it is dropped. Without tracing it is empty, and its methods do nothing. The inner span is
 /// boxed, so that futures which hold an empty `Span` stay small.
 #[derive(Debug, Default)]

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::{
+    claim_data::Policy,
     claims,
     v1::{Document, ObjectMeta},
 };
 use serde::Deserialize;
 
-use crate::volume::ReclaimPolicy;
+use crate::volume::{ENFORCED, ReclaimPolicy};
 
 /// The provisioner of a class whose volumes are made by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
@@ -23,6 +24,7 @@ pub struct StorageClass {
     pub reclaim_policy: Option<ReclaimPolicy>,
     pub provisioner: String,
     pub allow_volume_expansion: bool,
+    parameters: BTreeMap<String, String>,
     volume_binding_mode: BindingMode,
     allowed_topologies: Vec<TopologyTerm>,
 }
@@ -73,6 +75,15 @@ impl StorageClass {
         let mut terms = self.allowed_topologies.iter().map(|term| &term.match_label_expressions);
         self.allowed_topologies.is_empty() || terms.any(|term| !term.is_empty() && term.iter().all(has))
     }
+}
+
+/// The settings for the directories of a class with the built-in provisioner. `None` for any other class, and for a
+/// second such class that only an earlier release has written.
+#[must_use]
+pub fn directory_policy(class: &Document) -> Option<Policy> {
+    let read = StorageClass::read(class);
+    let has_effect = class.meta().name == claims::CLASS || class.meta().annotations.contains_key(ENFORCED);
+    Policy::of_parameters(&read.parameters).ok().filter(|_| has_effect && read.provisioner == claims::PROVISIONER)
 }
 
 /// Whether a class is marked as the default.

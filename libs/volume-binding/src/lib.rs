@@ -24,3 +24,6 @@ pub use wait::Wait;
 /// Annotation of a claim: the uid of the pod for which its node was selected. Schedulers keep that pod's room on the
 /// node until the volume exists.
 pub const SELECTED_FOR: &str = "minipod.dev/selected-for";
+/// Annotation of a cordoned Node: its claims do not follow their pods, whatever their class says. The API server
+/// removes it when the cordon ends.
+pub const LEAVE_CLAIMS: &str = "minipod.dev/leave-claims";

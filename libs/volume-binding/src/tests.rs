@@ -112,7 +112,7 @@ fn each_wait_has_its_reason() {
     let cases: [(&[&str], &[&Claim], Option<&str>); 13] = [
         (&[&disk("v", "1Mi", "")], &[&open], Some("\"v\" is too small")),
         (&[&disk("v", "1Gi", "claimRef: {uid: gone}")], &[&open], Some("Released")),
-        (&["StorageClass late provisioner: minipod.dev/local-path"], &[&open], Some("only the class local-path")),
+        (&["StorageClass late provisioner: minipod.dev/local-path"], &[&open], Some("write it again")),
         (&[], &[&open], Some("\"late\" does not exist")),
         (&[BY_HAND], &[&open], Some("makes none")),
         (&[LATE], &[&open], None),

@@ -81,8 +81,8 @@ impl Inventory {
         let why = match class {
             _ if class_name.is_empty() => "it has no storage class".to_owned(),
             None => format!("its storage class {class_name:?} does not exist"),
-            Some(class) if class.provisioner == claims::PROVISIONER && class_name != claims::CLASS => {
-                format!("its provisioner serves only the class {}: use that class in the claim", claims::CLASS)
+            Some(class) if class.provisioner == claims::PROVISIONER && claim.why_no_directory().is_none() => {
+                format!("its class {class_name:?} has no effect until you write it again, with valid parameters")
             }
             Some(_) => claim.why_no_directory().unwrap_or_else(|| format!("its class {class_name:?} makes none")),
         };

@@ -42,6 +42,13 @@ pub enum ExplanationFormat {
     Json,
 }
 
+/// The only other form of a table that shows no objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum WideFormat {
+    /// More columns.
+    Wide,
+}
+
 impl FromStr for Format {
     type Err = String;
 

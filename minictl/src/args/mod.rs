@@ -9,7 +9,7 @@ mod resource;
 pub use dry_run::{DryRun, dry_run};
 pub use duration::{duration, duration_or_unlimited, duration_or_week, seconds};
 pub use environment::environment;
-pub use format::{ExplanationFormat, Format, SimpleFormat};
+pub use format::{ExplanationFormat, Format, SimpleFormat, WideFormat};
 pub use resource::ResourceName;
 
 /// Parses the options of one command from a line of text. The tests of the commands use it.

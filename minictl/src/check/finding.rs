@@ -15,6 +15,9 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::PersistentVolumeClaim, &[Invariant::Volumes]),
     (Kind::PersistentVolume, &[]),
     (Kind::StorageClass, &[]),
+    (Kind::BackupDestination, &[]),
+    (Kind::BackupPlan, &[]),
+    (Kind::ClusterBackupPlan, &[]),
 ];
 
 /// A statement that holds in every healthy cluster.

@@ -5,15 +5,16 @@ use clap::Command;
 const EXAMPLES: &str = include_str!("examples.txt");
 
 /// The title of each group in the list of commands, and its commands.
-const GROUPS: [(&str, &str); 9] = [
+const GROUPS: [(&str, &str); 10] = [
     ("Try minipod on this machine", "up down demo"),
     ("Create and change objects", "apply run create edit patch label annotate replace resize delete"),
     ("Run workloads", "rollout scale autoscale expose"),
     ("Look at objects", "get describe events top wait api-resources explain"),
     ("Find a fault", "why timeline fit check"),
     ("Work in containers", "logs exec attach cp port-forward debug"),
+    ("Keep data safe", "volume backup"),
     ("Manage nodes", "node cordon uncordon taint drain evict image"),
-    ("Manage the cluster", "init token join uninstall auth secrets store"),
+    ("Manage the cluster", "init token join address uninstall auth secrets gateway store"),
     ("Set up minictl", "config kubeconfig completion version"),
 ];
 

@@ -16,12 +16,14 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::args::DryRun;
+use crate::commands::address::{self, AddressCommand};
 use crate::commands::annotate;
 use crate::commands::api_resources::{self, ApiResourcesArgs};
 use crate::commands::apply::{self, ApplyArgs};
 use crate::commands::attach::{self, AttachArgs};
 use crate::commands::auth::{self, AuthCommand};
 use crate::commands::autoscale::{self, AutoscaleArgs};
+use crate::commands::backup::{self, BackupCommand};
 use crate::commands::check::{self, CheckArgs};
 use crate::commands::completion::{self, CompletionArgs};
 use crate::commands::config::{self, ConfigCommand};
@@ -41,6 +43,7 @@ use crate::commands::exec::{self, ExecArgs};
 use crate::commands::explain::{self, ExplainArgs};
 use crate::commands::expose::{self, ExposeArgs};
 use crate::commands::fit::{self, FitArgs};
+use crate::commands::gateway::{self, GatewayCommand};
 use crate::commands::get::{self, GetArgs};
 use crate::commands::image::{self, ImageCommand};
 use crate::commands::init::{self, InitArgs};
@@ -66,11 +69,13 @@ use crate::commands::uncordon;
 use crate::commands::uninstall::{self, UninstallArgs};
 use crate::commands::up::{self, UpArgs};
 use crate::commands::version::{self, VersionArgs};
+use crate::commands::volume::{self, VolumeCommand};
 use crate::commands::wait::{self, WaitArgs};
 use crate::commands::why::{self, WhyArgs};
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
 use crate::error::CliError;
+use crate::local;
 use crate::targets::TargetArgs;
 
 /// minictl: pods on a cluster of Linux machines.
@@ -122,9 +127,12 @@ enum Command {
     Scale(ScaleArgs),
     /// Let the use of CPU set the number of pods.
     Autoscale(AutoscaleArgs),
-    /// Make a Service for the pods of a workload, or for one pod.
+    /// Make a Service for the pods of a workload, or for one pod. With --host, also give it a host name with HTTPS.
     Expose(ExposeArgs),
-    /// Say why a pod, a workload, a Service or a Sidecar is not ready.
+    /// Manage the gateway, which serves Ingresses and Gateways: its settings, its host names and its CA.
+    #[command(subcommand)]
+    Gateway(GatewayCommand),
+    /// Say why a pod, a workload, a Service, a Sidecar or a URL does not work, and where the data of a claim is.
     Why(WhyArgs),
     /// Show how long each stage of a pod's start took, in milliseconds.
     Timeline(TimelineArgs),
@@ -137,7 +145,7 @@ enum Command {
     Resize(ResizeArgs),
     /// Delete objects.
     Delete(DeleteArgs),
-    /// Print the logs of a container.
+    /// Print the logs of a container, or the requests for an Ingress or a route.
     Logs(LogsArgs),
     /// Run a command in a container; its exit code becomes that of minictl.
     Exec(ExecArgs),
@@ -164,8 +172,17 @@ enum Command {
     /// End pods, if their disruption budgets allow that now. Only pods with a controller are created again.
     Evict(EvictArgs),
     /// Take nodes out of scheduling and evict their pods as the disruption budgets allow it; wait until they are gone.
-    /// Only pods with a controller are created again. Pods of DaemonSets stay.
+    /// Their volume claims move too. Other pods are created again only by a controller. Pods of DaemonSets stay.
     Drain(DrainArgs),
+    /// Name addresses that move between the nodes, for LoadBalancers, the gateway and the API.
+    #[command(subcommand)]
+    Address(AddressCommand),
+    /// List the data of volume claims, move it to another node, or promote its standby copy.
+    #[command(subcommand)]
+    Volume(VolumeCommand),
+    /// Back up claims and objects to a directory or to S3, and restore them.
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Say who you are for the cluster, and what you may do.
     #[command(subcommand)]
     Auth(AuthCommand),
@@ -216,6 +233,10 @@ pub fn main() -> ExitCode {
 /// As [`main`], for this command line.
 #[must_use]
 pub fn main_with(words: Vec<OsString>) -> ExitCode {
+    // `up` and `demo` start this process. It is no command for users, so clap does not know it.
+    if words.get(1).is_some_and(|word| word == local::FORWARDER) {
+        return local::forward(&words[2..]);
+    }
     if complete::answer_shell(Cli::command, &words) {
         return ExitCode::SUCCESS;
     }
@@ -281,6 +302,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Scale(options) => scale::run(&connect()?, options).await,
         Command::Autoscale(options) => autoscale::run(&connect()?, options).await,
         Command::Expose(options) => expose::run(&connect()?, options).await,
+        Command::Gateway(command) => gateway::run(&connect()?, command).await,
         Command::Why(options) => why::run(&connect()?, options).await,
         Command::Timeline(options) => timeline::run(&connect()?, options).await,
         Command::Top(command) => top::run(&connect()?, command).await,
@@ -300,12 +322,15 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Taint(options) => taint::run(&connect()?, options).await,
         Command::Evict(options) => evict::run(&connect()?, options).await,
         Command::Drain(options) => drain::run(&connect()?, options).await,
+        Command::Address(command) => address::run(&connect()?, command).await,
+        Command::Volume(command) => volume::run(&connect()?, command).await,
         Command::Auth(command) => auth::run(&connect()?, command).await,
         Command::Token(command) => token::run(&connect()?, command).await,
         Command::Secrets(command) => secrets::run(&connect()?, command).await,
         Command::Check(options) => check::run(&connect()?, options).await,
         // These commands work without an API server, or at least some of their subcommands do.
         Command::Config(command) => config::run(args, command),
+        Command::Backup(command) => backup::run(args, command).await,
         Command::Store(command) => store::run(args, command).await,
         Command::Version(options) => version::run(args, options).await,
         Command::Init(options) => init::run(options).await,

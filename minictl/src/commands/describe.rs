@@ -51,7 +51,8 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
             Some(object::Kind::PodDisruptionBudget(budget)) => describe::budget(budget, &events, now),
             Some(object::Kind::PersistentVolumeClaim(claim)) => {
                 let query = Query::namespace(claim.namespace());
-                describe::claim(claim, &readable_pods(connection, &query).await?, &events, now)
+                let measured = super::why_claims::measure(connection, claim).await;
+                describe::claim(claim, measured.as_ref(), &readable_pods(connection, &query).await?, &events, now)
             }
             _ => match object.as_document().and_then(Sidecar::read) {
                 Some(sidecar) => describe::sidecar(&sidecar, &events, now),

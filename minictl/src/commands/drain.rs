@@ -1,5 +1,6 @@
 //! `drain`: cordons nodes (takes them out of scheduling), and evicts their pods as their disruption budgets allow it.
-//! It works in *rounds*: each round lists the remaining pods and tries to evict them.
+//! It works in *rounds*: each round lists the remaining pods and tries to evict them. A pod with a volume claim
+//! leaves with the move of that claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,9 +10,11 @@ use minipod_client::{ClientError, EvictOptions, Query};
 use minipod_proto::scheduling::tolerates_unschedulable;
 use minipod_proto::v1::{Node, Pod};
 use minipod_proto::{Kind, Resource};
+use minipod_volume_binding::LEAVE_CLAIMS;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::cordon::{NodesArgs, chosen_nodes, set_cordoned};
+use super::drain_claims::Moves;
 use crate::args::{dry_run, duration_or_unlimited};
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
@@ -36,6 +39,9 @@ pub struct DrainArgs {
     /// Also pods with emptyDir volumes: what is in them is lost.
     #[arg(long)]
     pub delete_emptydir_data: bool,
+    /// Do not move the volume claims of the pods. The pods then wait for their node.
+    #[arg(long)]
+    pub leave_claims: bool,
     /// How long to wait at most, such as 30s or 2m; 0: without end.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     pub timeout: Duration,
@@ -45,7 +51,7 @@ pub struct DrainArgs {
     /// Accepted for users of kubectl. `drain` always evicts pods that nothing creates again.
     #[arg(long, hide = true)]
     pub force: bool,
-    /// Say which pods would be evicted, and change nothing.
+    /// Say which pods would be evicted and which claims would move, and change nothing.
     #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
@@ -59,15 +65,24 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
         connection.client.get::<Node>("", name).await?;
     }
     let (before_cordon, ending, last_reason) = Default::default();
-    let mut drain = Drain { connection, options, nodes, before_cordon, ending, last_reason };
+    let moves = Moves::new(connection, options.leave_claims);
+    let mut drain = Drain { connection, options, nodes, moves, before_cordon, ending, last_reason };
     let pods = drain.pods().await?;
     drain.before_cordon = pods.iter().map(|pod| pod.uid().to_owned()).collect();
     check_data(&pods, options, "nothing was changed")?;
+    drain.moves.announce(&drain.nodes, &pods, options.dry_run).await?;
     if options.dry_run {
         for pod in &pods {
             print(&format!("pod {:?} would be evicted\n", text::line(&pod.key())))?;
         }
         return Ok(());
+    }
+    if options.leave_claims {
+        // Without this, the API server would move the claims of a class with moveOnDrain.
+        let patch = serde_json::json!({"metadata": {"annotations": {LEAVE_CLAIMS: "true"}}}).to_string();
+        for name in &drain.nodes {
+            connection.client.patch::<Node>("", name, &patch).await?;
+        }
     }
     set_cordoned(connection, &drain.nodes, true).await?;
     drain.run().await?;
@@ -104,6 +119,7 @@ struct Drain<'a> {
     connection: &'a Connection,
     options: &'a DrainArgs,
     nodes: Vec<String>,
+    moves: Moves<'a>,
     /// Uids of the pods that were on the nodes before the cordon.
     before_cordon: BTreeSet<String>,
     /// Evicted pods that are not gone yet. The key is the uid, and the value is `namespace/name`.
@@ -145,13 +161,15 @@ impl Drain<'_> {
         // Its creator would replace it after an eviction, so it stays.
         pods.retain(|pod| self.before_cordon.contains(pod.uid()) || !tolerates_unschedulable(&pod.spec().tolerations));
         self.report_gone(&pods)?;
-        if pods.is_empty() {
+        check_data(&pods, self.options, "the nodes stay cordoned")?;
+        self.moves.advance(&pods).await?;
+        let moving = self.moves.unfinished();
+        if pods.is_empty() && moving.is_none() {
             return Ok(None);
         }
-        check_data(&pods, self.options, "the nodes stay cordoned")?;
         let mut refused = None;
         for pod in &pods {
-            if !self.ending.contains_key(pod.uid()) {
+            if !self.ending.contains_key(pod.uid()) && !self.moves.evicts(pod) {
                 refused = self.evict(pod).await?.or(refused);
             }
         }
@@ -169,7 +187,7 @@ impl Drain<'_> {
                 None
             }
         };
-        Ok(Some(refused.or(ending).unwrap_or_default()))
+        Ok(Some(refused.or(moving).or(ending).unwrap_or_default()))
     }
 
     /// The pods on the nodes that match `--pod-selector`, except the pods of DaemonSets.

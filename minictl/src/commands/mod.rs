@@ -1,12 +1,14 @@
 //! The commands of minictl. The file of a command has the command's name, and holds its options and its function `run`.
 //! A large command, or one with large subcommands, has a folder instead.
 
+pub mod address;
 pub mod annotate;
 pub mod api_resources;
 pub mod apply;
 pub mod attach;
 pub mod auth;
 pub mod autoscale;
+pub mod backup;
 pub mod check;
 pub mod completion;
 pub mod config;
@@ -19,6 +21,7 @@ pub mod demo;
 pub mod describe;
 pub mod down;
 pub mod drain;
+mod drain_claims;
 pub mod edit;
 pub mod events;
 pub mod evict;
@@ -26,6 +29,7 @@ pub mod exec;
 pub mod explain;
 pub mod expose;
 pub mod fit;
+pub mod gateway;
 pub mod get;
 pub mod image;
 pub mod init;
@@ -51,7 +55,10 @@ pub mod uncordon;
 pub mod uninstall;
 pub mod up;
 pub mod version;
+pub mod volume;
 pub mod wait;
 pub mod why;
+mod why_claims;
 mod why_nodes;
 mod why_placement;
+mod why_route;

@@ -11,7 +11,7 @@ use super::image;
 use crate::built_in;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
-use crate::local::{self, LocalCluster, NodeOptions, Options, Store};
+use crate::local::{self, LocalCluster, NodeOptions, Options, SitePorts, Store};
 
 /// The resources of a node if the user names none.
 const RESOURCES: &str = "cpu=4,memory=2Gi";
@@ -128,7 +128,11 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         None => built_in::images(&cluster.options().bin_dir),
     };
     let images = until_interrupted(load_images(cluster.client(), &archives)).await??;
-    let usage = usage(&cluster, &images)?;
+    // A minictl in --bin-dir may be of another release.
+    let ports = cluster.open_site_ports(&bin_dir(None)?).map_err(CliError::from);
+    let ports =
+        ports.inspect_err(|error| print_stderr!("warning: no port leads to the gateways: {}", error.sentence()));
+    let usage = usage(&cluster, &images, ports.ok())?;
     cluster.keep()?;
     print_stderr!("the cluster is up; its nodes are network namespaces of this machine");
     print(&usage)
@@ -136,7 +140,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
 
 /// The commands with which the user can use the running cluster and end it. They work even if minictl is not in PATH.
 /// `images` are the names of the images that the nodes have.
-pub fn usage(cluster: &LocalCluster, images: &[String]) -> Result<String, CliError> {
+pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>) -> Result<String, CliError> {
     let Options { name, has_uplink, bin_dir: programs, .. } = cluster.options();
     let handle = if name.is_empty() { cluster.names()?.number().to_string() } else { name.clone() };
     let mut lines = vec![format!("export MINIPOD_SERVER={}", cluster.server())];
@@ -155,6 +159,10 @@ pub fn usage(cluster: &LocalCluster, images: &[String]) -> Result<String, CliErr
     } else {
         "docker save IMAGE | minictl image load -   # one of yours: these nodes reach no registry".to_owned()
     });
+    if let Some(SitePorts { http, https }) = ports {
+        let urls = format!("http://shop.localhost:{http} or https://shop.localhost:{https}");
+        lines.push(format!("minictl expose deployment/NAME --host shop.localhost   # then open {urls}"));
+    }
     let admin = cluster.admin_kubeconfig()?.display().to_string();
     lines.push(format!("minictl --kubeconfig {admin} auth whoami   # users other than root need a copy of this file"));
     lines.push(format!("minictl down {handle}   # ends this cluster and no other\n"));

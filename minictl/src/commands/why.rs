@@ -1,4 +1,5 @@
-//! `why`: explains why a pod, a workload, a Service or a Sidecar is not ready.
+//! `why`: explains why a pod, a workload, a Service or a Sidecar is not ready, where the data of a claim is, and why a
+//! URL does not work.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -22,7 +23,7 @@ const NODES: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    /// A pod, or KIND/NAME, such as deployment/web, service/web or sidecar/logs.
+    /// A pod, a URL, or KIND/NAME, such as deployment/web, service/web, ingress/web, httproute/web or pvc/data.
     #[arg(value_name = "OBJECT")]
     pub pod: String,
     /// wide: every node, however many there are; json: what the scheduler answers.
@@ -32,7 +33,16 @@ pub struct WhyArgs {
 
 /// Prints the reasons. For a pod without a node it asks the scheduler. For any other pod it checks the pod's node.
 pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
-    let Ok(name) = targets::pod_name(&options.pod) else { return explain_workload(connection, options).await };
+    let Ok(name) = targets::pod_name(&options.pod) else {
+        if options.output == Some(ExplanationFormat::Json) {
+            return Err(CliError::usage("only the explanation of a pod has a JSON form", "leave out -o json"));
+        }
+        return match crate::sites::Served::parse(&options.pod) {
+            Some(served) => super::why_route::object(connection, served).await,
+            None if options.pod.contains("://") => super::why_route::url(connection, &options.pod).await,
+            None => explain_workload(connection, options).await,
+        };
+    };
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
     let answer = match pod.node_name() {
         None => connection.client.explain(&connection.namespace, name).await,
@@ -60,17 +70,18 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         Some(node) => Some(node_problems(connection, &pod, node).await?),
     };
     let reasons = super::why_placement::with_lost_claims(connection, &pod, reasons).await;
-    print(&why::why(&pod, reasons.as_deref(), &events, SystemTime::now().into()))
+    print(&why::why(&pod, reasons.as_deref(), &events, SystemTime::now().into()))?;
+    print_lines(&super::why_claims::of_pod(connection, &pod).await)
 }
 
 /// Prints the state of a workload, an autoscaler, a Service or a Sidecar, and the problems of its pods.
 async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
     let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
     let named = targets::OneObjectArgs { object: vec![options.pod.clone()] };
-    let (kind, object) =
-        named.get(connection, &[&SCALABLE[..], &others, &sidecars::KINDS, &why_held::CONTAINERS].concat()).await?;
-    if options.output == Some(ExplanationFormat::Json) {
-        return Err(CliError::usage("only the explanation of a pod has a JSON form", "leave out -o json"));
+    let kinds = [&SCALABLE[..], &others, &sidecars::KINDS, &why_held::CONTAINERS, &[Kind::PersistentVolumeClaim]];
+    let (kind, object) = named.get(connection, &kinds.concat()).await?;
+    if let Some(claim) = object.as_claim() {
+        return print_lines(&super::why_claims::of_claim(connection, claim).await);
     }
     if let Some(found) = objects::sidecar(&object)? {
         return print_lines(&sidecar::why::lines(&found));
@@ -129,7 +140,7 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
     let problems = why::node_problems(name, node.as_ref(), now);
     let is_movable = node_loss::is_movable(pod);
     let Some(node) = node else {
-        let moves = is_movable && !pod.is_terminating();
+        let moves = is_movable && !pod.is_terminating() && !outlook::waits_for_promotion(pod);
         return Ok(problems + if moves { "this pod is then made anew for another node\n" } else { "" });
     };
     let mut all = Vec::new();

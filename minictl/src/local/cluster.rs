@@ -19,6 +19,7 @@ use super::process::{self, Daemon, Launch};
 use super::remove::{power_off, remove};
 use super::saved::Saved;
 use super::servers::{self, ServerAddresses};
+use super::site_ports::{self, SitePorts};
 use super::slot::Slot;
 use super::uplink::{self, Nameservers};
 
@@ -36,6 +37,8 @@ pub struct LocalCluster {
     /// The daemons by name, as in [`LocalCluster::daemon`].
     daemons: BTreeMap<String, Daemon>,
     server: String,
+    /// The URLs of the API servers' plain and TLS ports.
+    all_urls: Vec<String>,
     client: Client,
     /// The DNS servers of the nodes. `None` without [`Options::has_uplink`].
     nameservers: Option<Nameservers>,
@@ -65,7 +68,9 @@ impl LocalCluster {
         let client = connect(&server, None)?;
         let nameservers = options.has_uplink.then(|| Nameservers::of_machine(slot.gateway()));
         let (number, daemons, warnings) = (slot.number(), BTreeMap::new(), Vec::new());
-        let mut cluster = LocalCluster { slot: Some(slot), options, daemons, server, client, nameservers, warnings };
+        let all_urls = addresses.into_iter().chain(servers.iter().map(ServerAddresses::secure_url)).collect();
+        let mut cluster =
+            LocalCluster { slot: Some(slot), options, daemons, server, all_urls, client, nameservers, warnings };
         cluster.start_all(etcd, &servers).await?;
         if cluster.options.keeps_data {
             Saved { name: cluster.options.name.clone(), shape: cluster.options.shape(), servers }.write(number)?;
@@ -209,6 +214,14 @@ impl LocalCluster {
         slot.record_process(&daemon)?;
         self.daemons.insert(name.to_owned(), daemon);
         Ok(())
+    }
+
+    /// Opens two loopback ports that lead to the nodes' gateways. `bin_dir` has the program minictl.
+    ///
+    /// # Errors
+    /// When no port is free, or the process that serves the ports cannot be started.
+    pub fn open_site_ports(&self, bin_dir: &Path) -> Result<SitePorts, LocalError> {
+        site_ports::open(self.slot()?, self.options.nodes.len(), self.all_urls.clone(), bin_dir)
     }
 
     /// Starts a daemon again with the same options. Kills it first if it still runs.

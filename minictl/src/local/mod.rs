@@ -5,7 +5,7 @@
 //! - [`claim`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number, so
 //!   they are unique on this machine.
 //! - [`network`] connects the nodes: one bridge, and one veth pair for each node. [`uplink`] lets the nodes reach other
-//!   machines.
+//!   machines. [`site_ports`] lets a browser on this machine reach the nodes' gateways.
 //! - [`servers`] computes the flags of one or several API servers. [`logins`] makes the certificates of all daemons.
 //! - [`saved`] marks a cluster's data as saved, so that the data stays when the cluster is removed.
 //! - [`process`] starts, stops and finds processes.
@@ -24,6 +24,7 @@ mod process;
 mod remove;
 mod saved;
 mod servers;
+mod site_ports;
 mod slot;
 mod uplink;
 
@@ -33,5 +34,8 @@ pub use logins::Logins;
 pub use options::{NodeOptions, Options, Store};
 pub use process::{Daemon, Launch};
 pub(crate) use process::{find, find_daemon, run, start_ticks};
+pub(crate) use remove::{CLAIM_DISKS, attached_claim_disks, unmount};
 pub use remove::{delete_data, remove, remove_abandoned, remove_all, remove_one};
+pub use site_ports::SitePorts;
+pub(crate) use site_ports::{FORWARDER, forward};
 pub use slot::{KnownCluster, Slot, clusters, kept};

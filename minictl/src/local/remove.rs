@@ -17,6 +17,8 @@ use super::{network, process, uplink};
 const GRACE: Duration = Duration::from_secs(5);
 /// How long to wait until killed processes have ended. The removal of each node's cgroup has the same time limit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The directory, within the data of a node, with the files and the mounts of the claims that have a standby copy.
+pub(crate) const CLAIM_DISKS: &str = "claim-disks";
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Removes all parts of a cluster, whatever state the cluster is in. Only saved data stays.
@@ -34,6 +36,7 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
         // Removing the directories would delete the files of a mounted volume.
         return Err(LocalError::Remains([remains, mounts].concat().join("\n")));
     }
+    remains.extend(attached_claim_disks(&slot.data()));
     let data = Some(slot.data()).filter(|_| !saved_file(slot.number()).exists());
     for dir in data.into_iter().chain([slot.run()]) {
         match fs::remove_dir_all(&dir) {
@@ -56,6 +59,7 @@ pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
     end_pods(&run, own_cgroups);
     let mut remains = remove_cgroups(own_cgroups());
     remains.extend(unmount(&[run.clone(), slot.node_data_dir(index)]));
+    remains.extend(attached_claim_disks(&slot.node_data_dir(index)));
     if !remains.is_empty() {
         return Err(LocalError::Remains(remains.join("\n")));
     }
@@ -187,13 +191,30 @@ fn remove_cgroups(roots: Vec<PathBuf>) -> Vec<String> {
 }
 
 /// Unmounts everything below `roots`, the deepest mounts first. Returns the mounts that are left.
-fn unmount(roots: &[PathBuf]) -> Vec<String> {
+pub(crate) fn unmount(roots: &[PathBuf]) -> Vec<String> {
     for point in mounts_below(roots).iter().rev() {
         // These options keep umount from asking the file system, whose server may be gone. The result does not count,
         // because a mount also ends with its copy in a shared mount.
         let _ = Command::new("umount").args(["--lazy", "--no-canonicalize", "--internal-only"]).arg(point).output();
     }
     mounts_below(roots).iter().map(|point| format!("mount {}", point.display())).collect()
+}
+
+/// Waits until the kernel has released the loop devices of the claim disks below `root`, which it does a moment after
+/// their last unmount. Returns the devices that are left. A second device for the same file would damage its content.
+pub(crate) fn attached_claim_disks(root: &Path) -> Vec<String> {
+    let Ok(root) = root.canonicalize() else { return Vec::new() };
+    let describe = |device: fs::DirEntry| {
+        let file = PathBuf::from(fs::read_to_string(device.path().join("loop/backing_file")).ok()?.trim_end());
+        let is_ours = file.starts_with(&root) && file.parent()?.ends_with(CLAIM_DISKS);
+        is_ours.then(|| format!("loop device {} of {}", device.file_name().display(), file.display()))
+    };
+    let mut left = Vec::new();
+    wait(KILL_TIMEOUT, || {
+        left = fs::read_dir("/sys/block").into_iter().flatten().flatten().filter_map(describe).collect();
+        left.is_empty()
+    });
+    left
 }
 
 /// The mount points at or below `roots`, the outer ones first.

@@ -191,8 +191,13 @@ impl Slot {
 
     /// Writes the PID and start time of a daemon to a file, so that another process can end the daemon.
     pub(super) fn record_process(&self, daemon: &Daemon) -> Result<(), LocalError> {
+        self.record_pid(daemon.pid(), daemon.start_ticks())
+    }
+
+    /// As [`Slot::record_process`], for any process that must end with the cluster.
+    pub(super) fn record_pid(&self, pid: u32, start_ticks: u64) -> Result<(), LocalError> {
         let path = self.processes_file();
-        let write = |mut file: File| writeln!(file, "{} {}", daemon.pid(), daemon.start_ticks());
+        let write = |mut file: File| writeln!(file, "{pid} {start_ticks}");
         let file = File::options().create(true).append(true).open(&path);
         file.and_then(write).map_err(LocalError::file("write", path))
     }

@@ -1,8 +1,12 @@
 //! Formats objects for the user. Pure functions of objects and the time, without I/O.
 
+pub mod backups;
+pub mod claim_data;
 pub mod columns;
+pub mod copying;
 pub mod describe;
 pub mod explanation;
+pub mod gateway;
 pub mod helpers;
 pub mod outlook;
 pub mod progress;

@@ -3,7 +3,7 @@
 
 use minipod_proto::node_loss::{self, MOVE_AFTER_GRACE, Stays};
 use minipod_proto::v1::{Node, Pod, Taint, Time};
-use minipod_proto::{Kind, Resource};
+use minipod_proto::{Kind, Resource, claims};
 
 /// The prediction as lines of text; empty if nothing will happen. `all` has all nodes of the cluster, because pods move
 /// only while at least half of the nodes answer. `all` is empty if the caller does not know the nodes.
@@ -16,16 +16,27 @@ pub fn outlook(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
     eviction.into_iter().chain(loss).map(|line| line + "\n").collect()
 }
 
+/// Whether the pod has its lease only because its claims have standby copies that fail over.
+#[must_use]
+pub fn waits_for_promotion(pod: &Pod) -> bool {
+    let has_shared_claims = pod.spec().additions.as_ref().is_some_and(|additions| additions.shared_claims);
+    node_loss::is_movable(pod) && !claims::of_pod(pod).is_empty() && !has_shared_claims
+}
+
 fn at_shutdown(pod: &Pod, node: &Node, now: Time) -> String {
     match node_loss::leaves_at_shutdown(pod, node, now) {
         _ if pod.is_terminating() => "the pod is removed when its node reports its end".to_owned(),
         Ok(true) => "the pod is made anew for another node when its containers have surely ended".to_owned(),
         Ok(false) => "the pod waits for its node as long as it tolerates node.kubernetes.io/unreachable".to_owned(),
-        Err(why) => waits(node, why),
+        Err(why) => waits(pod, node, why),
     }
 }
 
-fn waits(node: &Node, why: Stays) -> String {
+fn waits(pod: &Pod, node: &Node, why: Stays) -> String {
+    if why == Stays::HasClaim && waits_for_promotion(pod) {
+        return "the pod ends with its lease. It waits for its node, or for the promotion of its standby copies"
+            .to_owned();
+    }
     format!("the pod waits for its node, or for minictl delete node {}: {}", node.name(), text(why))
 }
 
@@ -34,7 +45,7 @@ fn after_loss(pod: &Pod, (node, taint): (&Node, &Taint), all: &[Node], now: Time
     let toleration_end =
         match replacer.map_or_else(|| node_loss::leaves_at(pod, node, taint), |_| node_loss::replaced_at(pod, taint)) {
             Ok(due) => due,
-            Err(why) => return waits(node, why),
+            Err(why) => return waits(pod, node, why),
         };
     let what = if pod.is_terminating() { "removed" } else { "made anew for another node" };
     let reachable = all.iter().filter(|node| node_loss::unreachable(node).is_none()).count();

@@ -38,6 +38,19 @@ fn is_dangerous(c: char) -> bool {
         || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}' | '\u{061c}')
 }
 
+/// Formats bytes in powers of 1024, with one digit after the point.
+#[must_use]
+pub fn size(bytes: u64) -> String {
+    let (mut whole, mut rest, mut unit) = (bytes, 0, 0);
+    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
+    while whole >= 1024 && unit + 1 < units.len() {
+        (rest, whole) = (whole % 1024, whole / 1024);
+        unit += 1;
+    }
+    let name = units.get(unit).copied().unwrap_or_default();
+    if unit == 0 { format!("{whole}{name}") } else { format!("{whole}.{}{name}", rest * 10 / 1024) }
+}
+
 /// Maximum length of a colour sequence in bytes, without the final `m`. The filter escapes the ESC of a longer
 /// sequence.
 const MAX_PARAMETERS: usize = 32;
@@ -138,6 +151,15 @@ mod tests {
         assert_eq!(line("two\nlines\t"), "two\\nlines\\t");
         assert_eq!(block("two\nlines\t\r"), "two\nlines\t\\r");
         assert_eq!(line("x\u{9b}31m\u{202e}"), "x\\u{9b}31m\\u{202e}");
+    }
+
+    #[test]
+    fn sizes() {
+        for (bytes, text) in
+            [(0, "0B"), (1023, "1023B"), (1536, "1.5KiB"), (5 << 20, "5.0MiB"), (u64::MAX, "16777215.9TiB")]
+        {
+            assert_eq!(size(bytes), text);
+        }
     }
 
     fn filtered(pieces: &[&[u8]]) -> String {

@@ -18,13 +18,21 @@ fn lost_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> String {
     let node = claim.node().unwrap_or_default();
     let directory = directory(claim);
     let delete = format!("minictl delete -n {} pvc/{} pod/{}", claim.namespace(), claim.name(), pod.name());
+    let data = claim.data();
+    // The deletion of the claim would delete its standby copy too.
+    let otherwise = if data.standby.is_some() || data.backup.is_some() {
+        "if not, go on with its standby copy or its backup; the commands are below\n".to_owned()
+    } else {
+        format!(
+            "if not, delete the claim, create it again, and restore the data from your backup\n  {delete}\n  \
+             a StatefulSet creates both again by itself, with an empty directory\n"
+        )
+    };
     [
         claims::lost(claim.name(), node),
         format!("can the disk of {node} come back? Then the claim is Bound again, with its data"),
         format!("  it needs a node named {node}, with an agent of 0.1.2 or later, that has {directory}"),
-        "if not, delete the claim, create it again, and restore the data from your backup".to_owned(),
-        format!("  {delete}"),
-        "  a StatefulSet creates both again by itself, with an empty directory\n".to_owned(),
+        otherwise,
     ]
     .join("\n")
 }
@@ -34,7 +42,7 @@ fn lost_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> String {
 pub fn directory(claim: &PersistentVolumeClaim) -> String {
     match claim.directory() {
         Directory::At(path) => path.to_owned(),
-        _ => format!("DATA-DIR/claims/{}", claims::directory_name(claim.namespace(), claim.name(), claim.uid())),
+        _ => format!("DATA-DIR/claims/{}", claims::directory_name(claim.namespace(), claim.name(), &claim.copy_id())),
     }
 }
 
@@ -72,7 +80,7 @@ pub fn one_node<'a>(pods: &[&Pod], nodes: impl IntoIterator<Item = &'a Node>) ->
     let remedy = if claims::of_pod(first).is_empty() {
         "delete one of the pods, and the scheduler places its replacement anew"
     } else {
-        "the data of their volume claims keeps them there"
+        "the data of their volume claims keeps them there, until minictl volume move takes one away"
     };
     Some(format!(
         "all {} replicas run on node {name} and fail with it, although {} is ready too: {remedy}",

@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket};
 use tokio::io::unix::AsyncFd;
 
-use super::links::ROUTE_PROTOCOL;
+use super::links::{ROUTE_PROTOCOL, moving_address};
 use super::netlink::messages;
 use super::network::is_veth_name;
 
@@ -92,16 +92,15 @@ fn receive(socket: &OwnedFd, datagram: &mut [u8]) -> nix::Result<usize> {
     recv(socket.as_raw_fd(), datagram, MsgFlags::empty())
 }
 
-/// Whether a change may concern the routes to other nodes. Two frequent kinds of changes are irrelevant: changes of
-/// pods' links, and new routes that the agent itself has made.
+/// Whether a change may concern the routes to other nodes. Three frequent kinds of changes are irrelevant: changes of
+/// pods' links, renewals of moving addresses, and new routes that the agent itself has made.
 fn concerns_routes(message: &RouteNetlinkMessage) -> bool {
     let is_ours = |route: &RouteMessage| route.header.protocol == ROUTE_PROTOCOL;
     match message {
         RouteNetlinkMessage::NewLink(link) | RouteNetlinkMessage::DelLink(link) => !is_bridge_port(link),
+        RouteNetlinkMessage::NewAddress(address) => moving_address(address).is_none(),
         RouteNetlinkMessage::NewRoute(route) => !is_ours(route),
-        RouteNetlinkMessage::DelRoute(_) | RouteNetlinkMessage::NewAddress(_) | RouteNetlinkMessage::DelAddress(_) => {
-            true
-        }
+        RouteNetlinkMessage::DelRoute(_) | RouteNetlinkMessage::DelAddress(_) => true,
         _ => false,
     }
 }

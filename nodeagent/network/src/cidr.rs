@@ -22,6 +22,12 @@ impl Cidr {
         Self { base: Ipv4Addr::from_bits(ip.to_bits() & !host_bits(prefix)), prefix }
     }
 
+    /// The last address of the range.
+    #[must_use]
+    pub fn last(self) -> Ipv4Addr {
+        self.nth(u32::MAX.checked_shr(self.prefix.into()).unwrap_or(0))
+    }
+
     /// Whether the range contains the address.
     #[must_use]
     pub fn contains(self, ip: Ipv4Addr) -> bool {

@@ -7,6 +7,7 @@
 //! - [`ServiceRules`] makes the packet rules for Services.
 //! - [`PolicyRules`] makes those for NetworkPolicies, from [`KnownPolicies`].
 //! - [`Changes`] reports that somebody has changed the node's links, addresses or routes.
+//! - [`moving`] elects the holders of the addresses that move between the nodes.
 //! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
 //! - [`remove_from_machine`] removes the network of a stopped agent.
 //! - [`Netns`] runs code in another network namespace.
@@ -34,6 +35,7 @@ mod inspect;
 mod ipam;
 mod links;
 mod machine_rules;
+pub mod moving;
 mod netlink;
 mod netns;
 mod network;

@@ -185,14 +185,32 @@ pub(super) fn all_addresses() -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetAddress(message)
 }
 
-/// Reads an answer to [`all_addresses`]: an address of this machine, and the subnet of its link.
+/// Reads an answer to [`all_addresses`]: an address of this machine, and the subnet of its link. `None` for a moving
+/// address.
 pub(super) fn own_address(answer: &RouteNetlinkMessage) -> Option<(Ipv4Addr, Cidr)> {
     let RouteNetlinkMessage::NewAddress(address) = answer else { return None };
-    let ip = address.attributes.iter().find_map(|attribute| match attribute {
-        AddressAttribute::Local(IpAddr::V4(ip)) => Some(*ip),
+    let ip = local_address(address).filter(|_| moving_address(address).is_none())?;
+    Some((ip, Cidr::around(ip, address.header.prefix_len)))
+}
+
+/// The time after which the kernel removes a moving address that nobody has renewed.
+pub(super) const MOVING_LIFETIME_S: u32 = 5;
+
+/// A moving address, with the seconds that it has left. Only moving addresses are single ones with such a short life.
+pub(super) fn moving_address(address: &AddressMessage) -> Option<(Ipv4Addr, u32)> {
+    let seconds_left = address.attributes.iter().find_map(|attribute| match attribute {
+        AddressAttribute::CacheInfo(lifetime) => Some(lifetime.ifa_valid),
         _ => None,
     })?;
-    Some((ip, Cidr::around(ip, address.header.prefix_len)))
+    let is_moving = address.header.prefix_len == 32 && seconds_left <= MOVING_LIFETIME_S;
+    Some((local_address(address).filter(|_| is_moving)?, seconds_left))
+}
+
+fn local_address(address: &AddressMessage) -> Option<Ipv4Addr> {
+    address.attributes.iter().find_map(|attribute| match attribute {
+        AddressAttribute::Local(IpAddr::V4(ip)) => Some(*ip),
+        _ => None,
+    })
 }
 
 /// A route through the gateway `via`. Without a destination it is the default route.

@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
-use nix::sched::{CloneFlags, setns};
+use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::stat::fstat;
 
 /// An open network namespace. The namespace exists at least as long as this value.
@@ -27,6 +27,19 @@ impl Netns {
     /// When there is no such process.
     pub fn of_pid(pid: u32) -> io::Result<Self> {
         Self::at(Path::new(&format!("/proc/{pid}/ns/net")))
+    }
+
+    /// Makes a new namespace.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub fn create() -> io::Result<Self> {
+        let create = || {
+            unshare(CloneFlags::CLONE_NEWNET)?;
+            Self::at(Path::new("/proc/thread-self/ns/net"))
+        };
+        let inside = thread::Builder::new().name("netns".to_owned()).spawn(create)?;
+        inside.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// Opens a namespace by its file, such as `/run/netns/x`.

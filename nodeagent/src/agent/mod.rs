@@ -30,8 +30,10 @@ use crate::api::sources::Sources;
 use crate::api::starts::Starts;
 use crate::api::tokens::Tokens;
 use crate::apparmor;
+use crate::claim_data::ClaimData;
 use crate::config::Config;
 use crate::devices::DeviceManager;
+use crate::freezer::Freezer;
 use crate::housekeeping::{Housekeeper, HousekeepingSettings};
 use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
@@ -41,8 +43,10 @@ use crate::metrics::Metrics;
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable;
 use crate::node::dns::DnsProcess;
+use crate::node::gateway::{Launcher, NodeGateway};
 use crate::node::local::{LocalNode, NodeSettings, StatusInputs};
 use crate::node::machine::Machine;
+use crate::node::moving_addresses::NodeAddresses;
 use crate::node::network::NodeNetwork;
 use crate::node::policies::NodePolicies;
 use crate::node::problems::Part;
@@ -109,8 +113,12 @@ pub struct Agent {
     pub services: Arc<NodeServices>,
     /// The packet rules of NetworkPolicies.
     pub policies: Arc<NodePolicies>,
+    /// The process that serves Ingresses.
+    pub gateway: Arc<NodeGateway>,
     /// The agent's metrics.
     pub metrics: Arc<Metrics>,
+    /// The node's part in the addresses that move between the nodes.
+    addresses: Arc<NodeAddresses>,
     /// The node's pods.
     pods: Arc<Pods>,
     /// The parts that the pods' workers use.
@@ -165,6 +173,9 @@ impl Agent {
         let services = Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns));
         let policy_rules = PolicyRules::new(&config.bridge);
         let policies = Arc::new(NodePolicies::load(network.clone(), &paths, policy_rules, saved_pods(&paths)));
+        let launcher = Launcher::new(&paths, config.cgroup_root.clone(), policies.clone());
+        let gateway = Arc::new(NodeGateway::load(network.clone(), &paths, launcher));
+        let addresses = Arc::new(NodeAddresses::new(name.clone(), paths.clone(), services.clone()));
         let cluster = Arc::new(Membership::load(paths.cluster()));
         let outbox = Arc::<Outbox>::default();
         let inputs = StatusInputs {
@@ -190,6 +201,7 @@ impl Agent {
         let mounter = crate::volumes::external::mounter(&node, &paths, kubelet_dirs.clone(), &tokens)?;
         let security = Arc::new(security(config, users));
         let host = Arc::new(PodHost {
+            freezer: recover_claims(&paths, config),
             settings: pod_settings(config),
             devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
             kubelet_dirs,
@@ -222,6 +234,12 @@ impl Agent {
             dialer: dialer.clone(),
             cluster: cluster.clone(),
             paths: paths.clone(),
+            claim_data: Arc::new(ClaimData::new(
+                node.name.clone(),
+                paths.clone(),
+                states.clone(),
+                host.freezer.clone(),
+            )),
             pods: states,
             images,
             security,
@@ -246,7 +264,9 @@ impl Agent {
             network,
             services,
             policies,
+            gateway,
             metrics,
+            addresses,
             pods,
             host,
             streams,
@@ -314,6 +334,12 @@ impl Agent {
         tokio::join!(self.sessions.run(self), self.keep_tokens());
     }
 
+    /// Lets the node hold moving addresses. Never returns.
+    pub async fn keep_addresses(&self) {
+        let is_connected = || self.is_connected.load(std::sync::atomic::Ordering::Relaxed);
+        self.addresses.keep(is_connected, |addresses| self.node.set_moving_addresses(addresses)).await;
+    }
+
     /// Registers CSI drivers, and looks after the mounted volumes. Never returns.
     pub async fn keep_volumes(&self) {
         let is_gone = |uid: &str| self.host.states.has_snapshot() && !self.pods.has(&Uid(uid.to_owned()));
@@ -354,6 +380,14 @@ impl Agent {
         }
         self.network.problems.lack().map_or(Ok(()), |lack| Err(lack.message))
     }
+}
+
+/// Mounts the disks of claims, and thaws the pods that an earlier agent has frozen for a backup.
+fn recover_claims(paths: &Paths, config: &Config) -> Arc<Freezer> {
+    let freezer = Freezer::new(&config.cgroup_root);
+    freezer.thaw_all();
+    crate::volumes::disk::mount_all(&paths.claims());
+    Arc::new(freezer)
 }
 
 fn create_dirs(paths: &Paths) -> Result<(), FileError> {
@@ -438,6 +472,8 @@ fn pod_settings(config: &Config) -> PodSettings {
 fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     features.push(minipod_proto::features::CLAIM_DIRECTORIES.to_owned());
     features.push(minipod_proto::features::PERSISTENT_VOLUMES.to_owned());
+    features.push(minipod_proto::features::CLAIM_WORK.to_owned());
+    features.push(minipod_proto::features::GATEWAY.to_owned());
     features.push(minipod_proto::features::HELPERS.to_owned());
     features.push(minipod_proto::features::INSPECTION.to_owned());
     NodeSettings {

@@ -104,6 +104,8 @@ impl SessionHandler for Agent {
                 }
             }
             Some(Message::ApiServers(servers)) => self.use_servers(server, &servers).await,
+            Some(Message::Gateway(changes)) => self.gateway.take(changes),
+            Some(Message::MovingAddresses(list)) => self.addresses.take(list),
             Some(Message::Heartbeat(_)) | None => {}
         }
     }
@@ -116,6 +118,8 @@ impl SessionHandler for Agent {
 
     async fn node_removed(&self) {
         tracing::warn!(node = self.node.name, "this machine's Node object was deleted: the agent ends its pods");
+        self.gateway.take(minipod_proto::v1::GatewayChanges { is_complete: true, ..Default::default() });
+        self.addresses.take(Default::default());
         self.take_snapshot(Vec::new()).await;
     }
 

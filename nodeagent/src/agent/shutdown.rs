@@ -23,6 +23,7 @@ impl Agent {
     pub async fn shut_down(&self, periods: ShutdownPeriods) {
         tracing::info!(pods = self.pods.count(), ?periods, "the machine shuts down: the agent ends its pods");
         self.node.announce_shutdown();
+        self.addresses.withdraw();
         self.stop_pods(periods.ordinary_ms, |pod| pod.spec().priority.unwrap_or(0) < CRITICAL_PRIORITY).await;
         self.stop_pods(periods.critical_ms, |_| true).await;
         let reported = async {

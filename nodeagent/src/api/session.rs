@@ -208,6 +208,7 @@ impl Sessions {
             wants_network_rules: true,
             selects_pods: true,
             knows_additions: true,
+            runs_gateway: true,
         };
         // The channel is new, so this send does not wait.
         let _ = sender.send(wrap(Message::Hello(hello))).await;

@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use minipod_proto::Resource;
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{ConfigMap, PersistentVolumeClaim, Secret, SourceGone};
 use prost::Message;
@@ -188,7 +189,7 @@ fn secret_content(secret: &Secret) -> Content {
     Content { data, binary: BTreeMap::new() }
 }
 
-/// The key of a claim's uid in its content.
+/// The key of the id of a claim's directory in its content: the claim's uid, after a move with its epoch.
 pub const CLAIM_UID: &str = "uid";
 /// A key that the content of a claim has if the agent must not make a directory for the claim.
 pub const CLAIM_HAD_DIRECTORY: &str = "had-directory";
@@ -196,10 +197,20 @@ pub const CLAIM_HAD_DIRECTORY: &str = "had-directory";
 pub const CLAIM_VOLUME: &str = "volume";
 /// The key of the uid of the claim's controller, if it has one.
 pub const CLAIM_OWNER: &str = "owner";
+/// A key that the content of a claim has if no pod may begin to use the claim now. The value is the reason.
+pub const CLAIM_HELD: &str = "held";
+/// A key that the content of a claim with a standby copy has. The value is the enforced size in bytes.
+pub const CLAIM_DISK_BYTES: &str = "disk-bytes";
 
 fn claim_content(claim: &PersistentVolumeClaim) -> Content {
-    let uid = claim.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
-    let mut data = BTreeMap::from([(CLAIM_UID.to_owned(), uid.into_bytes())]);
+    let mut data = BTreeMap::from([(CLAIM_UID.to_owned(), claim.copy_id().into_bytes())]);
+    let record = claim.data();
+    if let Some(why) = record.why_held(claim.name()) {
+        data.insert(CLAIM_HELD.to_owned(), why.into_bytes());
+    }
+    if record.standby_policy().is_some() {
+        data.insert(CLAIM_DISK_BYTES.to_owned(), claim.size_bytes().to_string().into_bytes());
+    }
     if let Some(owner) = claim.metadata.as_ref().and_then(|meta| meta.controller()) {
         data.insert(CLAIM_OWNER.to_owned(), owner.uid.clone().into_bytes());
     }

@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex};
 
 use minipod_client::Servers;
 use minipod_proto::conditions::of_other_cluster;
-use minipod_proto::v1::{DaemonEndpoint, Node, NodeDaemonEndpoints, NodeStatus, RefusedPort, Taint};
+use minipod_proto::v1::{
+    DaemonEndpoint, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, RefusedPort, Taint,
+};
 
 use super::address::{address_towards, is_for_others};
 use super::lock;
@@ -102,6 +104,10 @@ pub struct LocalNode {
     conditions: Mutex<Conditions>,
     /// The ports that the node does not give to Services.
     refused_ports: Mutex<Vec<RefusedPort>>,
+    /// The state of the gateway; `None` without routes.
+    gateway: Mutex<Option<NodeGateway>>,
+    /// `None` in a cluster without moving addresses.
+    moving_addresses: Mutex<Option<NodeMovingAddresses>>,
     /// The devices of plugins, by resource.
     devices: Mutex<BTreeMap<String, DeviceCount>>,
     /// Whether the machine is shutting down.
@@ -120,6 +126,8 @@ impl LocalNode {
             settings,
             inputs,
             ip: Mutex::new(ip),
+            gateway: Mutex::default(),
+            moving_addresses: Mutex::default(),
             devices: Mutex::default(),
             last_status,
             conditions,
@@ -192,24 +200,32 @@ impl LocalNode {
 
     /// Stores the node's conditions for memory, disk and process ids. Reports the node's status if they have changed.
     pub fn set_conditions(&self, conditions: Conditions) {
-        let before = std::mem::replace(&mut *lock(&self.conditions), conditions);
-        if before != conditions {
-            self.report_changed_status();
-        }
+        self.set(&self.conditions, conditions);
     }
 
     /// Stores the ports that the node does not give to Services. Reports the node's status if they have changed.
     pub fn set_refused_ports(&self, refused: Vec<RefusedPort>) {
-        let before = std::mem::replace(&mut *lock(&self.refused_ports), refused.clone());
-        if before != refused {
-            self.report_changed_status();
-        }
+        self.set(&self.refused_ports, refused);
+    }
+
+    /// Stores the state of the gateway. Reports the node's status if it has changed.
+    pub fn set_gateway(&self, gateway: Option<NodeGateway>) {
+        self.set(&self.gateway, gateway);
+    }
+
+    /// Stores the node's part in the moving addresses. Reports the node's status if it has changed.
+    pub fn set_moving_addresses(&self, addresses: Option<NodeMovingAddresses>) {
+        self.set(&self.moving_addresses, addresses);
     }
 
     /// Stores the numbers of devices. Reports the node's status if they have changed.
     pub fn set_devices(&self, devices: BTreeMap<String, DeviceCount>) {
-        let before = std::mem::replace(&mut *lock(&self.devices), devices.clone());
-        if before != devices {
+        self.set(&self.devices, devices);
+    }
+
+    fn set<T: Clone + PartialEq>(&self, part: &Mutex<T>, new: T) {
+        let before = std::mem::replace(&mut *lock(part), new.clone());
+        if before != new {
             self.report_changed_status();
         }
     }
@@ -241,6 +257,9 @@ impl LocalNode {
         let status = NodeStatus { daemon_endpoints: self.settings.kubelet_port.map(endpoints), ..status };
         let status = NodeStatus { declared_features: self.settings.features.clone(), ..status };
         let status = NodeStatus { refused_ports: lock(&self.refused_ports).clone(), ..status };
+        let gateway = lock(&self.gateway).clone().map(Box::new);
+        let moving_addresses = lock(&self.moving_addresses).clone().map(Box::new);
+        let status = NodeStatus { gateway, moving_addresses, ..status };
         *last = Some((boot_ms(), status.clone()));
         status
     }

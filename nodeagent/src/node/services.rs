@@ -163,6 +163,17 @@ impl NodeServices {
         })
     }
 
+    /// Whether this node can serve the connections to a Service's moving address.
+    #[must_use]
+    pub fn serves(&self, key: &str, address: &str, node: &str) -> bool {
+        let known = lock(&self.known);
+        let Some(service) = known.as_ref().and_then(|known| known.services.get(key)) else { return false };
+        let has_endpoint = service.endpoints.iter().any(|endpoint| endpoint.node == node && !endpoint.is_ending);
+        service.moving_address == address
+            && (has_endpoint || !service.is_external_local)
+            && !self.network.problems.fails(Part::Services)
+    }
+
     /// Makes the node follow each change, and repairs what others have changed. After each round, `report` gets the
     /// ports that the node does not give to Services. Never returns.
     pub async fn keep(self: &Arc<Self>, report: impl Fn(Vec<RefusedPort>)) {

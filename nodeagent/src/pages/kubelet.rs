@@ -41,7 +41,7 @@ pub(super) fn page(pages: &Pages) -> String {
     volumes(&mut page, &states);
     claims(&mut page, pages);
     process::add(&mut page, pages);
-    page.finish() + &host.metrics.registry.render()
+    page.finish() + &host.metrics.registry.render() + &crate::node::gateway::metrics(&host.paths)
 }
 
 fn pods(page: &mut Exposition, states: &[PodState]) {

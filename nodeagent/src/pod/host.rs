@@ -19,6 +19,7 @@ use crate::api::outbox::Outbox;
 use crate::api::sources::Sources;
 use crate::api::tokens::Tokens;
 use crate::devices::DeviceManager;
+use crate::freezer::Freezer;
 use crate::kubelet_dirs::KubeletDirs;
 use crate::manifest::{Uid, key_of};
 use crate::metrics::Metrics;
@@ -50,6 +51,8 @@ pub struct PodSettings {
 /// The parts of the agent that the workers of pods and their steps use.
 #[derive(Debug)]
 pub struct PodHost {
+    /// Knows the pods that are frozen for a backup.
+    pub freezer: Arc<Freezer>,
     /// The settings for pods.
     pub settings: PodSettings,
     /// The paths of the agent's files.
@@ -214,6 +217,7 @@ pub(super) mod tests {
             kubelet_dirs: KubeletDirs::choose(crate::kubelet_dirs::View::Own, &paths),
             mounter: mounter(&node, &paths, Default::default(), &Tokens::new(1_000)).expect("no records"),
             refreshing: Mutex::default(),
+            freezer: Arc::new(Freezer::new("minipod")),
             settings: PodSettings { max_restart_backoff_ms: 300_000, ..PodSettings::default() },
             node,
             services: Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns)),

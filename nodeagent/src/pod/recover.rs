@@ -13,6 +13,7 @@ use super::host::PodHost;
 use super::pods::{Desired, Pods};
 use super::record;
 use crate::manifest::Uid;
+use crate::node::policies::GATEWAY_UID;
 use crate::paths::Paths;
 use crate::report::chain;
 use crate::volumes::claims;
@@ -101,7 +102,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
         Err(error) => tracing::warn!(error = chain(&error), "user ids of pods that are gone stay taken"),
     }
     let Some(network) = host.network.now() else { return };
-    match network.reconcile(live) {
+    match network.reconcile(|| live().into_iter().chain([GATEWAY_UID.to_owned()]).collect()) {
         Ok(freed) if freed.is_empty() => {}
         Ok(freed) => tracing::info!(?freed, "network of pods that are gone was freed"),
         Err(error) => tracing::warn!(error = chain(&error), "the pod network could not be reconciled"),

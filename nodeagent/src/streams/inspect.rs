@@ -19,6 +19,7 @@ use tonic::Status;
 
 use super::tunnel::Tunnel;
 use crate::net::{NetError, Netns, Network};
+use crate::node::policies::GATEWAY_UID;
 use crate::paths::Paths;
 use crate::pod::record;
 use crate::pod::shim::find::running_supervisors;
@@ -62,6 +63,8 @@ fn inspect(paths: &Paths, cgroup_root: &str, network: &Network) -> Result<NodeIn
     found.add_supervisors(paths)?;
     found.add_cgroups(&Cgroups::detect()?.root(cgroup_root))?;
     found.add_network(network)?;
+    // The gateway has a cgroup and an address, but is no pod.
+    found.0.remove(GATEWAY_UID);
     let status = fs::read_to_string("/proc/self/status").map_err(file_error("read", Path::new("/proc/self/status")))?;
     let resident_kib =
         status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok());

@@ -50,7 +50,7 @@ impl Kind {
         match request {
             Some(Request::Port(_)) => Self::Connection,
             Some(Request::Logs(LogsRequest { follow: true, .. })) => Self::FollowedLog,
-            Some(Request::Page(_)) => Self::Page,
+            Some(Request::Page(_) | Request::GatewayQuestion(_)) => Self::Page,
             Some(Request::Exec(_) | Request::Attach(_)) => Self::Program,
             Some(
                 Request::Measure(_)
@@ -58,6 +58,7 @@ impl Kind {
                 | Request::Timeline(_)
                 | Request::Accept(_)
                 | Request::ClaimRemove(_)
+                | Request::ClaimWork(_)
                 | Request::ClaimDirectories(_),
             ) => Self::Report,
             _ => Self::Short,

@@ -2,6 +2,7 @@
 //! request on the *session*, the agent's permanent stream. The agent then opens a *tunnel*, which is a separate
 //! connection to that API server, and serves the request there. The messages on a tunnel are called frames.
 
+mod claim_work;
 mod copy;
 mod exec;
 mod images;
@@ -23,6 +24,7 @@ use tonic::{Code, Status};
 
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
+use crate::claim_data::ClaimData;
 use crate::manifest::{Uid, any_container};
 use crate::node::network::NodeNetwork;
 use crate::pages::Pages;
@@ -71,6 +73,8 @@ pub struct Streams {
     pub cgroup_root: String,
     /// Makes the kubelet's pages.
     pub pages: Arc<Pages>,
+    /// Moves, saves and restores the data of claims.
+    pub claim_data: Arc<ClaimData>,
 }
 
 /// A container of a pod on this node.
@@ -161,12 +165,14 @@ impl Streams {
             Some(Request::ImagePull(request)) => images::pull(&self.images, tunnel, request).await,
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
+            Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, &work).await,
             Some(Request::Inspect(_)) => {
                 inspect::send(tunnel, self.paths.clone(), self.cgroup_root.clone(), self.network.now()).await
             }
             Some(Request::Measure(request)) => usage::send(tunnel, (&self.pods, &self.cgroup_root), &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
+            Some(Request::GatewayQuestion(question)) => pages::ask_gateway(tunnel, self.paths.clone(), question).await,
             None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))
             }

@@ -1,21 +1,34 @@
-//! Sends one of the kubelet's pages to the API server, for `nodes/NAME/proxy`.
+//! Sends a page to the API server: one of the kubelet's for `nodes/NAME/proxy`, or an answer of the gateway.
 
 use std::sync::Arc;
 
 use minipod_proto::node_pages::Page;
 use minipod_proto::v1::NodePageRequest;
 use minipod_proto::v1::tunnel_frame::Frame;
+use prost::bytes::Bytes;
 use tonic::Status;
 
 use super::tunnel::Tunnel;
+use crate::node::gateway;
 use crate::pages::Pages;
+use crate::paths::Paths;
 
 /// Maximum size of a frame's data.
 const PIECE_BYTES: usize = 64 << 10;
 
 pub(super) async fn send(tunnel: &Tunnel, pages: &Arc<Pages>, request: &NodePageRequest) -> Result<(), Status> {
     let page = Page::at(&request.path).map_err(Status::unimplemented)?;
-    let content = pages.get(page, &request.query).await?;
+    send_content(tunnel, &pages.get(page, &request.query).await?).await
+}
+
+pub(super) async fn ask_gateway(tunnel: &Tunnel, paths: Paths, question: Bytes) -> Result<(), Status> {
+    let answer = tokio::task::spawn_blocking(move || gateway::ask(&paths, &question)).await;
+    let answer = answer.map_err(|_| Status::unavailable("the node's agent is ending"))?;
+    let answer = answer.map_err(|error| Status::unavailable(format!("the node's gateway does not answer: {error}")))?;
+    send_content(tunnel, &answer).await
+}
+
+async fn send_content(tunnel: &Tunnel, content: &[u8]) -> Result<(), Status> {
     for piece in content.chunks(PIECE_BYTES) {
         // A copy, so that the last frames for a slow reader do not keep the whole page in memory.
         tunnel.send(Frame::Data(piece.to_vec().into())).await?;

@@ -15,6 +15,7 @@ use std::sync::{Mutex, PoisonError};
 
 use minipod_podshim::lookup::open_within;
 use minipod_proto::Resource;
+use minipod_proto::claim_data::split_copy_id;
 use minipod_proto::claims::{directory_name, is_ephemeral};
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{ClaimDirectories, ClaimRemoveRequest, Pod};
@@ -23,9 +24,10 @@ use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, open};
 use nix::sys::stat::{Mode, SFlag, fstat};
 use nix::unistd::{Gid, fchownat};
 
-use super::make_on_disk;
+use super::disk::Disk;
 use super::removal::remove_tree;
-use crate::api::sources::{CLAIM_HAD_DIRECTORY, CLAIM_OWNER, CLAIM_UID};
+use super::{make_on_disk, memory_owner, open_mode, own};
+use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_HELD, CLAIM_OWNER, CLAIM_UID};
 use crate::manifest::Uid;
 use crate::paths::Paths;
 use crate::pod_facts::PodFacts;
@@ -35,6 +37,8 @@ use minipod_podshim::file_error::{FileError, file_error};
 /// so these names differ from those of claims.
 const DRAFT: &str = ".new-";
 const GONE: &str = ".gone-";
+/// The name of the first subvolume of a claim's [`Disk`].
+pub(crate) const LIVE: &str = "live";
 
 /// Why a claim's directory cannot be removed.
 #[derive(Debug, thiserror::Error)]
@@ -46,21 +50,15 @@ pub enum RemoveError {
     #[error("pod {0} still uses it")]
     Used(String),
     /// The directory could not be renamed for its removal.
-    #[error("put {} aside", path.display())]
-    Io {
-        /// The directory.
-        path: PathBuf,
-        /// The system's error.
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    Io(#[from] FileError),
 }
 
-/// The name of a claim's directory. `None` if the namespace, the name or the uid is not valid.
-fn file_name(namespace: &str, name: &str, uid: &str) -> Option<String> {
+/// The name of a claim's directory. `None` if the namespace, the name or the id is not valid.
+pub(crate) fn file_name(namespace: &str, name: &str, id: &str) -> Option<String> {
     let is_safe = |text: &&str| !text.is_empty() && !text.starts_with('.') && !text.contains(['/', '_', '\0']);
-    let is_valid = [namespace, name].iter().all(is_safe) && Uid::parse(uid).is_some();
-    is_valid.then(|| directory_name(namespace, name, uid))
+    let is_valid = [namespace, name].iter().all(is_safe) && Uid::parse(split_copy_id(id).0).is_some();
+    is_valid.then(|| directory_name(namespace, name, id))
 }
 
 /// The directory, below `claims`, of the claim that a volume of the pod names. `None` if the agent does not know the
@@ -82,6 +80,40 @@ pub fn claim_dir(claims: &Path, pod: &Pod, claim: &str, facts: &PodFacts) -> Opt
 pub fn had_directory(claim: &str, facts: &PodFacts) -> bool {
     let known = facts.sources.get(&Reference::Claim(claim.to_owned()));
     known.is_some_and(|known| known.file(CLAIM_HAD_DIRECTORY).is_some())
+}
+
+fn text_of(claim: &str, facts: &PodFacts, key: &str) -> Option<String> {
+    String::from_utf8(facts.sources.get(&Reference::Claim(claim.to_owned()))?.file(key)?.clone()).ok()
+}
+
+/// Why no pod may begin to use the claim now.
+#[must_use]
+pub fn why_held(claim: &str, facts: &PodFacts) -> Option<String> {
+    text_of(claim, facts, CLAIM_HELD)
+}
+
+/// The enforced size of a claim that has a [`Disk`].
+#[must_use]
+pub fn disk_bytes(claim: &str, facts: &PodFacts) -> Option<u64> {
+    text_of(claim, facts, CLAIM_DISK_BYTES)?.parse().ok()
+}
+
+/// Creates the directory `dir` of a claim in a new [`Disk`], unless it exists. See [`prepare`] for the other arguments.
+///
+/// # Errors
+/// When the node lacks the room or the programs for the disk.
+pub fn create_on_disk(dir: &Path, size: u64, group: Option<u32>, creation_lock: &Mutex<()>) -> Result<(), FileError> {
+    let _guard = creation_lock.lock().unwrap_or_else(PoisonError::into_inner);
+    if dir.symlink_metadata().is_ok() {
+        return Ok(());
+    }
+    let name = dir.file_name().unwrap_or_default().to_string_lossy();
+    let disk = Disk::at(dir.parent().unwrap_or(dir), name.rsplit('_').next().unwrap_or_default());
+    disk.provide(size)?;
+    let live = disk.create_subvolume(LIVE)?;
+    own(&live, memory_owner(None, group), open_mode(group))?;
+    disk.limit(&live, size)?;
+    disk.link(LIVE, dir)
 }
 
 /// The directories of all claims below `claims`. Blocks.
@@ -118,7 +150,8 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
     let existing_gid = {
         let _guard = creation_lock.lock().unwrap_or_else(PoisonError::into_inner);
         match dir.symlink_metadata() {
-            Ok(meta) => Some(meta.gid()),
+            // The directory may be a link into a disk.
+            Ok(_) => Some(dir.metadata().map_err(file_error("look at", dir))?.gid()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let name = dir.file_name().unwrap_or_default().to_string_lossy();
                 make_on_disk(dir, &dir.with_file_name(format!("{DRAFT}{name}")), group)?;
@@ -131,7 +164,7 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
         return Ok(());
     }
     if let Some(group) = group.filter(|group| existing_gid.is_some_and(|existing_gid| existing_gid != *group)) {
-        change_group_of_tree(dir, group, &AtomicBool::new(false))
+        change_group_of_tree(&dir.join("."), group, &AtomicBool::new(false))
             .map_err(file_error("give to the pod's group", dir))?;
     }
     replace_link(link, dir)
@@ -220,28 +253,61 @@ pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveE
     if let Some(pod) = pod_linked_to(paths, |target| target.file_name() == dir.file_name()) {
         return Err(RemoveError::Used(pod));
     }
-    let gone = paths.claims().join(format!("{GONE}{uid}"));
-    match std::fs::rename(&dir, &gone) {
-        Ok(()) => drop(std::thread::spawn(move || delete_renamed(&gone))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(source) => return Err(RemoveError::Io { path: dir, source }),
-    }
+    discard(&dir)?;
+    delete_unlinked_disks(&paths.claims(), split_copy_id(uid).0, |_| true)?;
     tracing::info!(claim = format!("{namespace}/{name}"), "the data of a claim that was deleted is removed");
     Ok(())
 }
 
+/// Removes a directory of the claims' directory, if it exists: renames it, and lets a thread delete its content. Of a
+/// link into a disk, it removes only the link.
+pub(crate) fn discard(dir: &Path) -> Result<(), FileError> {
+    let Ok(found) = dir.symlink_metadata() else { return Ok(()) };
+    if found.is_symlink() {
+        return std::fs::remove_file(dir).map_err(file_error("remove", dir));
+    }
+    // The inode makes the name unique, as long as the directory exists.
+    let gone = dir.with_file_name(format!("{GONE}{}", found.ino()));
+    std::fs::rename(dir, &gone).map_err(file_error("put aside", dir))?;
+    std::thread::spawn(move || delete_renamed(&gone));
+    Ok(())
+}
+
+/// Deletes the disks of a claim to which no directory leads, if `is_obsolete` holds for the epoch in their id.
+pub(crate) fn delete_unlinked_disks(
+    claims: &Path,
+    uid: &str,
+    is_obsolete: impl Fn(u64) -> bool,
+) -> Result<(), FileError> {
+    let mut disks = Disk::all(claims);
+    disks.retain(|disk| matches!(split_copy_id(disk.id()), (owner, epoch) if owner == uid && is_obsolete(epoch)));
+    if disks.is_empty() {
+        return Ok(());
+    }
+    for entry in std::fs::read_dir(claims).map_err(file_error("list", claims))? {
+        let linked = Disk::of_directory(&entry.map_err(file_error("list", claims))?.path());
+        disks.retain(|disk| Some(disk) != linked.as_ref());
+    }
+    disks.iter().try_for_each(Disk::delete)
+}
+
 /// The uid of a pod with a volume whose link `leads_there` selects, if there is one.
 pub(super) fn pod_linked_to(paths: &Paths, leads_there: impl Fn(&Path) -> bool) -> Option<String> {
+    pods_linked_to(paths, leads_there).pop()
+}
+
+/// The uids of all such pods.
+pub(crate) fn pods_linked_to(paths: &Paths, leads_there: impl Fn(&Path) -> bool) -> Vec<String> {
     let pods = std::fs::read_dir(paths.pods_data()).into_iter().flatten().flatten();
-    let mut users = pods.filter(|pod| {
+    let users = pods.filter(|pod| {
         let volumes = std::fs::read_dir(pod.path().join("volumes")).into_iter().flatten().flatten();
         volumes.into_iter().any(|volume| std::fs::read_link(volume.path()).is_ok_and(|target| leads_there(&target)))
     });
-    users.next().map(|pod| pod.file_name().to_string_lossy().into_owned())
+    users.map(|pod| pod.file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// Removes a directory that [`remove`] has renamed. `remove_tree` also unmounts file systems that pods may have left in
-/// it (mountPropagation: Bidirectional).
+/// Removes a directory that [`discard`] has renamed. `remove_tree` also unmounts file systems that pods may have left
+/// in it (mountPropagation: Bidirectional).
 fn delete_renamed(gone: &Path) {
     if let Err(error) = remove_tree(gone) {
         tracing::warn!(path = %gone.display(), error = crate::report::chain(&error), "what was a claim's stays");

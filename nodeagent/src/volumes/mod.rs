@@ -4,6 +4,7 @@
 
 pub mod account;
 pub mod claims;
+pub mod disk;
 pub mod external;
 mod mounts;
 pub mod nested;
@@ -105,6 +106,14 @@ pub enum VolumeError {
         /// The claim's name.
         claim: String,
     },
+    /// The claim's data is being moved or restored.
+    #[error("volume {volume:?}: {why}")]
+    HeldClaim {
+        /// The volume's name.
+        volume: String,
+        /// The reason.
+        why: String,
+    },
     /// The path of a hostPath volume is not of the type that the manifest demands.
     #[error("volume {volume:?}: hostPath type check failed: {} is not {wanted}", path.display())]
     HostPath {
@@ -197,6 +206,9 @@ pub fn prepare_each<'a>(
             if external::is_external(pod, volume, |claim| facts.sources.get(claim).cloned()) {
                 return Err(missing());
             }
+            if let Some(why) = claims::why_held(&claim, facts).filter(|_| dir.symlink_metadata().is_err()) {
+                return Err(VolumeError::HeldClaim { volume: volume.name.clone(), why });
+            }
             let claim_dir = claims::claim_dir(all_claims, pod, &claim, facts);
             if claims::had_directory(&claim, facts) && !claim_dir.as_deref().is_some_and(Path::is_dir) {
                 return Err(VolumeError::LostClaim { volume: volume.name.clone(), claim });
@@ -205,6 +217,9 @@ pub fn prepare_each<'a>(
             external::check_mode(pod, &volume.name, false)?;
             // A pod that only reads the volume must not change its files' group.
             let group = fs_group(pod).filter(|_| !is_read_only(volume));
+            if let Some(size) = claims::disk_bytes(&claim, facts) {
+                claims::create_on_disk(&claim_dir, size, group, writing)?;
+            }
             claims::prepare(&claim_dir, &dir, group, writing)?;
             continue;
         }

@@ -24,7 +24,9 @@ pub(super) fn update(walk: &mut Walk, old: &Pod, new: &Pod) {
     match wish(new) {
         value if value == wish(old) => {}
         Some(value) => walk.bad(&field(), value, "want it unchanged, only a new pod can get it"),
-        None if is_movable(old) => walk.missing(&field(), "want Move, it cannot be taken away"),
+        None if is_movable(old) && wish(old) == Some(MOVE) => {
+            walk.missing(&field(), "want Move, it cannot be taken away")
+        }
         None => {}
     }
 }

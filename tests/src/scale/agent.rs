@@ -186,6 +186,7 @@ impl Agent {
             wants_network_rules: true,
             selects_pods: true,
             knows_additions: true,
+            runs_gateway: true,
             node: node_name(self.index),
             boot_id: format!("{:032x}", self.index),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),

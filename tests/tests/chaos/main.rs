@@ -6,7 +6,8 @@
 //! | `case.rs` | runs one test with its seed, and reports a failure |
 //! | `run.rs` | the cluster of a test, and its rounds |
 //! | `strikes.rs` | the ways to break a cluster, with `network.rs` and `syncs.rs` |
-//! | `faults/` | the 36 faults: strikes, and what must follow |
+//! | `faults/` | the faults: strikes, and what must follow |
+//! | `claims/` | the faults of moves, backups and promotions, with their own invariants |
 //! | `mix.rs` | random strikes that overlap |
 //! | `workloads.rs` | the same strikes, during updates of workloads |
 //! | `planted.rs` | deliberate bugs that these tests must find |
@@ -14,6 +15,7 @@
 //! | `invariants.rs` | the checks after each round, with `helpers.rs` |
 
 mod case;
+mod claims;
 mod faults;
 mod helpers;
 mod invariants;

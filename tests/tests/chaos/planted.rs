@@ -2,39 +2,90 @@
 //! tests can fail.
 
 use crate::case;
+use crate::claims::{self, moves, promotions};
 use crate::faults::{daemons, network};
 use crate::run::{Run, Setup};
 
-/// Runs `fault` with a bug. The cause of the failure must have a line that begins with `letter` and contains `words`.
-fn finds(name: &str, failpoints: &'static str, (letter, words): (&str, &str), fault: impl AsyncFnOnce(&mut Run)) {
-    let setup = Setup { has_failpoints: true, variable: Some(("FAILPOINTS", failpoints)), ..Setup::USUAL };
-    let Err(failure) = case::attempt(name, &setup, fault) else { panic!("the test has passed with {failpoints}") };
-    let is_found = failure.cause.lines().any(|line| line.starts_with(letter) && line.contains(words));
+/// A bug, and how a test must find it.
+struct Bug {
+    /// A part of the name of its test.
+    name: &'static str,
+    failpoint: &'static str,
+    /// The cause of the failure must have a line that begins with this letter, and contains `words`.
+    letter: char,
+    words: &'static str,
+}
+
+fn finds(bug: Bug, setup: Setup, fault: impl AsyncFnOnce(&mut Run)) {
+    let Bug { name, failpoint, letter, words } = bug;
+    let setup = Setup { has_failpoints: true, variable: Some(("FAILPOINTS", failpoint)), ..setup };
+    let Err(failure) = case::attempt(name, &setup, fault) else { panic!("the test has passed with {failpoint}") };
+    let is_found = failure.cause.lines().any(|line| line.starts_with(&format!("{letter}:")) && line.contains(words));
     assert!(is_found, "want {letter} with {words:?}, but the failure is: {}", failure.report);
     println!("found: {}", failure.cause);
 }
 
 #[test]
 fn a_binding_that_does_not_compare_the_ledger() {
-    finds("compare_the_ledger", "bug:ledger-not-compared=return", ("R:", ""), daemons::many_schedulers);
+    let bug = Bug { name: "compare_the_ledger", failpoint: "bug:ledger-not-compared=return", letter: 'R', words: "" };
+    finds(bug, Setup::USUAL, daemons::many_schedulers);
 }
 
 #[test]
 fn a_watch_that_starts_one_revision_late() {
-    finds("one_revision_late", "bug:watch-starts-late=return", ("D:", "gap"), daemons::kill_api_server);
+    let bug = Bug { name: "one_revision_late", failpoint: "bug:watch-starts-late=return", letter: 'D', words: "gap" };
+    finds(bug, Setup::USUAL, daemons::kill_api_server);
 }
 
 #[test]
 fn a_pod_that_is_replaced_before_its_supervisor_ended_it() {
-    finds("replaced_before", "bug:move-before-deadline=return", ("S:", "mover"), network::cut_node);
+    let bug =
+        Bug { name: "replaced_before", failpoint: "bug:move-before-deadline=return", letter: 'S', words: "mover" };
+    finds(bug, Setup::USUAL, network::cut_node);
 }
 
 #[test]
 fn an_agent_that_forgets_a_pod() {
-    finds("forgets_a_pod", "bug:pods-forgotten=return", ("O:", "process"), daemons::kill_agent);
+    let bug = Bug { name: "forgets_a_pod", failpoint: "bug:pods-forgotten=return", letter: 'O', words: "process" };
+    finds(bug, Setup::USUAL, daemons::kill_agent);
 }
 
 #[test]
 fn an_address_that_is_given_twice() {
-    finds("given_twice", "bug:address-given-twice=return", ("R:", "same address"), daemons::kill_scheduler);
+    let bug =
+        Bug { name: "given_twice", failpoint: "bug:address-given-twice=return", letter: 'R', words: "same address" };
+    finds(bug, Setup::USUAL, daemons::kill_scheduler);
+}
+
+#[test]
+fn a_promotion_without_proof_that_the_old_pod_has_ended() {
+    let bug = Bug {
+        name: "without_proof",
+        failpoint: "bug:promote-without-proof=return",
+        letter: 'N',
+        words: "still writes",
+    };
+    finds(bug, claims::ONE_SERVER, promotions::without_proof);
+}
+
+#[test]
+fn a_move_that_skips_its_last_copy() {
+    let bug = Bug {
+        name: "skips_its_last_copy",
+        failpoint: "bug:last-copy-skipped=return",
+        letter: 'F',
+        words: "older copy",
+    };
+    finds(bug, claims::ONE_SERVER, moves::without_strike);
+}
+
+#[test]
+fn a_move_that_deletes_the_old_copy_early() {
+    let bug = Bug {
+        name: "old_copy_early",
+        failpoint: "bug:old-copy-deleted-early=return",
+        letter: 'K',
+        words: "no complete copy",
+    };
+    finds(bug, claims::ONE_SERVER, moves::without_strike);
 }

@@ -1,7 +1,8 @@
 //! The cluster of a chaos test under its load. A test consists of *rounds*: it breaks something, and then
 //! [`Run::settle`] heals everything and checks the invariants.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,6 +14,7 @@ use minipod_proto::{Resource, node_loss};
 use minipod_tests::cluster::{self, Cluster, bin_dir, text};
 use minipod_tests::port::free_port;
 use minipod_tests::wait;
+use tempfile::TempDir;
 
 use crate::invariants::{self, Baseline};
 use crate::journal::{Journal, lock};
@@ -37,6 +39,8 @@ pub struct Setup {
     pub variable: Option<(&'static str, &'static str)>,
     /// The factor for the pauses of the load.
     pub slowness: u64,
+    /// Whether the test is about the data of claims. The load then has no pods, and operations can stop at their steps.
+    pub is_for_claims: bool,
 }
 
 impl Setup {
@@ -48,7 +52,18 @@ impl Setup {
         has_failpoints: false,
         variable: None,
         slowness: 1,
+        is_for_claims: false,
     };
+
+    /// The variables of all daemons.
+    fn environment(&self, steps_dir: &Path) -> Vec<(String, String)> {
+        let mut variables: BTreeMap<&str, String> = self.variable.iter().map(|it| (it.0, it.1.to_owned())).collect();
+        if self.is_for_claims {
+            let others = variables.remove("FAILPOINTS").unwrap_or_default();
+            variables.insert("FAILPOINTS", format!("data-steps=return({});{others}", steps_dir.display()));
+        }
+        variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    }
 }
 
 pub struct Run {
@@ -64,7 +79,10 @@ pub struct Run {
     pub schedulers: Vec<String>,
     /// The pods at the beginning of the round, and those that the round may disturb.
     pub baseline: Baseline,
-    probes: usize,
+    /// The files that stop operations on claims at their steps.
+    pub steps_dir: TempDir,
+    has_residents: bool,
+    last_number: usize,
 }
 
 impl Run {
@@ -78,12 +96,13 @@ impl Run {
             flags: vec!["--max-restart-backoff-ms=2000".to_owned()],
             ..NodeOptions::default()
         };
+        let steps_dir = tempfile::tempdir().expect("a directory");
         let options = Options {
             apiservers: setup.servers,
             has_servers_apart: true,
             schedulers: setup.schedulers,
             apiserver_flags: setup.server_flags.iter().map(|&flag| flag.to_owned()).collect(),
-            environment: setup.variable.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            environment: setup.environment(steps_dir.path()),
             registry_port: Some(free_port()),
             ..Options::new(
                 if setup.has_failpoints { programs::with_failpoints() } else { bin_dir() },
@@ -99,9 +118,22 @@ impl Run {
         let loaded = cluster.minictl(&["image", "load", &cluster::image("busybox").to_string_lossy()]);
         assert!(loaded.status.success(), "{}", text(&loaded.stderr));
         let mut rng = Rng::with_seed(seed);
-        let load = Load::start(cluster.client(), Arc::clone(&journal), setup.slowness, &mut rng).await;
-        let (damage, baseline) = (Damage::default(), Baseline::default());
-        let run = Run { rng, journal, load, damage, cluster, nodes, servers, schedulers, baseline, probes: 0 };
+        let load =
+            Load::start(cluster.client(), Arc::clone(&journal), setup.slowness, !setup.is_for_claims, &mut rng).await;
+        let run = Run {
+            rng,
+            journal,
+            load,
+            damage: Damage::default(),
+            cluster,
+            nodes,
+            servers,
+            schedulers,
+            baseline: Baseline::default(),
+            steps_dir,
+            has_residents: !setup.is_for_claims,
+            last_number: 0,
+        };
         std::fs::create_dir(run.beats_dir()).expect("created");
         run.journal.note(format_args!("the cluster {} is up", run.slot().number()));
         run
@@ -113,7 +145,7 @@ impl Run {
         self.heal();
         let paused = Arc::clone(&self.load.writers).write_owned().await;
         let mut pods = invariants::check(self).await;
-        if self.add_residents(&pods).await {
+        if self.has_residents && self.add_residents(&pods).await {
             pods = invariants::converged(self).await;
         }
         self.baseline = Baseline::of(self, &pods);
@@ -137,7 +169,7 @@ impl Run {
         let mut missing = Vec::new();
         let (movers, others): (Vec<&Pod>, Vec<&Pod>) = pods.iter().partition(|pod| node_loss::wish(pod).is_some());
         let mut surplus: Vec<&Pod> = movers.clone();
-        for node in &self.nodes {
+        for node in &self.nodes.clone() {
             let keeper = others.iter().find(|pod| pod.name() == pods::keeper_of(node));
             if keeper.is_none_or(|keeper| keeper.is_terminal()) {
                 surplus.extend(keeper);
@@ -146,8 +178,7 @@ impl Run {
             if let Some(own) = movers.iter().find(|pod| pod.node_name() == Some(node) && !pod.is_terminal()) {
                 surplus.retain(|pod| pod.uid() != own.uid());
             } else {
-                self.probes += 1;
-                missing.push(pods::mover(&format!("mover-{}", self.probes), node, &self.beats_dir()));
+                missing.push(pods::mover(&format!("mover-{}", self.next_number()), node, &self.beats_dir()));
             }
         }
         for pod in surplus {
@@ -161,6 +192,12 @@ impl Run {
             self.minictl(&["apply", "-f", &file.to_string_lossy()]).await;
         }
         !missing.is_empty()
+    }
+
+    /// A number that makes a name unique.
+    pub fn next_number(&mut self) -> usize {
+        self.last_number += 1;
+        self.last_number
     }
 
     pub fn slot(&self) -> &Slot {
@@ -278,8 +315,7 @@ impl Run {
     /// Waits until the cluster has done a user's work: writes, a new pod on `node`, and a program in that pod.
     pub async fn until_served(&mut self, node: &str) {
         self.until_writes().await;
-        self.probes += 1;
-        let name = format!("probe-{}", self.probes);
+        let name = format!("probe-{}", self.next_number());
         self.launch(&Template::new(&name).on(node)).await;
         wait::until(&format!("a program in {name}"), || self.cluster.exec(&name, "app", &["true"])).await;
         self.delete(&name, None).await;

@@ -62,7 +62,7 @@ fn pack(page: &Page, dir: &Path, version: &str) {
     let sbom: serde_json::Value = serde_json::from_slice(&sbom.expect("read")).expect("JSON");
     let named = |name: &str| sbom["components"].as_array().expect("a list").iter().find(|part| part["name"] == name);
     assert_eq!(named("tokio").map(|part| &part["licenses"][0]["expression"]), Some(&"MIT".into()));
-    assert!(named("busybox-static").is_some() && named("tempfile").is_none(), "{sbom:#}");
+    assert!(named("busybox-static").is_some() && named("kube").is_none(), "{sbom:#}");
 }
 
 /// `command` is `reboot` or `poweroff`. After either, the machine stays off until the test boots it.

@@ -29,7 +29,7 @@ data:
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata: {name: shop}
+metadata: {name: shop, annotations: {kubernetes.io/ingress.class: traefik}}
 spec:
   rules:
     - host: shop.example

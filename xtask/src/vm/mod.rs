@@ -58,6 +58,7 @@ const ALL: &[Suite] = &[
     suite(PODSHIM, "exec", &[]),
     suite(PODSHIM, "attach", &[]),
     suite(PODSHIM, "users", &[]),
+    suite(NODEAGENT, "", &["freezer::"]),
     suite(NODEAGENT, "life", &[]),
     suite(NODEAGENT, "spare", &[]),
     suite(NODEAGENT, "change", &[]),

@@ -100,6 +100,12 @@ pub fn problem(spec: &Json) -> Option<Problem> {
     Timetable::of(spec).err().or_else(|| Schedule::parse(&schedule).err().map(|why| wrong_schedule(&schedule, &why)))
 }
 
+/// The first time after `now` of the `schedule` and the `timeZone` in a spec. `None` if there is none.
+#[must_use]
+pub fn next_time(spec: &Json, now: Time) -> Option<Time> {
+    Timetable::of(spec).ok()?.around(now, None).1
+}
+
 fn wrong_schedule(schedule: &str, why: &str) -> Problem {
     Problem::invalid("spec.schedule", schedule, format!("want five fields such as \"*/5 * * * *\" ({why})"))
 }

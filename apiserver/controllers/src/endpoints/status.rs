@@ -1,5 +1,5 @@
-//! Writes the status of a Service: the nodes at which a LoadBalancer answers, and the ports that the Service does not
-//! get.
+//! Writes the status of a Service: the addresses at which a LoadBalancer answers, and the ports that the Service does
+//! not get.
 //!
 //! The controller sees by itself when two Services ask for the same port in the same way. The nodes report all other
 //! conflicts, in their `status.refusedPorts`.
@@ -51,10 +51,21 @@ pub(super) fn write(service: &StoredService, context: &Context, plan: &mut Plan)
     let is_on = exposure::is_balancer_on(context.view);
     let is_classless_balancer = exposure.places.contains(&Place::Nodes);
     exposure.places.retain(|place| is_on || *place != Place::Nodes);
-    let is_exposed = !exposure.places.is_empty() || !exposure.node_ports.is_empty();
+    if !exposure.places.is_empty() {
+        exposure = exposure.with_pool(&exposure::pool(context.view));
+    }
+    let moving_address = exposure.moving_address.map(|address| address.to_string());
+    let is_exposed = !exposure.places.is_empty() || moving_address.is_some() || !exposure.node_ports.is_empty();
     let held: Vec<SharedObject> = if is_exposed { context.view.list(Kind::Node, "") } else { Vec::new() };
     let nodes: Vec<&Node> = held.iter().filter_map(|node| node.as_node()).collect();
-    let outcome = judge(&exposure, &exposure::rivals(context.view, &exposure), &nodes);
+    let mut outcome = judge(&exposure, &exposure::rivals(context.view, &exposure), &nodes);
+    match moving_address.as_deref() {
+        Some(address) if is_outside(address, &nodes) => {
+            outcome.lost.push(format!("an address: {address} of the pool lies in no network of the nodes"));
+        }
+        address => outcome.addresses.extend(address),
+    }
+    outcome.lost.append(&mut exposure.denied);
 
     let mut status = Json::Object(service.status().as_object().cloned().unwrap_or_default());
     let mut listed = service.meta().annotations.get(LISTED).cloned();
@@ -86,6 +97,17 @@ pub(super) fn write(service: &StoredService, context: &Context, plan: &mut Plan)
         }
         plan.writes.push(Write::Status(object));
     }
+}
+
+/// The moving addresses that lie in none of the node's networks.
+pub(super) fn outside(node: &Node) -> Option<&[String]> {
+    node.status().moving_addresses.as_ref().map(|state| state.outside.as_slice())
+}
+
+/// Whether the nodes have reported that none of them can hold a moving address.
+fn is_outside(address: &str, nodes: &[&Node]) -> bool {
+    let mut reports = nodes.iter().filter_map(|node| outside(node)).peekable();
+    reports.peek().is_some() && reports.all(|outside| outside.iter().any(|it| it == address))
 }
 
 fn hash(ingress: &[LoadBalancerIngress]) -> String {

@@ -5,7 +5,7 @@ use minipod_proto::{
     v1::{Node, Object},
 };
 
-use super::status::public_address;
+use super::status::{outside, public_address};
 use crate::{
     Task, View,
     exposure::{self, Exposure},
@@ -24,11 +24,12 @@ pub(crate) fn after(view: &dyn View, kind: Kind, before: Option<&Object>, after:
         Kind::Namespace if before.is_some_and(exposure::switches_off) != after.is_some_and(exposure::switches_off) => {
             keys = with_places(view);
         }
+        Kind::ConfigMap if states().any(|state| state.key() == exposure::pool_key()) => keys = with_places(view),
         Kind::Node => {
             let old = before.and_then(Object::as_node);
             let new = after.and_then(Object::as_node);
             let has_moved = old.and_then(public_address) != new.and_then(public_address);
-            if has_moved {
+            if has_moved || old.and_then(outside) != new.and_then(outside) {
                 keys = with_places(view);
             }
             let [old, new] =

@@ -49,6 +49,8 @@ pub struct Spec {
     pub internal_traffic_policy: TrafficPolicy,
     pub external_traffic_policy: TrafficPolicy,
     pub publish_not_ready_addresses: bool,
+    #[serde(rename = "loadBalancerIP")]
+    pub load_balancer_ip: String,
     pub load_balancer_class: Option<String>,
     pub load_balancer_source_ranges: Vec<String>,
     pub allocate_load_balancer_node_ports: Option<bool>,

@@ -14,7 +14,7 @@ use minipod_proto::{
     v1::{Object, PolicyChanges, policy_changes, selecting_policy::Port},
 };
 
-use super::address_of;
+use super::{address_of, gateway};
 use crate::View;
 
 type Labels = BTreeMap<String, String>;
@@ -59,6 +59,11 @@ impl Query {
         let named = ports.iter().filter(|port| !port.name.is_empty());
         let ports = named.map(|port| (port.name.clone(), port.protocol.clone())).collect();
         Query { peers: peers.into_iter().collect(), ports }
+    }
+
+    /// Whether one of the peers selects a pod with these labels.
+    pub fn selects_labels(&self, namespace: &str, namespace_labels: &Labels, labels: &Labels) -> bool {
+        self.peers.iter().any(|peer| peer.includes(namespace, Some(namespace_labels)) && peer.pods.matches(labels))
     }
 
     /// The one namespace of all members; empty if there may be several. The named namespaces of one rule are equal.
@@ -128,6 +133,11 @@ impl Group {
             for pod in namespaces.iter().flat_map(|namespace| view.select(Kind::Pod, namespace, &peer.pods)) {
                 found.insert(pod.key(), self.members_of(&pod));
             }
+            if namespaces.iter().any(|it| it == gateway::NAMESPACE) && peer.pods.matches(&gateway::labels()) {
+                for pod in view.list(Kind::Node, "").iter().filter_map(|node| gateway::as_pod(node)) {
+                    found.insert(pod.key(), self.members_of(&pod));
+                }
+            }
         }
         for (key, members) in found {
             self.set(&key, members, changed);
@@ -188,13 +198,21 @@ impl Groups {
     }
 
     pub fn refresh_pod(&mut self, key: &str, view: &dyn View) {
+        self.refresh_member(key, view.get(Kind::Pod, key).as_deref(), view);
+    }
+
+    pub fn refresh_gateway(&mut self, node: &str, view: &dyn View) {
+        let pod = view.get(Kind::Node, node).and_then(|node| gateway::as_pod(&node));
+        self.refresh_member(&gateway::key(node), pod.as_ref(), view);
+    }
+
+    fn refresh_member(&mut self, key: &str, pod: Option<&Object>, view: &dyn View) {
         let namespace = key.split_once('/').map_or("", |(namespace, _)| namespace);
         let mut ids = [namespace, ""].into_iter().filter_map(|scope| self.by_scope.get(scope)).flatten().peekable();
         if ids.peek().is_none() {
             return;
         }
-        let pod = view.get(Kind::Pod, key);
-        let address = pod.as_ref().and_then(|pod| pod.as_pod()).and_then(address_of);
+        let address = pod.and_then(|pod| pod.as_pod()).and_then(address_of);
         let home = view.get(Kind::Namespace, namespace);
         let home_labels = home.as_ref().map(|home| &home.meta().labels);
         for id in ids {
@@ -202,7 +220,7 @@ impl Groups {
             let selects = |pod: &Object, peer: &Peer| {
                 peer.includes(namespace, home_labels) && peer.pods.matches(&pod.meta().labels)
             };
-            let new = match pod.as_deref() {
+            let new = match pod {
                 Some(pod) if group.query.peers.iter().any(|peer| selects(pod, peer)) => group.members_of(pod),
                 _ => Vec::new(),
             };
@@ -219,6 +237,11 @@ impl Groups {
         if self.by_scope.contains_key("") {
             for pod in view.list(Kind::Pod, name) {
                 self.refresh_pod(&pod.key(), view);
+            }
+            if name == gateway::NAMESPACE {
+                for node in view.list(Kind::Node, "") {
+                    self.refresh_gateway(&node.meta().name, view);
+                }
             }
         }
     }

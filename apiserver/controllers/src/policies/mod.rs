@@ -6,22 +6,28 @@
 //! |---|---|
 //! | `spec.rs` | reads a NetworkPolicy |
 //! | `groups.rs` | keeps the members of the groups |
+//! | `gateway.rs` | lets the gateway of a node count as a pod |
 //! | `resolved.rs` | makes the form that agents of version 0.1.1 need |
+//! | `verdict.rs` | decides whether one connection passes, for `minictl why` |
 
+mod gateway;
 mod groups;
 mod resolved;
 mod spec;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use std::{collections::BTreeMap, mem, net::Ipv4Addr};
 
+pub use gateway::address_of_gateway;
 use groups::Groups;
 use minipod_proto::{
     Kind,
     v1::{Pod, PolicyChanges, SelectingPolicy},
 };
 pub use resolved::resolved;
+pub use verdict::{Connection, End, NamespacePolicies};
 
 use crate::View;
 
@@ -31,8 +37,8 @@ pub fn address_of(pod: &Pod) -> Option<Ipv4Addr> {
     pod.status().pod_ip.parse().ok().filter(|_| !pod.is_terminal() && !pod.spec().host_network)
 }
 
-/// Follows the policies, pods and namespaces, and collects the changes for the nodes. Each call reads the present state
-/// of one object, so calls may come late or twice.
+/// Follows the policies, pods, gateways and namespaces, and collects the changes for the nodes. Each call reads the
+/// present state of one object, so calls may come late or twice.
 #[derive(Default)]
 pub struct Resolver {
     policies: BTreeMap<String, SelectingPolicy>,
@@ -47,6 +53,7 @@ impl Resolver {
         match kind {
             Kind::NetworkPolicy => self.refresh_policy(key, view),
             Kind::Pod => self.groups.refresh_pod(key, view),
+            Kind::Node => self.groups.refresh_gateway(key, view),
             Kind::Namespace => self.groups.refresh_namespace(key, view),
             _ => {}
         }

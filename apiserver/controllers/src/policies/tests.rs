@@ -236,3 +236,35 @@ fn an_unreadable_part_allows_nothing() {
     assert!(policy.isolates_ingress && policy.isolates_egress && policy.ingress.is_empty());
     assert_eq!(policy.pod_selector, Some(minipod_proto::v1::LabelSelector::default()));
 }
+
+#[test]
+fn the_gateway_of_a_node_is_a_pod_of_kube_system() {
+    let set_gateway = |cluster: &mut Cluster, address: &str| {
+        let mut node = minipod_proto::v1::Node::default();
+        node.metadata.get_or_insert_default().name = "n".into();
+        node.status_mut().gateway.get_or_insert_default().address = address.into();
+        cluster.objects.0.insert((Kind::Node, "n".to_owned()), SharedObject(Arc::new(Stored(node.into()))));
+        cluster.resolver.refresh(Kind::Node, "n", &cluster.objects);
+        let changes = cluster.resolver.take_changes();
+        cluster.node.apply(changes.clone());
+        changes
+    };
+    let mut cluster = two_teams();
+    cluster.team("kube-system", "admins");
+    set_gateway(&mut cluster, "10.0.0.8");
+    let gateway = json!({"matchLabels": {"app.kubernetes.io/name": "minipod-gateway"}});
+    let admins = json!({"matchLabels": {"team": "admins"}});
+    cluster.egress("a/p", &json!({"to": [{"namespaceSelector": admins, "podSelector": gateway}]}));
+    cluster.egress("a/q", &json!({"to": [{"podSelector": gateway}]}));
+    cluster.egress("a/r", &json!({"to": [{"namespaceSelector": {}, "podSelector": app("db")}]}));
+    assert_eq!(peers(&cluster.node), ["8:0", "", "2:0 4:0"]);
+
+    assert_eq!(set_gateway(&mut cluster, "10.0.0.9").freed_addresses, [Ipv4Addr::new(10, 0, 0, 8).to_bits()]);
+    assert_eq!(peers(&cluster.node)[0], "9:0");
+    cluster.team("kube-system", "others");
+    assert_eq!(peers(&cluster.node)[0], "");
+    cluster.team("kube-system", "admins");
+    assert_eq!(peers(&cluster.node)[0], "9:0");
+    set_gateway(&mut cluster, "");
+    assert_eq!(peers(&cluster.node)[0], "");
+}

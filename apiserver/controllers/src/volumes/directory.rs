@@ -2,9 +2,11 @@
 //! volume. Only its reclaim policy has an effect.
 
 use minipod_proto::{
+    Kind,
     claims::{self, Directory},
     v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim as Claim},
 };
+use minipod_volume_binding::class::directory_policy;
 use serde_json::{Map, json};
 
 use super::{Step, get_class, get_volume, to_object};
@@ -19,10 +21,12 @@ pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
     let mut volume = stored.clone().or_else(|| new_volume(claim, view))?;
     volume.spec.capacity = [(claims::STORAGE.to_owned(), claims::size(claim)?.to_owned())].into();
     volume.spec.sources = Map::from_iter([("local".to_owned(), json!({"path": path}))]);
+    volume.spec.node_affinity = Some(affinity_to(claim.node()?));
     let Some(stored) = stored else { return Some(Step::Create(to_object(&volume))) };
     if !stored.is_bound_to(claim) {
         return None;
     }
+    // Each move changes the path together with the node.
     if volume.size() != stored.size() || volume.spec.sources != stored.spec.sources {
         return Some(Step::Put(to_object(&volume)));
     }
@@ -31,32 +35,47 @@ pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
     (next != *claim).then(|| Step::Put(next.into()))
 }
 
+/// Lets a waiting claim have a directory, if its class has the built-in provisioner and was created after the claim.
+pub(super) fn adopt(claim: &Claim, view: &dyn View) -> Option<Step> {
+    if claim.is_directory() || claim.is_barred_from_directory() || !claim.volume_name().is_empty() {
+        return None;
+    }
+    let policy = directory_policy(view.get(Kind::StorageClass, claim.class())?.as_document()?)?;
+    let mut next = claim.clone();
+    next.change_data(|data| data.policy = data.policy.or(Some(policy)));
+    next.is_directory().then(|| Step::Put(next.into()))
+}
+
 /// The reclaim policy of a directory that has no volume. If a user has removed the volume by force, its policy is
 /// unknown, so the data stays.
 pub(super) fn first_policy(claim: &Claim, view: &dyn View) -> ReclaimPolicy {
     let had_volume = claim.volume_name() == claim.own_volume_name();
-    if had_volume || get_class(view, claims::CLASS).reclaim_policy == Some(ReclaimPolicy::Retain) {
+    if had_volume || get_class(view, claim.class()).reclaim_policy == Some(ReclaimPolicy::Retain) {
         ReclaimPolicy::Retain
     } else {
         ReclaimPolicy::Delete
     }
 }
 
-fn new_volume(claim: &Claim, view: &dyn View) -> Option<Volume> {
+fn affinity_to(node: &str) -> NodeAffinity {
     let on_node = NodeSelectorRequirement {
         key: "kubernetes.io/hostname".to_owned(),
         operator: "In".to_owned(),
-        values: vec![claim.node()?.to_owned()],
+        values: vec![node.to_owned()],
     };
     let node_selector_terms = vec![NodeSelectorTerm { match_expressions: vec![on_node], match_fields: Vec::new() }];
+    NodeAffinity { required: Some(NodeSelector { node_selector_terms }) }
+}
+
+fn new_volume(claim: &Claim, view: &dyn View) -> Option<Volume> {
     let mut volume = Volume::default();
     volume.meta.name = claim.own_volume_name();
     volume.meta.annotations.insert(PROVISIONED_BY.to_owned(), claims::PROVISIONER.to_owned());
     volume.spec.access_modes.clone_from(&claim.spec.as_ref()?.access_modes);
     volume.spec.claim_ref = Some(reference_to(claim));
     volume.spec.persistent_volume_reclaim_policy = first_policy(claim, view);
-    claims::CLASS.clone_into(&mut volume.spec.storage_class_name);
+    let class = if claim.data().policy.is_some() { claim.class() } else { claims::CLASS };
+    class.clone_into(&mut volume.spec.storage_class_name);
     claims::FILESYSTEM.clone_into(&mut volume.spec.volume_mode);
-    volume.spec.node_affinity = Some(NodeAffinity { required: Some(NodeSelector { node_selector_terms }) });
     Some(volume)
 }

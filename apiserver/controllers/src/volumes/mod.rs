@@ -51,7 +51,7 @@ pub fn plan(view: &dyn View, now: Time) -> Vec<Step> {
             // A deleted claim gets its volume too, so that a user can still retain the data.
             Some(claim) if claim.node().is_some() => directory::next_step(claim, view),
             Some(claim) if claim.meta().deletion_timestamp.is_some() => None,
-            Some(claim) => claim::next_step(claim, &mut offers, view),
+            Some(claim) => claim::next_step(claim, &mut offers, view).or_else(|| directory::adopt(claim, view)),
             None => None,
         });
     }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_proto::{
+    claim_data::Policy,
+    claims,
     names::{Check, dns_subdomain, qualified_name},
     problem::{Problem, Reason},
     quantity::Quantity,
@@ -158,7 +160,15 @@ pub(super) fn class(document: &Document) -> Vec<Problem> {
     let policy = (!POLICIES.contains(&class.reclaim_policy.as_str()))
         .then(|| Problem::not_supported("reclaimPolicy", &class.reclaim_policy, &POLICIES));
     let provisioner = name("provisioner", &class.provisioner, provisioner_name);
-    [provisioner, policy, class.parameter_problem()].into_iter().flatten().collect()
+    let own = (class.provisioner == claims::PROVISIONER).then(|| own_parameter_problem(&class.parameters));
+    [provisioner, policy, class.parameter_problem(), own.flatten()].into_iter().flatten().collect()
+}
+
+/// Refuses an unknown parameter of the built-in provisioner too: a typing error must not cost a claim its standby copy.
+fn own_parameter_problem(parameters: &BTreeMap<String, String>) -> Option<Problem> {
+    let unknown = parameters.keys().find(|name| !Policy::PARAMETERS.contains(&name.as_str()));
+    let unknown = unknown.map(|name| Problem::not_supported("parameters", name, &Policy::PARAMETERS));
+    unknown.or_else(|| Policy::of_parameters(parameters).err())
 }
 
 pub(super) fn attributes_class(document: &Document) -> Vec<Problem> {

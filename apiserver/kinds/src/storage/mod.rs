@@ -14,7 +14,10 @@ use minipod_proto::{
     v1::{Document, ObjectMeta},
     validate::ratchet,
 };
-use minipod_volume_binding::{class::displaces_built_in, volume::ENFORCED};
+use minipod_volume_binding::{
+    class::{StorageClass, displaces_built_in},
+    volume::ENFORCED,
+};
 use serde::de::DeserializeOwned;
 
 pub use self::volume::VolumeStrategy;
@@ -52,10 +55,19 @@ impl Strategy for DriverKindStrategy {
     }
 }
 
+/// Whether a class other than the built-in one has the built-in provisioner.
+fn makes_directories(class: &Document) -> bool {
+    class.meta().name != minipod_proto::claims::CLASS
+        && StorageClass::read(class).provisioner == minipod_proto::claims::PROVISIONER
+}
+
 /// Earlier releases gave claims a directory whatever the classes said. So a class takes such claims only after a client
 /// has written it.
 fn enforce_class(new: &mut Document, context: &WriteContext) {
-    if context.client.is_some() && new.kind_of() == Some(Kind::StorageClass) && displaces_built_in(new) {
+    if context.client.is_some()
+        && new.kind_of() == Some(Kind::StorageClass)
+        && (displaces_built_in(new) || makes_directories(new))
+    {
         new.meta_mut().annotations.insert(ENFORCED.to_owned(), "true".to_owned());
     }
 }
@@ -83,7 +95,7 @@ fn read<T: DeserializeOwned + Default>(document: &Document) -> T {
 }
 
 /// The problem of a name that is required.
-fn name(path: impl Into<String>, value: &str, check: fn(&str) -> Check) -> Option<Problem> {
+pub(crate) fn name(path: impl Into<String>, value: &str, check: fn(&str) -> Check) -> Option<Problem> {
     let wanted = check(value).err()?;
     Some(if value.is_empty() { Problem::required(path, wanted) } else { Problem::invalid(path, value, wanted) })
 }

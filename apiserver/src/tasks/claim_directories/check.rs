@@ -61,7 +61,7 @@ impl Checker {
             let finding = match reach {
                 Reach::Gone => Finding::NodeGone,
                 Reach::CannotTell => Finding::CannotTell,
-                Reach::Ask => paths.get(claim.uid()).map_or(Finding::Missing, |path| Finding::Present(path)),
+                Reach::Ask => paths.get(&claim.copy_id()).map_or(Finding::Missing, |path| Finding::Present(path)),
             };
             // The node may just have removed the directory, as the deletion demands.
             if finding == Finding::Missing && claim.meta().deletion_timestamp.is_some() {
@@ -97,7 +97,7 @@ impl Checker {
         users
     }
 
-    /// The paths of the node's directories, by the uid of their claim.
+    /// The paths of the node's directories, by the end of their name: see [`PersistentVolumeClaim::copy_id`].
     async fn ask(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
         let mut tunnel = self.tunnels.open(node, Request::ClaimDirectories(ClaimDirectoriesRequest {}), "").await?;
         while let Some(frame) = tunnel.next().await.map_err(|status| ApiError::Relayed(Box::new(status)))? {

@@ -18,7 +18,9 @@ use minipod_apiserver_cache::{Delivery, Filter, entry::Entry};
 use minipod_apiserver_nodes::copies::AGENT;
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_proto::{
-    Kind, Resource, features,
+    Kind, Resource,
+    claims::Directory,
+    features,
     node_loss::is_marked_silent,
     v1::{Node, watch_event::Type},
 };
@@ -135,16 +137,24 @@ pub async fn run(checker: Checker, sessions: Arc<Sessions>) {
     }
 }
 
-/// Records the change of a claim. A claim never changes its node.
+/// Records the change of a claim.
 fn take_claim(homes: &mut HashMap<String, Home>, delivery: Delivery) {
     let Some(entry) = delivery.entry else { return };
-    let Some(node) = entry.object.as_claim().and_then(|claim| claim.node()) else { return };
-    let home = homes.entry(node.to_owned()).or_default();
-    if delivery.kind == Type::Deleted {
-        home.claims.remove(&entry.key);
-    } else {
+    let Some((claim, node)) = entry.object.as_claim().and_then(|claim| Some((claim, claim.node()?))) else { return };
+    let before = homes.get_mut(node).and_then(|home| home.claims.remove(&entry.key));
+    if before.is_none() && claim.data().epoch > 0 {
+        for former in homes.values_mut() {
+            former.claims.remove(&entry.key);
+        }
+    }
+    if delivery.kind != Type::Deleted {
+        // The record of a standby copy changes every few seconds, and says nothing about the directory.
+        let is_same = before.as_ref().and_then(|it| it.object.as_claim()).is_some_and(|before| {
+            before.data() != claim.data() && before.directory() == claim.directory() && before.status == claim.status
+        });
+        let home = homes.entry(node.to_owned()).or_default();
+        home.has_changed |= !is_same || !matches!(claim.directory(), Directory::At(_));
         home.claims.insert(entry.key.clone(), Arc::clone(&entry));
-        home.has_changed = true;
     }
 }
 

@@ -5,11 +5,16 @@ use std::cmp::Reverse;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_controllers::volumes::get_class;
 use minipod_proto::{
-    Kind, Resource, claims,
+    Kind, Resource,
+    claim_data::{self, DataRecord, Policy},
+    claims,
     quantity::Quantity,
     v1::{Document, Object, PersistentVolumeClaim as Claim, object},
 };
-use minipod_volume_binding::{class::displaces_built_in, volume::ENFORCED};
+use minipod_volume_binding::{
+    class::{directory_policy, displaces_built_in},
+    volume::ENFORCED,
+};
 
 use crate::registry::Registry;
 
@@ -22,26 +27,42 @@ pub async fn set_default(registry: &Registry, new: &mut Object) -> Result<(), Ap
     // One manifest often has the class and the claim, and the choice is for ever.
     Box::pin(registry.catch_up()).await?;
     let classes = registry.cache.all(Kind::StorageClass);
-    choose(claim, classes.iter().filter_map(|class| class.object.as_document()));
+    let classes = || classes.iter().filter_map(|class| class.object.as_document());
+    choose(claim, classes());
+    let own_class = classes().find(|class| class.meta().name == claim.class());
+    record_policy(claim, own_class.and_then(directory_policy));
     Ok(())
+}
+
+/// A claim keeps the parameters that its class has now.
+fn record_policy(claim: &mut Claim, policy: Option<Policy>) {
+    let awaits_restore = claim.meta().annotations.contains_key(claim_data::AWAIT_RESTORE);
+    if (policy.is_some() || awaits_restore) && !claim.is_barred_from_directory() {
+        claim.change_data(|data| *data = DataRecord { policy, awaits_restore, ..DataRecord::default() });
+    }
 }
 
 /// Any other default class wins over the built-in one. Of several, the newest counts, and then the first by name.
 fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a Document>) {
     claim.take_annotated_class();
     claim.meta_mut().annotations.remove(claims::DIRECTORY);
+    claim.meta_mut().annotations.remove(claim_data::ANNOTATION);
     if claim.class() != claims::CLASS {
         return;
     }
     let stated = &mut claim.spec.get_or_insert_default().storage_class_name;
     let chosen = classes
         .filter(|class| class.meta().annotations.contains_key(ENFORCED) && displaces_built_in(class))
-        .map(Document::meta)
-        .filter(|class| stated.is_empty() || class.name == claims::CLASS)
-        .min_by_key(|it| (it.name == claims::CLASS, Reverse(it.creation_timestamp.map(|at| at.seconds)), &it.name));
+        .filter(|class| stated.is_empty() || class.meta().name == claims::CLASS)
+        .min_by_key(|class| {
+            let it = class.meta();
+            (it.name == claims::CLASS, Reverse(it.creation_timestamp.map(|at| at.seconds)), &it.name)
+        });
     if let Some(class) = chosen {
-        stated.clone_from(&class.name);
-        claim.bar_from_directory();
+        stated.clone_from(&class.meta().name);
+        if directory_policy(class).is_none() {
+            claim.bar_from_directory();
+        }
     }
 }
 

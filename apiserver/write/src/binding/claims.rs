@@ -74,6 +74,9 @@ impl Claims {
             if let Some(data_node) = claim.node().filter(|_| claim.is_lost()) {
                 return Err(claims::lost(name, data_node));
             }
+            if let Some(why) = claim.data().why_held(name) {
+                return Err(why);
+            }
             // The user may be this very pod, if an earlier transaction of unknown outcome has bound it.
             if let Some(user) = user.as_ref().filter(|user| user.uid != pod.uid) {
                 return Err(claims::taken(name, &user.name));
@@ -92,6 +95,14 @@ impl Claims {
     pub(super) fn are_shared(&self, position: usize) -> bool {
         let is_shared = |key: &String| self.known.get(key).is_some_and(|known| known.claim.is_for_many_nodes());
         self.pod_claims.get(position).is_some_and(|(_, keys)| !keys.is_empty() && keys.iter().all(is_shared))
+    }
+
+    /// Whether the pod at `position` has a claim that fails over, and no claim that would keep it on a lost node.
+    pub(super) fn fail_over(&self, position: usize) -> bool {
+        let keys = self.pod_claims.get(position).map_or(&[][..], |(_, keys)| keys);
+        let claims = keys.iter().filter_map(|key| self.known.get(key)).map(|known| &known.claim);
+        let mut own = claims.filter(|claim| !claim.is_for_many_nodes()).peekable();
+        own.peek().is_some() && own.all(|claim| claim.data().fails_over())
     }
 
     /// The placed pods that must get volumes before they can be bound.

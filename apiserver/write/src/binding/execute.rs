@@ -366,6 +366,9 @@ impl Binder {
             let Some(mut pod) = bound(&candidate.pod.object, &candidate.item.node, now) else { continue };
             let are_shared = claims.are_shared(*position) && !candidate.pod.outline.has_ephemeral_volumes;
             node_loss::record_claims(&mut pod, are_shared, now);
+            if claims.fail_over(*position) {
+                node_loss::require_lease(&mut pod, now);
+            }
             let (key, value) = (keys::object(Kind::Pod, &candidate.pod.key), pod.encode_to_vec());
             write(key, value, DecodedValue::Object(Box::new(pod.into())));
         }

@@ -12,6 +12,8 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
+use crate::registry::EVICTION_REASON;
+
 use super::{CONFLICT_TIMEOUT, WriteChain, conflict_timeout};
 use crate::{
     extensions::Payload,
@@ -105,9 +107,25 @@ impl WriteChain {
     /// # Errors
     /// As [`WriteChain::delete`], and [`ApiError::Budget`].
     pub async fn evict(&self, user: &User, eviction: EvictRequest) -> Result<DeleteResponse, ApiError> {
-        let request = WriteRequest::by_client(user, Operation::Create, Kind::Pod)
-            .with_subresource(Subresource::Action("eviction"))
-            .with_dry_run(eviction.dry_run);
+        self.evict_as(WriteRequest::by_client(user, Operation::Create, Kind::Pod), eviction, EVICTION_REASON).await
+    }
+
+    /// Evicts a pod so that the data of its claims can change. If it has no controller, it is made again.
+    ///
+    /// # Errors
+    /// As [`WriteChain::evict`].
+    pub async fn evict_for_data(&self, eviction: EvictRequest) -> Result<DeleteResponse, ApiError> {
+        let why = (minipod_proto::claim_data::EVICTION_REASON, "the data of its claims is being moved or restored");
+        self.evict_as(WriteRequest::by_controller(Operation::Create, Kind::Pod), eviction, why).await
+    }
+
+    async fn evict_as(
+        &self,
+        request: WriteRequest<'_>,
+        eviction: EvictRequest,
+        why: (&str, &str),
+    ) -> Result<DeleteResponse, ApiError> {
+        let request = request.with_subresource(Subresource::Action("eviction")).with_dry_run(eviction.dry_run);
         let key = keys::object_key(Kind::Pod, &eviction.namespace, &eviction.pod)?;
         let metadata = json!({"namespace": eviction.namespace, "name": eviction.pod});
         self.admit_action(
@@ -116,7 +134,7 @@ impl WriteChain {
             &json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata}),
         )
         .await?;
-        self.registry.evict(eviction).await
+        self.registry.evict(eviction, why).await
     }
 
     /// Performs the steps of a request such as exec on the object `key`. Webhooks and policies get `body`.

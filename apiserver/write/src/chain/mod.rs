@@ -6,12 +6,14 @@
 //! | `steps.rs` | the table of the steps: their order, and who skips which |
 //! | `run_steps.rs` | performs the steps |
 //! | `create.rs`, `update.rs`, `delete.rs` | run the steps, commit, and begin again after a conflict |
+//! | `events.rs` | writes one event |
 //! | `helpers.rs` | changes the helpers of an existing pod |
 //! | `pod_preview.rs` | shows a new pod to the mutating webhooks |
 //! | `own_objects.rs` | writes the objects that the server itself provides |
 
 mod create;
 mod delete;
+mod events;
 mod helpers;
 mod own_objects;
 mod pod_preview;

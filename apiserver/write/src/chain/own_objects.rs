@@ -7,11 +7,15 @@ use minipod_kube_schema::owners::Owners;
 use minipod_proto::{
     Kind, Resource,
     accounts::DEFAULT_ACCOUNT,
+    defaults,
     v1::{ConfigMap, Document, Namespace, Object, ObjectMeta, object},
 };
 
 use super::WriteChain;
-use crate::request::{Operation, WriteRequest};
+use crate::{
+    admission::ingress_class::built_in_ingress_class,
+    request::{Operation, WriteRequest},
+};
 
 /// The namespaces that every cluster of Kubernetes has. Charts and controllers rely on them, so a missing one is
 /// created when an object is put into it.
@@ -72,6 +76,10 @@ impl WriteChain {
             // `encryption` turns on the encryption of Secrets in a new cluster, and it considers a cluster new only
             // while `default` is missing.
             self.registry.storage.encryption().await?;
+            // The same holds for the gateway's class. In an upgraded cluster it must not become the default.
+            if name == defaults::NAMESPACE && self.registry.read(Kind::Namespace, name).await?.is_none() {
+                Box::pin(self.create_if_missing(built_in_ingress_class(true))).await?;
+            }
             let mut namespace = Namespace::default();
             namespace.meta_mut().name = name.into();
             Box::pin(self.create_if_missing(namespace.into())).await

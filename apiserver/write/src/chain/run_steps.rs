@@ -152,6 +152,7 @@ impl<'a> Admission<'a> {
                         Box::pin(chain.extensions.check_types(policy)).await?;
                     }
                 }
+                (Step::IngressAnnotations, _) => ingress_class::warn_of_annotations(&registry.cache, new),
                 (Step::Policies, _) => {
                     Box::pin(chain.extensions.check_policies(request, Payload::Object { old, new })).await?
                 }

@@ -55,6 +55,8 @@ pub enum Step {
     PodSecurity,
     /// Writes the warnings about the types in its expressions into the status of a ValidatingAdmissionPolicy.
     TypeChecking,
+    /// Warns of the annotations of an Ingress that the gateway cannot follow.
+    IngressAnnotations,
     /// Runs the ValidatingAdmissionPolicies.
     Policies,
     /// Lets the users' webhooks refuse the write.
@@ -110,6 +112,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::Expansion, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::TypeChecking, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
+    Row { step: Step::IngressAnnotations, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Policies, operations: ALL, skipped_by: BOOTSTRAP },
     Row { step: Step::ValidatingWebhooks, operations: ALL, skipped_by: BOOTSTRAP },
     // The garbage collector must finish even if the conversion webhook is uninstalled.

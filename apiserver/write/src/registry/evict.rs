@@ -20,7 +20,7 @@ use minipod_proto::{
 use super::{ATTEMPTS, Registry, Verdict, check_preconditions, commit::stamp, delete};
 
 /// Reason and message of the condition of an evicted pod.
-const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through the API");
+pub(crate) const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through the API");
 
 /// The decision on an eviction.
 #[derive(Debug)]
@@ -34,11 +34,11 @@ struct Plan {
 }
 
 impl Registry {
-    /// Deletes a pod if its disruption budgets allow it now.
+    /// Deletes a pod if its disruption budgets allow it now. `why` is the reason and the message of its condition.
     ///
     /// # Errors
     /// [`ApiError::Budget`] if a budget does not allow it, and the errors of a deletion.
-    pub(crate) async fn evict(&self, request: EvictRequest) -> Result<DeleteResponse, ApiError> {
+    pub(crate) async fn evict(&self, request: EvictRequest, why: (&str, &str)) -> Result<DeleteResponse, ApiError> {
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         for attempt in 0..ATTEMPTS {
@@ -55,7 +55,7 @@ impl Registry {
                 Verdict::Keep => {
                     return Ok(DeleteResponse { object: Some(pod.object.clone()), gone: false });
                 }
-                Verdict::Put(object) => Some(*object),
+                Verdict::Put(object) => Some(*with_disruption_target(object, why, self.now())),
                 Verdict::Remove => None,
             };
             if request.dry_run {

@@ -8,7 +8,8 @@ use minipod_apiserver_kinds::{self as kinds, WriteContext};
 use minipod_apiserver_storage::{Guard, Outcome, error::ApiError};
 use minipod_component_base::trace::{PodName, Span};
 use minipod_proto::{
-    Kind, Resource,
+    Kind, Resource, claim_data,
+    disruption::DISRUPTION_TARGET,
     helpers::Role,
     v1::{Object, Pod, Time},
 };
@@ -17,9 +18,10 @@ use super::{Registry, Verdict, delete, evict};
 
 impl Registry {
     /// Replaces a pod with a new one that has no node, and frees its resources on the old node. A pod that is being
-    /// deleted gets no successor. Returns the change that was written.
+    /// deleted gets no successor, unless [`returns_after_eviction`].
+    /// Returns the change that was written.
     pub async fn move_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
-        let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating()) else {
+        let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating() || returns_after_eviction(pod)) else {
             return self.attempt(entry, delete::decide(&entry.object, Some(0), self.now())?, guards).await;
         };
         let (new, span) = successor(pod, self.now())?;
@@ -56,6 +58,12 @@ impl Registry {
             Outcome::Lost { .. } => Verdict::Keep,
         })
     }
+}
+
+/// Whether a pod was evicted so that its data can move, and no controller would make it again.
+pub fn returns_after_eviction(pod: &Pod) -> bool {
+    let is_for_data = pod.condition(DISRUPTION_TARGET).is_some_and(|it| it.reason == claim_data::EVICTION_REASON);
+    is_for_data && pod.meta().controller().is_none()
 }
 
 /// A new pod with the name and the spec of `old`, and the first span of its new trace.

@@ -21,7 +21,8 @@ mod write_batcher;
 
 pub(crate) use commit::{OBJECT_LIMIT_BYTES, stamp};
 pub use commit::{decode_ledger, encode};
-pub use lost::successor;
+pub(crate) use evict::EVICTION_REASON;
+pub use lost::{returns_after_eviction, successor};
 pub use report::UsualReport;
 
 use std::sync::Arc;

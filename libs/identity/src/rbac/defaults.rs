@@ -14,6 +14,10 @@
 //! | `schedulings` | `get` | explains why a pod is pending | `view`, `edit`, `admin` |
 //! | `schedulings` | `fit` | predicts the nodes for pods that do not exist yet | `edit`, `admin` |
 //! | `schedulings` | `update` | answers the questions of `get` and `fit` | `system:kube-scheduler` |
+//! | `backups` | `list` | lists the backups of a namespace | `view`, `edit`, `admin` |
+//! | `backups` | `get`, `delete` | reads the objects of a backup; deletes it | `edit`, `admin` |
+//! | `backuppasswords` | `export` | shows the password of a namespace's repository | `admin` |
+//! | `clusterbackups`, `clusterbackuppasswords` | the same | the same for the cluster's repository | |
 //! | `images` | `list` | lists the images on nodes | |
 //! | `images` | `get` | saves images to a file | |
 //! | `images` | `create` | loads and pulls images | |
@@ -99,6 +103,8 @@ const VIEW: &[Rule] = &[
     On(READ, "policy", "poddisruptionbudgets poddisruptionbudgets/status"),
     On("get", MINIPOD, "schedulings"),
     On(READ, MINIPOD, "sidecars sidecars/status"),
+    On(READ, MINIPOD, "backupplans volumemoves volumerestores"),
+    On("list", MINIPOD, "backups"),
 ];
 
 /// Rules of `edit` in addition to `view`. Reading Secrets and entering containers are not part of `view`, because both
@@ -122,12 +128,15 @@ const EDIT: &[Rule] = &[
     On(WRITE, "policy", "poddisruptionbudgets"),
     On("fit", MINIPOD, "schedulings"),
     On(WRITE, MINIPOD, "sidecars"),
+    On(WRITE, MINIPOD, "backupplans volumemoves volumerestores"),
+    On("delete get", MINIPOD, "backups"),
 ];
 
 /// Rules of `admin` in addition to `edit`.
 const ADMIN: &[Rule] = &[
     On("create", AUTHORIZATION, "localsubjectaccessreviews"),
     On(READ_WRITE, "rbac.authorization.k8s.io", "rolebindings roles"),
+    On("export", MINIPOD, "backuppasswords"),
 ];
 
 /// Rules of nodes. No binding refers to this role: the authorizer of nodes allows these requests only for the node's

@@ -9,6 +9,7 @@ mod ledgers;
 mod namespaces;
 mod placement;
 mod policies;
+mod protection;
 mod quotas;
 mod services;
 mod settings;
@@ -53,6 +54,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     namespaces::judge(facts, &mut out);
     quotas::judge(facts, &mut out);
     storage::judge(facts, &mut out);
+    protection::judge(facts, &mut out);
     policies::judge(facts, &mut out);
     kernel::judge(facts, &pods, &mut out.findings);
     twice::judge(facts, &pods, &mut out.findings);

@@ -10,6 +10,7 @@ use minipod_proto::v1::{ConfigMap, CreateTokenRequest};
 use serde_json::json;
 
 use crate::args::{SimpleFormat, duration, seconds};
+use crate::commands::address;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
@@ -51,8 +52,8 @@ pub struct KubeconfigArgs {
     /// How long the login is valid, at least 10m.
     #[arg(long, value_parser = duration, default_value = "720h")]
     duration: Duration,
-    /// The https:// addresses in the file, separated by commas [default: the one that this command uses, and those of
-    /// the other API servers].
+    /// The https:// addresses in the file, separated by commas [default: the API's moving address, the one that this
+    /// command uses, and those of the other API servers].
     #[arg(long, value_name = "URL")]
     address: Option<String>,
 }
@@ -120,6 +121,13 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
         let mut others = client.cluster_servers().await.unwrap_or_default();
         others.retain(|other| !servers.contains(other));
         servers.extend(others);
+        // kubectl uses only the first server. Only administrators may read this address.
+        if let Some(address) = address::read_pool(client).await.ok().and_then(|pool| pool.api) {
+            let port = servers.last().and_then(|server| server.rsplit_once(':')).map_or("443", |(_, port)| port);
+            let moving = format!("https://{address}:{port}");
+            servers.retain(|server| *server != moving);
+            servers.insert(0, moving);
+        }
     }
     let issued = client.create_token(&request(connection, &options.name, options.duration)).await?;
     let authority = authority(connection).await?;

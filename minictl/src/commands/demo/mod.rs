@@ -3,6 +3,8 @@
 //! Each chapter checks what it claims about its example. A failed check is an error, so the demo is also a test.
 
 mod chapters;
+mod database;
+mod host_name;
 mod processes;
 mod releases;
 mod shop;
@@ -16,7 +18,7 @@ use super::up::{archives_in, bin_dir, load_images, until_interrupted, usage};
 use crate::built_in;
 use crate::console::{self, print, print_progress, print_stderr};
 use crate::error::CliError;
-use crate::local::{LocalCluster, NodeOptions, Options};
+use crate::local::{LocalCluster, NodeOptions, Options, SitePorts};
 use stage::Stage;
 
 #[derive(Debug, Args)]
@@ -49,10 +51,11 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
     let start = std::time::Instant::now();
     let cluster = until_interrupted(LocalCluster::start(cluster)).await??;
     print_progress!("    up after {:.1} s", start.elapsed().as_secs_f64());
+    let ports = cluster.open_site_ports(&bin_dir(None)?)?;
     // Dropping the cluster removes it, also after an error or Ctrl-C.
-    match until_interrupted(chapters(&cluster, options)).await {
+    match until_interrupted(chapters(&cluster, options, ports)).await {
         Ok(Ok(images)) if options.keep => {
-            let usage = usage(&cluster, &images)?;
+            let usage = usage(&cluster, &images, Some(ports))?;
             cluster.keep()?;
             print_progress!("\n==> the cluster stays up. To use it, and to end it:\n");
             print(&usage)
@@ -74,7 +77,7 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
 }
 
 /// Runs all examples. Returns the names of the images that it has loaded.
-async fn chapters(cluster: &LocalCluster, options: &DemoArgs) -> Result<Vec<String>, CliError> {
+async fn chapters(cluster: &LocalCluster, options: &DemoArgs, ports: SitePorts) -> Result<Vec<String>, CliError> {
     let programs = &cluster.options().bin_dir;
     let examples = options.examples.clone().unwrap_or_else(|| built_in::examples(programs));
     let archives = options.images.clone().unwrap_or_else(|| built_in::images_dir(programs));
@@ -94,6 +97,6 @@ async fn chapters(cluster: &LocalCluster, options: &DemoArgs) -> Result<Vec<Stri
     chapters::init_order(&stage).await?;
     chapters::sidecar(&stage).await?;
     releases::run(&stage, &images).await?;
-    shop::run(&stage).await?;
+    shop::run(&stage, ports).await?;
     Ok(images)
 }

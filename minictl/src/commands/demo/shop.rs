@@ -1,10 +1,11 @@
-//! The demo's last chapter: a Deployment is updated while a customer sends requests to its Service.
+//! A chapter of the demo: a Deployment is updated while a customer sends requests to its Service.
 
 use minipod_client::DeleteOptions;
 use minipod_proto::Kind;
 
 use super::stage::{NAMESPACE, Stage};
 use crate::error::CliError;
+use crate::local::SitePorts;
 use crate::view::progress::{self, Progress};
 
 /// A pod that sends requests to the shop in a loop, and prints each answer.
@@ -22,7 +23,7 @@ spec:
       while true; do wget -qO- http://shop/ || echo FAILED; sleep 0.02; done']
 ";
 
-pub async fn run(stage: &Stage) -> Result<(), CliError> {
+pub async fn run(stage: &Stage, ports: SitePorts) -> Result<(), CliError> {
     let claim = "A Deployment of three pods behind the Service http://shop, with a database in a StatefulSet.\n\
                  All pods are replaced while a customer asks, and no request fails.";
     stage.chapter("shop: an update under load", claim).await;
@@ -51,6 +52,8 @@ pub async fn run(stage: &Stage) -> Result<(), CliError> {
     stage.prove(&claim, !answers.contains("FAILED"), &answers)?;
 
     stage.delete("customer").await?;
+    super::host_name::run(stage, ports).await?;
+    super::database::run(stage).await?;
     stage.say("minictl delete -f shop.yaml");
     for (kind, object) in objects.iter().filter_map(|object| Some((object.kind_of()?, object))) {
         stage.client.delete_object(kind, NAMESPACE, &object.meta().name, &DeleteOptions::default()).await?;

@@ -12,9 +12,10 @@ use minipod_client::Client;
 use minipod_proto::v1::{ImageLoadStart, ImageLoadSummary};
 use tokio::io::AsyncReadExt;
 
-use super::table::{ImageTable, size};
+use super::table::ImageTable;
 use crate::connection::Connection;
 use crate::error::CliError;
+use crate::view::text::size;
 
 /// Maximum number of archive bytes in one message. This is far below the servers' limit, and large enough that the
 /// overhead per message does not matter.

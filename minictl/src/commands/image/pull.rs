@@ -7,10 +7,11 @@ use clap::Args;
 use minipod_proto::v1::image_pull_news::News;
 use minipod_proto::v1::{ImagePullNews, ImagePullProgress, ImagePullRequest, Secret};
 
-use super::table::{ImageTable, size};
+use super::table::ImageTable;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::view::text;
+use crate::view::text::size;
 
 #[derive(Debug, Args)]
 pub struct PullArgs {

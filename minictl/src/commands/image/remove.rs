@@ -4,10 +4,11 @@ use clap::Args;
 use minipod_proto::v1::ImageListSummary;
 use minipod_proto::v1::image_list_summary::PerNode;
 
-use super::table::{print_images, size};
+use super::table::print_images;
 use crate::connection::Connection;
 use crate::console::print_stderr;
 use crate::error::CliError;
+use crate::view::text::size;
 
 #[derive(Debug, Args)]
 pub struct RemoveArgs {

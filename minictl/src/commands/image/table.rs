@@ -6,6 +6,7 @@ use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::view::table::Table;
 use crate::view::text;
+use crate::view::text::size;
 
 /// A table of images. Errors of nodes are printed at once, and counted for the result of the command.
 pub struct ImageTable {
@@ -70,30 +71,4 @@ pub fn print_images(summary: &ImageListSummary, nothing: &str) -> Result<(), Cli
     }
     print(&table.table.render(true))?;
     table.result(summary.nodes.len())
-}
-
-/// Formats bytes in powers of 1024, with one digit after the point.
-pub fn size(bytes: u64) -> String {
-    let (mut whole, mut rest, mut unit) = (bytes, 0, 0);
-    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
-    while whole >= 1024 && unit + 1 < units.len() {
-        (rest, whole) = (whole % 1024, whole / 1024);
-        unit += 1;
-    }
-    let name = units.get(unit).copied().unwrap_or_default();
-    if unit == 0 { format!("{whole}{name}") } else { format!("{whole}.{}{name}", rest * 10 / 1024) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes() {
-        for (bytes, text) in
-            [(0, "0B"), (1023, "1023B"), (1536, "1.5KiB"), (5 << 20, "5.0MiB"), (u64::MAX, "16777215.9TiB")]
-        {
-            assert_eq!(size(bytes), text);
-        }
-    }
 }

@@ -1,5 +1,6 @@
-//! `logs`: prints the log of one container, or of many at the same time.
+//! `logs`: prints the log of one container, of many at the same time, or of an Ingress or a route.
 
+mod ingress;
 mod lines;
 mod requests;
 
@@ -25,6 +26,9 @@ const QUEUED_PIECES: usize = 16;
 /// Prints logs. On a terminal it makes control characters visible, except colours. With `--raw` or without a terminal
 /// every byte stays as it is.
 pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliError> {
+    if let Some(served) = options.pod.as_deref().and_then(crate::sites::Served::parse) {
+        return ingress::run(connection, options, served).await;
+    }
     let requests = requests::all(connection, options).await?;
     let prefix = |request: &LogsRequest| {
         let name = format!("[pod/{}/{}] ", request.pod, request.container);

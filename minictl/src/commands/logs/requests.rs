@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct LogsArgs {
-    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web.
+    /// The pod, or a workload or Service whose best pod is meant, such as deploy/web; or ingress/NAME for its requests.
     pub pod: Option<String>,
     /// The container, as with -c.
     #[arg(value_name = "CONTAINER", conflicts_with_all = ["container", "all_containers"])]

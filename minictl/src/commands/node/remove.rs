@@ -76,8 +76,13 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
     let claims: Vec<String> = claims.iter().filter(|claim| claim.node() == Some(name)).map(Resource::key).collect();
     if !claims.is_empty() {
         print_stderr!(
-            "warning: these volume claims have their data on this machine, and their pods wait until it returns: {}",
+            "warning: these volume claims have their data on this machine: {}",
             text::line(&claims.join(", "))
+        );
+        print_stderr!(
+            "A ready node sends the claims of its pods to other nodes now. Any other claim becomes Lost, and its pods \
+             wait until the machine returns. `minictl volume move` saves a claim before the removal; `minictl volume \
+             promote` and `minictl backup restore` bring it back afterwards"
         );
     }
     if node.is_ready() {
@@ -86,6 +91,7 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
             pod_selector: String::new(),
             grace_period: None,
             delete_emptydir_data: options.delete_emptydir_data,
+            leave_claims: false,
             timeout: Duration::MAX,
             ignore_daemonsets: true,
             force: true,

@@ -4,7 +4,7 @@ mod member;
 
 use std::fs;
 use std::io::{ErrorKind, IsTerminal};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
@@ -71,10 +71,20 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     local::remove_all(options.keep_data)?;
     let programs = bin_dir(None)?;
     let (agent, arguments) = local::find_daemon(&programs, "minipod-nodeagent")?;
+    // The mounts end first, so that no removal walks into them. A pod keeps its own mount until it is killed.
+    let claim_disks = agent_data_dir(&agent_options).join(local::CLAIM_DISKS);
+    let mounts = local::unmount(std::slice::from_ref(&claim_disks));
+    if !mounts.is_empty() {
+        return Err(local::LocalError::Remains(mounts.join("\n")).into());
+    }
     let mut reset = Command::new(agent);
     reset.args(arguments).args(agent_options.flags());
     local::run(reset.arg(if options.keep_data { "--reset=pods" } else { "--reset=all" }), "remove the pods")?;
+    for device in local::attached_claim_disks(&claim_disks) {
+        print_stderr!("warning: the {} stays until its last user ends", text::line(&device));
+    }
     if !options.keep_data {
+        remove_dir(&claim_disks)?;
         let elsewhere = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_DATA_DIR");
         if let Some(dir) = elsewhere.filter(|dir| !Path::new(dir).starts_with(DATA_DIR)) {
             print_stderr!("note: the store in {dir} stays, because you chose that directory");
@@ -88,12 +98,16 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     if options.keep_programs { Ok(()) } else { remove_programs(&programs, options.keep_data) }
 }
 
+fn agent_data_dir(agent_options: &OptionsFile) -> PathBuf {
+    agent_options.flag("--data-dir").unwrap_or_else(|| DATA_DIR.to_owned()).into()
+}
+
 /// Names the data that exists only on this machine.
 fn warn_of_losses(departure: &Departure, agent_options: &OptionsFile) {
     if matches!(departure, Departure::LastServer) {
         print_stderr!("warning: this machine has the only API server, and its store is the whole cluster");
     }
-    let dir = Path::new(&agent_options.flag("--data-dir").unwrap_or_else(|| DATA_DIR.to_owned())).join("claims");
+    let dir = agent_data_dir(agent_options).join("claims");
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut claims: Vec<String> = entries.filter_map(|entry| claim_of(entry.file_name().to_str()?)).collect();
     claims.sort();

@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{
     Condition, Container, ContainerState, ContainerStatus, Event, Node, Object, ObjectMeta, PersistentVolumeClaim, Pod,
-    PodDisruptionBudget, ResourceRequirements, Time, object,
+    PodDisruptionBudget, ResourceRequirements, Time, measured_claims, object,
 };
 use minipod_proto::{Resource, claims};
 
@@ -406,7 +406,13 @@ pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> Stri
 
 /// Describes a volume claim with the pods that use it, and its events.
 #[must_use]
-pub fn claim(claim: &PersistentVolumeClaim, pods: &[Pod], events: &[Event], now: Time) -> String {
+pub fn claim(
+    claim: &PersistentVolumeClaim,
+    measured: Option<&measured_claims::Claim>,
+    pods: &[Pod],
+    events: &[Event],
+    now: Time,
+) -> String {
     let mut page = Page { out: String::new(), depth: 0 };
     page.meta(claim.meta(), now);
     page.field("Status", &columns::claim_status(claim));
@@ -422,6 +428,7 @@ pub fn claim(claim: &PersistentVolumeClaim, pods: &[Pod], events: &[Event], now:
         page.field("Directory", &super::why_placement::directory(claim));
     }
     page.field("Size", claims::size(claim).unwrap_or_default());
+    super::claim_data::facts(claim, measured, now).iter().for_each(|(title, fact)| page.field(title, fact));
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
     let users = pods.iter().filter(|pod| claims::all_of_pod(pod).contains(claim.name()));
     let users: Vec<&str> = users.map(Resource::name).collect();
@@ -489,7 +496,7 @@ mod tests {
                 Some(object::Kind::Pod(one)) => pod(one, &events, now),
                 Some(object::Kind::Node(one)) => node(one, &pods, &events, now),
                 Some(object::Kind::PodDisruptionBudget(one)) => budget(one, &events, now),
-                Some(object::Kind::PersistentVolumeClaim(one)) => claim(one, &pods, &events, now),
+                Some(object::Kind::PersistentVolumeClaim(one)) => claim(one, None, &pods, &events, now),
                 _ => other(&objects[0], &events, now),
             };
             assert_eq!(found.trim_end(), expected.trim_end());

@@ -142,7 +142,14 @@ pub struct ImageStore {
     opened_wall_ms: u64,
     opened_boot_ms: u64,
     /// The lock on the directory, held as long as the store is open.
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for ImageStore {
+    fn drop(&mut self) {
+        // A child process has a copy of the file until its exec, which would keep the lock. Closing ends it otherwise.
+        let _ = self.lock.unlock();
+    }
 }
 
 /// A user, resolved with the files of these layers.
@@ -183,7 +190,7 @@ impl ImageStore {
             last_user: Mutex::default(),
             opened_wall_ms,
             opened_boot_ms,
-            _lock: lock,
+            lock,
         };
         store.layers.remove_leftovers(&store.layers_of_images())?;
         Ok(Arc::new(store))

@@ -7,9 +7,9 @@ use std::net::Ipv4Addr;
 use minipod_proto::policies::{NamedPort, PolicySet};
 use minipod_proto::v1::{NetworkRules, Pod, PodPolicy};
 
+use super::PolicyPlan;
 use super::frames::Frames;
 use super::table::{Direction, Selected, Table};
-use super::{PolicyPlan, last_of};
 use crate::Cidr;
 
 /// The directions in which a pod has only the connections that a rule allows.
@@ -173,7 +173,7 @@ impl KnownPolicies {
     /// the pod that had the address.
     #[must_use]
     pub fn peers_in(&self, range: Cidr) -> BTreeSet<Ipv4Addr> {
-        self.selecting.listed_between(range.base, last_of(range))
+        self.selecting.listed_between(range.base, range.last())
     }
 
     /// The rules for a node whose pods have this range.

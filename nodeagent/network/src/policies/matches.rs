@@ -7,7 +7,6 @@ use std::net::Ipv4Addr;
 use minipod_proto::policies::{Member, PROTOCOLS, protocol_number};
 use minipod_proto::v1::selecting_policy::Port;
 
-use super::last_of;
 use crate::Cidr;
 
 /// The fields of a packet that [`element`] gives for a port.
@@ -36,7 +35,7 @@ pub(super) fn without(ranges: &[String], except: &[String]) -> Vec<Span> {
 fn span(text: &str) -> Option<Span> {
     let (address, bits) = text.split_once('/').unwrap_or((text, "32"));
     let range = Cidr::around(address.parse().ok()?, bits.parse().ok().filter(|bits| *bits <= 32)?);
-    Some((range.base.to_bits(), last_of(range).to_bits()))
+    Some((range.base.to_bits(), range.last().to_bits()))
 }
 
 /// Sorts ranges, and joins those that touch. nft refuses ranges that overlap.

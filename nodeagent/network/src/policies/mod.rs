@@ -22,7 +22,7 @@ use frames::Frames;
 pub use known::{Isolation, KnownPolicies};
 use table::Table;
 
-use crate::{Cidr, conntrack, firewall};
+use crate::{conntrack, firewall};
 
 /// The rules that the kernel should have.
 #[derive(Debug)]
@@ -128,9 +128,4 @@ impl PolicyRules {
 /// The name of both tables.
 fn table_name(bridge: &str) -> String {
     firewall::table_name(bridge) + firewall::POLICIES
-}
-
-/// The last address of a range.
-fn last_of(range: Cidr) -> Ipv4Addr {
-    range.nth(u32::MAX.checked_shr(range.prefix.into()).unwrap_or(0))
 }

@@ -15,7 +15,7 @@ use minipod_proto::v1::{
 
 use super::*;
 use crate::tests::{ip_says, netns, on_a_node, open, wait_until};
-use crate::{Netns, Network, PortMapping, Protocol};
+use crate::{Cidr, Netns, Network, PortMapping, Protocol};
 
 const BRIDGE: &str = "mptest0";
 /// The pods `a`, `b` and `c`.

@@ -41,6 +41,8 @@ pub(super) struct Request {
     /// The position of the port in the Service.
     pub index: usize,
     is_node_port: bool,
+    /// Whether this node may hold the address for a time.
+    is_moving: bool,
     since_ms: i64,
 }
 
@@ -51,13 +53,14 @@ impl Request {
         let mut all = Vec::new();
         for (index, port) in service.ports.iter().enumerate() {
             if let Some(frontend) = Frontend::new(None, &port.protocol, port.node_port) {
-                all.push(Request { frontend, index, is_node_port: true, since_ms: 0 });
+                all.push(Request { frontend, index, is_node_port: true, is_moving: false, since_ms: 0 });
             }
             let Some(frontend) = Frontend::new(None, &port.protocol, port.port) else { continue };
             let request = |address: Option<Ipv4Addr>, since_ms: i64| Request {
                 frontend: frontend.at(address),
                 index,
                 is_node_port: false,
+                is_moving: address.is_some() && address == service.moving_address.parse().ok(),
                 since_ms: since_ms.max(since(&service.ports_since_ms, index)),
             };
             if service.is_load_balancer {
@@ -175,7 +178,7 @@ impl<'a> Judge<'a> {
         if is_of_other_node || self.owners.contains_key(&frontend) {
             return;
         }
-        if is_own {
+        if is_own || request.is_moving {
             // Otherwise a LoadBalancer would get the port while this Service has no endpoint.
             self.grants.left_alone.insert(frontend);
         }

@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use minipod_proto::v1::{NetworkRules, Pod};
+use minipod_proto::v1::{NetworkRules, ObjectMeta, Pod};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -24,6 +24,21 @@ use crate::paths::Paths;
 
 /// How often the agent checks that no other program has deleted the packet rules, and tries again after an error.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+/// Stands for a pod's uid in the gateway's address, veth and cgroup.
+pub const GATEWAY_UID: &str = "gateway";
+
+/// The pod that policies see in place of the node's gateway.
+pub(super) fn gateway_pod() -> Pod {
+    let (key, value) = minipod_routing::POD_LABEL;
+    let meta = ObjectMeta {
+        namespace: minipod_routing::NAMESPACE.to_owned(),
+        uid: GATEWAY_UID.to_owned(),
+        labels: [(key.to_owned(), value.to_owned())].into(),
+        ..ObjectMeta::default()
+    };
+    Pod { metadata: Some(meta), ..Pod::default() }
+}
 
 /// The NetworkPolicies of this node.
 #[derive(Debug)]
@@ -51,7 +66,8 @@ struct State {
 impl NodePolicies {
     /// Reads the copy on the disk, and changes nothing yet. `adopted` has the pods that are on the node.
     #[must_use]
-    pub fn load(network: Arc<NodeNetwork>, paths: &Paths, rules: PolicyRules, adopted: Vec<Pod>) -> Self {
+    pub fn load(network: Arc<NodeNetwork>, paths: &Paths, rules: PolicyRules, mut adopted: Vec<Pod>) -> Self {
+        adopted.push(gateway_pod());
         let mut known = KnownPolicies::default();
         for pod in &adopted {
             known.note_pod(pod);
@@ -106,7 +122,7 @@ impl NodePolicies {
 
     /// Takes the API server's list of all pods of this node.
     pub fn note_snapshot(&self, pods: &[Pod]) {
-        let uids: HashSet<&str> = pods.iter().map(uid_of).collect();
+        let uids: HashSet<&str> = pods.iter().map(uid_of).chain([GATEWAY_UID]).collect();
         let mut state = self.state();
         state.known.note_gone(|uid| !uids.contains(uid));
         // An API server that has policies sends them before the pods.

@@ -139,6 +139,13 @@ impl Probes {
         waiting.map(|probe| probe.next_ms).min()
     }
 
+    /// Ends a probe whose outcome says nothing about the container.
+    pub fn skip(&mut self, kind: Kind) {
+        for probe in self.probes.iter_mut().filter(|probe| probe.kind == kind) {
+            probe.in_flight = false;
+        }
+    }
+
     /// Records the outcome of a probe. Returns its effect on the container, and how many times in a row this outcome
     /// has occurred.
     pub fn take(&mut self, kind: Kind, outcome: &Outcome) -> (Option<Verdict>, u32) {

@@ -267,9 +267,10 @@ impl Worker {
             self.end_outdated_runs();
             self.end_needless_backoffs();
             let plan = self.plan(now_ms);
+            // This comes first, because a client may ask for an exec as soon as the report is out.
+            self.publish_state(&plan.view);
             self.report(&plan);
             self.follow_stages(&plan);
-            self.publish_state(&plan.view);
             if plan.finished {
                 return true;
             }

@@ -18,6 +18,9 @@ use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::probe::perform::{Target, probe as perform_probe};
 use crate::pod::probe::{Gate, Kind, Outcome, Probes, Verdict};
 
+/// While the pod is frozen, the worker looks this often whether it may probe again.
+const FROZEN_PAUSE_MS: u64 = 100;
+
 /// The probes of the pod's containers.
 #[derive(Default)]
 pub(super) struct RunningProbes {
@@ -39,6 +42,10 @@ pub(super) struct ProbeResult {
 impl Worker {
     /// Starts the probes that are due. Returns the time at which the next probe is due, if any.
     pub(super) fn begin_probes(&mut self) -> Option<u64> {
+        // With cgroup version 1, the program of a probe would not be frozen.
+        if self.host.freezer.has_disturbed(&self.uid.0) {
+            return Some(boot_ms() + FROZEN_PAUSE_MS);
+        }
         let now_ms = boot_ms();
         let is_stopping = self.is_stopping();
         let mut wake_at_ms = None;
@@ -86,6 +93,9 @@ impl Worker {
         let ProbeResult { name, attempt, kind, outcome, .. } = result;
         let probes = self.probes.containers.get_mut(name).filter(|probes| probes.attempt == *attempt);
         let Some(probes) = probes else { return };
+        if !matches!(outcome, Outcome::Success(_)) && self.host.freezer.has_disturbed(&self.uid.0) {
+            return probes.skip(*kind);
+        }
         let (verdict, count) = probes.take(*kind, outcome);
         self.count_probe(result);
         let kind = kind.as_str();

@@ -8,6 +8,7 @@ mod login;
 mod scrape;
 mod sidecar_release;
 mod up;
+mod volumes;
 mod workloads;
 
 use std::path::PathBuf;
@@ -92,6 +93,8 @@ enum Bench {
     Up,
     /// The time to get over the loss of the store's leader, of an API server and of a node.
     Failover(failover::Flags),
+    /// Moves and backups beside rsync and restic, and the costs of a standby copy.
+    Volumes(volumes::Flags),
 }
 
 #[derive(Debug, Args)]
@@ -138,6 +141,7 @@ async fn main() -> ExitCode {
         Bench::Up => ("up", up::run()),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),
+        Bench::Volumes(flags) => ("volumes", volumes::run(&flags).await),
         Bench::Access => ("access", access().await),
         Bench::Scrape => ("scrape", scrape::run().await),
         Bench::ScheduleE2e(flags) => ("schedule-e2e", schedule_e2e(&flags).await),

@@ -4,6 +4,7 @@
 mod clock;
 pub mod daemons;
 mod disks;
+mod gateway;
 mod images;
 mod input;
 mod logins;
@@ -15,6 +16,7 @@ mod volumes;
 use std::time::Duration;
 
 use crate::case::{self, number_in};
+use crate::claims::{self, ONE_SERVER, THREE_NODES, TWO_NODES};
 use crate::run::{Run, Setup};
 use crate::strikes::Strike;
 
@@ -70,6 +72,11 @@ faults! {
     f35_expired_certificate: logins::expired_certificate, USUAL;
     f36_old_supervisor: processes::old_supervisor, USUAL;
     f37_kill_during_mounts: volumes::kill_between_steps, Setup { slowness: 4, ..USUAL };
+    f38_strikes_during_moves: claims::moves::strike_at_each_step, THREE_NODES;
+    f39_strikes_during_backups: claims::backups::strike_at_each_step, TWO_NODES;
+    f40_strikes_during_promotions: claims::promotions::strike_at_each_step, TWO_NODES;
+    f41_full_disks_during_copies: claims::full_disks, ONE_SERVER;
+    f42_strikes_behind_the_gateway: gateway::strikes_under_requests, Setup { schedulers: 1, slowness: 4, ..USUAL };
     #[ignore = "takes ten minutes: cargo xtask chaos outage"]
     outage: long_outage, USUAL;
 }

@@ -49,7 +49,13 @@ pub struct Load {
 
 impl Load {
     /// Starts the clients. They end with the runtime.
-    pub async fn start(client: &Client, journal: Arc<Journal>, slowness: u64, rng: &mut Rng) -> Arc<Load> {
+    pub async fn start(
+        client: &Client,
+        journal: Arc<Journal>,
+        slowness: u64,
+        has_pods: bool,
+        rng: &mut Rng,
+    ) -> Arc<Load> {
         let load = Arc::new(Load {
             journal,
             client: client.clone(),
@@ -69,16 +75,20 @@ impl Load {
         for index in 0..WATCHERS {
             load.spawn(counter::watch(Arc::clone(&load), index, rng.fork()));
         }
-        load.spawn(churn::run(Arc::clone(&load), rng.fork()));
+        if has_pods {
+            load.spawn(churn::run(Arc::clone(&load), rng.fork()));
+        }
         load.spawn(history::watch_pods(Arc::clone(&load), rng.fork()));
         load.spawn(history::watch_nodes(Arc::clone(&load), rng.fork()));
-        // This client takes no number from `rng`, so the strikes of a seed do not depend on it.
-        load.spawn(releases::run(Arc::clone(&load), Rng::with_seed(!rng.get_seed())));
+        if has_pods {
+            // This client takes no number from `rng`, so the strikes of a seed do not depend on it.
+            load.spawn(releases::run(Arc::clone(&load), Rng::with_seed(!rng.get_seed())));
+        }
         load
     }
 
     /// Runs a client. Its panic fails the test, which would otherwise go on without that client's checks.
-    fn spawn(&self, client: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn(&self, client: impl Future<Output = ()> + Send + 'static) {
         let journal = Arc::clone(&self.journal);
         tokio::spawn(async move {
             if let Err(error) = tokio::spawn(client).await {

@@ -1,0 +1,36 @@
+//! The reasons why an attempt ends without a certificate.
+
+use std::fmt::Display;
+
+use crate::text::printable;
+
+/// The most characters of a reason. Most of its text comes from the CA.
+const REASON_LENGTH: usize = 500;
+
+/// Why an attempt has ended without a certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    pub(crate) reason: String,
+    /// The seconds of the CA's header `Retry-After`.
+    pub(crate) demanded_pause: i64,
+    /// Whether the order may still succeed.
+    pub(crate) keeps_order: bool,
+}
+
+impl Failure {
+    /// A failure after which the order cannot succeed.
+    pub(crate) fn lasting(reason: impl Display) -> Failure {
+        Failure { reason: printable(&reason.to_string(), REASON_LENGTH), demanded_pause: 0, keeps_order: false }
+    }
+
+    /// A failure after which the next attempt goes on with the same order.
+    pub fn passing(reason: impl Display) -> Failure {
+        Failure { keeps_order: true, ..Failure::lasting(reason) }
+    }
+}
+
+impl From<rcgen::Error> for Failure {
+    fn from(error: rcgen::Error) -> Failure {
+        Failure::lasting(format!("minipod cannot make a key or a request for the host: {error}"))
+    }
+}

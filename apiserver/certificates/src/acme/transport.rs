@@ -1,0 +1,216 @@
+//! Sends signed requests to a CA (RFC 8555, section 6), and limits the size and the time of its answers.
+
+use std::{
+    error::Error,
+    net::Ipv4Addr,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use reqwest::{
+    Method, StatusCode, Url,
+    header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER},
+    redirect::Policy,
+};
+use ring::{
+    digest::{SHA256, digest},
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
+};
+use rustls::{ClientConfig, RootCertStore};
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
+
+use super::{
+    failure::Failure,
+    messages::{Directory, Problem},
+};
+use crate::{
+    leaf::DAY,
+    settings::{Acme, roots},
+};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The largest answer. A chain of certificates has about 5 KiB.
+const ANSWER_BYTES: usize = 64 << 10;
+/// The longest URL. That of an order is stored.
+const URL_BYTES: usize = 2_000;
+/// A CA may refuse any nonce, and then sends a new one.
+const NONCE_TRIES: usize = 20;
+/// The longest `Retry-After` that counts. The limits of Let's Encrypt are those of a week.
+const MAX_DEMANDED_PAUSE: i64 = 7 * DAY;
+
+pub(super) fn encode(bytes: impl AsRef<[u8]>) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(bytes)
+}
+
+/// The connection to one CA, with the key of the account.
+pub(super) struct Transport {
+    http: reqwest::Client,
+    directory: Url,
+    key: EcdsaKeyPair,
+}
+
+/// An answer of the CA.
+pub(super) struct Answer {
+    status: StatusCode,
+    headers: HeaderMap,
+    pub body: Vec<u8>,
+}
+
+/// A series of requests. Each one uses the nonce from the answer before it.
+pub(super) struct Session<'a> {
+    pub transport: &'a Transport,
+    pub directory: &'a Directory,
+    /// The URL of the account; `None` for the request that finds or creates the account.
+    pub account: Option<&'a str>,
+    pub nonce: Option<String>,
+}
+
+impl Transport {
+    /// `key` is PKCS #8.
+    pub fn new(settings: &Acme, key: &[u8]) -> Result<Transport, Box<dyn Error>> {
+        let roots = match &settings.authorities {
+            Some(pem) => roots(pem).ok_or("acme-ca has no certificate")?,
+            None => {
+                let mut roots = RootCertStore::empty();
+                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+                roots
+            }
+        };
+        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let directory = Url::parse(&settings.directory)?;
+        let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .https_only(true)
+            .redirect(Policy::none())
+            .timeout(REQUEST_TIMEOUT)
+            .user_agent(concat!("minipod/", env!("CARGO_PKG_VERSION")));
+        // The proxy of HTTPS_PROXY cannot reach a CA on this machine's loopback.
+        let host = directory.host_str().unwrap_or_default();
+        let is_local = matches!(host, "localhost" | "[::1]") || host.parse().is_ok_and(|ip: Ipv4Addr| ip.is_loopback());
+        let http = if is_local { http.no_proxy() } else { http }.build()?;
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key, &SystemRandom::new());
+        Ok(Transport { http, directory, key: key.map_err(|error| error.to_string())? })
+    }
+
+    pub async fn fetch_directory(&self) -> Result<Directory, Failure> {
+        self.send(Method::GET, self.directory.as_str(), None).await?.accepted()?.json()
+    }
+
+    /// The hash of the account's public key (RFC 7638).
+    pub fn thumbprint(&self) -> String {
+        encode(digest(&SHA256, self.public_key().to_string().as_bytes()))
+    }
+
+    /// The thumbprint needs the members in the order of the alphabet.
+    fn public_key(&self) -> Json {
+        // The key is the byte 4, followed by two coordinates.
+        let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
+        json!({"crv": "P-256", "kty": "EC", "x": encode(x), "y": encode(y)})
+    }
+
+    async fn send(&self, method: Method, url: &str, body: Option<String>) -> Result<Answer, Failure> {
+        // An answer or a stored order must not lead the API server to another machine.
+        let is_own = |parsed: &Url| parsed.origin() == self.directory.origin() && url.len() <= URL_BYTES;
+        let Some(parsed) = Url::parse(url).ok().filter(is_own) else {
+            return Err(Failure::lasting(format!("the CA names a URL outside of the server of its directory: {url}")));
+        };
+        let mut request = self.http.request(method, parsed);
+        if let Some(body) = body {
+            request = request.header(CONTENT_TYPE, "application/jose+json").body(body);
+        }
+        let mut response = request.send().await.map_err(no_answer)?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(no_answer)? {
+            if body.len() + chunk.len() > ANSWER_BYTES {
+                return Err(Failure::lasting(format!("the CA's answer has more than {ANSWER_BYTES} bytes")));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(Answer { status: response.status(), headers: response.headers().clone(), body })
+    }
+}
+
+fn no_answer(error: reqwest::Error) -> Failure {
+    let first: &dyn Error = &error;
+    let cause = std::iter::successors(Some(first), |error| (*error).source()).last().unwrap_or(first);
+    Failure::passing(format!("the API server cannot reach the CA: {cause}"))
+}
+
+impl Session<'_> {
+    /// Sends a signed request. One without a payload reads the resource.
+    pub async fn post(&mut self, url: &str, payload: Option<&Json>) -> Result<Answer, Failure> {
+        let mut tries = 0;
+        loop {
+            let nonce = match self.nonce.take() {
+                Some(nonce) => nonce,
+                None => {
+                    let answer =
+                        self.transport.send(Method::HEAD, &self.directory.new_nonce, None).await?.accepted()?;
+                    answer.header("replay-nonce").ok_or_else(|| Failure::passing("the CA sends no nonce"))?
+                }
+            };
+            let answer = self.transport.send(Method::POST, url, Some(self.sign(url, &nonce, payload)?)).await?;
+            self.nonce = answer.header("replay-nonce");
+            tries += 1;
+            if answer.status.is_success() || answer.problem().kind() != "badNonce" || tries == NONCE_TRIES {
+                return answer.accepted();
+            }
+        }
+    }
+
+    fn sign(&self, url: &str, nonce: &str, payload: Option<&Json>) -> Result<String, Failure> {
+        let header = match self.account {
+            Some(account) => json!({"alg": "ES256", "nonce": nonce, "url": url, "kid": account}),
+            None => json!({"alg": "ES256", "nonce": nonce, "url": url, "jwk": self.transport.public_key()}),
+        };
+        let header = encode(header.to_string());
+        let payload = encode(payload.map(Json::to_string).unwrap_or_default());
+        let signature = self.transport.key.sign(&SystemRandom::new(), format!("{header}.{payload}").as_bytes());
+        let signature = signature.map_err(|_| Failure::passing("the random generator has failed"))?;
+        Ok(json!({"protected": header, "payload": payload, "signature": encode(signature)}).to_string())
+    }
+}
+
+impl Answer {
+    pub fn header(&self, name: &str) -> Option<String> {
+        Some(self.headers.get(name)?.to_str().ok()?.to_owned())
+    }
+
+    pub fn location(&self) -> Result<String, Failure> {
+        let url = self.header("location").filter(|url| url.len() <= URL_BYTES);
+        url.ok_or_else(|| Failure::lasting("the CA's answer has no usable header Location"))
+    }
+
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        serde_json::from_slice(&self.body).map_err(|error| Failure::lasting(format!("the answer is not ACME: {error}")))
+    }
+
+    /// The seconds of the header `Retry-After`; 0 without a valid one.
+    pub fn demanded_pause(&self) -> i64 {
+        let text = self.header(RETRY_AFTER.as_str()).unwrap_or_default();
+        let until_date = || httpdate::parse_http_date(&text).ok()?.duration_since(SystemTime::now()).ok();
+        let seconds = text.parse().ok().or_else(|| Some(until_date()?.as_secs() + 1)).unwrap_or(0_u64);
+        i64::try_from(seconds).unwrap_or(i64::MAX).min(MAX_DEMANDED_PAUSE)
+    }
+
+    fn problem(&self) -> Problem {
+        self.json().unwrap_or_default()
+    }
+
+    fn accepted(self) -> Result<Answer, Failure> {
+        if self.status.is_success() {
+            return Ok(self);
+        }
+        Err(Failure {
+            demanded_pause: self.demanded_pause(),
+            keeps_order: self.status.is_server_error() || self.status == StatusCode::TOO_MANY_REQUESTS,
+            ..Failure::lasting(format!("the CA answers with {}: {}", self.status.as_u16(), self.problem()))
+        })
+    }
+}

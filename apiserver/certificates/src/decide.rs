@@ -1,0 +1,259 @@
+//! Decides the next step for one host, and the record after each step. Nothing here reads a clock or the store.
+
+use minipod_routing::{HTTP_PORT, HTTPS_PORT, SETTINGS};
+
+use crate::{
+    acme::Failure,
+    authority::Authority,
+    leaf::{self, DAY, EARLIEST, Pair, Validity},
+    record::{Attempt, Record, Signer},
+    settings::{Acme, Method, Settings},
+    text::time,
+};
+
+/// A certificate stays this long after its last route, so that an Ingress that is created again needs no order.
+const KEPT: i64 = 7 * DAY;
+/// The pauses after the first, the second and each further failure. No hour has more than four attempts, and Let's
+/// Encrypt allows five failures for a name in an hour.
+const PAUSES: [i64; 7] = [30, 300, 900, 2_700, 7_200, 14_400, 28_800];
+/// The shortest pause after a success, for a CA whose certificates live only for seconds.
+const MIN_PAUSE: i64 = 10;
+/// A stored time that is further in the future shows that a clock has jumped.
+const CLOCK_SKEW: i64 = 300;
+
+/// The next step for a host.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Step {
+    /// Store the result of [`Situation::issue`].
+    Issue,
+    /// Store this record. It has the same certificate.
+    Store(Box<Record>),
+    /// Store the result of [`Situation::begin`], and then ask the CA.
+    Order,
+    /// Delete the Secret.
+    Delete,
+    /// Do nothing before this time.
+    Wait(i64),
+}
+
+/// The next step for a record that no route needs.
+#[must_use]
+pub fn retire(record: &Record, now: i64) -> Step {
+    match record.notes.unused_since.filter(|since| *since <= now + CLOCK_SKEW) {
+        Some(since) if now >= since.saturating_add(KEPT) => Step::Delete,
+        Some(since) => Step::Wait(since + KEPT),
+        None => {
+            let mut record = stopped(record.clone());
+            record.notes.unused_since = Some(now);
+            record.state = format!("no route needs the certificate, so it is deleted at {}", time(now + KEPT));
+            record.problem = None;
+            Step::Store(Box::new(record))
+        }
+    }
+}
+
+fn stopped(mut record: Record) -> Record {
+    record.challenge = None;
+    if let Some(attempt) = &mut record.notes.attempt {
+        attempt.is_running = false;
+    }
+    record
+}
+
+/// All that the decisions for the hosts of routes depend on.
+#[derive(Clone, Copy)]
+pub struct Situation<'a> {
+    /// The administrator's settings.
+    pub settings: &'a Settings,
+    /// The cluster's CA for sites.
+    pub authority: &'a Authority,
+    /// Whether a gateway listens at port 80.
+    pub has_http: bool,
+    /// Whether a gateway listens at port 443.
+    pub has_https: bool,
+    /// In seconds since 1970.
+    pub now: i64,
+}
+
+impl<'a> Situation<'a> {
+    /// The next step for a host that a route needs a certificate for.
+    #[must_use]
+    pub fn decide(&self, stored: Option<&Record>) -> Step {
+        let Some((record, validity)) = stored.and_then(|record| Some((record, record.validity?))) else {
+            return Step::Issue;
+        };
+        let issue_at = self.time_of_issue(record, validity);
+        if issue_at <= self.now {
+            return Step::Issue;
+        }
+        let described = self.described(record.clone());
+        if described != *record {
+            return Step::Store(Box::new(described));
+        }
+        let order_at = self.usable_acme(&record.host).map_or(i64::MAX, |acme| time_of_order(record, acme));
+        if order_at <= self.now { Step::Order } else { Step::Wait(order_at.min(issue_at)) }
+    }
+
+    /// The CA that an API server may ask for a host's certificate.
+    #[must_use]
+    pub fn usable_acme(&self, host: &str) -> Option<&'a Acme> {
+        self.settings.acme_for(host).filter(|acme| self.obstacle(acme).is_none())
+    }
+
+    /// The record with a new certificate, from the cluster's CA or self-signed.
+    ///
+    /// # Errors
+    /// When the host is no name, or the random generator fails.
+    pub fn issue(&self, host: &str, stored: Option<&Record>) -> Result<Record, rcgen::Error> {
+        let mut record = Record { host: host.to_owned(), ..stored.cloned().unwrap_or_default() };
+        record.notes.signer = self.own_signer(host);
+        record.pair = match record.notes.signer {
+            Signer::Cluster(_) => self.authority.issue(host, self.now)?,
+            _ => leaf::self_signed(host, self.now)?,
+        };
+        record.validity = record.pair.validity(host);
+        Ok(self.described(record))
+    }
+
+    /// The record at the start of an attempt to get a certificate by ACME.
+    #[must_use]
+    pub fn begin(&self, mut record: Record, acme: &Acme) -> Record {
+        let last = record.notes.attempt.take().filter(|last| last.directory == acme.directory).unwrap_or_default();
+        let settings = acme.fingerprint();
+        let count = if last.settings == settings { last.count } else { 0 };
+        // The attempt of a server that has ended goes on, and does not count twice.
+        let count = if last.is_running && last.order.is_some() { count.max(1) } else { count.saturating_add(1) };
+        record.notes.attempt = Some(Attempt {
+            directory: acme.directory.clone(),
+            settings,
+            count,
+            since: self.now,
+            pause: PAUSES[count.min(PAUSES.len()) - 1],
+            demanded_pause: 0,
+            is_running: true,
+            order: last.order,
+            failure: last.failure,
+        });
+        self.described(record)
+    }
+
+    /// The record at the end of an attempt.
+    #[must_use]
+    pub fn end(&self, record: Record, outcome: Result<Pair, Failure>) -> Record {
+        let mut record = stopped(record);
+        let attempt = record.notes.attempt.get_or_insert_default();
+        attempt.since = self.now;
+        match outcome {
+            Ok(pair) => {
+                record.validity = pair.validity(&record.host);
+                record.pair = pair;
+                record.notes.signer = Signer::Acme(attempt.directory.clone());
+                // For a clock that is far ahead each new certificate is old. The pause prevents a chain of orders.
+                attempt.pause = record.validity.map_or(0, |it| (it.end - it.start) / 4).max(MIN_PAUSE);
+                (attempt.count, attempt.order, attempt.failure) = (0, None, None);
+            }
+            Err(failure) => {
+                attempt.demanded_pause = failure.demanded_pause;
+                attempt.order.take_if(|_| !failure.keeps_order);
+                attempt.failure = Some(failure.reason);
+            }
+        }
+        self.described(record)
+    }
+
+    fn own_signer(&self, host: &str) -> Signer {
+        if self.settings.is_private(host) { Signer::Cluster(self.authority.id().to_owned()) } else { Signer::Itself }
+    }
+
+    /// The time at which the cluster replaces a certificate by one of its own.
+    fn time_of_issue(&self, record: &Record, validity: Validity) -> i64 {
+        match (&record.notes.signer, self.own_signer(&record.host)) {
+            // If a CA's certificate seems expired, our clock may be wrong. So it stays while a new one can come.
+            (Signer::Acme(_), Signer::Itself) if self.settings.acme_for(&record.host).is_some() => i64::MAX,
+            (Signer::Acme(_), Signer::Itself) => validity.end,
+            (signer, wanted) if *signer != wanted => i64::MIN,
+            // The clock was ahead when the certificate was made.
+            _ if (EARLIEST..validity.start).contains(&self.now) => i64::MIN,
+            _ => validity.renewal(),
+        }
+    }
+
+    /// The reason why an order would fail or do harm.
+    fn obstacle(&self, acme: &Acme) -> Option<String> {
+        let (has_port, port) = match acme.method {
+            Method::Http => (self.has_http, HTTP_PORT),
+            Method::TlsAlpn => (self.has_https, HTTPS_PORT),
+        };
+        if !self.settings.problems.is_empty() {
+            Some(format!("nothing is ordered while the ConfigMap {SETTINGS} has an invalid value; see its events"))
+        } else if !has_port {
+            Some(format!("the challenge {} needs port {port}, and no gateway listens there", acme.method.name()))
+        } else {
+            None
+        }
+    }
+
+    /// The record of a host that is in use, with the texts for this situation.
+    fn described(&self, mut record: Record) -> Record {
+        record.notes.unused_since = None;
+        let settings = self.usable_acme(&record.host).map(Acme::fingerprint);
+        if !record.notes.attempt.as_ref().is_some_and(|it| it.is_running && Some(&it.settings) == settings.as_ref()) {
+            record = stopped(record);
+        }
+        if let Some(attempt) = record.notes.attempt.as_mut().filter(|it| it.since > self.now + CLOCK_SKEW) {
+            attempt.since = self.now;
+        }
+        record.state = self.state(&record);
+        record.problem = self.problem(&record);
+        record
+    }
+
+    fn state(&self, record: &Record) -> String {
+        let end = time(record.validity.map_or(0, |validity| validity.end));
+        let reason = match (&record.notes.signer, self.settings.acme_for(&record.host)) {
+            (Signer::Cluster(_), _) => {
+                return format!("the cluster's CA has signed the certificate, valid until {end}");
+            }
+            (Signer::Acme(url), _) => return format!("the CA at {url} has signed the certificate, valid until {end}"),
+            (Signer::Itself, Some(acme)) => format!("the CA at {} has not issued one yet", acme.directory),
+            _ if record.host.is_empty() => "it stands for no host".to_owned(),
+            _ if self.settings.is_public(&record.host) => "the setting acme-directory names no CA".to_owned(),
+            _ => "the host is not in private-domains, and ACME cannot check such a name".to_owned(),
+        };
+        format!("the certificate is self-signed, because {reason}")
+    }
+
+    fn problem(&self, record: &Record) -> Option<String> {
+        let acme = self.settings.acme_for(&record.host)?;
+        if let Some(obstacle) = self.obstacle(acme) {
+            return Some(obstacle);
+        }
+        let attempt = record.notes.attempt.as_ref().filter(|attempt| attempt.directory == acme.directory)?;
+        let failure = attempt.failure.as_ref()?;
+        Some(if attempt.is_running || attempt.settings != acme.fingerprint() && attempt.demanded_pause == 0 {
+            format!("{failure}; minipod tries again now")
+        } else {
+            format!("{failure}; minipod tries again at {}", time(time_of_order(record, acme)))
+        })
+    }
+}
+
+/// The time of the next attempt to get a certificate by ACME.
+fn time_of_order(record: &Record, acme: &Acme) -> i64 {
+    let needed = match (&record.notes.signer, record.validity) {
+        (Signer::Acme(directory), Some(validity)) if *directory == acme.directory => validity.renewal(),
+        _ => i64::MIN,
+    };
+    let allowed = match record.notes.attempt.as_ref().filter(|last| last.directory == acme.directory) {
+        None => i64::MIN,
+        Some(last) if last.is_running && last.order.is_some() => i64::MIN,
+        Some(last) if last.settings == acme.fingerprint() => {
+            last.since.saturating_add(last.pause.max(last.demanded_pause))
+        }
+        Some(last) => last.since.saturating_add(last.demanded_pause),
+    };
+    needed.max(allowed)
+}
+
+#[cfg(test)]
+mod tests;

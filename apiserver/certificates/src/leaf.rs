@@ -1,0 +1,141 @@
+//! Makes and reads the certificates of hosts. All keys are P-256, because browsers accept no Ed25519.
+
+use std::{fmt, time::Duration};
+
+use rcgen::{
+    CertificateParams, CustomExtension, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    KeyUsagePurpose, SanType,
+};
+use ring::digest::{SHA256, digest};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use x509_parser::{extensions::GeneralName, parse_x509_certificate};
+
+/// In seconds, as all times of this crate.
+pub(crate) const DAY: i64 = 86_400;
+/// 2025-01-01. A clock that shows an earlier time is wrong, as after the start of a machine without a battery.
+pub(crate) const EARLIEST: i64 = 1_735_689_600;
+/// A user must accept a self-signed certificate again after each renewal, so it lives long. Browsers allow 398 days.
+const SELF_SIGNED_LIFE: i64 = 365 * DAY;
+/// The name in the default certificate.
+const NO_HOST: &str = "default.invalid";
+
+/// A certificate with its key.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Pair {
+    /// The certificate and its issuers, as PEM.
+    pub chain: String,
+    /// The private key, as PEM.
+    pub key: String,
+}
+
+impl fmt::Debug for Pair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pair").finish_non_exhaustive()
+    }
+}
+
+/// The time in which a certificate is valid, in seconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Validity {
+    /// The first second.
+    pub start: i64,
+    /// The last second.
+    pub end: i64,
+}
+
+impl Validity {
+    /// The time after two thirds of the certificate's life.
+    #[must_use]
+    pub fn renewal(self) -> i64 {
+        self.start + (self.end - self.start) * 2 / 3
+    }
+}
+
+impl Pair {
+    /// The validity of the certificate; `None` if the certificate is damaged, or not for this host and this key.
+    #[must_use]
+    pub fn validity(&self, host: &str) -> Option<Validity> {
+        let chain = CertificateDer::pem_slice_iter(self.chain.as_bytes()).collect::<Result<Vec<_>, _>>().ok()?;
+        let (_, leaf) = parse_x509_certificate(chain.first()?).ok()?;
+        let names = &leaf.subject_alternative_name().ok()??.value.general_names;
+        let has_key =
+            KeyPair::from_pem(&self.key).ok()?.public_key_raw() == leaf.public_key().subject_public_key.as_ref();
+        let validity = leaf.validity();
+        (has_key && names.contains(&GeneralName::DNSName(name_of(host))))
+            .then(|| Validity { start: validity.not_before.timestamp(), end: validity.not_after.timestamp() })
+    }
+}
+
+fn name_of(host: &str) -> &str {
+    if host.is_empty() { NO_HOST } else { host }
+}
+
+/// A certificate for a host that no CA has signed.
+pub(crate) fn self_signed(host: &str, now: i64) -> Result<Pair, rcgen::Error> {
+    sign_itself(&params(host, now, SELF_SIGNED_LIFE)?)
+}
+
+/// The certificate that answers a challenge of TLS-ALPN-01 (RFC 8737).
+pub(crate) fn for_challenge(host: &str, answer: &str, now: i64) -> Result<Pair, rcgen::Error> {
+    let mut params = params(host, now, 7 * DAY)?;
+    params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest(&SHA256, answer.as_bytes()).as_ref())];
+    sign_itself(&params)
+}
+
+fn sign_itself(params: &CertificateParams) -> Result<Pair, rcgen::Error> {
+    let key = KeyPair::generate()?;
+    Ok(Pair { chain: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
+}
+
+/// The DER of a request for a certificate. `key` is PEM.
+pub(crate) fn signing_request(host: &str, key: &str) -> Result<Vec<u8>, rcgen::Error> {
+    Ok(named(host)?.serialize_request(&KeyPair::from_pem(key)?)?.der().to_vec())
+}
+
+fn named(host: &str) -> Result<CertificateParams, rcgen::Error> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.subject_alt_names = vec![SanType::DnsName(name_of(host).try_into()?)];
+    Ok(params)
+}
+
+/// The contents of a host's certificate. rcgen derives the serial number from the key, which is always new.
+pub(crate) fn params(host: &str, now: i64, life: i64) -> Result<CertificateParams, rcgen::Error> {
+    let mut params = named(host)?;
+    // Clients ignore the common name, and a host may be too long for it.
+    params.distinguished_name.push(DnType::CommonName, "minipod gateway");
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    // It begins a day early, because the clocks of clients differ.
+    let start = now.max(EARLIEST) - DAY;
+    set_validity(&mut params, Validity { start, end: start + life });
+    Ok(params)
+}
+
+pub(crate) fn set_validity(params: &mut CertificateParams, validity: Validity) {
+    // A certificate has no date after the year 9999.
+    let since_1970 = |seconds: i64| Duration::from_secs(seconds.clamp(0, 253_402_300_799).unsigned_abs());
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    params.not_before = epoch + since_1970(validity.start);
+    params.not_after = epoch + since_1970(validity.end);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pair_counts_only_with_its_host_and_its_key() {
+        let now = EARLIEST + 10 * DAY;
+        let longest = "a.".repeat(126) + "a";
+        for host in ["", "a.example", "*.example.org", &longest] {
+            let pair = self_signed(host, now).expect("a certificate");
+            assert_eq!(pair.validity(host), Some(Validity { start: now - DAY, end: now + 364 * DAY }), "{host}");
+            assert_eq!(pair.validity("b.example"), None, "{host}");
+            let other = self_signed(host, now).expect("a certificate");
+            assert_eq!(Pair { key: other.key, ..pair.clone() }.validity(host), None, "{host}");
+            assert_eq!(Pair { chain: pair.chain[..200].to_owned(), ..pair }.validity(host), None, "{host}");
+        }
+    }
+}

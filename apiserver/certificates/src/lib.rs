@@ -1,0 +1,36 @@
+//! The certificates that the cluster makes or gets for the gateway's hosts. The API server's task `site_certificates`
+//! performs the decisions of this crate.
+//!
+//! | module | what it has |
+//! |---|---|
+//! | `names` | the names of the Secrets, and of their keys and annotations |
+//! | `settings` | the administrator's settings, and which hosts are private or public |
+//! | `record` | the contents of one host's Secret |
+//! | `decide` | the next step for a host: issue, order, wait or delete |
+//! | `authority` | the cluster's CA for sites, and its encrypted keys |
+//! | `leaf` | the certificates of hosts |
+//! | [`acme`] | the client that gets certificates from a public CA |
+//! | `text` | foreign text and times for messages |
+//!
+//! Each certificate has one host, and its key stays in the namespace `kube-system`. So a team never holds the key, and
+//! keeps nothing when its host goes to another team.
+#![forbid(unsafe_code)]
+
+pub mod acme;
+mod authority;
+mod decide;
+mod leaf;
+mod names;
+mod record;
+mod settings;
+mod text;
+
+pub use authority::Authority;
+pub use decide::{Situation, Step, retire};
+pub use leaf::{Pair, Validity};
+pub use names::{
+    CA_CONFIG_MAP, CA_KEY, CHAIN_KEY, CHALLENGE_KEY, HOST_ANNOTATION, PRIVATE_KEY, PROBLEM_ANNOTATION, SECRET_PREFIX,
+    STATE_ANNOTATION, secret_name,
+};
+pub use record::{Order, Record};
+pub use settings::{Acme, Method, Settings};

@@ -1,0 +1,62 @@
+//! The names that certificates have in the store. All objects lie in the namespace [`minipod_routing::NAMESPACE`].
+
+use ring::digest::{SHA256, digest};
+
+/// The start of the name of each Secret with a certificate from the cluster.
+pub const SECRET_PREFIX: &str = "minipod-gateway-tls-";
+/// The key of a Secret's data with the certificate and its issuers, as PEM.
+pub const CHAIN_KEY: &str = "tls.crt";
+/// The key of a Secret's data with the private key, as PEM.
+pub const PRIVATE_KEY: &str = "tls.key";
+/// The key of a Secret's data with the JSON of a `Row::Challenge`. It exists only during an ACME order.
+pub const CHALLENGE_KEY: &str = "challenge";
+/// The annotation of a Secret with its host. It is empty for the default certificate.
+pub const HOST_ANNOTATION: &str = "minipod.dev/host";
+/// The annotation of a Secret with one sentence on its certificate.
+pub const STATE_ANNOTATION: &str = "minipod.dev/certificate-state";
+/// The annotation of a Secret with the reason why the host lacks a better certificate. It exists only after a failure.
+pub const PROBLEM_ANNOTATION: &str = "minipod.dev/certificate-problem";
+/// The ConfigMap with the certificate of the CA for browsers.
+pub const CA_CONFIG_MAP: &str = "minipod-gateway-ca";
+/// The key of [`CA_CONFIG_MAP`] with the certificate, as PEM.
+pub const CA_KEY: &str = "ca.crt";
+
+/// The number of a host's characters that its Secret's name shows.
+const SHOWN: usize = 40;
+/// The bytes of the hash in a name. Nobody can find a host with the same 128 bits as another team's host.
+const HASH_BYTES: usize = 16;
+
+/// The name of the Secret with the cluster's certificate for a host. The host "" stands for the default certificate.
+#[must_use]
+pub fn secret_name(host: &str) -> String {
+    if host.is_empty() {
+        return format!("{SECRET_PREFIX}default");
+    }
+    let is_kept = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let shown: String = host.chars().take(SHOWN).map(|letter| if is_kept(letter) { letter } else { '-' }).collect();
+    let hash = digest(&SHA256, host.as_bytes());
+    format!("{SECRET_PREFIX}{}-{}", shown.trim_matches('-'), hex(&hash.as_ref()[..HASH_BYTES]))
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn each_host_has_a_valid_name_of_its_own() {
+        let (long, other) = ("a.".repeat(126) + "a", "a.".repeat(126) + "b");
+        let hosts = ["", "default", "a.b", "a-b", "*.a.b", "*", "Ä", &long, &other];
+        let names: BTreeSet<String> = hosts.into_iter().map(secret_name).collect();
+        assert_eq!(names.len(), hosts.len());
+        for name in names {
+            assert!(name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')), "{name}");
+            assert!(name.len() <= 253 && !name.ends_with('-'), "{name}");
+        }
+    }
+}

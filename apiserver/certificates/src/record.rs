@@ -1,0 +1,162 @@
+//! The contents of one host's Secret: the certificate, and all that a restarted API server must know about it.
+
+use std::{collections::BTreeMap, fmt};
+
+use minipod_routing::table::{Challenge, Row};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    leaf::{Pair, Validity},
+    names::{CHAIN_KEY, CHALLENGE_KEY, HOST_ANNOTATION, PRIVATE_KEY, PROBLEM_ANNOTATION, STATE_ANNOTATION},
+};
+
+/// The key of a Secret's data with the JSON of [`Notes`]. It is no annotation, because an order has a private key.
+const NOTES_KEY: &str = "notes";
+
+/// The contents of one host's Secret.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Record {
+    /// The host; empty for the default certificate.
+    pub host: String,
+    /// The certificate that serves.
+    pub pair: Pair,
+    /// `None` if the certificate is damaged.
+    pub validity: Option<Validity>,
+    /// The answer that the gateways give to the CA.
+    pub challenge: Option<Challenge>,
+    /// One sentence on the certificate.
+    pub state: String,
+    /// Why the host lacks a better certificate.
+    pub problem: Option<String>,
+    pub(crate) notes: Notes,
+}
+
+/// The facts that only API servers read.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Notes {
+    pub signer: Signer,
+    /// The time since which no route needs the certificate.
+    pub unused_since: Option<i64>,
+    pub attempt: Option<Attempt>,
+}
+
+/// The issuer of a certificate.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Signer {
+    #[default]
+    Itself,
+    /// The cluster's CA with this id.
+    Cluster(String),
+    /// The CA with this directory.
+    Acme(String),
+}
+
+/// The last attempt to get a certificate by ACME.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Attempt {
+    pub directory: String,
+    /// The fingerprint of the settings.
+    pub settings: String,
+    /// The attempts since the last success. One counts from its start, so that a crash cannot multiply orders.
+    pub count: usize,
+    /// The start of the pause before the next attempt.
+    pub since: i64,
+    pub pause: i64,
+    /// The pause that the CA has asked for. It also holds after a change of the settings.
+    pub demanded_pause: i64,
+    pub is_running: bool,
+    /// The order that the next attempt goes on with.
+    pub order: Option<Order>,
+    /// The reason of the last failure.
+    pub failure: Option<String>,
+}
+
+/// An order at a CA.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Order {
+    pub(crate) url: String,
+    /// The private key for the new certificate, as PEM. It is stored before the CA signs, or a restart would lose it.
+    pub(crate) key: String,
+}
+
+impl fmt::Debug for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Order").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+impl Record {
+    /// Reads a Secret by its annotations and its data. Damaged parts count as missing.
+    pub fn read<'a>(
+        host: &str,
+        annotation: impl Fn(&str) -> Option<&'a str>,
+        data: impl Fn(&str) -> Option<&'a [u8]>,
+    ) -> Record {
+        let text = |key| String::from_utf8_lossy(data(key).unwrap_or_default()).into_owned();
+        let pair = Pair { chain: text(CHAIN_KEY), key: text(PRIVATE_KEY) };
+        let challenge = match data(CHALLENGE_KEY).map(Row::from_json) {
+            Some(Ok(Row::Challenge(challenge))) => Some(challenge),
+            _ => None,
+        };
+        Record {
+            host: host.to_owned(),
+            validity: pair.validity(host),
+            pair,
+            challenge,
+            state: annotation(STATE_ANNOTATION).unwrap_or_default().to_owned(),
+            problem: annotation(PROBLEM_ANNOTATION).map(str::to_owned),
+            notes: data(NOTES_KEY).and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default(),
+        }
+    }
+
+    /// The data of the Secret.
+    #[must_use]
+    pub fn data(&self) -> BTreeMap<&'static str, Vec<u8>> {
+        let mut data = BTreeMap::from([
+            (CHAIN_KEY, self.pair.chain.clone().into_bytes()),
+            (PRIVATE_KEY, self.pair.key.clone().into_bytes()),
+            // Only a map whose keys are not strings could fail.
+            (NOTES_KEY, serde_json::to_vec(&self.notes).unwrap_or_default()),
+        ]);
+        data.extend(self.challenge.clone().map(|challenge| (CHALLENGE_KEY, Row::Challenge(challenge).to_json())));
+        data
+    }
+
+    /// The annotations of the Secret. One without a value must be removed.
+    #[must_use]
+    pub fn annotations(&self) -> [(&'static str, Option<&str>); 3] {
+        [
+            (HOST_ANNOTATION, Some(&self.host)),
+            (STATE_ANNOTATION, Some(&self.state)),
+            (PROBLEM_ANNOTATION, self.problem.as_deref()),
+        ]
+    }
+
+    /// The record after the CA has accepted an order.
+    #[must_use]
+    pub fn with_order(mut self, order: Order, challenge: Option<Challenge>) -> Record {
+        self.notes.attempt.get_or_insert_default().order = Some(order);
+        Record { challenge, ..self }
+    }
+
+    /// The order that an earlier attempt has left.
+    #[must_use]
+    pub fn order(&self) -> Option<&Order> {
+        self.notes.attempt.as_ref()?.order.as_ref()
+    }
+
+    /// Whether an attempt to get a certificate by ACME has begun and not ended.
+    #[must_use]
+    pub fn is_ordering(&self) -> bool {
+        self.notes.attempt.as_ref().is_some_and(|attempt| attempt.is_running)
+    }
+
+    /// The attempts since the last certificate by ACME.
+    #[must_use]
+    pub fn attempts(&self) -> usize {
+        self.notes.attempt.as_ref().map_or(0, |attempt| attempt.count)
+    }
+}

@@ -1,0 +1,18 @@
+//! Makes foreign text and times fit for messages.
+
+/// A text as one line of at most `limit` ASCII characters, and dots if it was longer. Other characters could steer a
+/// terminal.
+pub(crate) fn printable(text: &str, limit: usize) -> String {
+    let shown = |letter: char| if letter.is_ascii_graphic() { letter } else { ' ' };
+    let mut letters = text.chars();
+    let mut line: String = letters.by_ref().take(limit).map(shown).collect();
+    if letters.next().is_some() {
+        line.push_str("...");
+    }
+    line
+}
+
+/// Seconds since 1970 in the form of RFC 3339.
+pub(crate) fn time(seconds: i64) -> String {
+    jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX).to_string()
+}

@@ -1,0 +1,103 @@
+//! Runs pebble, its nameserver, and the servers that answer its challenges. Each test has an address of its own on
+//! loopback, and the nameserver answers every name with that address.
+
+use std::{
+    net::Ipv4Addr,
+    process::Stdio,
+    sync::atomic::{AtomicU8, Ordering},
+    time::Duration,
+};
+
+use minipod_routing::table::Challenge;
+use serde_json::json;
+use tempfile::TempDir;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    process::{Child, Command},
+    sync::watch,
+};
+
+use crate::{
+    host::Host,
+    servers::{acceptor, answer_once, identity},
+};
+
+const ACME_PORT: u16 = 14_000;
+const DNS_PORT: u16 = 14_053;
+
+/// Ends its processes when it is dropped.
+pub struct Pebble {
+    _processes: [Child; 2],
+    _dir: TempDir,
+}
+
+/// Starts a CA, and returns it with a host whose settings name it.
+pub async fn start() -> (Pebble, Host) {
+    static NEXT: AtomicU8 = AtomicU8::new(10);
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let address = Ipv4Addr::new(127, high, low, NEXT.fetch_add(1, Ordering::Relaxed));
+    let published = watch::Sender::new(None);
+    let http = TcpListener::bind((address, 0)).await.expect("a port");
+    let tls = TcpListener::bind((address, 0)).await.expect("a port");
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let (certificate, key) = identity(&address.to_string());
+    let config = json!({"pebble": {
+        "listenAddress": format!("{address}:{ACME_PORT}"),
+        "certificate": "tls.crt",
+        "privateKey": "tls.key",
+        "httpPort": http.local_addr().expect("bound").port(),
+        "tlsPort": tls.local_addr().expect("bound").port(),
+        "certificateValidityPeriod": 90 * 86_400,
+    }});
+    for (name, text) in [("tls.crt", &certificate), ("tls.key", &key), ("config.json", &config.to_string())] {
+        std::fs::write(dir.path().join(name), text).expect("written");
+    }
+    tokio::spawn(answer_http(http, published.subscribe()));
+    tokio::spawn(answer_tls(tls, published.subscribe()));
+
+    let run = |program: &str, arguments: &str| {
+        let mut command = Command::new(program);
+        command.args(arguments.split(' ')).current_dir(&dir).kill_on_drop(true);
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        // pebble refuses a third of all nonces, so the client must repeat requests in each test.
+        command.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "33")]);
+        command.spawn().unwrap_or_else(|error| panic!("start {program}: {error}; run `cargo xtask setup`"))
+    };
+    let unused = "-http01= -https01= -tlsalpn01= -defaultIPv6=";
+    let nameserver = format!("{unused} -management={address}:0 -dns01={address}:{DNS_PORT} -defaultIPv4={address}");
+    let nameserver = run("pebble-challtestsrv", &nameserver);
+    until_open(address, DNS_PORT).await;
+    let pebble = run("pebble", &format!("-strict -config=config.json -dnsserver={address}:{DNS_PORT}"));
+    until_open(address, ACME_PORT).await;
+    let host = Host::new(&format!("https://{address}:{ACME_PORT}/dir"), &certificate, published);
+    (Pebble { _processes: [nameserver, pebble], _dir: dir }, host)
+}
+
+async fn until_open(address: Ipv4Addr, port: u16) {
+    let opened = async {
+        while TcpStream::connect((address, port)).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let outcome = tokio::time::timeout(Duration::from_secs(180), opened).await;
+    outcome.unwrap_or_else(|_| panic!("nothing listens at {address}:{port}"));
+}
+
+async fn answer_http(listener: TcpListener, published: watch::Receiver<Option<Challenge>>) {
+    while let Ok((stream, _)) = listener.accept().await {
+        let challenge = published.borrow().clone().unwrap_or_default();
+        tokio::spawn(answer_once(stream, move |path| match path.strip_prefix("/.well-known/acme-challenge/") {
+            Some(token) if token == challenge.token => ("200 OK".to_owned(), challenge.answer),
+            _ => ("404 Not Found".to_owned(), String::new()),
+        }));
+    }
+}
+
+async fn answer_tls(listener: TcpListener, published: watch::Receiver<Option<Challenge>>) {
+    while let Ok((stream, _)) = listener.accept().await {
+        if let Some(certificate) = published.borrow().clone().and_then(|challenge| challenge.certificate) {
+            tokio::spawn(acceptor(&certificate.chain, &certificate.key, "acme-tls/1").accept(stream));
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! The API server's end of a [`Work`] on a node.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
+use minipod_component_base::blocking_pipe::{Reader, Writer};
+use minipod_proto::{
+    claim_work::{self, CopyName, FRAME_BYTES, Inspection, Order, Report, Work},
+    v1::{TunnelFrame, open_stream::Request, tunnel_frame::Frame},
+};
+use tokio::{sync::mpsc, task::JoinSet};
+use tonic::Status;
+
+use crate::setback::{Attempt, Setback};
+
+/// The frames of data that wait to be passed on: 1 MiB, beside the window of the connection.
+const QUEUED_FRAMES: usize = 4;
+/// An agent sends one report for each order, and one at the end.
+const QUEUED_REPORTS: usize = 4;
+/// Time limit for a work that copies nothing. It may have to wait for an earlier work, and for a sync.
+const SHORT_WORK_TIMEOUT: Duration = Duration::from_secs(120);
+
+type Outbound = mpsc::Sender<Result<TunnelFrame, Status>>;
+
+/// A running work. Dropping it ends the work.
+pub struct Agent {
+    node: String,
+    outbound: Outbound,
+    /// `None` stands for the end of the work.
+    reports: mpsc::Receiver<Attempt<Option<Report>>>,
+    /// The bytes from the node, until somebody takes the stream.
+    data: Option<mpsc::Receiver<Bytes>>,
+    /// The bytes that the node has reported as done.
+    pub progress: Arc<AtomicU64>,
+    tasks: JoinSet<()>,
+}
+
+impl Agent {
+    pub async fn start(tunnels: &Tunnels, node: &str, work: &Work) -> Attempt<Agent> {
+        let tunnel = tunnels.open(node, Request::ClaimWork(claim_work::encode(work)), "").await?;
+        let (data_sender, data) = mpsc::channel(QUEUED_FRAMES);
+        let (report_sender, reports) = mpsc::channel(QUEUED_REPORTS);
+        let progress = Arc::<AtomicU64>::default();
+        let outbound = tunnel.outbound.clone();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(sort_frames(tunnel, data_sender, report_sender, Arc::clone(&progress)));
+        Ok(Agent { node: node.to_owned(), outbound, reports, data: Some(data), progress, tasks })
+    }
+
+    /// Does a work that needs no orders. Returns its report, if it has one.
+    pub async fn ask(tunnels: &Tunnels, node: &str, work: &Work) -> Attempt<Option<Report>> {
+        let answer = async { Agent::start(tunnels, node, work).await?.next().await };
+        let late = |_| Setback::Wait(format!("node {node} has not answered in {} s", SHORT_WORK_TIMEOUT.as_secs()));
+        tokio::time::timeout(SHORT_WORK_TIMEOUT, answer).await.map_err(late)?
+    }
+
+    /// See [`Work::Inspect`].
+    pub async fn inspect(tunnels: &Tunnels, node: &str, claims: &[CopyName], measure_ms: u64) -> Attempt<Inspection> {
+        match Agent::ask(tunnels, node, &Work::Inspect { claims: claims.to_vec(), measure_ms }).await? {
+            Some(Report::Inspected(inspection)) if inspection.claims.len() == claims.len() => Ok(inspection),
+            _ => Err(wrong_answer(node)),
+        }
+    }
+
+    /// The next report; `None` when the work has ended without an error. Cancel safe.
+    pub async fn next(&mut self) -> Attempt<Option<Report>> {
+        self.reports.recv().await.unwrap_or(Ok(None))
+    }
+
+    /// Waits for [`Report::Passed`], and returns the bytes that were sent.
+    pub async fn passed(&mut self) -> Attempt<u64> {
+        match self.next().await? {
+            Some(Report::Passed { sent_bytes }) => Ok(sent_bytes),
+            _ => Err(wrong_answer(&self.node)),
+        }
+    }
+
+    /// Waits for [`Report::Sealed`], and returns its path.
+    pub async fn sealed(&mut self) -> Attempt<String> {
+        sealed_path(self.next().await?, &self.node)
+    }
+
+    /// Ends only if the work ends, which it should not do now. Cancel safe.
+    pub async fn failure(&mut self) -> Setback {
+        self.next().await.err().unwrap_or_else(|| wrong_answer(&self.node))
+    }
+
+    /// An order to a work that has ended is dropped. The work's last report has the reason.
+    pub async fn order(&self, order: Order) {
+        let _ = self.outbound.send(frame(Frame::ClaimWork(claim_work::encode(&order)))).await;
+    }
+
+    /// Passes the bytes of this work on to `other`. The future ends with this work's last bytes.
+    pub fn bytes_to(&mut self, other: &Agent) -> impl Future<Output = ()> + Send + use<> {
+        let data = self.data.take();
+        let outbound = other.outbound.clone();
+        async move {
+            let Some(mut data) = data else { return };
+            while let Some(piece) = data.recv().await {
+                let _ = outbound.send(frame(Frame::Data(piece))).await;
+            }
+        }
+    }
+
+    /// Passes the bytes of two works on to each other, as long as both run.
+    pub fn connect(&mut self, other: &mut Agent) {
+        let there = self.bytes_to(other);
+        let back = other.bytes_to(self);
+        self.tasks.spawn(there);
+        other.tasks.spawn(back);
+    }
+
+    /// The work's bytes in both directions, for a blocking thread.
+    pub fn blocking_ends(&mut self) -> (Reader, Writer<Result<TunnelFrame, Status>>) {
+        let reader = Reader::new(self.data.take().unwrap_or_else(|| mpsc::channel(1).1));
+        let wrap = |piece| frame(Frame::Data(piece));
+        (reader, Writer { messages: self.outbound.clone(), wrap, piece_bytes: FRAME_BYTES })
+    }
+
+    /// Answers the work's requests for the files of a repository, until the work ends.
+    pub fn serve(&mut self, storage: minipod_backup::Shared) {
+        let (input, output) = self.blocking_ends();
+        // An error here breaks the node's next request, and the node reports that.
+        tokio::task::spawn_blocking(move || drop(minipod_backup::serve(&*storage, input, output)));
+    }
+}
+
+pub fn wrong_answer(node: &str) -> Setback {
+    Setback::Retry(format!("node {node} has given an unexpected answer"))
+}
+
+pub fn sealed_path(report: Option<Report>, node: &str) -> Attempt<String> {
+    match report {
+        Some(Report::Sealed { path }) => Ok(path),
+        _ => Err(wrong_answer(node)),
+    }
+}
+
+/// Reads a tunnel until its end. A receiver that is gone is no error: nobody needs those frames any more.
+async fn sort_frames(
+    mut tunnel: Tunnel,
+    data: mpsc::Sender<Bytes>,
+    reports: mpsc::Sender<Attempt<Option<Report>>>,
+    progress: Arc<AtomicU64>,
+) {
+    let end = loop {
+        match tunnel.next().await {
+            Ok(Some(Frame::Data(piece))) if !piece.is_empty() => drop(data.send(piece).await),
+            Ok(Some(Frame::ClaimWork(bytes))) => match claim_work::decode(&bytes) {
+                Ok(Report::Progress { bytes }) => progress.store(bytes, Ordering::Relaxed),
+                Ok(report) => drop(reports.send(Ok(Some(report))).await),
+                Err(status) => break Err(status),
+            },
+            Ok(Some(_)) => {}
+            Ok(None) => break Ok(None),
+            Err(status) => break Err(status),
+        }
+    };
+    let _ = reports.send(end.map_err(|status| Setback::from(status).about(&format!("node {}", tunnel.node)))).await;
+}

@@ -1,0 +1,79 @@
+//! Runs the programs of a plan in pods, as an exec of the plan's author.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::StreamExt;
+use minipod_apiserver_auth::table::Right;
+use minipod_apiserver_grpc::pod_access::{Outputs, PodAccessApi};
+use minipod_controllers::View;
+use minipod_proto::{
+    Kind, Phase, Resource,
+    data_kinds::Hook,
+    selector::LabelSelector,
+    v1::{ExecStart, Pod, exec_frame::Frame},
+};
+
+use super::run::Run;
+use crate::setback::{Attempt, Setback};
+
+const DEFAULT_TIMEOUT_SECONDS: u32 = 300;
+/// A message has this much of the end of a failed program's standard error.
+const SHOWN_BYTES: usize = 300;
+
+pub async fn run_all(run: &Run) -> Attempt<()> {
+    for (index, hook) in run.plan.spec.hooks.iter().enumerate() {
+        let selector = LabelSelector::from_message(&hook.selector).map_err(|error| Setback::Fail(error.to_string()))?;
+        let selected = run.cluster.cache().select(Kind::Pod, &run.plan.metadata.namespace, &selector);
+        let pods = selected.iter().filter_map(|object| object.as_pod());
+        let pods: Vec<Pod> =
+            pods.filter(|pod| pod.phase() == Phase::Running && !pod.is_terminating()).cloned().collect();
+        if pods.is_empty() {
+            return Err(Setback::Retry(format!("spec.hooks[{index}]: no running pod has the labels {selector}")));
+        }
+        for pod in &pods {
+            let seconds = hook.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS);
+            let ran = tokio::time::timeout(Duration::from_secs(seconds.into()), run_in(run, hook, pod)).await;
+            let ran = ran.unwrap_or_else(|_| Err(Setback::Fail(format!("it has not ended within {seconds} s"))));
+            ran.map_err(|setback| setback.about(&format!("spec.hooks[{index}] in pod {}", pod.name())))?;
+        }
+    }
+    Ok(())
+}
+
+async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
+    let namespace = pod.namespace().to_owned();
+    let name = pod.name().to_owned();
+    let right = Right {
+        subresource: "exec",
+        namespace: namespace.clone(),
+        name: name.clone(),
+        ..Right::new("create", "", "pods")
+    };
+    run.cluster.chain.access.check(&run.author, &[right])?;
+    let start = ExecStart {
+        namespace,
+        pod: name,
+        container: hook.container.clone(),
+        command: hook.command.clone(),
+        ..ExecStart::default()
+    };
+    let pods = PodAccessApi::new(Arc::clone(&run.cluster.chain), Arc::clone(&run.cluster.tunnels));
+    let outputs = Outputs { stdout: true, stderr: true, tty: false };
+    let mut frames = pods.open_exec(&run.author, start, outputs, futures_util::stream::pending()).await?;
+    let mut errors = Vec::new();
+    while let Some(frame) = frames.next().await {
+        match frame?.frame {
+            Some(Frame::Stderr(bytes)) => {
+                errors.extend_from_slice(&bytes);
+                errors.drain(..errors.len().saturating_sub(SHOWN_BYTES));
+            }
+            Some(Frame::ExitCode(0)) => return Ok(()),
+            Some(Frame::ExitCode(code)) => {
+                return Err(Setback::Fail(format!("exit code {code}: {:?}", String::from_utf8_lossy(&errors).trim())));
+            }
+            Some(Frame::Error(why)) => return Err(Setback::Fail(why)),
+            _ => {}
+        }
+    }
+    Err(Setback::Wait("the connection has ended before the program".to_owned()))
+}

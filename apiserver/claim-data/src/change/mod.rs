@@ -1,0 +1,158 @@
+//! Performs a VolumeMove or a VolumeRestore. Both give some claims a new directory, and differ only in its source:
+//!
+//! ```text
+//!  copy while the pods run ▸ hold the claims ▸ end the pods ▸ copy the rest, seal ▸ commit ▸ the pods start
+//! ```
+//!
+//! Until the commit, the old directory is the claim's. After any failure the hold ends, the pods start on the old
+//! directory again, and the next attempt begins from the left.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `begin.rs` | checks the request, and chooses the node |
+//! | `source.rs` | fills the new directories: from a node, a standby copy or a backup |
+//! | `switch.rs` | the steps from the hold to the commit |
+//! | `status.rs` | shows the progress |
+
+mod begin;
+mod source;
+mod status;
+mod switch;
+
+use std::time::{Duration, Instant};
+
+use minipod_proto::{
+    Kind, Resource,
+    data_kinds::{Phase, VolumeMove, VolumeRestore},
+    v1::{Object, PersistentVolumeClaim as Claim},
+};
+
+use self::{
+    begin::{Begun, Request},
+    status::Status,
+};
+use crate::{
+    Cluster,
+    cluster::{POLL, at_step, uids},
+    decide::group::Group,
+    setback::{Attempt, Setback},
+    upkeep,
+};
+
+/// So many attempts may fail with an error, or after they have ended the pods.
+const ATTEMPTS: u32 = 3;
+/// Pause between two attempts.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The operation waits this long for its pods. A pod that takes longer has a problem of its own.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub async fn run(cluster: &Cluster, object: &Object) -> Attempt<()> {
+    let (request, status) = match object.kind_of() {
+        Some(Kind::VolumeMove) => {
+            let VolumeMove { metadata, spec, status } = VolumeMove::read(object).unwrap_or_default();
+            (Request::Move(spec), Status::new(Kind::VolumeMove, metadata, status))
+        }
+        _ => {
+            let VolumeRestore { metadata, spec, status } = VolumeRestore::read(object).unwrap_or_default();
+            (Request::Restore(spec), Status::new(Kind::VolumeRestore, metadata, status))
+        }
+    };
+    // The writer of the status never ends by itself.
+    let outcome = tokio::select! {
+        outcome = Box::pin(attempts(cluster, &request, &status)) => outcome,
+        () = status.keep_written(cluster) => return Ok(()),
+    };
+    match outcome {
+        Ok(Some(message)) => status.finish(cluster, Phase::Succeeded, message).await,
+        Ok(None) => upkeep::delete(cluster, status.kind, &status.meta).await,
+        Err(message) => {
+            let reason = if status.kind == Kind::VolumeMove { "MoveFailed" } else { "RestoreFailed" };
+            if let Ok(claim) = cluster.claim(&status.meta.namespace, request.first_claim()) {
+                cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), reason, message.clone());
+            }
+            status.finish(cluster, Phase::Failed, message).await
+        }
+    }
+}
+
+/// Returns the last message. `None` means that the cluster has made the request by itself, and needs it no longer.
+async fn attempts(cluster: &Cluster, request: &Request, status: &Status) -> Result<Option<String>, String> {
+    let mut failures = 0;
+    loop {
+        let setback = match attempt(cluster, request, status).await {
+            Ok(message) => return Ok(message),
+            Err(setback) => setback,
+        };
+        tracing::info!(name = status.meta.name, reason = setback.message(), "an attempt to change claims has failed");
+        failures += u32::from(matches!(setback, Setback::Retry(_)) || status.get().phase == Phase::Switching);
+        // The transaction may have succeeded although its answer was lost. The next attempt finds that out.
+        let is_certain = cluster.registry().catch_up().await.is_ok() && !is_committed(cluster, request, status);
+        if is_certain && (failures >= ATTEMPTS || matches!(setback, Setback::Fail(_))) {
+            return Err(setback.message().to_owned());
+        }
+        status.set(Phase::Waiting, setback.message().to_owned());
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+fn is_committed(cluster: &Cluster, request: &Request, status: &Status) -> bool {
+    cluster.claim(&status.meta.namespace, request.first_claim()).is_ok_and(|it| it.data().changed_by == status.meta.uid)
+}
+
+async fn attempt(cluster: &Cluster, request: &Request, status: &Status) -> Attempt<Option<String>> {
+    cluster.registry().catch_up().await?;
+    let mut stopped = None;
+    if !is_committed(cluster, request, status) {
+        let wanted = request.group(cluster, status)?;
+        let _turn = cluster.turn(uids(&wanted.claims)).await;
+        let group = request.group(cluster, status)?;
+        if uids(&group.claims) != uids(&wanted.claims) {
+            return Err(Setback::Wait("the pods of the claim have changed".to_owned()));
+        }
+        switch::release(cluster, &group).await?;
+        let mut change = match Box::pin(begin::begin(cluster, request, status, group.clone())).await? {
+            Begun::Change(change) => change,
+            Begun::Done(message) => return Ok(Some(message)),
+            Begun::Needless => return Ok(None),
+        };
+        let switched = Box::pin(switch::switch(cluster, &mut change, status)).await;
+        if switched.is_err() {
+            // If this fails too, the next attempt or the upkeep ends the hold.
+            let _ = switch::release(cluster, &group).await;
+        }
+        stopped = Some(switched?);
+        at_step("committed", request.first_claim()).await;
+    }
+    let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
+    Ok(Some(until_started(cluster, &first, stopped, status).await))
+}
+
+/// Waits until the pods run on the new node. Returns the last message.
+async fn until_started(cluster: &Cluster, first: &Claim, stopped: Option<switch::Stopped>, status: &Status) -> String {
+    let node = first.node().unwrap_or_default();
+    let done = stopped.as_ref().map_or_else(|| format!("the data is on node {node}"), |it| it.message.clone());
+    status.set(Phase::Starting, done.clone());
+    status.change(|progress| {
+        node.clone_into(&mut progress.to_node);
+        progress.done_bytes = progress.total_bytes;
+    });
+    let begun = Instant::now();
+    while begun.elapsed() < START_TIMEOUT {
+        let pods = Group::around(cluster.cache(), first, |_| true).pods;
+        let is_running = |pod: &minipod_proto::v1::Pod| pod.phase() == minipod_proto::Phase::Running;
+        // A controller needs a moment for the successor of a pod. A user may also have scaled it down meanwhile.
+        let is_complete =
+            pods.len() >= stopped.as_ref().map_or(0, |it| it.pods) || begun.elapsed() > START_TIMEOUT / 10;
+        if is_complete
+            && pods.iter().all(|pod| is_running(pod) || pod.node_name().is_none() && pods.iter().any(is_running))
+        {
+            if let Some(stopped) = stopped.filter(|it| it.pods > 0) {
+                let pause_ms = u64::try_from(stopped.since.elapsed().as_millis()).unwrap_or(0);
+                status.change(|progress| progress.pause_milliseconds = pause_ms);
+            }
+            return done;
+        }
+        tokio::time::sleep(POLL.max(begun.elapsed() / 20)).await;
+    }
+    format!("{done}, but a pod of claim {} does not run yet: ask minictl why", first.name())
+}

@@ -1,0 +1,218 @@
+//! Fills the new directories of some claims on one node.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use futures_util::future::try_join_all;
+use minipod_apiserver_storage::planted::Bug;
+use minipod_backup::ClaimCopy;
+use minipod_proto::{
+    Resource,
+    claim_work::{CopyName, Order, Work},
+    v1::PersistentVolumeClaim as Claim,
+};
+
+use crate::{
+    Cluster,
+    agent::{Agent, sealed_path},
+    decide::group::{Group, has_standby},
+    destination::Destination,
+    setback::Attempt,
+    standby,
+};
+
+/// After a pass that took less than this, the pods can stop.
+const SHORT_PASS: Duration = Duration::from_millis(500);
+/// The passes while the pods run. If the data changes as fast as it is copied, more would not help.
+const MAX_PASSES: u32 = 8;
+
+/// The origin of the data. Lists have the order of the group's claims.
+pub enum Source {
+    Node(Box<FromNode>),
+    /// The numbers of the snapshots of the standby copy.
+    Standby(Vec<u64>),
+    Backup(FromBackup),
+}
+
+pub struct FromNode {
+    /// `None` for a claim with a standby copy, which moves as snapshots.
+    pipes: Vec<Option<Pipe>>,
+    /// The claims with a standby copy.
+    disks: Group,
+    disk_progress: Arc<AtomicU64>,
+}
+
+pub struct FromBackup {
+    restores: Vec<Agent>,
+    is_restored: bool,
+    /// Keeps the way to the repository open.
+    _destination: Destination,
+}
+
+/// Both ends of the copy of a plain directory.
+struct Pipe {
+    sender: Agent,
+    receiver: Agent,
+}
+
+impl Pipe {
+    /// Makes a pass while the pods may run.
+    async fn pass(&mut self) -> Attempt<()> {
+        self.sender.order(Order::Pass { is_last: false }).await;
+        // The receiver's error is the cause of the sender's, and has the better code.
+        tokio::select! {
+            biased;
+            setback = self.receiver.failure() => Err(setback),
+            passed = self.sender.passed() => passed.map(drop),
+        }
+    }
+
+    async fn complete(&mut self, epoch: u64) -> Attempt<String> {
+        self.receiver.order(Order::Seal { epoch }).await;
+        self.sender.order(Order::Pass { is_last: true }).await;
+        Ok(tokio::try_join!(self.receiver.sealed(), self.sender.passed())?.0)
+    }
+}
+
+impl Source {
+    pub async fn from_node(cluster: &Cluster, group: &Group, target: &str) -> Attempt<Source> {
+        let mut pipes = Vec::new();
+        for claim in &group.claims {
+            if has_standby(claim) {
+                pipes.push(None);
+                continue;
+            }
+            let from = claim.node().unwrap_or_default();
+            let mut receiver =
+                Agent::start(&cluster.tunnels, target, &Work::Receive { claim: CopyName::of(claim) }).await?;
+            let mut sender = Agent::start(&cluster.tunnels, from, &Work::Send { claim: CopyName::of(claim) }).await?;
+            sender.connect(&mut receiver);
+            pipes.push(Some(Pipe { sender, receiver }));
+        }
+        let disks =
+            Group { claims: group.claims.iter().filter(|it| has_standby(it)).cloned().collect(), pods: Vec::new() };
+        Ok(Source::Node(Box::new(FromNode { pipes, disks, disk_progress: Arc::default() })))
+    }
+
+    pub async fn from_backup(
+        cluster: &Cluster,
+        group: &Group,
+        target: &str,
+        destination: Destination,
+        saved: &[ClaimCopy],
+    ) -> Attempt<Source> {
+        let mut restores = Vec::new();
+        for (claim, saved) in group.claims.iter().zip(saved) {
+            let work = Work::Restore {
+                claim: CopyName::of(claim),
+                snapshot: saved.snapshot.clone(),
+                source: saved.name.clone(),
+                password: destination.password(claim.namespace()),
+            };
+            let mut agent = Agent::start(&cluster.tunnels, target, &work).await?;
+            agent.serve(minipod_backup::read_only(destination.files(claim.namespace())));
+            restores.push(agent);
+        }
+        Ok(Source::Backup(FromBackup { restores, is_restored: false, _destination: destination }))
+    }
+
+    /// The counters of the bytes that are done.
+    pub fn counters(&self) -> Vec<Arc<AtomicU64>> {
+        let of = |agent: &Agent| Arc::clone(&agent.progress);
+        match self {
+            Source::Node(from) => {
+                from.pipes.iter().flatten().map(|it| of(&it.sender)).chain([Arc::clone(&from.disk_progress)]).collect()
+            }
+            Source::Standby(_) => Vec::new(),
+            Source::Backup(from) => from.restores.iter().map(of).collect(),
+        }
+    }
+
+    /// Whether the new directory of this claim is made from its standby copy.
+    pub fn takes_standby(&self, claim: &Claim) -> bool {
+        has_standby(claim) && !matches!(self, Source::Backup(_))
+    }
+
+    /// Copies all that can be copied while the pods run. A further call copies what has changed since.
+    pub async fn catch_up(&mut self, cluster: &Cluster, target: &str) -> Attempt<()> {
+        match self {
+            Source::Node(from) => {
+                let mut previous = Duration::MAX;
+                for _ in 0..MAX_PASSES {
+                    let begun = Instant::now();
+                    from.pass(cluster, target).await?;
+                    let took = begun.elapsed();
+                    if took < SHORT_PASS || took > previous / 4 * 3 {
+                        break;
+                    }
+                    previous = took;
+                }
+            }
+            Source::Backup(from) if !from.is_restored => {
+                try_join_all(from.restores.iter_mut().map(Agent::passed)).await?;
+                from.is_restored = true;
+            }
+            Source::Backup(_) | Source::Standby(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Copies the rest, after the pods have ended. Returns the new directories, which are complete and on the disk.
+    pub async fn complete(
+        &mut self,
+        cluster: &Cluster,
+        group: &Group,
+        target: &str,
+        epoch: u64,
+    ) -> Attempt<Vec<String>> {
+        let promote = async |claim: &Claim, snapshot: u64| {
+            let work = Work::Promote { claim: CopyName::of(claim), snapshot, next_epoch: epoch };
+            sealed_path(Agent::ask(&cluster.tunnels, target, &work).await?, target)
+        };
+        let mut paths = Vec::new();
+        match self {
+            Source::Node(from) => {
+                if !from.disks.claims.is_empty() && !Bug::LastCopySkipped.is_planted() {
+                    standby::round(cluster, &from.disks, target, &from.disk_progress).await?;
+                }
+                for (claim, pipe) in group.claims.iter().zip(&mut from.pipes) {
+                    paths.push(match pipe {
+                        Some(pipe) => pipe.complete(epoch).await?,
+                        None => {
+                            let copy = cluster.claim(claim.namespace(), claim.name())?.data().standby;
+                            promote(claim, copy.map_or(0, |copy| copy.snapshot)).await?
+                        }
+                    });
+                }
+            }
+            Source::Standby(snapshots) => {
+                for (claim, snapshot) in group.claims.iter().zip(snapshots.iter().copied()) {
+                    paths.push(promote(claim, snapshot).await?);
+                }
+            }
+            Source::Backup(from) => {
+                for agent in &mut from.restores {
+                    agent.order(Order::Seal { epoch }).await;
+                    paths.push(agent.sealed().await?);
+                }
+            }
+        }
+        Ok(paths)
+    }
+}
+
+impl FromNode {
+    async fn pass(&mut self, cluster: &Cluster, target: &str) -> Attempt<()> {
+        try_join_all(self.pipes.iter_mut().flatten().map(Pipe::pass)).await?;
+        if !self.disks.claims.is_empty() {
+            self.disk_progress.store(0, Ordering::Relaxed);
+            standby::round(cluster, &self.disks, target, &self.disk_progress).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,262 @@
+//! The parts of the API server that the jobs use, and their writes to the store.
+
+use std::{
+    collections::HashSet,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys, planted};
+use minipod_apiserver_tunnels::{Tunnels, sessions::Sessions};
+use minipod_apiserver_write::{
+    chain::WriteChain,
+    registry::{ATTEMPTS, Registry, Verdict, encode},
+};
+use minipod_proto::{
+    Kind, Resource,
+    node_loss::{MOVE_AFTER_GRACE, is_marked_silent},
+    v1::{Node, Object, ObjectMeta, PersistentVolumeClaim as Claim},
+};
+use serde::Serialize;
+
+use crate::setback::{Attempt, Setback};
+
+/// Pause between two looks at something that only the cache or another job changes.
+pub(crate) const POLL: Duration = Duration::from_millis(20);
+/// Pause between two checks whether the nodes of a running copy are still there.
+const NODE_POLL: Duration = Duration::from_millis(250);
+
+/// The API server's parts.
+pub struct Cluster {
+    pub(crate) chain: Arc<WriteChain>,
+    pub(crate) tunnels: Arc<Tunnels>,
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) keeper: Arc<Keeper>,
+    /// How long a node may be silent.
+    pub(crate) node_grace: Duration,
+    /// The uids of the claims, and the names of the repositories, that a job of this server changes now.
+    busy: Mutex<HashSet<String>>,
+}
+
+/// The right to change some claims or a repository. Correctness does not rest on it, because it binds only this server.
+pub(crate) struct Turn<'a> {
+    cluster: &'a Cluster,
+    names: Vec<String>,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.cluster.busy.lock().unwrap_or_else(PoisonError::into_inner).retain(|name| !self.names.contains(name));
+    }
+}
+
+/// The state of a node and of its lease, with guards that make a transaction fail if either changes.
+pub(crate) struct NodeState {
+    pub node: Option<Node>,
+    /// Whether no pod of the node can have a lease any more.
+    pub has_lease_ended: bool,
+    pub guards: [Guard; 2],
+}
+
+impl Cluster {
+    /// `node_grace` is how long a node may be silent.
+    #[must_use]
+    pub fn new(
+        chain: &Arc<WriteChain>,
+        tunnels: &Arc<Tunnels>,
+        sessions: &Arc<Sessions>,
+        keeper: &Arc<Keeper>,
+        node_grace: Duration,
+    ) -> Arc<Cluster> {
+        Arc::new(Cluster {
+            chain: Arc::clone(chain),
+            tunnels: Arc::clone(tunnels),
+            sessions: Arc::clone(sessions),
+            keeper: Arc::clone(keeper),
+            node_grace,
+            busy: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.chain.registry
+    }
+
+    pub(crate) fn cache(&self) -> &Cache {
+        &self.chain.registry.cache
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.registry().now().unix_ms()
+    }
+
+    pub(crate) fn claim(&self, namespace: &str, name: &str) -> Attempt<Claim> {
+        let entry = self.cache().get(Kind::PersistentVolumeClaim, &format!("{namespace}/{name}"));
+        let missing = || Setback::Fail(format!("persistentvolumeclaim {name:?} not found"));
+        entry.and_then(|entry| entry.object.as_claim().cloned()).ok_or_else(missing)
+    }
+
+    pub(crate) fn node_state(&self, name: &str) -> NodeState {
+        let entry = self.cache().get(Kind::Node, name);
+        let lease = self.cache().lease_of(name);
+        let has_lease_ended = match &lease {
+            Some(lease) => lease.rest().is_zero(),
+            // The store may be restored from a snapshot that lacks the lease.
+            None => {
+                entry.is_none() || self.sessions.silence(name, Instant::now()) >= self.node_grace + MOVE_AFTER_GRACE
+            }
+        };
+        let guards = [
+            Guard::new(keys::node_lease(name), lease.map_or(0, |lease| lease.revision)),
+            Guard::new(keys::object(Kind::Node, name), entry.as_ref().map_or(0, |entry| entry.revision)),
+        ];
+        NodeState { node: entry.and_then(|entry| entry.object.as_node().cloned()), has_lease_ended, guards }
+    }
+
+    /// Checks that a node exists and is heard.
+    pub(crate) fn check_node(&self, name: &str) -> Attempt<()> {
+        match self.cache().get(Kind::Node, name) {
+            None => Err(Setback::Wait(format!("node {name} does not exist"))),
+            Some(entry) if entry.object.as_node().is_some_and(is_marked_silent) => {
+                Err(Setback::Wait(format!("node {name} is silent")))
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Does `work`, unless one of these nodes is lost first. Their connections might take longer to break.
+    pub(crate) async fn while_heard<T>(&self, nodes: &[&str], work: impl Future<Output = Attempt<T>>) -> Attempt<T> {
+        let loss = async {
+            loop {
+                nodes.iter().try_for_each(|node| self.check_node(node))?;
+                tokio::time::sleep(NODE_POLL).await;
+            }
+        };
+        // A job may end at any moment.
+        tokio::select! {
+            biased;
+            lost = loss => lost,
+            done = Box::pin(work) => done,
+        }
+    }
+
+    pub(crate) fn try_turn(&self, names: Vec<String>) -> Option<Turn<'_>> {
+        let mut busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
+        if names.iter().any(|name| busy.contains(name)) {
+            return None;
+        }
+        busy.extend(names.iter().cloned());
+        Some(Turn { cluster: self, names })
+    }
+
+    pub(crate) async fn turn(&self, names: Vec<String>) -> Turn<'_> {
+        loop {
+            if let Some(turn) = self.try_turn(names.clone()) {
+                return turn;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Changes claims in one transaction, and waits until the cache has the change. The transaction fails if a claim
+    /// has got another uid, node or epoch than in `claims`, or if the key of a guard has changed.
+    pub(crate) async fn change_claims(
+        &self,
+        claims: &[Claim],
+        guards: &[Guard],
+        change: impl Fn(usize, &mut Claim) -> Attempt<()>,
+    ) -> Attempt<()> {
+        let kind = Kind::PersistentVolumeClaim;
+        for _ in 0..ATTEMPTS {
+            let mut all_guards = guards.to_vec();
+            let mut writes = Vec::new();
+            for (position, seen) in claims.iter().enumerate() {
+                let key = seen.key();
+                let entry = self.cache().get(kind, &key);
+                let stored = entry.as_ref().and_then(|entry| entry.object.as_claim());
+                let stored = stored.filter(|it| it.copy_id() == seen.copy_id() && it.node() == seen.node());
+                let Some((entry, stored)) = entry.as_ref().zip(stored) else {
+                    return Err(Setback::Wait(format!("persistentvolumeclaim {:?} has changed", seen.name())));
+                };
+                let mut next = stored.clone();
+                change(position, &mut next)?;
+                all_guards.push(Guard::new(keys::object(kind, &key), entry.revision));
+                if next != *stored {
+                    writes.push(Write::Put(keys::object(kind, &key), encode(kind, &key, &next.into())?));
+                }
+            }
+            if writes.is_empty() {
+                return Ok(());
+            }
+            match self.registry().storage.txn(all_guards, writes).await.map_err(ApiError::from)? {
+                Outcome::Done { revision } => return Ok(self.cache().reach(revision).await?),
+                Outcome::Lost { present } => {
+                    let revisions = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
+                    if guards.iter().zip(revisions).any(|(guard, revision)| guard.revision != revision) {
+                        return Err(Setback::Wait("the claim's node has changed".to_owned()));
+                    }
+                    self.registry().catch_up().await?;
+                }
+            }
+        }
+        Err(Setback::Wait("others keep changing the claims".to_owned()))
+    }
+
+    /// Replaces the status of an object, unless the object is gone. Waits until the cache has the change.
+    pub(crate) async fn write_status(&self, kind: Kind, meta: &ObjectMeta, status: &impl Serialize) -> Attempt<()> {
+        let status = serde_json::json!(status);
+        let key = keys::object_key(kind, &meta.namespace, &meta.name)?;
+        let written = self.registry().modify(kind, &key, |stored: &Object| {
+            let mut next = stored.clone();
+            if let Some(document) = next.as_document_mut().filter(|it| it.meta().uid == meta.uid) {
+                minipod_apiserver_kinds::set_status(document, status.clone());
+            }
+            Ok(if next == *stored { Verdict::Keep } else { Verdict::put(next) })
+        });
+        match written.await {
+            Ok(written) => Ok(self.cache().reach(written.revision).await?),
+            Err(ApiError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) fn normal(&self, kind: Kind, meta: &ObjectMeta, reason: &str, message: String) {
+        self.chain.recorder.of_controlled(kind, meta, ("Normal", reason, message));
+    }
+
+    pub(crate) fn warn(&self, kind: Kind, meta: &ObjectMeta, reason: &str, message: String) {
+        self.chain.recorder.of_controlled(kind, meta, ("Warning", reason, message));
+    }
+}
+
+pub(crate) fn uids(claims: &[Claim]) -> Vec<String> {
+    claims.iter().map(|claim| claim.uid().to_owned()).collect()
+}
+
+/// The turns that a backup has while it reads claims, and a change from its hold to its commit.
+pub(crate) fn reading_turns(claims: &[Claim]) -> Vec<String> {
+    claims.iter().map(|claim| format!("read {}", claim.uid())).collect()
+}
+
+/// Waits at a step of a job while a chaos test asks for that. See [`planted::steps_dir`].
+pub(crate) async fn at_step(step: &str, subject: &str) {
+    let Some(dir) = planted::steps_dir() else { return };
+    let file = Path::new(&dir).join(format!("{step}.{subject}"));
+    if file.exists() {
+        // The test finds the leading API server by its process id.
+        let _ = std::fs::write(file.with_added_extension("reached"), std::process::id().to_string());
+    }
+    while file.exists() {
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Runs blocking code of the backup library.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, minipod_backup::Error> + Send + 'static,
+) -> Attempt<T> {
+    Ok(tokio::task::spawn_blocking(work).await.map_err(|_| Setback::Wait("the API server is ending".to_owned()))??)
+}

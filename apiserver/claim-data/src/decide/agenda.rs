@@ -1,0 +1,180 @@
+//! Finds the jobs that the objects of the cluster call for, each with the time from which it is due.
+
+use std::collections::BTreeSet;
+
+use minipod_controllers::View;
+use minipod_proto::{
+    Kind, Resource,
+    claim_data::{DataRecord, KEEP_SECONDS, Spare},
+    claims::Directory,
+    data_kinds::{self, BackupPlan, Phase, Progress, Typed},
+    node_loss::is_marked_silent,
+    v1::{PersistentVolumeClaim as Claim, Time},
+};
+use minipod_volume_binding::LEAVE_CLAIMS;
+use serde::de::IgnoredAny;
+
+use super::record::{may_be_last, needs_retiring};
+
+/// A failed move of a drain blocks the next one for this long.
+const DRAIN_RETRY_SECONDS: i64 = 60;
+/// The longest pause after failed backups of a schedule. The first one is a minute.
+const MAX_BACKUP_PAUSE_SECONDS: i64 = 3_600;
+/// The pause after a failed attempt of a single backup, for which a user waits.
+const SINGLE_BACKUP_PAUSE_SECONDS: i64 = 5;
+
+/// The kinds whose changes can change the agenda.
+pub const KINDS: [Kind; 6] = [
+    Kind::PersistentVolumeClaim,
+    Kind::Node,
+    Kind::VolumeMove,
+    Kind::VolumeRestore,
+    Kind::BackupPlan,
+    Kind::ClusterBackupPlan,
+];
+
+/// One object, and what to do with it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Job {
+    pub action: Action,
+    pub kind: Kind,
+    pub key: String,
+    pub uid: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Action {
+    /// Performs a VolumeMove or a VolumeRestore.
+    Change,
+    /// Deletes a finished object.
+    Expire,
+    /// Writes the time of a plan's next backup.
+    Schedule,
+    Backup,
+    ReportOverdue,
+    RenewStandby,
+    /// Ends a hold that nobody needs, and retires or deletes spare copies.
+    Tidy,
+    /// Writes the events about the writes that promotions have lost.
+    TellLosses,
+    /// Creates the promotion of a lost claim, when its time has come.
+    FailOver,
+    /// Creates the move of a claim whose pod waits because the node is cordoned.
+    Drain,
+}
+
+/// A job, and the time from which it is due in milliseconds since 1970.
+pub type Due = (Job, i64);
+
+/// Whether the job can be given up at any moment without a trace, and so needs no leader until it finds work.
+pub fn only_looks(action: Action) -> bool {
+    matches!(action, Action::Drain | Action::FailOver)
+}
+
+pub fn agenda(view: &dyn View) -> Vec<Due> {
+    let mut all = Vec::new();
+    let mut add = |action, kind, key: String, uid: &str, due_ms| {
+        all.push((Job { action, kind, key, uid: uid.to_owned() }, due_ms));
+    };
+    let mut running = BTreeSet::new();
+    for kind in [Kind::VolumeMove, Kind::VolumeRestore] {
+        for object in view.list(kind, "") {
+            let Some(Typed { metadata, status, .. }) = Typed::<IgnoredAny, Progress>::read(&object) else { continue };
+            if !status.phase.is_finished() {
+                add(Action::Change, kind, object.key(), &metadata.uid, 0);
+                running.insert(metadata.uid);
+                continue;
+            }
+            let is_of_drain = metadata.labels.get(data_kinds::CAUSE).is_some_and(|it| it == data_kinds::DRAIN);
+            let kept = if is_of_drain && status.phase == Phase::Failed { DRAIN_RETRY_SECONDS } else { KEEP_SECONDS };
+            add(Action::Expire, kind, object.key(), &metadata.uid, after(status.finished_at, kept));
+        }
+    }
+    for kind in data_kinds::PLAN_KINDS {
+        for object in view.list(kind, "") {
+            for (action, due_ms) in BackupPlan::read(&object).as_ref().map(of_plan).unwrap_or_default() {
+                add(action, kind, object.key(), &object.meta().uid, due_ms);
+            }
+        }
+    }
+    for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {
+        for (action, due_ms) in of_claim(view, claim, &running) {
+            add(action, Kind::PersistentVolumeClaim, claim.key(), claim.uid(), due_ms);
+        }
+    }
+    all
+}
+
+fn after(time: Option<Time>, seconds: i64) -> i64 {
+    time.map_or(0, |time| time.plus_seconds(seconds).unix_ms())
+}
+
+fn of_plan(plan: &BackupPlan) -> Vec<(Action, i64)> {
+    let status = &plan.status;
+    if plan.spec.schedule.is_empty() {
+        return vec![match status.phase.is_finished() && status.observed_generation == plan.metadata.generation {
+            true => (Action::Expire, after(status.finished_at, KEEP_SECONDS)),
+            false => (Action::Backup, after(status.finished_at, SINGLE_BACKUP_PAUSE_SECONDS)),
+        }];
+    }
+    if status.observed_generation != plan.metadata.generation {
+        return vec![(Action::Schedule, 0)];
+    }
+    let Some(due) = status.due_at else { return Vec::new() };
+    let pause_seconds = (30_i64 << status.failures.min(10)).min(MAX_BACKUP_PAUSE_SECONDS);
+    let retry_ms = after(status.finished_at.filter(|_| status.phase == Phase::Failed), pause_seconds);
+    vec![(Action::Backup, due.unix_ms().max(retry_ms)), (Action::ReportOverdue, after(plan.overdue_at(), 1))]
+}
+
+/// Whether a node exists and is heard.
+pub fn is_heard(view: &dyn View, node: &str) -> bool {
+    view.get(Kind::Node, node).is_some_and(|it| it.as_node().is_some_and(|node| !is_marked_silent(node)))
+}
+
+/// Whether a node is cordoned, and its claims may follow their pods.
+pub fn is_drained(view: &dyn View, node: &str) -> bool {
+    let node = view.get(Kind::Node, node).filter(|it| !it.meta().annotations.contains_key(LEAVE_CLAIMS));
+    node.is_some_and(|it| it.as_node().is_some_and(|node| node.spec().unschedulable))
+}
+
+/// `running` has the uids of the moves and restores that have not finished.
+fn of_claim(view: &dyn View, claim: &Claim, running: &BTreeSet<String>) -> Vec<(Action, i64)> {
+    let data = claim.data();
+    if let Some(hold) = &data.hold {
+        return Vec::from_iter((!running.contains(&hold.by)).then_some((Action::Tidy, 0)));
+    }
+    if claim.meta().deletion_timestamp.is_some() || (data.policy.is_none() && data.spares.is_empty()) {
+        return Vec::new();
+    }
+    let has_directory = matches!(claim.directory(), Directory::At(_));
+    let is_whole = has_directory && !claim.is_lost() && claim.node().is_some_and(|node| is_heard(view, node));
+    let tidy_ms = data.spares.iter().filter_map(|spare| tidy_at_ms(view, spare, is_whole)).min();
+    let mut jobs = Vec::from_iter(tidy_ms.map(|due_ms| (Action::Tidy, due_ms)));
+    jobs.extend((!data.untold_losses.is_empty()).then_some((Action::TellLosses, 0)));
+    if is_whole {
+        jobs.extend(renew_at_ms(&data).map(|due_ms| (Action::RenewStandby, due_ms)));
+        if data.policy.is_some_and(|policy| policy.move_on_drain) && is_drained(view, claim.node().unwrap_or_default())
+        {
+            jobs.push((Action::Drain, 0));
+        }
+    } else if data.fails_over() && data.standby.is_some() {
+        jobs.push((Action::FailOver, 0));
+    }
+    jobs
+}
+
+/// A round begins after half of the wanted age, so that it may take the other half.
+fn renew_at_ms(data: &DataRecord) -> Option<i64> {
+    let pause_ms = i64::from(data.standby_policy()?.max_age_seconds) * 500;
+    Some(data.standby.as_ref().map_or(0, |copy| copy.time_ms() + pause_ms))
+}
+
+/// When a spare copy needs the next step. `is_whole` says whether the claim's own directory is known to be there.
+pub fn tidy_at_ms(view: &dyn View, spare: &Spare, is_whole: bool) -> Option<i64> {
+    let is_node_heard = is_heard(view, &spare.node);
+    if is_node_heard && needs_retiring(spare) {
+        return Some(0);
+    }
+    let can_remove = is_node_heard || view.get(Kind::Node, &spare.node).is_none();
+    spare.until.filter(|_| can_remove && (is_whole || !may_be_last(spare))).map(|until| until.unix_ms())
+}

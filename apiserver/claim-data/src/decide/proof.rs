@@ -1,0 +1,82 @@
+//! Decides whether the pods of a claim's node are known to have ended. Only then may another node get the claim.
+
+use std::time::Duration;
+
+use minipod_controllers::volumes::attachments::is_out_of_service;
+use minipod_proto::{
+    Resource,
+    claim_data::{Standby, StandbyPolicy},
+    node_loss::{self, DEADLINES},
+    v1::{Node, Pod, Time},
+};
+
+use super::group::Group;
+
+/// How the API server can know that the pods have ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Proof {
+    /// The node is heard. Its agent can end the pods, and say so.
+    FromAgent,
+    /// The lease of the pods has ended, or an administrator has said that the machine is off.
+    Ended,
+    /// The pods have a lease, which ends soon.
+    AfterLease,
+    /// The pods may run for any time.
+    Missing,
+}
+
+/// `node` is `None` if the Node is deleted.
+pub fn proof(node: Option<&Node>, has_lease_ended: bool, group: &Group) -> Proof {
+    let by_lease = if has_lease_ended { Proof::Ended } else { Proof::AfterLease };
+    let Some(node) = node else { return by_lease };
+    if !node_loss::is_marked_silent(node) {
+        return Proof::FromAgent;
+    }
+    // The record also knows of a pod without a lease that a user has deleted by force since.
+    let is_leased =
+        group.claims.iter().map(|claim| claim.data()).all(|it| it.fails_over() && it.no_failover.is_empty());
+    if is_out_of_service(node) || (is_leased && pod_without_lease(node, group).is_none()) {
+        by_lease
+    } else {
+        Proof::Missing
+    }
+}
+
+/// A pod of the group that would go on running if its node were cut off.
+pub fn pod_without_lease<'a>(node: &Node, group: &'a Group) -> Option<&'a Pod> {
+    let declares = |feature: &str| node.status().declared_features.iter().any(|it| it == feature);
+    group.bound_pods().find(|pod| {
+        !node_loss::is_movable(pod) || !declares(DEADLINES) || declares(&node_loss::without_deadline(pod.uid()))
+    })
+}
+
+/// The message for [`Proof::Missing`].
+pub fn why_missing(node: &str) -> String {
+    format!(
+        "node {node} is silent, but its pods may still write to the data: turn the machine off, then delete the node \
+         (minictl node remove {node})"
+    )
+}
+
+/// Checks that a copy is new enough to be promoted without a user. `grace` is the time after which a node is silent.
+pub fn check_loss(
+    policy: StandbyPolicy,
+    copy: &Standby,
+    node: Option<&Node>,
+    now: Time,
+    grace: Duration,
+) -> Result<(), String> {
+    let silent_since = node.and_then(node_loss::unreachable).and_then(|taint| taint.time_added);
+    let last_heard_ms = match silent_since {
+        Some(since) => since.unix_ms() - i64::try_from(grace.as_millis()).unwrap_or(0),
+        None => now.unix_ms(),
+    };
+    let age_seconds = (last_heard_ms - copy.time_ms()) / 1_000;
+    if age_seconds > i64::from(policy.max_loss_seconds) {
+        return Err(format!(
+            "no automatic failover: the copy was {age_seconds} s old when the data was lost, and maxLossSeconds is {}",
+            policy.max_loss_seconds
+        ));
+    }
+    Ok(())
+}

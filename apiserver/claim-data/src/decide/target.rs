@@ -1,0 +1,220 @@
+//! Chooses the node for some claims. Data is useless on a node on which its pods cannot run, so the checks are those of
+//! the scheduler's required rules.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_apiserver_storage::ledger::{self, Ledger, Refusal};
+use minipod_controllers::{SharedObject, View, volumes};
+use minipod_proto::{
+    Kind, Resource,
+    claim_work::{CopyName, Inspection, disk_file_bytes},
+    claims, features,
+    rules::{Rules, Term},
+    scheduling,
+    v1::{Node, PersistentVolumeClaim as Claim, Pod},
+};
+use minipod_volume_binding::{Host, Inventory};
+use serde::Deserialize;
+
+use super::group::Group;
+use crate::setback::mebibytes;
+
+/// A message names at most so many nodes.
+const NAMED_NODES: usize = 5;
+
+/// The question: which nodes can have this group?
+pub struct Search<'a> {
+    pub view: &'a dyn View,
+    pub group: &'a Group,
+    /// The record of a node's resources. `None` skips the check of its room, as for a standby copy.
+    pub ledger_of: &'a dyn Fn(&str) -> Option<Arc<Ledger>>,
+    /// The only node that may be chosen; empty for any.
+    pub wanted: &'a str,
+    /// A node that is never chosen; empty for none.
+    pub except: &'a str,
+    /// The nodes that come first if they fit, in this order.
+    pub preferred: &'a [&'a str],
+}
+
+/// The nodes that fit, the best first, and the reasons against the others.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Ranking {
+    pub nodes: Vec<String>,
+    pub refusals: Vec<String>,
+}
+
+impl Ranking {
+    /// The message if no node is left.
+    pub fn why_none(&self) -> String {
+        match &self.refusals[..] {
+            [] => "no node fits: the cluster has no other node".to_owned(),
+            all if all.len() <= NAMED_NODES => format!("no node fits: {}", all.join("; ")),
+            all => format!("no node fits: {}; and {} more", all[..NAMED_NODES].join("; "), all.len() - NAMED_NODES),
+        }
+    }
+}
+
+impl Search<'_> {
+    /// Among equal nodes, the one with the fewest claims comes first.
+    pub fn rank(&self) -> Ranking {
+        let mut counts = BTreeMap::<String, usize>::new();
+        for claim in self.view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|it| it.as_claim()) {
+            *counts.entry(claim.node().unwrap_or_default().to_owned()).or_default() += 1;
+        }
+        let others = Others::read(self);
+        let mut ranking = Ranking::default();
+        for node in self.view.list(Kind::Node, "").iter().filter_map(|it| it.as_node()) {
+            let name = node.name();
+            if name == self.except || !(self.wanted.is_empty() || self.wanted == name) {
+                continue;
+            }
+            match self.check(node, &others) {
+                Ok(()) => ranking.nodes.push(name.to_owned()),
+                Err(why) => ranking.refusals.push(format!("node {name}: {why}")),
+            }
+        }
+        if !self.wanted.is_empty() && self.view.get(Kind::Node, self.wanted).is_none() {
+            ranking.refusals.push(format!("node {:?} does not exist", self.wanted));
+        }
+        let preference = |name: &str| self.preferred.iter().position(|it| *it == name).unwrap_or(usize::MAX);
+        ranking.nodes.sort_by_key(|name| (preference(name), counts.get(name).copied()));
+        ranking
+    }
+
+    fn check(&self, node: &Node, others: &Others) -> Result<(), String> {
+        if !node.is_ready() {
+            return Err("it is not ready".to_owned());
+        } else if node.spec().unschedulable {
+            return Err("it is cordoned".to_owned());
+        } else if !node.status().declared_features.iter().any(|it| it == features::CLAIM_WORK) {
+            return Err("its agent is too old, and needs an upgrade".to_owned());
+        }
+        let mut room = (self.ledger_of)(node.name()).map(|ledger| Ledger::clone(&ledger));
+        for pod in self.group.pods.iter().filter(|pod| pod.node_name() != Some(node.name())) {
+            // A terminating pod and its successor would count twice.
+            let room = room.as_mut().filter(|_| !pod.is_terminating());
+            self.check_pod(pod, node, others, room).map_err(|why| format!("pod {} {why}", pod.name()))?;
+        }
+        Ok(())
+    }
+
+    fn check_pod(&self, pod: &Pod, node: &Node, others: &Others, room: Option<&mut Ledger>) -> Result<(), String> {
+        let spec = pod.spec();
+        if !scheduling::node_matches(spec, &node.meta().labels, node.name()) {
+            return Err("has a nodeSelector or a node affinity that excludes it".to_owned());
+        }
+        if let Some(taint) = scheduling::untolerated(&node.spec().taints, &spec.tolerations) {
+            return Err(format!("does not tolerate its taint {}:{}", taint.key, taint.effect));
+        }
+        if let Some(named) = node_of_template(self.view, pod).filter(|named| named != node.name()) {
+            return Err(format!("has a template with nodeName: {named}"));
+        }
+        let key = |name| format!("{}/{name}", pod.namespace());
+        let own: Vec<SharedObject> = claims::of_pod(pod)
+            .into_iter()
+            .filter_map(|it| self.view.get(Kind::PersistentVolumeClaim, &key(it)))
+            .collect();
+        let volumes: Vec<&Claim> = own.iter().filter_map(|it| it.as_claim()).filter(|it| !it.is_directory()).collect();
+        if !volumes.is_empty() {
+            others.inventory.fit(&volumes, &Host::of(node), &[]).map_err(|why| format!("has a volume: {why}"))?;
+        }
+        others.check_rules(self.view, pod, node)?;
+        if let Some(room) = room {
+            let charge = ledger::charge(pod).map_err(|error| error.to_string())?;
+            if let Err(Refusal::NoFit(why)) = room.admits(&charge) {
+                return Err(format!("does not fit: {why}"));
+            }
+            room.take(&charge);
+        }
+        Ok(())
+    }
+}
+
+/// The rest of the cluster.
+struct Others {
+    inventory: Inventory,
+    /// The bound pods outside of the group.
+    pods: Vec<SharedObject>,
+}
+
+impl Others {
+    fn read(search: &Search<'_>) -> Others {
+        let is_other = |pod: &Pod| {
+            pod.node_name().is_some() && !pod.is_terminal() && search.group.pods.iter().all(|it| it.uid() != pod.uid())
+        };
+        let mut pods = if search.group.pods.is_empty() { Vec::new() } else { search.view.list(Kind::Pod, "") };
+        pods.retain(|object| object.as_pod().is_some_and(is_other));
+        Others { inventory: volumes::inventory(search.view), pods }
+    }
+
+    /// Checks required affinity and anti-affinity, the latter in both directions.
+    fn check_rules(&self, view: &dyn View, pod: &Pod, node: &Node) -> Result<(), String> {
+        let selects = |term: &Term, selected: &Pod| {
+            let namespace = view.get(Kind::Namespace, selected.namespace());
+            let labels = namespace.map(|it| it.meta().labels.clone()).unwrap_or_default();
+            term.who.has_labels(&selected.meta().labels) && term.who.has_namespace(selected.namespace(), &labels)
+        };
+        let is_near = |term: &Term, other: &Pod| {
+            let domain = node.meta().labels.get(&term.topology_key);
+            let other_node = view.get(Kind::Node, other.node_name().unwrap_or_default());
+            domain.is_some() && other_node.is_some_and(|it| it.meta().labels.get(&term.topology_key) == domain)
+        };
+        let rules = Rules::of(pod).unwrap_or_default();
+        let others = || self.pods.iter().filter_map(|object| object.as_pod());
+        for other in others() {
+            let theirs = Rules::anti_affinity_of(other).unwrap_or_default();
+            if rules.anti_affinity.iter().any(|term| selects(term, other) && is_near(term, other))
+                || theirs.iter().any(|term| selects(term, pod) && is_near(term, other))
+            {
+                return Err(format!("must not run beside pod {}, because of an anti-affinity", other.key()));
+            }
+        }
+        for term in &rules.affinity {
+            let mut selected = others().filter(|other| selects(term, other)).peekable();
+            if selected.peek().is_some() && !selected.any(|other| is_near(term, other)) {
+                return Err("has an affinity to pods that are elsewhere".to_owned());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The node that the template of a pod's controller names. The pod's successor could run nowhere else.
+fn node_of_template(view: &dyn View, pod: &Pod) -> Option<String> {
+    #[derive(Deserialize)]
+    struct WithSpec<T> {
+        spec: T,
+    }
+    #[derive(Deserialize)]
+    struct WithTemplate {
+        template: WithSpec<WithNode>,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct WithNode {
+        node_name: String,
+    }
+    let owner = pod.meta().controller()?;
+    let stored = view.get(Kind::from_name(&owner.kind)?, &format!("{}/{}", pod.namespace(), owner.name))?;
+    let workload: WithSpec<WithTemplate> = serde_json::from_str(&stored.as_document()?.content).ok()?;
+    Some(workload.spec.template.spec.node_name).filter(|name| !name.is_empty())
+}
+
+/// Checks that a node has the disk space and the programs for some copies. `data_bytes` has the amount of each.
+pub fn check_disk(copies: &[CopyName], data_bytes: &[u64], node: &Inspection) -> Result<(), String> {
+    if let Some(why) = &node.why_no_disks {
+        return Err(why.clone());
+    }
+    let missing = copies.iter().zip(data_bytes).zip(&node.claims).map(|((copy, bytes), present)| {
+        let usable_bytes = if present.exists { 0 } else { present.bytes };
+        copy.disk_bytes.map_or(*bytes, disk_file_bytes).saturating_sub(usable_bytes)
+    });
+    let missing_bytes = missing.fold(0, u64::saturating_add);
+    // The data may grow during the copy, and the file system needs room for itself.
+    let needed_bytes = missing_bytes.saturating_add(missing_bytes / 10);
+    if node.free_bytes < needed_bytes {
+        let [free, needed] = [node.free_bytes, needed_bytes].map(mebibytes);
+        return Err(format!("its disk has {free} free, and the data needs {needed}"));
+    }
+    Ok(())
+}

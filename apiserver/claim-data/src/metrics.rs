@@ -1,0 +1,35 @@
+//! The metrics of backups and standby copies. They follow from the stored objects, so every API server has them.
+
+use minipod_component_base::metrics::Registry;
+use minipod_controllers::View;
+use minipod_proto::{
+    Kind, Resource,
+    data_kinds::{BackupPlan, PLAN_KINDS},
+    v1::Time,
+};
+
+/// Adds the metrics to a new page.
+pub fn add(page: &Registry, view: &dyn View, now: Time) {
+    for plan in PLAN_KINDS.into_iter().flat_map(|kind| view.list(kind, "")).filter_map(|it| BackupPlan::read(&it)) {
+        let labels = [("namespace", plan.metadata.namespace.as_str()), ("plan", &plan.metadata.name)];
+        let set = |name, help, value: i64| page.gauge(name, &labels, help).set(value);
+        set(
+            "minipod_backup_last_success_timestamp_seconds",
+            "When the plan's last complete backup began; 0 if it has none.",
+            plan.status.last_backup_at.map_or(0, |time| time.seconds),
+        );
+        set("minipod_backup_failures", "Failed attempts since the last complete backup.", plan.status.failures.into());
+        set("minipod_backup_overdue", "1 if the plan's backup is overdue.", plan.is_overdue(now).into());
+    }
+    for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {
+        let data = claim.data();
+        if data.standby_policy().is_some() && claim.node().is_some() {
+            let since_ms =
+                data.standby.map(|copy| copy.time_ms()).or(claim.meta().creation_timestamp.map(|it| it.unix_ms()));
+            let labels = [("namespace", claim.namespace()), ("claim", claim.name())];
+            let help = "The age of the claim's standby copy; without a copy, the age of the claim.";
+            page.gauge("minipod_standby_age_seconds", &labels, help)
+                .set((now.unix_ms() - since_ms.unwrap_or(0)) / 1_000);
+        }
+    }
+}

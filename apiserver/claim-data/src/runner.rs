@@ -1,0 +1,142 @@
+//! Starts the jobs that are due while this server leads, and ends them when it does not, or their object is gone.
+
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::entry::Entry;
+use tokio::task::{AbortHandle, JoinSet};
+
+use crate::{
+    Cluster, backup, change,
+    decide::agenda::{Action, Job, KINDS, agenda, only_looks},
+    setback::Attempt,
+    standby, upkeep,
+};
+
+/// Changes within this time cause only one plan.
+const DEBOUNCE: Duration = Duration::from_millis(50);
+/// While jobs run or wait, the lead is confirmed this often.
+const TICK: Duration = Duration::from_millis(500);
+/// The longest sleep. The times of jobs are those of the wall clock, which may be set meanwhile.
+const MAX_SLEEP: Duration = Duration::from_secs(60);
+/// Pause after a job that has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The jobs of one action that run at once. Each holds some connections, and a few megabytes.
+const JOBS_AT_ONCE: usize = 16;
+
+/// The election of the API server that does the cluster's work.
+pub trait Lead: Send + Sync {
+    /// Whether no other server leads.
+    fn may_lead(&self) -> bool;
+    /// Takes or renews the lead. Returns whether this server has it.
+    fn confirm(&self) -> impl Future<Output = bool> + Send;
+}
+
+/// The jobs that run, and those that have run lately.
+#[derive(Default)]
+struct Jobs {
+    tasks: JoinSet<(Job, Duration)>,
+    running: HashMap<Job, AbortHandle>,
+    not_before: HashMap<Job, Instant>,
+}
+
+/// Runs the jobs of all claims and plans.
+pub async fn run(cluster: Arc<Cluster>, lead: Arc<impl Lead>) {
+    let follower = cluster.cache().follow(|kind, _| KINDS.contains(&kind));
+    let mut jobs = Jobs::default();
+    let mut sleep = None;
+    loop {
+        // All arms are cancel safe.
+        tokio::select! {
+            _ = follower.next() => tokio::time::sleep(DEBOUNCE).await,
+            Some(done) = jobs.tasks.join_next() => {
+                if let Ok((job, pause)) = done {
+                    jobs.running.remove(&job);
+                    jobs.not_before.insert(job, Instant::now() + pause);
+                }
+            }
+            () = tokio::time::sleep(sleep.unwrap_or(MAX_SLEEP)), if sleep.is_some() => {}
+        }
+        sleep = jobs.start_due(&cluster, &*lead).await;
+    }
+}
+
+impl Jobs {
+    /// Returns the time until the next call; `None` if only a change can bring work.
+    async fn start_due(&mut self, cluster: &Arc<Cluster>, lead: &impl Lead) -> Option<Duration> {
+        let may_lead = lead.may_lead();
+        self.running.retain(|job, task| {
+            let is_wanted = may_lead && object_of(cluster, job).is_some();
+            if !is_wanted {
+                task.abort();
+            }
+            is_wanted
+        });
+        let now = Instant::now();
+        let now_ms = cluster.now_ms();
+        self.not_before.retain(|_, time| *time > now);
+        let mut next = None;
+        let mut due = Vec::new();
+        for (job, due_ms) in agenda(cluster.cache()) {
+            let pause = self.not_before.get(&job).map_or(Duration::ZERO, |time| *time - now);
+            let wait = Duration::from_millis(u64::try_from(due_ms - now_ms).unwrap_or(0)).max(pause);
+            if !wait.is_zero() {
+                next = Some(wait.min(next.unwrap_or(MAX_SLEEP)));
+            } else if !self.running.contains_key(&job) {
+                due.push(job);
+            }
+        }
+        if due.is_empty() && self.running.is_empty() {
+            return next;
+        }
+        let needs_lead = due.iter().chain(self.running.keys()).any(|job| !only_looks(job.action));
+        // The first call after a takeover only takes the lead. The jobs read their objects again anyway.
+        if may_lead && (!needs_lead || lead.confirm().await || lead.confirm().await) {
+            for job in due {
+                if self.running.keys().filter(|other| other.action == job.action).count() < JOBS_AT_ONCE {
+                    let task = self.tasks.spawn(perform(Arc::clone(cluster), job.clone()));
+                    self.running.insert(job, task);
+                }
+            }
+        }
+        Some(next.map_or(TICK, |next| next.min(TICK)))
+    }
+}
+
+fn object_of(cluster: &Cluster, job: &Job) -> Option<Arc<Entry>> {
+    cluster.cache().get(job.kind, &job.key).filter(|entry| *entry.outline.uid == *job.uid)
+}
+
+/// Does a job. Returns it with the pause before it may run again.
+async fn perform(cluster: Arc<Cluster>, job: Job) -> (Job, Duration) {
+    let outcome = match object_of(&cluster, &job) {
+        Some(entry) => Box::pin(dispatch(&cluster, &job, entry)).await,
+        None => Ok(Duration::ZERO),
+    };
+    let pause = outcome.unwrap_or_else(|setback| {
+        tracing::debug!(action = ?job.action, key = job.key, reason = setback.message(), "a job is tried again");
+        RETRY_PAUSE
+    });
+    (job, pause.max(DEBOUNCE))
+}
+
+async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<Entry>) -> Attempt<Duration> {
+    let object = &*entry.object;
+    let claim = object.as_claim().cloned().unwrap_or_default();
+    match job.action {
+        Action::Change => change::run(cluster, object).await?,
+        Action::Expire => upkeep::delete(cluster, job.kind, object.meta()).await?,
+        Action::Schedule => backup::schedule(cluster, object).await?,
+        Action::Backup => backup::run(cluster, object).await?,
+        Action::ReportOverdue => return Ok(backup::report_overdue(cluster, object)),
+        Action::RenewStandby => return standby::renew(cluster, &claim).await,
+        Action::TellLosses => return upkeep::tell_losses(cluster, &claim).await.map(|()| Duration::ZERO),
+        Action::Tidy => return upkeep::tidy(cluster, &claim).await,
+        Action::FailOver => return upkeep::fail_over(cluster, &claim).await,
+        Action::Drain => return upkeep::follow_drain(cluster, &claim).await,
+    }
+    Ok(Duration::ZERO)
+}

@@ -1,0 +1,201 @@
+//! The gRPC service ClaimData. Every API server answers it.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, stream};
+use minipod_apiserver_auth::Caller;
+use minipod_apiserver_storage::keys;
+use minipod_backup::Manifest;
+use minipod_controllers::View;
+use minipod_proto::{
+    Kind, Resource,
+    claim_data::Role,
+    claim_work::CopyName,
+    data_kinds::OBJECTS_FILE,
+    v1::{
+        BackupList, BackupName, BackupObject, BackupPassword, BackupSummary, DiscardCopiesRequest, DiscardedCopies,
+        MeasureClaimsRequest, MeasuredClaims, PersistentVolumeClaim as Claim, backup_summary, claim_data_server,
+        measured_claims,
+    },
+};
+use tonic::{Request, Response, Status};
+
+use crate::{
+    Cluster,
+    agent::Agent,
+    backup::{CLUSTER_PREFIX, SavedObject, expiry},
+    cluster::blocking,
+    decide::retention::plan_of,
+    destination::Destination,
+};
+
+/// The time in which a node measures all its claims of one request. Clients wait 15 s.
+const MEASURE_MS: u64 = 4_000;
+/// Time limit for that node's answer.
+const NODE_TIMEOUT: Duration = Duration::from_secs(8);
+/// The nodes that measure at the same time.
+const CONCURRENT_NODES: usize = 32;
+
+/// The service ClaimData.
+pub struct ClaimDataApi(pub Arc<Cluster>);
+
+impl ClaimDataApi {
+    async fn open(&self, request: &BackupName) -> Result<Destination, Status> {
+        // The namespace becomes a part of paths.
+        if !request.namespace.is_empty() {
+            keys::object_key(Kind::Namespace, "", &request.namespace)?;
+        }
+        Ok(Destination::open(&self.0, &request.destination).await?)
+    }
+
+    async fn find(&self, destination: &Destination, request: &BackupName) -> Result<Manifest, Status> {
+        let found =
+            expiry::list(destination, &request.namespace).await?.into_iter().rfind(|it| it.name == request.name);
+        let BackupName { destination, name, .. } = request;
+        found.ok_or_else(|| Status::not_found(format!("backup {name:?} not found in destination {destination}")))
+    }
+
+    async fn measure_on(&self, node: String, copies: Vec<CopyName>) -> Vec<measured_claims::Claim> {
+        let each_ms = (MEASURE_MS / copies.len() as u64).max(1);
+        let found = tokio::time::timeout(NODE_TIMEOUT, Agent::inspect(&self.0.tunnels, &node, &copies, each_ms)).await;
+        let Ok(Ok(found)) = found else { return Vec::new() };
+        let measured = copies.into_iter().zip(found.claims).filter(|(_, found)| found.exists).map(|(copy, found)| {
+            let CopyName { namespace, name, .. } = copy;
+            measured_claims::Claim {
+                namespace,
+                name,
+                bytes: found.bytes,
+                files: found.files,
+                is_complete: found.is_complete,
+            }
+        });
+        measured.collect()
+    }
+}
+
+#[tonic::async_trait]
+impl claim_data_server::ClaimData for ClaimDataApi {
+    async fn measure(&self, request: Request<MeasureClaimsRequest>) -> Result<Response<MeasuredClaims>, Status> {
+        let MeasureClaimsRequest { namespace, claim: name } = request.into_inner();
+        let mut by_node = BTreeMap::<String, Vec<CopyName>>::new();
+        for claim in
+            View::list(self.0.cache(), Kind::PersistentVolumeClaim, &namespace).iter().filter_map(|it| it.as_claim())
+        {
+            if let Some(node) = claim.node().filter(|_| name.is_empty() || claim.name() == name) {
+                by_node.entry(node.to_owned()).or_default().push(CopyName { disk_bytes: None, ..CopyName::of(claim) });
+            }
+        }
+        let answers = stream::iter(by_node).map(|(node, copies)| self.measure_on(node, copies));
+        Ok(Response::new(MeasuredClaims { claims: answers.buffer_unordered(CONCURRENT_NODES).concat().await }))
+    }
+
+    async fn list_backups(&self, request: Request<BackupName>) -> Result<Response<BackupList>, Status> {
+        let request = request.into_inner();
+        let all = expiry::list(&self.open(&request).await?, &request.namespace).await?;
+        Ok(Response::new(BackupList { backups: all.into_iter().map(summary).collect() }))
+    }
+
+    type ReadBackupStream = stream::Iter<std::vec::IntoIter<Result<BackupObject, Status>>>;
+
+    async fn read_backup(&self, request: Request<BackupName>) -> Result<Response<Self::ReadBackupStream>, Status> {
+        let user = Caller::of(&request).user;
+        let request = request.into_inner();
+        if request.namespace.is_empty() {
+            return Err(Status::invalid_argument("namespace: missing: the cluster's objects are in its store"));
+        }
+        let destination = self.open(&request).await?;
+        let name = self.find(&destination, &request).await?.name;
+        let mut lines = Vec::new();
+        if let Some(repository) = destination.repository(&request.namespace).await? {
+            lines = blocking(move || repository.read_file(&name, OBJECTS_FILE, &mut lines).map(|()| lines)).await?;
+        }
+        let objects = serde_json::Deserializer::from_slice(&lines).into_iter::<SavedObject>().map(|saved| {
+            let saved = saved.map_err(|error| Status::data_loss(format!("{OBJECTS_FILE} of the backup: {error}")))?;
+            Ok(match self.0.chain.access.check(&user, &[saved.right(&request.namespace)]) {
+                Ok(()) => BackupObject { json: saved.object.to_string(), withheld: String::new() },
+                Err(_) => BackupObject { json: String::new(), withheld: saved.resource },
+            })
+        });
+        Ok(Response::new(stream::iter(objects.collect::<Vec<_>>())))
+    }
+
+    async fn delete_backup(&self, request: Request<BackupName>) -> Result<Response<BackupList>, Status> {
+        let request = request.into_inner();
+        if !request.namespace.is_empty() && request.name.starts_with(CLUSTER_PREFIX) {
+            return Err(Status::failed_precondition(
+                "this is a part of the cluster's backup: delete it with --cluster",
+            ));
+        }
+        let destination = self.open(&request).await?;
+        let found = self.find(&destination, &request).await?;
+        // The parts go first, so that a second call after a failure still finds them.
+        for namespace in found.namespaces.iter().filter(|_| request.namespace.is_empty()).chain([&request.namespace]) {
+            let Some(repository) = destination.repository(namespace).await? else { continue };
+            let name = found.name.clone();
+            blocking(move || repository.forget(std::slice::from_ref(&name), &name)).await?;
+        }
+        Ok(Response::new(BackupList { backups: vec![summary(found)] }))
+    }
+
+    async fn password(&self, request: Request<BackupName>) -> Result<Response<BackupPassword>, Status> {
+        let request = request.into_inner();
+        keys::object_key(Kind::BackupDestination, "", &request.destination)?;
+        let password = match Destination::stored_password(&self.0, &request.destination, &request.namespace).await? {
+            Some(password) => password,
+            None => self.open(&request).await?.password(&request.namespace),
+        };
+        Ok(Response::new(BackupPassword { password: password.0 }))
+    }
+
+    async fn discard(&self, request: Request<DiscardCopiesRequest>) -> Result<Response<DiscardedCopies>, Status> {
+        let DiscardCopiesRequest { namespace, claim: name } = request.into_inner();
+        let key = keys::object_key(Kind::PersistentVolumeClaim, &namespace, &name)?;
+        self.0.registry().catch_up().await?;
+        self.0.registry().get_by_key(Kind::PersistentVolumeClaim, &key).await?;
+        let claim = self.0.claim(&namespace, &name)?;
+        if claim.is_lost() {
+            return Err(Status::failed_precondition(format!("claim {name} is Lost, so these copies may be its last")));
+        }
+        let mut discarded = claim.data().spares;
+        discarded.retain(|spare| matches!(spare.role, Role::Replaced | Role::SetAside | Role::Partial));
+        let now = self.0.registry().now();
+        let expire = |_, claim: &mut Claim| {
+            claim.change_data(|data| {
+                for spare in data.spares.iter_mut().filter(|it| discarded.iter().any(|other| other.is_same_copy(it))) {
+                    spare.until = Some(now);
+                }
+            });
+            Ok(())
+        };
+        if !discarded.is_empty() {
+            self.0.change_claims(std::slice::from_ref(&claim), &[], expire).await?;
+        }
+        let nodes: std::collections::BTreeSet<String> = discarded.into_iter().map(|spare| spare.node).collect();
+        Ok(Response::new(DiscardedCopies { nodes: nodes.into_iter().collect() }))
+    }
+}
+
+fn summary(backup: Manifest) -> BackupSummary {
+    let plan = plan_of(&backup).to_owned();
+    let claims = backup.claims.into_iter().map(|claim| backup_summary::Claim {
+        name: claim.name,
+        uid: claim.uid,
+        node: claim.node,
+        snapshot: claim.snapshot,
+        time_ms: claim.time_ms,
+        bytes: claim.bytes,
+        files: claim.files,
+        group: claim.group,
+    });
+    BackupSummary {
+        name: backup.name,
+        plan,
+        author: backup.author,
+        time_ms: backup.time_ms,
+        is_partial: backup.is_partial,
+        claims: claims.collect(),
+        objects: backup.objects,
+        namespaces: backup.namespaces,
+        left_out: backup.left_out,
+    }
+}

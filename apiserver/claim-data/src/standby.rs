@@ -1,0 +1,211 @@
+//! Renews the standby copies of the claims of a pod. A *round* makes snapshots of all of them as of one instant, sends
+//! each to the second node, and records them in one transaction.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use minipod_proto::{
+    Kind, Resource,
+    claim_data::{Role, Standby},
+    claim_work::{CopyName, Order, Report, Work},
+    v1::PersistentVolumeClaim as Claim,
+};
+
+use crate::{
+    Cluster,
+    agent::{Agent, wrong_answer},
+    cluster::{POLL, uids},
+    decide::{
+        group::{Group, has_standby},
+        proof::pod_without_lease,
+        record,
+        target::{Ranking, Search, check_disk},
+    },
+    setback::{Attempt, Setback, mebibytes},
+};
+
+/// A standby copy stays on a silent node for this long. A reboot should not cost a copy of all data.
+const PATIENCE_MS: i64 = 300_000;
+/// Pause while another job has the claims.
+const BUSY_PAUSE: Duration = Duration::from_millis(500);
+/// A claim that changes slowly is measured this often. Events are kept for an hour.
+const MEASURE_EVERY_MS: i64 = 600_000;
+/// Time limit for that measurement, which delays the next round. A claim with more files seems emptier than it is.
+const MEASURE_USE_MS: u64 = 1_000;
+
+/// Makes one round for a claim and the other claims of its pods. Returns the pause until the next try.
+pub async fn renew(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
+    let group = Group::around(cluster.cache(), claim, |other| has_standby(other) && !other.is_lost());
+    let Some(turn) = cluster.try_turn(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
+    let sent_bytes = AtomicU64::default();
+    let renewed = async {
+        let target = choose_node(cluster, &group).await?;
+        round(cluster, &group, &target, &sent_bytes).await
+    };
+    let Err(setback) = renewed.await else {
+        drop(turn);
+        for claim in &group.claims {
+            warn_if_full(cluster, claim, sent_bytes.load(Ordering::Relaxed)).await;
+        }
+        return Ok(Duration::ZERO);
+    };
+    if claim.data().standby_problem.is_empty() {
+        let message = format!("the standby copy is not renewed: {}", setback.message());
+        cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "StandbyFailed", message);
+    }
+    let note = |_, claim: &mut Claim| {
+        claim.change_data(|data| setback.message().clone_into(&mut data.standby_problem));
+        Ok(())
+    };
+    cluster.change_claims(&group.claims, &[], note).await?;
+    Err(setback)
+}
+
+/// Records an event if a claim is nearly full. `claim` is from before the round, which has sent `sent_bytes`.
+async fn warn_if_full(cluster: &Cluster, claim: &Claim, sent_bytes: u64) {
+    let size_bytes = claim.size_bytes();
+    let previous_ms = claim.data().standby.map_or(0, |copy| copy.time_ms());
+    // A measurement walks through all files, so only a large change or a new period causes one.
+    if sent_bytes < size_bytes / 20 && previous_ms / MEASURE_EVERY_MS == cluster.now_ms() / MEASURE_EVERY_MS {
+        return;
+    }
+    let copies = [CopyName::of(claim)];
+    let found = Agent::inspect(&cluster.tunnels, claim.node().unwrap_or_default(), &copies, MEASURE_USE_MS).await;
+    // The quota also counts the file system's own tables, so writes fail a little below the size.
+    if found.is_ok_and(|found| found.claims.iter().any(|it| it.bytes >= size_bytes / 10 * 9)) {
+        let size = mebibytes(size_bytes);
+        let message = format!("over 90% of {size} are used, and writes beyond that size fail: raise the claim's size");
+        cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "NearlyFull", message);
+    }
+}
+
+async fn choose_node(cluster: &Cluster, group: &Group) -> Attempt<String> {
+    let records: Vec<_> = group.claims.iter().map(Claim::data).collect();
+    if let Some(copy) = records.iter().find_map(|data| data.standby.as_ref()) {
+        let exists = cluster.cache().has(Kind::Node, &copy.node);
+        match cluster.check_node(&copy.node) {
+            Ok(()) => return Ok(copy.node.clone()),
+            Err(silent) if exists && cluster.now_ms() - copy.time_ms() < PATIENCE_MS => return Err(silent),
+            Err(_) => {}
+        }
+    }
+    let spares = records.iter().flat_map(|data| &data.spares);
+    let begun: Vec<&str> = spares.filter(|it| it.role == Role::Standby).map(|it| it.node.as_str()).collect();
+    let except = group.claims.first().and_then(Claim::node).unwrap_or_default();
+    let ranking =
+        Search { view: cluster.cache(), group, ledger_of: &|_| None, wanted: "", except, preferred: &begun }.rank();
+    first_with_room(cluster, ranking, group, &vec![0; group.claims.len()]).await
+}
+
+/// The first node of a ranking whose disk has room for the group. `data_bytes` has the amount of each claim.
+pub async fn first_with_room(
+    cluster: &Cluster,
+    mut ranking: Ranking,
+    group: &Group,
+    data_bytes: &[u64],
+) -> Attempt<String> {
+    /// Time limit for measuring the partial copy of an earlier try.
+    const MEASURE_MS: u64 = 5_000;
+    let copies: Vec<CopyName> = group.claims.iter().map(CopyName::of).collect();
+    let mut unreachable = None;
+    for node in std::mem::take(&mut ranking.nodes) {
+        match Agent::inspect(&cluster.tunnels, &node, &copies, MEASURE_MS).await {
+            Ok(found) => match check_disk(&copies, data_bytes, &found) {
+                Ok(()) => return Ok(node),
+                Err(why) => ranking.refusals.insert(0, format!("node {node}: {why}")),
+            },
+            Err(setback) => unreachable = Some(setback),
+        }
+    }
+    Err(unreachable.unwrap_or_else(|| Setback::Fail(ranking.why_none())))
+}
+
+/// Copies the group's claims to `target`, and records the copies. Adds the sent bytes to `progress`.
+pub async fn round(cluster: &Cluster, group: &Group, target: &str, progress: &AtomicU64) -> Attempt<Standby> {
+    let claims = group.claims.iter().map(|seen| cluster.claim(seen.namespace(), seen.name()));
+    let records: Vec<_> = claims.map(|claim| Ok(claim?.data())).collect::<Attempt<_>>()?;
+    let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
+    let now = cluster.registry().now();
+    let is_announced = |data: &minipod_proto::claim_data::DataRecord| {
+        data.standby.as_ref().is_some_and(|copy| copy.node == target)
+            || data.spares.iter().any(|it| it.role == Role::Standby && it.node == target && it.epoch == data.epoch)
+    };
+    if !records.iter().all(is_announced) {
+        let announce = |_, claim: &mut Claim| {
+            claim.change_data(|data| record::announce_copy(data, target, Role::Standby, now));
+            Ok(())
+        };
+        cluster.change_claims(&group.claims, &[], announce).await?;
+    }
+    let recorded: Vec<u64> = records.iter().map(|data| data.standby.as_ref().map_or(0, |it| it.snapshot)).collect();
+    let copies: Vec<CopyName> = group.claims.iter().map(CopyName::of).collect();
+    let nodes = [source, target];
+    let copy = cluster.while_heard(&nodes, async {
+        let work = Work::Snapshot { claims: copies.clone(), recorded: recorded.iter().copied().max().unwrap_or(0) };
+        let Some(Report::Snapshots(numbers)) = Agent::ask(&cluster.tunnels, source, &work).await? else {
+            return Err(wrong_answer(source));
+        };
+        let snapshot = numbers.first().copied().ok_or_else(|| wrong_answer(source))?;
+        for (claim, recorded) in copies.iter().zip(recorded.iter().copied()) {
+            let work = Work::ReceiveSnapshot { claim: claim.clone(), snapshot, recorded };
+            let receiver = Agent::start(&cluster.tunnels, target, &work).await?;
+            Transfer { cluster, source, claim, snapshot, progress }.run(receiver).await?;
+        }
+        Ok(Standby { node: target.to_owned(), snapshot, time: now.into() })
+    });
+    let copy = copy.await?;
+    let no_failover = why_no_failover(cluster, group, source);
+    let renew = |_, claim: &mut Claim| {
+        claim.change_data(|data| {
+            record::renew_standby(data, &copy, now);
+            data.no_failover = no_failover.clone().filter(|_| data.fails_over()).unwrap_or_default();
+        });
+        Ok(())
+    };
+    cluster.change_claims(&group.claims, &[], renew).await?;
+    Ok(copy)
+}
+
+fn why_no_failover(cluster: &Cluster, group: &Group, source: &str) -> Option<String> {
+    let node = cluster.node_state(source).node?;
+    let present = Group::of(cluster.cache(), group.claims.clone());
+    let pod = pod_without_lease(&node, &present)?.name();
+    Some(format!("pod {pod} runs without a lease, because it has a claim that does not fail over, or is older"))
+}
+
+/// The way of one snapshot.
+struct Transfer<'a> {
+    cluster: &'a Cluster,
+    source: &'a str,
+    claim: &'a CopyName,
+    snapshot: u64,
+    progress: &'a AtomicU64,
+}
+
+impl Transfer<'_> {
+    async fn run(&self, mut receiver: Agent) -> Attempt<()> {
+        let Some(Report::Snapshots(bases)) = receiver.next().await? else { return Err(receiver.failure().await) };
+        let work = Work::SendSnapshot { claim: self.claim.clone(), snapshot: self.snapshot, bases };
+        let mut sender = Agent::start(&self.cluster.tunnels, self.source, &work).await?;
+        let before = self.progress.load(Ordering::Relaxed);
+        let bytes = sender.bytes_to(&receiver);
+        let count = async {
+            loop {
+                tokio::time::sleep(POLL).await;
+                self.progress.store(before + sender.progress.load(Ordering::Relaxed), Ordering::Relaxed);
+            }
+        };
+        // The arms that lose are not needed any more.
+        tokio::select! {
+            () = bytes => {}
+            () = count => {}
+            setback = receiver.failure() => return Err(setback),
+        }
+        // The receiver must not take a part of the stream for the whole.
+        self.progress.store(before + sender.passed().await?, Ordering::Relaxed);
+        receiver.order(Order::EndOfData).await;
+        receiver.next().await.map(drop)
+    }
+}

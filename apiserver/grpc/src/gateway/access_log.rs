@@ -1,0 +1,151 @@
+//! Collects the newest requests for one Ingress from the nodes' gateways, and merges them by time.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use minipod_apiserver_nodes::gateway::GatewayTable;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_tunnels::Tunnels;
+use minipod_controllers::View;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{AccessLogResponse, open_stream, tunnel_frame::Frame},
+};
+use minipod_routing::control::{Access, AccessLog, Question};
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+/// Time limit for the answers of all nodes. It is shorter than the time limit of clients.
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// Maximum number of nodes that answer at the same time.
+const NODES_AT_ONCE: usize = 32;
+/// Maximum size of one node's answer, in bytes.
+const NODE_BYTES: usize = 8 << 20;
+/// Maximum size of all entries of the merged answer, in bytes. gRPC limits a message to 4 MiB.
+const ANSWER_BYTES: usize = 2 << 20;
+/// Maximum length of a cursor, in bytes. The cursor travels in the node's session, which a large message would end.
+const CURSOR_BYTES: usize = 200;
+
+/// A node that runs a gateway.
+pub(super) struct GatewayNode {
+    name: String,
+    is_ready: bool,
+}
+
+pub(super) fn nodes(view: &dyn View, table: &GatewayTable) -> Vec<GatewayNode> {
+    let all = view.list(Kind::Node, "");
+    let chosen = all.iter().filter_map(|node| node.as_node()).filter(|node| table.is_for(node.name()));
+    let running = chosen.filter(|node| node.status().gateway.as_ref().is_some_and(|it| !it.address.is_empty()));
+    running.map(|node| GatewayNode { name: node.name().to_owned(), is_ready: node.is_ready() }).collect()
+}
+
+/// Asks the nodes for the requests after their cursors. `source` is that of the routes.
+pub(super) async fn collect(
+    tunnels: &Arc<Tunnels>,
+    nodes: Vec<GatewayNode>,
+    source: &str,
+    mut cursors: BTreeMap<String, String>,
+) -> Result<AccessLogResponse, ApiError> {
+    if let Some(long) = cursors.values().find(|cursor| cursor.len() > CURSOR_BYTES) {
+        return Err(ApiError::Invalid(format!("cursors: one has {} bytes, want at most {CURSOR_BYTES}", long.len())));
+    }
+    let deadline = Instant::now() + TIMEOUT;
+    let mut questions = Vec::new();
+    for node in nodes {
+        let cursor = cursors.get(&node.name).cloned().unwrap_or_default();
+        let question = Question::AccessLog { source: source.to_owned(), cursor };
+        let tunnels = Arc::clone(tunnels);
+        questions.push(async move {
+            if !node.is_ready {
+                return (node.name, Err("it is not ready".to_owned()));
+            }
+            let answer = match timeout_at(deadline, ask(&tunnels, &node.name, &question)).await {
+                Ok(answer) => answer.map_err(|status| status.message().to_owned()),
+                Err(_) => Err(format!("it did not answer within {} s", TIMEOUT.as_secs())),
+            };
+            (node.name, answer)
+        });
+    }
+    let mut answers = stream::iter(questions).buffer_unordered(NODES_AT_ONCE);
+    let mut newest = Newest::default();
+    let mut problems = BTreeMap::new();
+    while let Some((node, answer)) = answers.next().await {
+        match answer {
+            Ok(log) => {
+                newest.add(&node, log.entries, ANSWER_BYTES);
+                cursors.insert(node, log.cursor);
+            }
+            Err(problem) => drop(problems.insert(node, problem)),
+        }
+    }
+    for (node, count) in newest.left_out {
+        problems.insert(node, format!("{count} of its older requests do not fit into the answer"));
+    }
+    Ok(AccessLogResponse { entries: newest.entries.into_values().collect(), cursors, problems })
+}
+
+async fn ask(tunnels: &Tunnels, node: &str, question: &Question) -> Result<AccessLog, Status> {
+    let question = serde_json::to_vec(question).map_err(|error| Status::internal(error.to_string()))?;
+    let mut tunnel = tunnels.open(node, open_stream::Request::GatewayQuestion(question.into()), "").await?;
+    let mut json = Vec::new();
+    while let Some(frame) = tunnel.next().await? {
+        if let Frame::Data(data) = frame {
+            json.extend_from_slice(&data);
+        }
+        if json.len() > NODE_BYTES {
+            return Err(Status::resource_exhausted(format!("its answer has more than {NODE_BYTES} bytes")));
+        }
+    }
+    match serde_json::from_slice::<AccessLog>(&json) {
+        Ok(log) if log.cursor.len() <= CURSOR_BYTES => Ok(log),
+        _ => Err(Status::internal("its answer is not an access log")),
+    }
+}
+
+/// The newest entries of several nodes, as JSON.
+#[derive(Default)]
+struct Newest {
+    /// By the time, the node, and the position in the node's answer.
+    entries: BTreeMap<(u64, Arc<str>, usize), Bytes>,
+    bytes: usize,
+    /// The number of entries that were too old to fit, by node.
+    left_out: BTreeMap<String, usize>,
+}
+
+impl Newest {
+    fn add(&mut self, node: &str, entries: Vec<Access>, max_bytes: usize) {
+        let shared: Arc<str> = node.into();
+        for (position, entry) in entries.into_iter().enumerate() {
+            let key = (entry.time_ms, Arc::clone(&shared), position);
+            // A node must not write entries in the name of another node.
+            let json = serde_json::to_vec(&Access { node: node.to_owned(), ..entry }).unwrap_or_default();
+            self.bytes += json.len();
+            self.entries.insert(key, json.into());
+            while self.bytes > max_bytes
+                && let Some(((_, owner, _), oldest)) = self.entries.pop_first()
+            {
+                self.bytes -= oldest.len();
+                *self.left_out.entry(owner.to_string()).or_default() += 1;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_entries_of_all_nodes_stay_in_the_order_of_time() {
+        let entry = |time_ms| Access { time_ms, node: "x".into(), ..Access::default() };
+        let max_bytes = 4 * serde_json::to_vec(&entry(1)).expect("JSON").len();
+        let mut newest = Newest::default();
+        newest.add("b", [1, 4, 4].map(entry).into(), max_bytes);
+        newest.add("a", [2, 3, 5].map(entry).into(), max_bytes);
+        let read = newest.entries.values().map(|json| serde_json::from_slice::<Access>(json).expect("an entry"));
+        let shown: Vec<String> = read.map(|entry| format!("{}{}", entry.node, entry.time_ms)).collect();
+        assert_eq!(shown, ["a3", "b4", "b4", "a5"]);
+        assert_eq!(newest.left_out, [("a".to_owned(), 1), ("b".to_owned(), 1)].into());
+    }
+}

@@ -1,0 +1,170 @@
+//! The steps `service`, `endpoints` and `policy`: whether a gateway finds pods for a route, and may call them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    net::{Ipv4Addr, SocketAddr},
+};
+
+use minipod_apiserver_ingress::note::{Note, Stage};
+use minipod_controllers::policies::{Connection, End, NamespacePolicies, address_of};
+use minipod_proto::{Kind, Resource, policies::NamedPort};
+use minipod_routing::{
+    NAMESPACE, POD_LABEL,
+    route::{Action, Route},
+    table::Row,
+};
+
+use super::facts::{Facts, Steps, Verdict, listed};
+
+/// The numbers of endpoints and of gateways for which the step `policy` checks each connection.
+const MAX_ENDPOINTS: usize = 50;
+const MAX_GATEWAYS: usize = 10;
+/// Every namespace has this label with its name.
+const NAME_LABEL: &str = "kubernetes.io/metadata.name";
+
+/// Adds the steps for each backend of a route that is not in `checked` yet. `gateways` has the addresses from which the
+/// gateways call pods.
+pub(super) fn check_all(
+    facts: &Facts,
+    route: &Route,
+    host: &str,
+    gateways: &[Ipv4Addr],
+    checked: &mut BTreeSet<String>,
+    steps: &mut Steps,
+) {
+    let mut backends = Vec::new();
+    backends.extend(route.guards.external.iter().map(|external| (&route.source, &external.backend)));
+    backends.extend(route.action.forwards().into_iter().map(|forward| (&route.source, &forward.backend)));
+    let mut canary = None;
+    if let Action::Forward(forward) = &route.action {
+        canary = forward.canary.as_ref().filter(|canary| (facts.may_read)(Kind::Ingress, &canary.source));
+        backends.extend(canary.map(|canary| (&canary.source, &canary.backend)));
+    }
+    for (source, backend) in backends {
+        if !checked.insert(backend.clone()) {
+            continue;
+        }
+        if let Some(canary) = canary.filter(|canary| canary.backend == *backend) {
+            steps.passes("route", format!("the canary {} leads some requests to {backend}", canary.source));
+        }
+        let is_about_it = |note: &&Note| note.backend.as_ref() == Some(backend);
+        let notes: Vec<&Note> = facts.notes(source, host).filter(is_about_it).collect();
+        check(facts, source, backend, &notes, gateways, steps);
+    }
+}
+
+fn check(facts: &Facts, source: &str, backend: &str, notes: &[&Note], gateways: &[Ipv4Addr], steps: &mut Steps) {
+    let (service, port) = backend.rsplit_once(':').unwrap_or((backend, ""));
+    let (namespace, name) = service.split_once('/').unwrap_or(("", service));
+    let is_fatal = |stage| notes.iter().any(|note| note.stage == stage && note.is_fatal);
+    steps.notes(notes, Stage::Service, Verdict::Wrong);
+    if is_fatal(Stage::Service) {
+        return;
+    }
+    let is_at_home = source.split_once('/').is_some_and(|(own, _)| own == namespace);
+    if !is_at_home && !(facts.may_read)(Kind::Service, service) {
+        return steps.warning("service", format!("you may not read the Service {service}"));
+    }
+    if facts.view.get(Kind::Service, service).is_none() {
+        return steps.wrong("service", format!("there is no Service {service}"));
+    }
+    steps.passes("service", format!("the Service {service} has the port {port}"));
+    let endpoints = match facts.row(&format!("backend/{backend}")) {
+        Some(Row::Backend(backend)) => backend.endpoints,
+        _ => Vec::new(),
+    };
+    if endpoints.is_empty() {
+        steps.notes(notes, Stage::Endpoints, Verdict::Wrong);
+        let verdict = if is_fatal(Stage::Endpoints) { Verdict::Warning } else { Verdict::Wrong };
+        let advice = format!("minictl why service/{name} -n {namespace}");
+        return steps.add("endpoints", verdict, format!("without a ready pod, the gateway answers 503. See: {advice}"));
+    }
+    steps.passes("endpoints", format!("{} ready: {}", endpoints.len(), listed(&endpoints)));
+    steps.notes(notes, Stage::Endpoints, Verdict::Warning);
+    policy(facts, namespace, &endpoints, gateways, steps);
+}
+
+/// The policies that refuse connections in one direction, and the endpoints that they cut off.
+#[derive(Default)]
+struct Refusals<'a> {
+    policies: BTreeSet<&'a str>,
+    endpoints: BTreeSet<SocketAddr>,
+}
+
+impl<'a> Refusals<'a> {
+    fn add(&mut self, policies: Vec<&'a str>, endpoint: SocketAddr) {
+        if !policies.is_empty() {
+            self.endpoints.insert(endpoint);
+        }
+        self.policies.extend(policies);
+    }
+
+    /// Adds a step if there are refusals. The rule that would help has the field `field` and the peers `peers`.
+    fn tell(&self, facts: &Facts, effect: &str, field: &str, peers: &str, steps: &mut Steps) {
+        let Some(port) = self.endpoints.first().map(SocketAddr::port) else { return };
+        let readable: Vec<_> = self.policies.iter().filter(|key| (facts.may_read)(Kind::NetworkPolicy, key)).collect();
+        let subject = match readable[..] {
+            [] => "a NetworkPolicy that you may not read".to_owned(),
+            [only] => format!("the NetworkPolicy {only}"),
+            _ => format!("each of the NetworkPolicies {}", listed(&readable)),
+        };
+        let rule = format!("{{{peers}, ports: [{{port: {port}}}]}}");
+        steps.wrong("policy", format!("{subject} {effect} {}. Add to {field}: {rule}", listed(&self.endpoints)));
+    }
+}
+
+fn policy(facts: &Facts, namespace: &str, endpoints: &[SocketAddr], gateways: &[Ipv4Addr], steps: &mut Steps) {
+    if gateways.is_empty() {
+        return;
+    }
+    let gateway_labels = BTreeMap::from([(POD_LABEL.0.to_owned(), POD_LABEL.1.to_owned())]);
+    let gateway = |address: &Ipv4Addr| End { labels: gateway_labels.clone(), ..end(facts, NAMESPACE, *address) };
+    let senders: Vec<End> = gateways.iter().take(MAX_GATEWAYS).map(gateway).collect();
+    let of_receivers = NamespacePolicies::read(facts.view, namespace);
+    let of_senders = NamespacePolicies::read(facts.view, NAMESPACE);
+    let pods = facts.view.list(Kind::Pod, namespace);
+    let by_address: HashMap<Ipv4Addr, _> =
+        pods.iter().filter_map(|pod| pod.as_pod()).filter_map(|pod| Some((address_of(pod)?, pod))).collect();
+    let mut kept_out = Refusals::default();
+    let mut kept_in = Refusals::default();
+    for endpoint in endpoints.iter().take(MAX_ENDPOINTS) {
+        let SocketAddr::V4(place) = endpoint else { continue };
+        let pod = by_address.get(place.ip());
+        let to = match pod {
+            Some(pod) => End {
+                labels: pod.meta().labels.clone(),
+                named_ports: NamedPort::all_of(pod.spec()),
+                ..end(facts, namespace, *place.ip())
+            },
+            None => end(facts, "", *place.ip()),
+        };
+        for from in &senders {
+            let connection = Connection { from, to: &to, port: place.port() };
+            kept_in.add(of_senders.keep_in(connection), *endpoint);
+            if pod.is_some() {
+                kept_out.add(of_receivers.keep_out(connection), *endpoint);
+            }
+        }
+    }
+    if kept_in.endpoints.is_empty() && kept_out.endpoints.is_empty() {
+        return steps.passes("policy", "no NetworkPolicy keeps the gateway from these endpoints");
+    }
+    let in_namespace = |name: &str| format!("namespaceSelector: {{matchLabels: {{{NAME_LABEL}: {name}}}}}");
+    let to = format!("to: [{{{}}}]", in_namespace(namespace));
+    kept_in.tell(facts, &format!("does not let the gateway leave {NAMESPACE} for"), "spec.egress", &to, steps);
+    let is_gateway = format!("podSelector: {{matchLabels: {{{}: {}}}}}", POD_LABEL.0, POD_LABEL.1);
+    let from = format!("from: [{{{}, {is_gateway}}}]", in_namespace(NAMESPACE));
+    kept_out.tell(facts, "keeps the gateway from", "spec.ingress", &from, steps);
+}
+
+/// An end of a connection without labels and ports of its own.
+fn end(facts: &Facts, namespace: &str, address: Ipv4Addr) -> End {
+    let stored = facts.view.get(Kind::Namespace, namespace);
+    End {
+        address,
+        namespace: namespace.to_owned(),
+        namespace_labels: stored.map(|it| it.meta().labels.clone()).unwrap_or_default(),
+        labels: BTreeMap::new(),
+        named_ports: Vec::new(),
+    }
+}

@@ -1,0 +1,122 @@
+//! The inputs of an explanation, and its list of steps.
+
+use std::collections::HashSet;
+
+use minipod_apiserver_ingress::note::{Note, Stage};
+use minipod_apiserver_nodes::gateway::GatewayTable;
+use minipod_controllers::View;
+use minipod_proto::{
+    Kind,
+    v1::{Time, route_explanation::Step},
+};
+use minipod_routing::table::{Row, SITE_PREFIX, Site};
+
+/// Maximum number of steps. With it, an answer fits into one message of gRPC.
+const MAX_STEPS: usize = 1_000;
+/// Maximum length of a step's text, in characters.
+const TEXT_CHARS: usize = 800;
+/// Maximum number of names in one sentence.
+const MAX_NAMES: usize = 5;
+
+/// All that an explanation may use.
+pub(crate) struct Facts<'a> {
+    pub view: &'a dyn View,
+    pub table: &'a GatewayTable,
+    pub now: Time,
+    /// Whether the caller may read the object with this key. For [`Kind::Custom`] the key is the text of a source. No
+    /// step names an object of another team.
+    pub may_read: &'a dyn Fn(Kind, &str) -> bool,
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn row(&self, key: &str) -> Option<Row> {
+        Row::from_json(self.table.rows.get(key)?).ok()
+    }
+
+    pub(super) fn site(&self, host: &str) -> Option<Site> {
+        match self.row(&format!("{SITE_PREFIX}{host}"))? {
+            Row::Site(site) => Some(site),
+            _ => None,
+        }
+    }
+
+    /// The notes of an Ingress that apply to one of its hosts.
+    pub(super) fn notes(&self, key: &str, host: &str) -> impl Iterator<Item = &'a Note> + use<'a> {
+        let all = self.table.notes.get(key).into_iter().flatten();
+        all.filter(|note| note.host.as_deref().is_none_or(|its| its == host)).collect::<Vec<_>>().into_iter()
+    }
+}
+
+/// The result of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Passes,
+    Warning,
+    Wrong,
+}
+
+/// The steps so far.
+#[derive(Default)]
+pub(super) struct Steps {
+    list: Vec<Step>,
+    /// The messages of the notes in the list. A note about a whole Ingress must appear only once.
+    told: HashSet<String>,
+}
+
+impl Steps {
+    pub fn add(&mut self, name: &str, verdict: Verdict, text: impl Into<String>) {
+        let mut text: String = text.into();
+        if let Some((end, _)) = text.char_indices().nth(TEXT_CHARS) {
+            text.replace_range(end.., "…");
+        }
+        if self.list.len() < MAX_STEPS {
+            let (is_wrong, is_warning) = (verdict == Verdict::Wrong, verdict == Verdict::Warning);
+            self.list.push(Step { name: name.to_owned(), text, is_wrong, is_warning });
+        }
+    }
+
+    pub fn passes(&mut self, name: &str, text: impl Into<String>) {
+        self.add(name, Verdict::Passes, text);
+    }
+
+    pub fn warning(&mut self, name: &str, text: impl Into<String>) {
+        self.add(name, Verdict::Warning, text);
+    }
+
+    pub fn wrong(&mut self, name: &str, text: impl Into<String>) {
+        self.add(name, Verdict::Wrong, text);
+    }
+
+    /// Adds the notes of one stage. A fatal note gets the verdict `worst`, and any other is a warning.
+    pub fn notes(&mut self, notes: &[&Note], stage: Stage, worst: Verdict) {
+        let name = match stage {
+            Stage::Listener => "listener",
+            Stage::Certificate => "certificate",
+            Stage::Route => "route",
+            Stage::Guard => "guard",
+            Stage::Service => "service",
+            Stage::Endpoints => "endpoints",
+        };
+        for note in notes.iter().filter(|note| note.stage == stage) {
+            if self.told.insert(note.message.clone()) {
+                self.add(name, if note.is_fatal { worst } else { Verdict::Warning }, note.message.as_str());
+            }
+        }
+    }
+}
+
+impl From<Steps> for Vec<Step> {
+    fn from(steps: Steps) -> Vec<Step> {
+        steps.list
+    }
+}
+
+/// The first names with commas, and the number of the others.
+pub(super) fn listed<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
+    let mut names = names.into_iter();
+    let first: Vec<String> = names.by_ref().take(MAX_NAMES).map(|name| name.to_string()).collect();
+    match names.count() {
+        0 => first.join(", "),
+        others => format!("{} and {others} more", first.join(", ")),
+    }
+}

@@ -1,0 +1,206 @@
+//! Follows a request from the nodes to the pods, and says for each step whether the request passes. All functions are
+//! pure. The route comes from the same code as in a gateway.
+//!
+//! | module | its steps |
+//! |---|---|
+//! | `facts` | none: it has the inputs, and the list of steps |
+//! | `nodes` | address, listener |
+//! | `certificate` | certificate |
+//! | `route` | route, guard |
+//! | `backend` | service, endpoints, policy |
+//! | `gateways` | all steps for Gateways and their routes |
+
+mod backend;
+mod certificate;
+mod facts;
+mod gateways;
+mod nodes;
+mod route;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use minipod_apiserver_ingress::note::{Note, Stage};
+use minipod_proto::{
+    Kind,
+    v1::{RouteExplanation, route_explanation::Step},
+};
+use minipod_routing::{
+    HTTP_PORT, HTTPS_PORT,
+    gateway_api::Source,
+    matching::{self, Choice, Matcher},
+    path,
+    route::{Action, Route},
+    table::Site,
+};
+use tonic::codegen::http::Uri;
+
+use super::ingress::Ingress;
+pub(super) use facts::Facts;
+use facts::{Steps, Verdict};
+
+/// Maximum number of an Ingress's paths that an explanation follows.
+const MAX_ROUTES: usize = 100;
+/// Maximum length of a URL, in bytes.
+const URL_BYTES: usize = 8_192;
+
+/// The parts of a URL that choose a route.
+#[derive(Debug)]
+pub(super) struct Url {
+    is_https: bool,
+    host: String,
+    /// Counts only for the own address of a Gateway. A port of another machine may lead to those of the nodes.
+    port: u16,
+    path: String,
+}
+
+impl Url {
+    pub fn parse(text: &str) -> Result<Url, String> {
+        if text.len() > URL_BYTES {
+            return Err(format!("url: {} bytes, want at most {URL_BYTES}", text.len()));
+        }
+        let uri = text.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+        let url = uri.and_then(|uri| {
+            let host = matching::host_name(uri.host()?).into_owned();
+            let is_https = uri.scheme_str() == Some("https");
+            let port = uri.port_u16().unwrap_or(if is_https { HTTPS_PORT } else { HTTP_PORT });
+            Some(Url { is_https, host, port, path: uri.path().to_owned() })
+        });
+        url.filter(|url| !url.host.is_empty())
+            .ok_or_else(|| format!("url: {text:?}, want one such as https://shop.example.org/cart"))
+    }
+}
+
+/// Follows one request.
+pub(super) fn url(facts: &Facts, url: &Url) -> RouteExplanation {
+    let mut steps = Steps::default();
+    let site = matching::site_for(&url.host, |host| facts.site(host));
+    if let Some((site, gateway)) = site.as_ref().and_then(|site| Some((site, site.gateway.as_ref()?))) {
+        gateways::shared_url(facts, url, site, gateway, &mut steps);
+        return RouteExplanation { steps: steps.into(), addresses: Vec::new() };
+    }
+    let has_ingress = site.as_ref().is_some_and(|site| !site.host.is_empty() && !site.routes.is_empty())
+        || route::unserved_claims(facts, &url.host, &BTreeSet::new(), Verdict::Wrong, &mut Steps::default());
+    let has_default = site.as_ref().is_some_and(|site| !site.routes.is_empty());
+    match if has_ingress { None } else { gateways::own_url(facts, url, has_default, &mut steps) } {
+        Some(addresses) => RouteExplanation { steps: steps.into(), addresses },
+        None => RouteExplanation { steps: url_of_ingress(facts, url, site), addresses: Vec::new() },
+    }
+}
+
+/// Checks a Gateway, or each rule of a route.
+pub(super) fn api_object(facts: &Facts, source: &Source) -> Vec<Step> {
+    let mut steps = Steps::default();
+    gateways::object(facts, source, &mut steps);
+    steps.into()
+}
+
+fn url_of_ingress(facts: &Facts, url: &Url, site: Option<Site>) -> Vec<Step> {
+    let mut steps = Steps::default();
+    let routes = site.as_ref().map_or(&[][..], |site| &site.routes);
+    let all_sources: BTreeSet<&str> = routes.iter().map(|route| route.source.as_str()).collect();
+    let sources: Vec<&str> = all_sources.iter().copied().filter(|key| (facts.may_read)(Kind::Ingress, key)).collect();
+    let site_host = site.as_ref().map_or("", |site| site.host.as_str());
+    let notes: Vec<&Note> = sources.iter().flat_map(|key| facts.notes(key, site_host)).collect();
+
+    let gateways = nodes::check(facts, &[if url.is_https { HTTPS_PORT } else { HTTP_PORT }], &notes, &mut steps);
+    route::refused_routes(facts, &url.host, &mut steps);
+    let Some(site) = site.as_ref().filter(|_| !sources.is_empty()) else {
+        if !route::unserved_claims(facts, &url.host, &all_sources, Verdict::Wrong, &mut steps) {
+            route::no_site(&url.host, site.as_ref(), &mut steps);
+        }
+        return steps.into();
+    };
+    if url.is_https {
+        certificate::check(facts, site, &url.host, &notes, Verdict::Wrong, &mut steps);
+    }
+    match choose(site, url) {
+        Ok(route) if sources.contains(&route.source.as_str()) => {
+            if route.needs_https && !url.is_https {
+                let Url { host, path, .. } = url;
+                steps.passes("route", format!("the gateway redirects to https://{host}{path} (308), and then:"));
+                nodes::check_port(facts, HTTPS_PORT, &notes, &mut steps);
+                certificate::check(facts, site, host, &notes, Verdict::Wrong, &mut steps);
+            }
+            let notes: Vec<&Note> = facts.notes(&route.source, &site.host).collect();
+            route::check(site, route, &notes, &mut steps);
+            // The request fails only because of the notes of its own route. Others may be about another path.
+            let worst = if route.action == Action::Refuse { Verdict::Wrong } else { Verdict::Warning };
+            steps.notes(&notes, Stage::Route, worst);
+            route::unserved_claims(facts, &url.host, &all_sources, Verdict::Warning, &mut steps);
+            route::guards(route, &notes, worst, &mut steps);
+            backend::check_all(facts, route, &site.host, &gateways, &mut BTreeSet::new(), &mut steps);
+        }
+        Ok(_) => steps.warning("route", "the path belongs to an Ingress that you may not read"),
+        Err(problem) => {
+            steps.wrong("route", problem);
+            route::list_paths(site, &sources, &mut steps);
+            steps.notes(&notes, Stage::Route, Verdict::Wrong);
+            route::unserved_claims(facts, &url.host, &all_sources, Verdict::Warning, &mut steps);
+        }
+    }
+    steps.into()
+}
+
+/// The route that a gateway chooses, or else the gateway's own answer with its reason.
+fn choose<'a>(site: &'a Site, url: &Url) -> Result<&'a Route, String> {
+    let path = path::normalise(&url.path).map_err(|bad| format!("the gateway answers 400: {}", bad.text()))?;
+    let matcher = Matcher::new(&site.routes).map_err(|_| "the gateway cannot read a pattern of this host")?;
+    match matcher.choose(&path) {
+        Choice::Route(index) => Ok(&site.routes[index]),
+        Choice::None => Err(format!("the gateway answers 404: no route of {} fits the path {path}", url.host)),
+        Choice::Ambiguous => Err(format!(
+            "the gateway answers 400: some backends would read {path} as another path, and that path has a guard"
+        )),
+    }
+}
+
+/// Checks each host and each path of an Ingress.
+pub(super) fn ingress(facts: &Facts, ingress: &Ingress) -> Vec<Step> {
+    let mut steps = Steps::default();
+    let key = ingress.key.as_str();
+    let Some(all_notes) = facts.table.notes.get(key) else {
+        steps.wrong("route", route::unknown_ingress(facts, ingress));
+        return steps.into();
+    };
+    let all_notes: Vec<&Note> = all_notes.iter().collect();
+    let gateways = nodes::check(facts, &[HTTP_PORT, HTTPS_PORT], &all_notes, &mut steps);
+    let mut checked_backends = BTreeSet::new();
+    let mut followed = 0;
+    // A default backend may have a route in the site without a host.
+    let without_host = Some("").filter(|_| !ingress.hosts.contains(""));
+    for host in ingress.hosts.iter().map(String::as_str).chain(without_host) {
+        let notes: Vec<&Note> = facts.notes(key, host).collect();
+        let site = facts.site(host).unwrap_or_default();
+        let routes: Vec<&Route> = site.routes.iter().filter(|route| route::belongs_to(route, key)).collect();
+        if routes.is_empty() && ingress.hosts.contains(host) && !notes.iter().any(|note| note.is_fatal) {
+            steps.wrong("route", format!("the Ingress has no route for {}", route::host_text(host)));
+        }
+        if !routes.is_empty() && !host.is_empty() {
+            let needs_https = routes.iter().any(|route| route.needs_https);
+            let worst = if needs_https { Verdict::Wrong } else { Verdict::Warning };
+            certificate::check(facts, &site, host, &notes, worst, &mut steps);
+        }
+        steps.notes(&notes, Stage::Route, Verdict::Wrong);
+        for route in routes {
+            if followed == MAX_ROUTES {
+                steps.warning("route", format!("these are the first {MAX_ROUTES} paths. Ask for the others by URL"));
+                return steps.into();
+            }
+            followed += 1;
+            if !(facts.may_read)(Kind::Ingress, &route.source) {
+                steps.warning("route", "the Ingress is a canary of an Ingress that you may not read");
+                continue;
+            }
+            route::check(&site, route, &notes, &mut steps);
+            route::guards(route, &notes, Verdict::Wrong, &mut steps);
+            backend::check_all(facts, route, host, &gateways, &mut checked_backends, &mut steps);
+        }
+    }
+    // Some notes belong to no route, because they are the reason why a route is missing.
+    for stage in [Stage::Certificate, Stage::Route, Stage::Guard, Stage::Service, Stage::Endpoints] {
+        steps.notes(&all_notes, stage, Verdict::Wrong);
+    }
+    steps.into()
+}

@@ -1,0 +1,121 @@
+//! The steps `address` and `listener`: which nodes run a gateway, and at which ports.
+
+use std::{collections::BTreeMap, net::Ipv4Addr};
+
+use minipod_apiserver_ingress::note::{Note, Stage};
+use minipod_controllers::{SharedObject, exposure};
+use minipod_proto::{
+    Kind, Resource, features,
+    v1::{Node, NodeGateway},
+};
+use minipod_routing::HTTP_PORT;
+
+use super::facts::{Facts, Steps, Verdict, listed};
+
+/// Maximum number of different problems of nodes that a step lists.
+const MAX_PROBLEMS: usize = 5;
+
+/// Adds both steps. Returns the addresses from which the running gateways call pods.
+pub(super) fn check(facts: &Facts, ports: &[u16], notes: &[&Note], steps: &mut Steps) -> Vec<Ipv4Addr> {
+    if facts.table.rows.is_empty() {
+        steps.warning("address", "no node runs a gateway, because the cluster has no route");
+        return Vec::new();
+    }
+    let chosen = chosen(facts);
+    let mut running = Vec::new();
+    let mut problems: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for node in chosen.iter().filter_map(|node| node.as_node()) {
+        match gateway_of(node) {
+            Ok(_) => {
+                running.push(format!("{} ({})", node.name(), node.address("InternalIP").unwrap_or("no address")));
+            }
+            Err(problem) => problems.entry(problem).or_default().push(node.name()),
+        }
+    }
+    if !running.is_empty() {
+        steps.passes("address", format!("a gateway runs on {}", listed(&running)));
+    } else if !chosen.is_empty() {
+        steps.wrong("address", "no node runs a gateway");
+    } else if facts.table.nodes.is_some() {
+        steps.wrong("address", "no node has the label of the setting node-label: minictl gateway settings");
+    } else {
+        steps.wrong("address", "the cluster has no node");
+    }
+    for (problem, nodes) in problems.into_iter().take(MAX_PROBLEMS) {
+        steps.warning("address", format!("no gateway on {}: {problem}", listed(nodes)));
+    }
+    if !running.is_empty() {
+        check_moving_address(facts, &chosen, steps);
+        for port in ports {
+            check_port(facts, *port, notes, steps);
+        }
+    }
+    steps.notes(notes, Stage::Listener, Verdict::Warning);
+    callers(facts)
+}
+
+/// Adds a step if the gateway has an address that moves between the nodes.
+fn check_moving_address(facts: &Facts, nodes: &[SharedObject], steps: &mut Steps) {
+    let Some(address) = exposure::pool(facts.view).gateway.map(|it| it.to_string()) else { return };
+    let holds_it = |node: &&Node| node.status().moving_addresses.as_ref().is_some_and(|it| it.held.contains(&address));
+    let ready = nodes.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready());
+    match ready.filter(holds_it).map(|node| node.name()).collect::<Vec<_>>()[..] {
+        [] => steps.wrong("address", format!("no node holds the gateway's address {address}: minictl address list")),
+        [holder] => steps.passes("address", format!("{holder} holds the gateway's address {address}")),
+        _ => steps.warning("address", format!("several nodes hold the address {address}: minictl address list")),
+    }
+}
+
+/// Adds the step `listener` for one port.
+pub(super) fn check_port(facts: &Facts, port: u16, notes: &[&Note], steps: &mut Steps) {
+    let is_given = if port == HTTP_PORT { facts.table.has_http } else { facts.table.has_https };
+    if !is_given {
+        steps.wrong("listener", format!("the gateways do not listen at port {port}, because an older Service has it"));
+        steps.notes(notes, Stage::Listener, Verdict::Warning);
+        return;
+    }
+    let chosen = chosen(facts);
+    let mut listening = 0;
+    let mut problems: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for node in chosen.iter().filter_map(|node| node.as_node()) {
+        match gateway_of(node) {
+            Ok(gateway) if gateway.ports.contains(&port.into()) => listening += 1,
+            Ok(gateway) if gateway.problem.is_empty() => problems.entry("not yet").or_default().push(node.name()),
+            Ok(gateway) => problems.entry(&gateway.problem).or_default().push(node.name()),
+            Err(_) => {}
+        }
+    }
+    if listening > 0 {
+        let subject = if listening == 1 { "1 gateway listens".into() } else { format!("{listening} gateways listen") };
+        steps.passes("listener", format!("{subject} at port {port}"));
+    }
+    let verdict = if listening > 0 { Verdict::Warning } else { Verdict::Wrong };
+    for (problem, nodes) in problems.into_iter().take(MAX_PROBLEMS) {
+        steps.add("listener", verdict, format!("no gateway listens at port {port} of {}: {problem}", listed(nodes)));
+    }
+}
+
+/// The addresses from which the running gateways call pods.
+pub(super) fn callers(facts: &Facts) -> Vec<Ipv4Addr> {
+    chosen(facts).iter().filter_map(|node| gateway_of(node.as_node()?).ok()?.address.parse().ok()).collect()
+}
+
+/// The nodes that should run a gateway.
+fn chosen(facts: &Facts) -> Vec<SharedObject> {
+    let mut nodes = facts.view.list(Kind::Node, "");
+    nodes.retain(|node| facts.table.is_for(&node.meta().name));
+    nodes
+}
+
+/// The node's running gateway, or why there is none.
+fn gateway_of(node: &Node) -> Result<&NodeGateway, &str> {
+    if !node.is_ready() {
+        return Err("the node is not ready");
+    }
+    match node.status().gateway.as_deref() {
+        Some(gateway) if !gateway.address.is_empty() => Ok(gateway),
+        Some(gateway) if !gateway.problem.is_empty() => Err(&gateway.problem),
+        _ if node.status().declared_features.iter().any(|it| it == features::GATEWAY) => Err("it has not started yet"),
+        _ => Err("the agent is too old. Upgrade it"),
+    }
+}

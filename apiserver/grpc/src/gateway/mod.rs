@@ -1,0 +1,137 @@
+//! The service Gateway: answers users' questions about the gateway, which serves Ingresses and Gateways.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `explain` | follows a request from the nodes to the pods, for `minictl why` |
+//! | `access_log` | collects the requests for an Ingress or a route from the nodes, for `minictl logs` |
+//! | `ingress` | reads the class and the hosts of an Ingress |
+
+mod access_log;
+mod explain;
+mod ingress;
+
+use std::{sync::Arc, time::SystemTime};
+
+use minipod_apiserver_auth::{caller::Caller, table::Right};
+use minipod_apiserver_nodes::gateway::{GatewayTable, GatewayTables};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_tunnels::Tunnels;
+use minipod_apiserver_write::chain::WriteChain;
+use minipod_controllers::{SharedObject, View};
+use minipod_proto::{
+    Kind,
+    v1::{AccessLogRequest, AccessLogResponse, ExplainRouteRequest, RouteExplanation, gateway_server::Gateway},
+};
+use minipod_routing::gateway_api::{ApiKind, GROUP, Source};
+use tonic::{Request, Response, Status};
+
+use explain::{Facts, Url};
+use ingress::Ingress;
+
+/// The service Gateway.
+pub struct GatewayApi {
+    chain: Arc<WriteChain>,
+    tunnels: Arc<Tunnels>,
+    tables: GatewayTables,
+}
+
+impl GatewayApi {
+    /// Makes the service. Its requests reach the agents through `tunnels`.
+    pub fn new(chain: Arc<WriteChain>, tunnels: Arc<Tunnels>, tables: GatewayTables) -> GatewayApi {
+        GatewayApi { chain, tunnels, tables }
+    }
+
+    /// Waits until the cache has all earlier writes, and returns the newest table.
+    async fn table(&self) -> Result<Arc<GatewayTable>, Status> {
+        let registry = &self.chain.registry;
+        registry.cache.reach(registry.storage.revision().await.map_err(ApiError::from)?).await?;
+        let table = self.tables.borrow().clone();
+        table.ok_or_else(|| Status::unavailable("this API server has just started, and has not read the Ingresses yet"))
+    }
+
+    fn ingress(&self, namespace: &str, name: &str) -> Result<SharedObject, ApiError> {
+        let key = keys::object_key(Kind::Ingress, namespace, name)?;
+        let stored = View::get(&*self.chain.registry.cache, Kind::Ingress, &key);
+        stored.ok_or(ApiError::NotFound { kind: Kind::Ingress, key })
+    }
+
+    /// The object of the Gateway API that a request names; `None` for an Ingress.
+    fn api_object(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<Source>, Status> {
+        if kind.is_empty() {
+            return Ok(None);
+        }
+        let unknown = || ApiError::Invalid(format!("kind: {kind:?}, want Gateway, HTTPRoute, GRPCRoute or TLSRoute"));
+        let kind = ApiKind::parse(kind).filter(|kind| kind.has_explanation()).ok_or_else(unknown)?;
+        let source = Source::new(kind, namespace, name);
+        if !self.chain.registry.cache.has(Kind::Custom, &source.stored_key()) {
+            return Err(Status::not_found(format!("{} {name:?} not found", kind.name().to_lowercase())));
+        }
+        Ok(Some(source))
+    }
+}
+
+#[tonic::async_trait]
+impl Gateway for GatewayApi {
+    async fn explain(&self, request: Request<ExplainRouteRequest>) -> Result<Response<RouteExplanation>, Status> {
+        let user = Caller::of(&request).user;
+        let ExplainRouteRequest { namespace, name, url, kind } = request.into_inner();
+        if name.is_empty() == url.is_empty() {
+            return Err(ApiError::Invalid("name, url: want exactly one of them".into()).into());
+        }
+        let table = self.table().await?;
+        let source = self.api_object(&kind, &namespace, &name)?;
+        let ingress = if name.is_empty() || source.is_some() { None } else { Some(self.ingress(&namespace, &name)?) };
+        let chain = Arc::clone(&self.chain);
+        // In a large cluster, the explanation reads thousands of objects.
+        let answer = tokio::task::spawn_blocking(move || {
+            let may_read = |kind: Kind, key: &str| {
+                let right = match Source::parse(key).filter(|_| kind == Kind::Custom) {
+                    Some(Source { kind, namespace, name }) => {
+                        Right { namespace, name, ..Right::new("get", GROUP, kind.plural()) }
+                    }
+                    None => {
+                        let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+                        let right = Right::new("get", kind.group(), kind.plural());
+                        Right { namespace: namespace.to_owned(), name: name.to_owned(), ..right }
+                    }
+                };
+                chain.access.check(&user, &[right]).is_ok()
+            };
+            let view = &*chain.registry.cache;
+            let facts = Facts { view, table: &table, now: SystemTime::now().into(), may_read: &may_read };
+            let steps = match (source, ingress) {
+                (Some(source), _) => explain::api_object(&facts, &source),
+                (None, Some(ingress)) => explain::ingress(&facts, &Ingress::read(&ingress)),
+                (None, None) => {
+                    return Url::parse(&url).map(|url| explain::url(&facts, &url)).map_err(ApiError::Invalid);
+                }
+            };
+            Ok(RouteExplanation { steps, addresses: Vec::new() })
+        });
+        Ok(Response::new(answer.await.map_err(|error| Status::internal(error.to_string()))??))
+    }
+
+    async fn access_log(&self, request: Request<AccessLogRequest>) -> Result<Response<AccessLogResponse>, Status> {
+        let AccessLogRequest { namespace, name, cursors, kind } = request.into_inner();
+        let table = self.table().await?;
+        let cache = &*self.chain.registry.cache;
+        let (source, problem) = match self.api_object(&kind, &namespace, &name)? {
+            Some(source) if source.kind == ApiKind::Gateway => {
+                (source.to_string(), Some("each route has its own, so ask for httproute/NAME".to_owned()))
+            }
+            Some(route) => {
+                let is_served = table.notes.contains_key(&route.to_string());
+                (route.to_string(), (!is_served).then(|| "the route names no Gateway of minipod's classes".to_owned()))
+            }
+            None => {
+                let ingress = Ingress::read(&*self.ingress(&namespace, &name)?);
+                (ingress.key.clone(), ingress.class_problem(cache))
+            }
+        };
+        if let Some(problem) = problem {
+            return Err(ApiError::Precondition(format!("the gateway has no log: {problem}")).into());
+        }
+        let nodes = access_log::nodes(cache, &table);
+        Ok(Response::new(access_log::collect(&self.tunnels, nodes, &source, cursors).await?))
+    }
+}

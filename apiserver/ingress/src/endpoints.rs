@@ -1,0 +1,205 @@
+//! Decides which addresses get the requests for a Service's port.
+//!
+//! A team can write any address into an EndpointSlice. So an endpoint counts only if a pod of the same namespace has
+//! its address.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{Ipv4Addr, SocketAddr},
+};
+
+use ipnet::Ipv4Net;
+use minipod_routing::{NAMESPACE, SETTINGS, table::Backend};
+
+use crate::{
+    note::{Note, Stage},
+    objects::{BackendPort, EndpointSlice, Port, Service},
+    text::{self, quoted},
+};
+
+/// The endpoints of one backend. Its row must fit into a message to an agent.
+const ENDPOINTS: usize = 10_000;
+/// The reason of the note on a backend without ready pods.
+pub const NO_ENDPOINTS: &str = "NoEndpoints";
+
+/// A port of a Service that a route leads to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackendRef {
+    /// The name of its row: `NAMESPACE/SERVICE:PORT`.
+    pub name: String,
+    /// `NAMESPACE/SERVICE`.
+    pub service: String,
+    pub(crate) port: BackendPort,
+}
+
+impl BackendRef {
+    /// `None` if a name is invalid.
+    #[must_use]
+    pub fn new(namespace: &str, service: &str, port: BackendPort) -> Option<BackendRef> {
+        let port_text = if port.name.is_empty() { port.number.to_string() } else { port.name.clone() };
+        let is_valid = text::is_name(service) && text::is_name(&port_text) && port.name.parse::<u16>().is_err();
+        let service = format!("{namespace}/{service}");
+        is_valid.then(|| BackendRef { name: format!("{service}:{port_text}"), service, port })
+    }
+}
+
+/// The addresses of the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Network {
+    /// The range of pods, and the range of Services.
+    pub ranges: Vec<Ipv4Net>,
+    /// The addresses of the nodes, with those of their bridges.
+    pub nodes: BTreeSet<Ipv4Addr>,
+    /// The setting `outside-backends`.
+    pub allows_outside: bool,
+}
+
+/// The holder of an address, among the pods of a Service's namespace that have not ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Holder {
+    /// A pod with a network of its own.
+    Pod,
+    /// A pod in the network of its node.
+    HostNetworkPod,
+    /// None of these pods.
+    Nobody,
+}
+
+/// Why the gateway does not call an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    /// It is no IPv4 address of a single other machine: loopback, link-local, multicast or reserved.
+    Special,
+    /// A node has it.
+    Node,
+    /// It lies in the range of pods or Services, and no pod of the namespace has it.
+    Foreign,
+    /// It lies outside of the cluster, and the administrator has not allowed that.
+    Outside,
+}
+
+impl Network {
+    /// Decides whether the gateway may call an address.
+    ///
+    /// # Errors
+    /// When it must not.
+    pub fn admit(&self, address: Ipv4Addr, holder: Holder) -> Result<(), Refusal> {
+        // 0.0.0.0/8 means this machine. Multicast begins at 224, and the reserved addresses follow it.
+        if matches!(address.octets()[0], 0 | 224..) || address.is_loopback() || address.is_link_local() {
+            return Err(Refusal::Special);
+        }
+        match holder {
+            _ if self.nodes.contains(&address) => Err(Refusal::Node),
+            Holder::HostNetworkPod => Err(Refusal::Node),
+            Holder::Pod => Ok(()),
+            Holder::Nobody if self.ranges.iter().any(|range| range.contains(&address)) => Err(Refusal::Foreign),
+            Holder::Nobody if self.allows_outside => Ok(()),
+            Holder::Nobody => Err(Refusal::Outside),
+        }
+    }
+}
+
+impl Refusal {
+    fn cause(self) -> String {
+        match self {
+            Refusal::Special => "it is no IPv4 address of a pod or of another machine".to_owned(),
+            Refusal::Node => "a node has it. A backend's pod must not have hostNetwork".to_owned(),
+            Refusal::Foreign => "no running pod of this namespace has it".to_owned(),
+            Refusal::Outside => format!(
+                "it lies outside of the cluster. An administrator can set \"outside-backends: allow\" in the ConfigMap \
+                 {NAMESPACE}/{SETTINGS}"
+            ),
+        }
+    }
+}
+
+/// A Service with its EndpointSlices.
+pub struct Source<'a> {
+    /// `None` if the Service does not exist.
+    pub service: Option<&'a Service>,
+    /// Its slices.
+    pub slices: &'a [EndpointSlice],
+    /// The addresses of the cluster.
+    pub network: &'a Network,
+}
+
+/// Finds the holder of an address. It also gets the name of the pod, if the endpoint states one.
+pub type FindHolder<'a> = &'a mut dyn FnMut(Ipv4Addr, Option<&str>) -> Holder;
+
+impl Source<'_> {
+    /// The row of a backend, and the note for the Ingresses that use it. The row has the ready endpoints. Without any,
+    /// it has those that are terminating and still serve.
+    pub fn resolve(&self, backend: &BackendRef, holder: FindHolder<'_>) -> (Backend, Option<Note>) {
+        let (endpoints, note) = match port_of(self.service, backend) {
+            Ok(port) => self.endpoints(backend, &port.name, holder),
+            Err(note) => (Vec::new(), Some(note)),
+        };
+        (Backend { name: backend.name.clone(), endpoints }, note.map(|note| note.at_backend(&backend.name)))
+    }
+
+    fn endpoints(&self, backend: &BackendRef, port: &str, holder: FindHolder<'_>) -> (Vec<SocketAddr>, Option<Note>) {
+        let mut ready = BTreeMap::new();
+        let mut ending = BTreeMap::new();
+        let mut refused = None;
+        for slice in self.slices {
+            let Some(target) = slice.ports.iter().find(|it| it.name == port && it.is_tcp() && it.port != 0) else {
+                continue;
+            };
+            for endpoint in &slice.endpoints {
+                let conditions = &endpoint.conditions;
+                let list = match (conditions.ready, conditions.serving, conditions.terminating) {
+                    (None | Some(true), _, _) => &mut ready,
+                    (_, Some(true), Some(true)) => &mut ending,
+                    _ => continue,
+                };
+                // Kubernetes gives the further addresses no meaning.
+                let Some(text) = endpoint.addresses.first() else { continue };
+                let pod = endpoint.target_ref.as_ref().map(|target| target.name.as_str());
+                let address = text.parse().map_err(|_| Refusal::Special);
+                match address.and_then(|address| self.network.admit(address, holder(address, pod)).map(|()| address)) {
+                    Ok(address) => drop(list.entry(address).or_insert(target.port)),
+                    // The slice names a pod for a moment after its end. That is no mistake of its owner.
+                    Err(Refusal::Foreign) if pod.is_some() => {}
+                    Err(refusal) => refused = refused.or(Some((text, refusal))),
+                }
+            }
+        }
+        let chosen = if ready.is_empty() { ending } else { ready };
+        let endpoints: Vec<SocketAddr> = chosen.into_iter().take(ENDPOINTS).map(SocketAddr::from).collect();
+        let key = &backend.service;
+        let note = match refused {
+            Some((address, refusal)) => {
+                let (address, cause) = (quoted(address), refusal.cause());
+                let message = format!("the gateway does not call {address} of the Service {key}, because {cause}");
+                let note = Note::warning(Stage::Endpoints, "EndpointRefused", message);
+                Some(Note { is_fatal: endpoints.is_empty(), ..note })
+            }
+            None if endpoints.is_empty() => {
+                Some(Note::fatal(Stage::Endpoints, NO_ENDPOINTS, format!("the Service {key} has no ready pod")))
+            }
+            None => None,
+        };
+        (endpoints, note)
+    }
+}
+
+/// The port of a Service that a backend names.
+pub(crate) fn port_of<'a>(service: Option<&'a Service>, backend: &BackendRef) -> Result<&'a Port, Note> {
+    let key = &backend.service;
+    let (reason, message) = match service.map(|service| (service, service.port(&backend.port))) {
+        Some((_, Some(port))) => return Ok(port),
+        None => ("ServiceMissing", format!("the Service {key} does not exist")),
+        Some((service, None)) if service.is_external_name() => (
+            "ExternalName",
+            format!("the Service {key} has the type ExternalName: the gateway needs a Service with endpoints"),
+        ),
+        Some((service, None)) => {
+            let ports = service.spec.ports.iter().filter(|port| port.is_tcp()).take(10);
+            let ports: Vec<String> = ports.map(|port| port.port.to_string()).collect();
+            let ports = if ports.is_empty() { "none".to_owned() } else { ports.join(", ") };
+            let wanted = backend.name.rsplit(':').next().unwrap_or_default();
+            ("PortMissing", format!("the Service {key} has no TCP port {wanted}. Its TCP ports are: {ports}"))
+        }
+    };
+    Err(Note::fatal(Stage::Service, reason, message))
+}

@@ -1,0 +1,86 @@
+//! Gives each port of a Gateway an *inner port*: a port of the gateways' own addresses, to which the Gateway's Service
+//! leads. The ConfigMap [`minipod_routing::PORTS`] has the records, because a team can change its own Service.
+
+use std::collections::{BTreeMap, HashSet};
+
+use minipod_routing::gateway_api::INNER_PORTS;
+
+use super::Outcome;
+
+/// The ports of all Gateways of a cluster. Their records take half of a ConfigMap.
+pub(super) const MAX_PORTS: usize = 10_000;
+/// Has a line `UID PORT INNER` for each port.
+const RECORDS_KEY: &str = "ports";
+/// Has the inner port that was given last.
+const LAST_KEY: &str = "last";
+
+/// The records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct InnerPorts {
+    /// By the Gateway's uid and its port.
+    given: BTreeMap<(String, u16), u16>,
+    last: u16,
+}
+
+impl InnerPorts {
+    /// Reads the ConfigMap's data. It drops invalid lines, and the second line with an inner port.
+    #[must_use]
+    pub fn read(data: &BTreeMap<String, String>) -> InnerPorts {
+        let mut seen = HashSet::new();
+        let record = |line: &str| {
+            let [uid, port, inner] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
+            let key = (uid.to_owned(), port.parse().ok()?);
+            Some((key, inner.parse().ok().filter(|inner: &u16| INNER_PORTS.contains(inner) && seen.insert(*inner))?))
+        };
+        InnerPorts {
+            given: data.get(RECORDS_KEY).into_iter().flat_map(|text| text.lines()).filter_map(record).collect(),
+            last: data.get(LAST_KEY).and_then(|text| text.parse().ok()).unwrap_or(0),
+        }
+    }
+
+    /// No records. For a cluster that has lost its ConfigMap: `used` are the ports to which the Services still lead.
+    pub fn after(used: impl Iterator<Item = u16>) -> InnerPorts {
+        InnerPorts { given: BTreeMap::new(), last: used.filter(|port| INNER_PORTS.contains(port)).max().unwrap_or(0) }
+    }
+
+    /// The ConfigMap's data.
+    #[must_use]
+    pub fn to_data(&self) -> BTreeMap<String, String> {
+        let lines: Vec<String> =
+            self.given.iter().map(|((uid, port), inner)| format!("{uid} {port} {inner}")).collect();
+        [(RECORDS_KEY.to_owned(), lines.join("\n")), (LAST_KEY.to_owned(), self.last.to_string())].into()
+    }
+
+    pub(super) fn get(&self, uid: &str, port: u16) -> Option<u16> {
+        self.given.get(&(uid.to_owned(), port)).copied()
+    }
+
+    /// Whether no port has a record.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.given.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.given.len() >= MAX_PORTS
+    }
+
+    /// The records that these Gateways need. The inner ports are given in a circle. So a node with old packet rules
+    /// does not send the clients of a deleted Gateway to a new one.
+    #[must_use]
+    pub fn next(&self, outcome: &Outcome) -> InnerPorts {
+        let wanted =
+            outcome.gateways.values().flat_map(|it| it.ports().into_iter().map(|port| (it.uid.clone(), port.number)));
+        let (old, new): (Vec<_>, Vec<_>) = wanted.partition(|key| self.given.contains_key(key));
+        let mut next =
+            InnerPorts { given: old.into_iter().map(|key| (key.clone(), self.given[&key])).collect(), ..*self };
+        let used: HashSet<u16> = self.given.values().copied().collect();
+        let circle = INNER_PORTS.filter(|port| *port > self.last).chain(INNER_PORTS.filter(|port| *port <= self.last));
+        let room = MAX_PORTS.saturating_sub(next.given.len());
+        for (key, inner) in new.into_iter().zip(circle.filter(|port| !used.contains(port))).take(room) {
+            next.given.insert(key, inner);
+            next.last = inner;
+        }
+        next
+    }
+}

@@ -1,0 +1,295 @@
+//! Checks a Gateway and its listeners.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
+
+use minipod_proto::selector::LabelSelector;
+use minipod_routing::{
+    HTTPS_PORT,
+    gateway_api::{self as rows, ApiKind, GROUP, Mode, Port, Source},
+};
+
+use super::{
+    objects::{AllowedNamespaces, ApiObject, GatewaySpec, Infrastructure, ListenerSpec},
+    status::{ACCEPTED, Condition, Problem, UNSUPPORTED_VALUE},
+    work::{INVALID_CERTIFICATE, Work},
+};
+use crate::{
+    note::Stage,
+    text::{self, quoted},
+};
+
+/// The ports of all Gateways of one namespace. Each is a socket in every gateway.
+const NAMESPACE_PORTS: usize = 256;
+
+/// A Gateway of one of minipod's classes.
+pub struct Gateway {
+    pub(super) source: Source,
+    pub(super) uid: String,
+    pub(super) accepted: Condition,
+    pub(super) listeners: Vec<Listener>,
+    /// Whether its ports 80 and 443 also get requests from those of the nodes.
+    pub(super) is_shared: bool,
+    /// The address that its spec asks for.
+    pub(super) address: Option<Ipv4Addr>,
+    pub(super) infrastructure: Infrastructure,
+}
+
+pub(super) struct Listener {
+    pub name: String,
+    pub port: u16,
+    pub row: rows::Listener,
+    /// The kinds of routes that may attach.
+    pub kinds: Vec<ApiKind>,
+    pub namespaces: Namespaces,
+    /// Why it gets no connections at all.
+    pub refusal: Option<Problem>,
+    pub conflict: Option<Problem>,
+    /// The first reference that is not resolved.
+    pub unresolved: Option<Problem>,
+    /// Whether it ends TLS without a usable certificate. It still keeps its hosts from other listeners.
+    pub lacks_certificate: bool,
+    pub attached_routes: usize,
+}
+
+/// The namespaces whose routes may attach.
+pub(super) enum Namespaces {
+    Same,
+    All,
+    Selected(LabelSelector),
+}
+
+pub(super) fn no_parameters(field: &str) -> Problem {
+    Problem::new("InvalidParameters", format!("minipod has no parameters: remove {field}"))
+}
+
+impl Gateway {
+    pub(super) fn check<'a>(
+        work: &mut Work<'a>,
+        object: &'a ApiObject,
+        spec: &GatewaySpec,
+        is_shared: bool,
+    ) -> Gateway {
+        let source = &object.source;
+        let mut listeners: Vec<Listener> = spec.listeners.iter().map(|it| Listener::read(source, spec, it)).collect();
+        mark_conflicts(&mut listeners);
+        for (listener, spec) in listeners.iter_mut().zip(&spec.listeners) {
+            if matches!(listener.row.mode, Mode::Https | Mode::Terminate) {
+                listener.resolve_certificates(work, source, spec, is_shared);
+            }
+        }
+        let ports: BTreeSet<u16> = listeners.iter().filter(|it| it.refusal.is_none()).map(|it| it.port).collect();
+        let address = wanted_address(spec);
+        let used_ports = work.ports.entry(&source.namespace).or_default();
+        let problem = if spec.infrastructure.parameters_ref.is_some() {
+            Some(no_parameters("spec.infrastructure.parametersRef"))
+        } else if ports.is_empty() {
+            Some(Problem::new("ListenersNotValid", "no listener is valid".to_owned()))
+        } else if *used_ports + ports.len() > NAMESPACE_PORTS {
+            Some(Problem::new(
+                "Invalid",
+                format!("the Gateways of a namespace may have {NAMESPACE_PORTS} ports together"),
+            ))
+        } else {
+            let bytes = listeners.iter().map(|it| serde_json::to_vec(&it.row).map_or(0, |json| json.len())).sum();
+            let limit = work.budget.take_bytes(&source.namespace, bytes).err();
+            address.clone().err().or(limit.map(|limit| Problem::new("Invalid", limit)))
+        };
+        if problem.is_none() {
+            *used_ports += ports.len();
+        }
+        let notes = work.notes(source);
+        notes.extend(problem.iter().map(|problem| problem.note(Stage::Listener, "")));
+        for listener in &listeners {
+            let subject = format!("the listener {}: ", listener.name);
+            notes.extend(listener.refusal.iter().map(|problem| problem.note(Stage::Listener, &subject)));
+            notes.extend(listener.unresolved.iter().map(|problem| problem.note(Stage::Listener, &subject)));
+        }
+        let mut accepted = Condition::of(ACCEPTED, problem);
+        if accepted.is_true && listeners.iter().any(|listener| listener.refusal.is_some()) {
+            accepted.reason = "ListenersNotValid";
+            "some listeners are not valid: see their conditions".clone_into(&mut accepted.message);
+        }
+        Gateway {
+            source: source.clone(),
+            uid: object.uid.clone(),
+            accepted,
+            listeners,
+            is_shared,
+            address: address.unwrap_or_default(),
+            infrastructure: spec.infrastructure.clone(),
+        }
+    }
+
+    /// The rows of its ports, without their inner ports. A Gateway that is not accepted has none.
+    pub(super) fn ports(&self) -> Vec<Port> {
+        let mut by_number: BTreeMap<u16, Vec<rows::Listener>> = BTreeMap::new();
+        for listener in self.listeners.iter().filter(|it| self.accepted.is_true && it.refusal.is_none()) {
+            by_number.entry(listener.port).or_default().push(listener.row.clone());
+        }
+        let port = |(number, listeners)| Port { gateway: self.source.key(), number, inner: 0, listeners };
+        by_number.into_iter().map(port).collect()
+    }
+}
+
+fn wanted_address(spec: &GatewaySpec) -> Result<Option<Ipv4Addr>, Problem> {
+    let unsupported = |found: String| {
+        let message = format!("spec.addresses: found {found}: write one IPv4 address of the pool, or none");
+        Problem::new("UnsupportedAddress", message)
+    };
+    match &spec.addresses[..] {
+        [] => Ok(None),
+        [one] if !matches!(one.r#type.as_str(), "" | "IPAddress") => {
+            Err(unsupported(format!("the type {}", quoted(&one.r#type))))
+        }
+        [one] if one.value.is_empty() => Ok(None),
+        [one] => one.value.parse().map(Some).map_err(|_| unsupported(quoted(&one.value))),
+        many => Err(unsupported(format!("{} addresses", many.len()))),
+    }
+}
+
+impl Listener {
+    fn read(gateway: &Source, gateway_spec: &GatewaySpec, spec: &ListenerSpec) -> Listener {
+        let mode = match (spec.protocol.as_str(), spec.tls.mode.as_str()) {
+            ("HTTP", _) => Some(Mode::Http),
+            ("HTTPS", _) => Some(Mode::Https),
+            ("TLS", "Passthrough") => Some(Mode::Passthrough),
+            ("TLS", _) => Some(Mode::Terminate),
+            _ => None,
+        };
+        let possible: &[ApiKind] = match mode {
+            Some(Mode::Http | Mode::Https) => &[ApiKind::HttpRoute, ApiKind::GrpcRoute],
+            Some(Mode::Terminate | Mode::Passthrough) => &[ApiKind::TlsRoute],
+            None => &[],
+        };
+        let named = &spec.allowed_routes.kinds;
+        let find =
+            |group: &str, name: &str| possible.iter().copied().find(|kind| group == GROUP && kind.name() == name);
+        let is_named =
+            |kind: &ApiKind| named.is_empty() || named.iter().any(|it| find(&it.group, &it.kind) == Some(*kind));
+        let unresolved = named.iter().find(|it| find(&it.group, &it.kind).is_none()).map(|wrong| {
+            let (kind, protocol) = (quoted(&wrong.kind), quoted(&spec.protocol));
+            Problem::new("InvalidRouteKinds", format!("the gateway serves no routes of the kind {kind} for {protocol}"))
+        });
+        let namespaces = Namespaces::read(&spec.allowed_routes.namespaces);
+        let mut listener = Listener::new(gateway, spec);
+        let Some(mode) = mode else {
+            let message = format!(
+                "protocol: found {}: write HTTP, HTTPS or TLS. For TCP and UDP, use a Service of the type LoadBalancer",
+                quoted(&spec.protocol)
+            );
+            return Listener { refusal: Some(Problem::new("UnsupportedProtocol", message)), ..listener };
+        };
+        let refusal = unsupported_value(gateway_spec, spec, mode).or(namespaces.as_ref().err().cloned());
+        listener.row.mode = mode;
+        Listener {
+            kinds: possible.iter().copied().filter(is_named).collect(),
+            namespaces: namespaces.unwrap_or(Namespaces::Same),
+            refusal: refusal.map(|message| Problem::new(UNSUPPORTED_VALUE, message)),
+            unresolved,
+            ..listener
+        }
+    }
+
+    fn new(gateway: &Source, spec: &ListenerSpec) -> Listener {
+        let name = format!("{}/{}", gateway.key(), spec.name);
+        Listener {
+            name: spec.name.clone(),
+            port: spec.port,
+            row: rows::Listener { name, host: spec.hostname.clone(), ..rows::Listener::default() },
+            kinds: Vec::new(),
+            namespaces: Namespaces::Same,
+            refusal: None,
+            conflict: None,
+            unresolved: None,
+            lacks_certificate: false,
+            attached_routes: 0,
+        }
+    }
+
+    fn resolve_certificates<'a>(
+        &mut self,
+        work: &mut Work<'a>,
+        gateway: &'a Source,
+        spec: &ListenerSpec,
+        is_shared: bool,
+    ) {
+        let mut problem = None;
+        for reference in &spec.tls.certificate_refs {
+            match work.certificate(gateway, reference) {
+                Ok(name) if self.row.certificates.contains(&name) => {}
+                Ok(name) => self.row.certificates.push(name),
+                Err(new) => problem = problem.or(Some(new)),
+            }
+        }
+        let gets_one_from_cluster = is_shared && self.port == HTTPS_PORT;
+        if spec.tls.certificate_refs.is_empty() && !gets_one_from_cluster {
+            let message = "name a Secret in tls.certificateRefs. Only the port 443 of a Gateway in the setting \
+                           shared-gateways gets certificates from the cluster";
+            problem = Some(Problem::new(INVALID_CERTIFICATE, message.to_owned()));
+        }
+        self.lacks_certificate = self.row.certificates.is_empty() && !gets_one_from_cluster;
+        self.unresolved = problem.or(self.unresolved.take());
+    }
+}
+
+/// A field that the gateway must not ignore.
+fn unsupported_value(gateway: &GatewaySpec, spec: &ListenerSpec, mode: Mode) -> Option<String> {
+    let checks_clients = gateway.tls.frontend.is_some() || spec.tls.frontend_validation.is_some();
+    if !text::is_name(&spec.name) || !text::is_host(&spec.hostname) || spec.port == 0 {
+        Some("write a name and a hostname in lower case, and a port from 1 to 65535".to_owned())
+    } else if checks_clients && matches!(mode, Mode::Https | Mode::Terminate) {
+        Some(
+            "the gateway cannot check the certificates of clients: use Passthrough, and let the pods check them"
+                .to_owned(),
+        )
+    } else {
+        let option = spec.tls.options.keys().next();
+        option.map(|key| format!("tls.options: found {}: the gateway has no options, so remove it", quoted(key)))
+    }
+}
+
+impl Namespaces {
+    fn read(spec: &AllowedNamespaces) -> Result<Namespaces, String> {
+        match (spec.from.as_str(), &spec.selector) {
+            ("" | "Same", _) => Ok(Namespaces::Same),
+            ("All", _) => Ok(Namespaces::All),
+            ("Selector", Some(selector)) => LabelSelector::from_message(selector)
+                .map(Namespaces::Selected)
+                .map_err(|error| format!("allowedRoutes.namespaces.selector: {}", quoted(&error.to_string()))),
+            _ => {
+                Err("allowedRoutes.namespaces: write from: Same, from: All, or from: Selector with a selector"
+                    .to_owned())
+            }
+        }
+    }
+}
+
+/// The Gateway API lets none of the listeners in a conflict win.
+fn mark_conflicts(listeners: &mut [Listener]) {
+    let conflict_of = |(index, own): (usize, &Listener)| {
+        let others = listeners.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, other)| other);
+        others.filter(|other| own.refusal.is_none() && other.refusal.is_none() && other.port == own.port).find_map(
+            |other| {
+                let (reason, cause) = if (other.row.mode == Mode::Http) != (own.row.mode == Mode::Http) {
+                    ("ProtocolConflict", "and only one of them has TLS")
+                } else if other.row.host == own.row.host {
+                    ("HostnameConflict", "with the same hostname")
+                } else {
+                    return None;
+                };
+                Some(Problem::new(
+                    reason,
+                    format!("the listener {} has the port {} too, {cause}", other.name, own.port),
+                ))
+            },
+        )
+    };
+    let conflicts: Vec<Option<Problem>> = listeners.iter().enumerate().map(conflict_of).collect();
+    for (listener, conflict) in listeners.iter_mut().zip(conflicts) {
+        listener.refusal = listener.refusal.take().or(conflict.clone());
+        listener.conflict = conflict;
+    }
+}

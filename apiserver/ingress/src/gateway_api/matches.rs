@@ -1,0 +1,149 @@
+//! Turns a match of a rule into the tests of a route, and ranks it.
+
+use std::cmp::Reverse;
+
+use minipod_routing::{
+    conditions::{Conditions, ValueMatch},
+    gateway_api::ApiKind,
+    path::normalise,
+    route::{PathMatch, Route},
+};
+
+use super::objects::{GrpcMethod, MatchSpec, MethodSpec, ValueSpec};
+use crate::text::{self, quoted};
+
+const PATTERN: &str = "RegularExpression";
+/// Around a user's pattern: it must fit the whole text, with upper and lower case told apart.
+const WHOLE: (&str, &str) = ("(?-i:", ")$");
+
+/// The precedence of the Gateway API. The lowest rank wins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    sort: Sort,
+    /// For HTTP: the length of the path, and whether it has a method. For gRPC: the lengths of service and method.
+    lengths: Reverse<(usize, usize)>,
+    /// The numbers of headers and of parameters.
+    counts: Reverse<(usize, usize)>,
+}
+
+/// The Gateway API leaves the place of patterns open. After the prefixes, the prefix `/` would hide them all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Sort {
+    Grpc,
+    Exact,
+    Pattern,
+    Prefix,
+}
+
+pub(super) struct Match {
+    pub rank: Rank,
+    pub path: PathMatch,
+    pub conditions: Option<Box<Conditions>>,
+}
+
+impl Match {
+    /// The error says what would be right.
+    pub fn read(kind: ApiKind, spec: &MatchSpec) -> Result<Match, String> {
+        let mut conditions = Conditions {
+            method: None,
+            is_grpc: kind == ApiKind::GrpcRoute,
+            headers: values(&spec.headers, str::to_ascii_lowercase)?,
+            query: values(&spec.query_params, str::to_owned)?,
+        };
+        let (sort, path, lengths) = match &spec.method {
+            Some(MethodSpec::Grpc(call)) => (Sort::Grpc, grpc_path(call)?, (call.service.len(), call.method.len())),
+            None if conditions.is_grpc => (Sort::Grpc, PathMatch::default(), (0, 0)),
+            method => {
+                if let Some(MethodSpec::Http(method)) = method {
+                    conditions.method = Some(method.clone());
+                }
+                let (sort, path, length) = http_path(spec.path.as_ref())?;
+                (sort, path, (length, usize::from(method.is_some())))
+            }
+        };
+        let counts = Reverse((conditions.headers.len(), conditions.query.len()));
+        let conditions = (conditions != Conditions::default()).then(|| Box::new(conditions));
+        Ok(Match { rank: Rank { sort, lengths: Reverse(lengths), counts }, path, conditions })
+    }
+
+    /// The number of segments of a prefix.
+    pub fn prefix_segments(&self) -> Option<usize> {
+        let PathMatch::Prefix(prefix) = &self.path else { return None };
+        Some(prefix.split('/').filter(|segment| !segment.is_empty()).count())
+    }
+}
+
+fn whole(pattern: &str) -> String {
+    [WHOLE.0, pattern, WHOLE.1].concat()
+}
+
+/// The user's part of a pattern.
+pub(super) fn as_written(pattern: &str) -> &str {
+    pattern.strip_prefix(WHOLE.0).and_then(|rest| rest.strip_suffix(WHOLE.1)).unwrap_or(pattern)
+}
+
+/// Whether the user's part is valid by itself. `a)|(b` would escape from its group.
+pub(super) fn is_whole(pattern: &str) -> bool {
+    minipod_routing::matching::pattern(as_written(pattern)).is_ok()
+}
+
+/// All patterns of a route.
+pub(super) fn patterns(route: &Route) -> impl Iterator<Item = &str> {
+    let of_path = if let PathMatch::Pattern(text) = &route.path { Some(text.as_str()) } else { None };
+    let values = route.conditions.iter().flat_map(|it| it.headers.iter().chain(&it.query));
+    of_path.into_iter().chain(values.filter_map(|(_, value)| match value {
+        ValueMatch::Pattern(text) => Some(text.as_str()),
+        ValueMatch::Exact(_) => None,
+    }))
+}
+
+fn unknown_type(found: &str) -> String {
+    format!("the gateway does not know the type {}", quoted(found))
+}
+
+/// Of several tests with one name, only the first counts.
+fn values(specs: &[ValueSpec], spelling: fn(&str) -> String) -> Result<Vec<(String, ValueMatch)>, String> {
+    let mut tests: Vec<(String, ValueMatch)> = Vec::new();
+    for spec in specs {
+        let name = spelling(&spec.name);
+        let test = match spec.r#type.as_str() {
+            "" | "Exact" => ValueMatch::Exact(spec.value.clone()),
+            PATTERN => ValueMatch::Pattern(whole(&spec.value)),
+            other => return Err(unknown_type(other)),
+        };
+        if tests.iter().all(|(earlier, _)| *earlier != name) {
+            tests.push((name, test));
+        }
+    }
+    Ok(tests)
+}
+
+fn http_path(spec: Option<&ValueSpec>) -> Result<(Sort, PathMatch, usize), String> {
+    let (path_type, written) = spec.map_or(("", "/"), |spec| (spec.r#type.as_str(), spec.value.as_str()));
+    if path_type == PATTERN {
+        return Ok((Sort::Pattern, PathMatch::Pattern(whole(written)), written.len()));
+    }
+    let encoded = text::percent_encoded(written, b"");
+    let path = normalise(&encoded).map_err(|bad| format!("found {}: {}", quoted(written), bad.text()))?;
+    match path_type {
+        "Exact" => Ok((Sort::Exact, PathMatch::Exact(path.to_string()), path.len())),
+        "" | "PathPrefix" => Ok((Sort::Prefix, PathMatch::Prefix(path.to_string()), path.trim_end_matches('/').len())),
+        other => Err(unknown_type(other)),
+    }
+}
+
+fn grpc_path(call: &GrpcMethod) -> Result<PathMatch, String> {
+    let GrpcMethod { service, method, .. } = call;
+    let part = |pattern: &str| if pattern.is_empty() { "[^/]+".to_owned() } else { format!("(?:{pattern})") };
+    Ok(match call.r#type.as_str() {
+        // The service and the method are whole texts for the user, and parts of the path for the gateway.
+        PATTERN => {
+            let [service, method] = [service, method].map(|it| part(it.trim_start_matches('^').trim_end_matches('$')));
+            PathMatch::Pattern(whole(&format!("/{service}/{method}")))
+        }
+        "" | "Exact" if method.is_empty() => PathMatch::Prefix(format!("/{service}")),
+        "" | "Exact" if service.is_empty() => PathMatch::Pattern(whole(&format!("/[^/]+/{}", regex::escape(method)))),
+        "" | "Exact" => PathMatch::Exact(format!("/{service}/{method}")),
+        other => return Err(unknown_type(other)),
+    })
+}

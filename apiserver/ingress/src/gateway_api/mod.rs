@@ -1,0 +1,134 @@
+//! Decides what the gateway serves for the objects of the Gateway API, and which conditions they get.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `objects.rs` | the fields of the objects |
+//! | `work.rs` | the state of one decision, and the references to Services and Secrets |
+//! | `listeners.rs` | checks a Gateway and its listeners |
+//! | `parents.rs` | attaches a route to listeners, and makes their sites |
+//! | `rules.rs` | turns the rules of a route into routes of the table |
+//! | `size.rs` | the most bytes that a route can take in the table |
+//! | `matches.rs` | turns a match into tests, and ranks it |
+//! | `filters.rs` | turns filters and timeouts into an action |
+//! | [`inner_ports`] | gives each port of a Gateway an inner port |
+//! | [`service`] | the Service and the EndpointSlice that give a Gateway its address |
+//! | [`status`] | the stored form of conditions |
+
+mod filters;
+pub mod inner_ports;
+mod listeners;
+mod matches;
+mod objects;
+mod parents;
+mod rules;
+pub mod service;
+mod size;
+pub mod status;
+mod work;
+
+use std::collections::{BTreeMap, HashMap};
+
+use inner_ports::InnerPorts;
+pub use listeners::Gateway;
+use minipod_routing::{
+    CONTROLLER,
+    gateway_api::{Port, Source},
+    table::Row,
+};
+pub use objects::ApiObject;
+use objects::{ParentRef, Spec};
+use status::{Condition, Problem};
+use work::Work;
+
+use crate::{
+    key_pair::{EncodedRow, encode},
+    settings::Settings,
+    sites::{Decision, HOST_PENDING, Objects, SharedHost},
+};
+
+/// All that a decision depends on, beside the [`Objects`].
+pub struct Inputs<'a> {
+    /// All objects of the Gateway API, the [oldest first](ApiObject::sort).
+    pub objects: &'a [&'a ApiObject],
+    /// The labels of a namespace.
+    pub labels_of: &'a dyn Fn(&str) -> BTreeMap<String, String>,
+    /// The administrator's settings.
+    pub settings: &'a Settings,
+    /// The time, in seconds since 1970.
+    pub now_s: i64,
+}
+
+/// The result for the objects of minipod's classes.
+#[derive(Default)]
+pub struct Outcome {
+    /// The condition `Accepted` of each class, by its name.
+    classes: HashMap<String, Condition>,
+    /// The Gateways of the accepted classes.
+    pub gateways: BTreeMap<Source, Gateway>,
+    /// The conditions of each route, for each of these Gateways that it names.
+    routes: HashMap<Source, Vec<(ParentRef, Vec<Condition>)>>,
+    /// The hosts that shared Gateways want at the nodes' ports.
+    pub shared_hosts: Vec<SharedHost>,
+}
+
+/// Decides the sites of the listeners, and the conditions. The rows of the ports come from [`Outcome::port_rows`].
+pub fn decide<'a>(inputs: &Inputs<'a>, objects: &'a mut dyn Objects) -> (Outcome, Decision) {
+    let mut work = Work::new(inputs, objects);
+    let mut outcome = Outcome::default();
+    for object in inputs.objects {
+        if let Spec::Class(class) = &object.spec
+            && class.controller_name == CONTROLLER
+        {
+            let problem = class.parameters_ref.as_ref().map(|_| listeners::no_parameters("spec.parametersRef"));
+            outcome.classes.insert(object.source.name.clone(), Condition::of(status::ACCEPTED, problem));
+        }
+    }
+    for object in inputs.objects {
+        if let Spec::Gateway(spec) = &object.spec
+            && outcome.classes.get(&spec.gateway_class_name).is_some_and(|class| class.is_true)
+        {
+            let is_shared = inputs.settings.shared_gateways.contains(&object.source.key());
+            outcome.gateways.insert(object.source.clone(), Gateway::check(&mut work, object, spec, is_shared));
+        }
+    }
+    let mut sites = parents::Sites::default();
+    for object in inputs.objects {
+        if let Spec::Route(route) = &object.spec {
+            let parents = parents::attach(&mut work, object, route, &mut outcome, &mut sites);
+            if !parents.is_empty() {
+                outcome.routes.insert(object.source.clone(), parents);
+            }
+        }
+    }
+    let mut decision = work.decision;
+    decision.rows.extend(sites.into_rows());
+    (outcome, decision)
+}
+
+impl Outcome {
+    /// Gives a condition to each route that has not got one of its [`Outcome::shared_hosts`].
+    pub fn add_refused_hosts(&mut self, decision: &Decision) {
+        for (route, parents) in &mut self.routes {
+            let notes = decision.notes.get(&route.to_string()).into_iter().flatten();
+            let refusals = notes.filter(|note| note.host.is_some() && note.reason != HOST_PENDING);
+            let refusals: Vec<Problem> = refusals.map(|note| Problem::new(note.reason, note.message.clone())).collect();
+            let Some(problem) = Problem::joined(&refusals) else { continue };
+            for (parent, conditions) in parents {
+                let gateway = parent.gateway(&route.namespace).and_then(|source| self.gateways.get(&source));
+                if gateway.is_some_and(|gateway| gateway.is_shared) {
+                    conditions.push(Condition::of(status::HAS_HOSTS, Some(problem.clone())));
+                }
+            }
+        }
+    }
+
+    /// The rows of the ports that have their inner port.
+    pub fn port_rows<'a>(&'a self, inner_ports: &'a InnerPorts) -> impl Iterator<Item = EncodedRow> + 'a {
+        self.gateways.values().flat_map(move |gateway| {
+            gateway.ports().into_iter().filter_map(move |port| {
+                let inner = inner_ports.get(&gateway.uid, port.number)?;
+                Some(encode(&Row::Port(Port { inner, ..port })))
+            })
+        })
+    }
+}

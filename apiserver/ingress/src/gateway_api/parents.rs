@@ -1,0 +1,190 @@
+//! Attaches a route to the listeners that it names, and makes their sites.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_routing::{
+    HTTP_PORT, HTTPS_PORT,
+    gateway_api::{Mode, Source, covers},
+    route::Route,
+    table::{Row, Site},
+};
+
+use super::{
+    Outcome,
+    listeners::{Gateway, Listener, Namespaces},
+    matches::Rank,
+    objects::{ApiObject, ParentRef, RouteSpec},
+    rules::Rules,
+    status::{ACCEPTED, Condition, PARTIALLY_INVALID, Problem, RESOLVED_REFS, UNSUPPORTED_VALUE},
+    work::Work,
+};
+use crate::{
+    key_pair::{EncodedRow, encode},
+    note::Stage,
+    sites::SharedHost,
+    text,
+};
+
+/// The routes by the name of their listener and by their host, in the order in which they have come.
+#[derive(Default)]
+pub(super) struct Sites(BTreeMap<(String, String), Vec<(Rank, Route)>>);
+
+impl Sites {
+    pub fn into_rows(self) -> impl Iterator<Item = EncodedRow> {
+        self.0.into_iter().map(|((listener, host), mut routes)| {
+            // The sort is stable, so the older route and its earlier rule win a tie.
+            routes.sort_by_key(|(rank, _)| *rank);
+            let routes = routes.into_iter().map(|(_, route)| route).collect();
+            encode(&Row::Site(Site { host, routes, listener: Some(listener), ..Site::default() }))
+        })
+    }
+}
+
+/// The position of a listener in its Gateway.
+type Place = (Source, usize);
+
+/// Returns the conditions of the route for each parent that is a Gateway of `outcome`.
+pub(super) fn attach<'a>(
+    work: &mut Work<'a>,
+    object: &'a ApiObject,
+    spec: &RouteSpec,
+    outcome: &mut Outcome,
+    sites: &mut Sites,
+) -> Vec<(ParentRef, Vec<Condition>)> {
+    let source = &object.source;
+    let mut places: BTreeSet<Place> = BTreeSet::new();
+    let mut parents: Vec<(&ParentRef, Option<Problem>)> = Vec::new();
+    for parent in &spec.parent_refs {
+        let Some(gateway) = parent.gateway(&source.namespace).and_then(|it| outcome.gateways.get(&it)) else {
+            continue;
+        };
+        let found = listeners_for(work, source, spec, parent, gateway);
+        places.extend(found.iter().flatten().map(|index| (gateway.source.clone(), *index)));
+        parents.push((parent, found.err()));
+    }
+    if parents.is_empty() {
+        return Vec::new();
+    }
+    let listener_at = |(gateway, index): &Place| &outcome.gateways[gateway].listeners[*index];
+    let wanted = || places.iter().map(listener_at).flat_map(|it| hosts_at(spec, it).map(move |host| (it, host)));
+    let (mut rules, refusal) = match (!places.is_empty()).then(|| Rules::read(work, source, spec, wanted().count())) {
+        Some(Ok(rules)) => (rules, None),
+        other => {
+            let too_large = |limit| Problem::new(UNSUPPORTED_VALUE, format!("the route is too large: {limit}"));
+            (Rules::unused(work, source, spec), other.and_then(Result::err).map(too_large))
+        }
+    };
+    if refusal.is_none() && !places.is_empty() {
+        let bytes = rules.bytes();
+        for (listener, host) in wanted() {
+            // Other teams can fill a site. The route must still work in its other sites.
+            match work.budget.take_of_site(&format!("{}/{host}", listener.row.name), bytes) {
+                Ok(()) => {
+                    sites.0.entry((listener.row.name.clone(), host.to_owned())).or_default().extend(rules.routes())
+                }
+                Err(limit) => {
+                    let place = format!("{} at the listener {}", text::quoted(host), listener.row.name);
+                    rules.unsupported.push(format!("the route lacks the host {place}, because {limit}"));
+                }
+            }
+        }
+        for backend in &rules.backends {
+            work.decision.use_backend(&source.to_string(), backend);
+        }
+        for place in &places {
+            let wanted = shared_hosts(source, spec, &outcome.gateways[&place.0], listener_at(place));
+            outcome.shared_hosts.extend(wanted);
+        }
+    }
+    let each_unsupported: Vec<Problem> =
+        rules.unsupported.iter().map(|it| Problem::new(UNSUPPORTED_VALUE, it.clone())).collect();
+    let notes = work.notes(source);
+    let of_parents = parents.iter().filter_map(|(_, problem)| problem.as_ref());
+    notes.extend(of_parents.chain(&refusal).chain(&each_unsupported).map(|problem| problem.note(Stage::Route, "")));
+    notes.extend(rules.unresolved.iter().map(|problem| problem.note(Stage::Service, "")));
+    let unsupported = Problem::joined(&each_unsupported);
+    let refusal = refusal.or(unsupported.clone().filter(|_| !rules.has_valid_rule()));
+    for (gateway, index) in places.iter().filter(|_| refusal.is_none()) {
+        if let Some(gateway) = outcome.gateways.get_mut(gateway) {
+            gateway.listeners[*index].attached_routes += 1;
+        }
+    }
+    let with_conditions = |(parent, problem): (&ParentRef, Option<Problem>)| {
+        let accepted = Condition::of(ACCEPTED, problem.or(refusal.clone()));
+        let partly = unsupported.clone().filter(|_| accepted.is_true).map(|problem| Condition {
+            is_true: true,
+            // The Gateway API asks for these first words.
+            message: format!("Dropped Rule: {}", problem.message),
+            ..Condition::of(PARTIALLY_INVALID, Some(problem))
+        });
+        let resolved = Condition::of(RESOLVED_REFS, Problem::joined(&rules.unresolved));
+        (parent.clone(), [accepted, resolved].into_iter().chain(partly).collect())
+    };
+    parents.into_iter().map(with_conditions).collect()
+}
+
+/// The positions of the listeners that take the route.
+fn listeners_for<'a>(
+    work: &mut Work<'a>,
+    route: &'a Source,
+    spec: &RouteSpec,
+    parent: &ParentRef,
+    gateway: &Gateway,
+) -> Result<Vec<usize>, Problem> {
+    let key = gateway.source.key();
+    let mut found: Vec<(usize, &Listener)> = gateway.listeners.iter().enumerate().collect();
+    found.retain(|(_, listener)| {
+        parent.section_name.as_ref().is_none_or(|name| *name == listener.name)
+            && parent.port.is_none_or(|port| port == listener.port)
+    });
+    if found.is_empty() {
+        let message = format!("the Gateway {key} has no listener with the sectionName and the port of this parentRef");
+        return Err(Problem::new("NoMatchingParent", message));
+    }
+    found.retain(|(_, listener)| {
+        listener.kinds.contains(&route.kind)
+            && match &listener.namespaces {
+                Namespaces::Same => route.namespace == gateway.source.namespace,
+                Namespaces::All => true,
+                Namespaces::Selected(selector) => selector.matches(work.labels(&route.namespace)),
+            }
+    });
+    if found.is_empty() {
+        let (kind, namespace) = (route.kind.name(), &route.namespace);
+        let message = format!(
+            "the listeners of the Gateway {key} take no {kind} of the namespace {namespace}: check their protocol and \
+             their allowedRoutes"
+        );
+        return Err(Problem::new("NotAllowedByListeners", message));
+    }
+    found.retain(|(_, listener)| hosts_at(spec, listener).next().is_some());
+    if found.is_empty() {
+        let message = format!("none of the route's hostnames fits the hostname of a listener of the Gateway {key}");
+        return Err(Problem::new("NoMatchingListenerHostname", message));
+    }
+    Ok(found.into_iter().map(|(index, _)| index).collect())
+}
+
+/// The route's hosts that have a name in common with the listener's. A route without hosts has the empty one.
+fn hosts_at<'a>(spec: &'a RouteSpec, listener: &'a Listener) -> impl Iterator<Item = &'a str> {
+    let own = &listener.row.host;
+    let hosts: BTreeSet<&str> =
+        spec.hostnames.iter().map(String::as_str).chain(spec.hostnames.is_empty().then_some("")).collect();
+    hosts.into_iter().filter(move |host| text::is_host(host) && (covers(own, host) || covers(host, own)))
+}
+
+/// The hosts that a route needs at the nodes' ports.
+fn shared_hosts(route: &Source, spec: &RouteSpec, gateway: &Gateway, listener: &Listener) -> Vec<SharedHost> {
+    let row = &listener.row;
+    let port_of_nodes = if row.mode == Mode::Http { HTTP_PORT } else { HTTPS_PORT };
+    if !gateway.is_shared || !gateway.accepted.is_true || listener.refusal.is_some() || listener.port != port_of_nodes {
+        return Vec::new();
+    }
+    let shared = |host: &str| SharedHost {
+        gateway: gateway.source.clone(),
+        route: route.to_string(),
+        host: if covers(&row.host, host) { host } else { &row.host }.to_owned(),
+        needs_certificate: matches!(row.mode, Mode::Https | Mode::Terminate) && row.certificates.is_empty(),
+    };
+    hosts_at(spec, listener).map(shared).collect()
+}

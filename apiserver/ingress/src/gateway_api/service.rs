@@ -1,0 +1,362 @@
+//! The Service and the EndpointSlice that give a Gateway its address. The endpoints are the nodes' gateways. So the
+//! address gets all that a Service has: a name in DNS, the pool, NetworkPolicies, quotas and other balancers.
+
+use std::{collections::BTreeMap, net::Ipv4Addr};
+
+use minipod_proto::v1::{Document, ObjectMeta, OwnerReference};
+use minipod_routing::gateway_api::{ApiKind, GROUP, Source};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json, json};
+
+use super::{
+    Gateway,
+    inner_ports::{InnerPorts, MAX_PORTS},
+    status::{Problem, StoredCondition},
+};
+use crate::objects::{self, LoadBalancerStatus};
+
+/// The label of both objects. Its value is the Gateway's name, if that fits into a label.
+const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
+/// These annotations list the keys that have come from `spec.infrastructure`, so that they can go again.
+const COPIED_LABELS: &str = "minipod.dev/copied-labels";
+const COPIED_ANNOTATIONS: &str = "minipod.dev/copied-annotations";
+/// The end of the names of both objects.
+pub const SUFFIX: &str = "-minipod";
+/// The length of a Service's name, and of a label's value.
+const NAME_BYTES: usize = 63;
+/// The endpoints of an EndpointSlice.
+const ENDPOINTS: usize = 1_000;
+const NOT_ASSIGNED: &str = "AddressNotAssigned";
+
+/// The source of addresses for LoadBalancers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Balancer {
+    /// None: a LoadBalancer would take the nodes' ports, so a Gateway gets a cluster IP.
+    Absent,
+    /// The cluster's pool.
+    Pool,
+    /// Another controller, such as MetalLB or that of a cloud.
+    Foreign,
+}
+
+/// The gateway of one node.
+pub struct NodeGateway<'a> {
+    /// The node's name.
+    pub node: &'a str,
+    /// The gateway's own address.
+    pub address: Ipv4Addr,
+    /// Whether the node is ready.
+    pub is_ready: bool,
+}
+
+/// The facts of the cluster that the address of a Gateway depends on.
+pub struct Cluster<'a> {
+    /// The stored records.
+    pub inner_ports: &'a InnerPorts,
+    /// The source of addresses.
+    pub balancer: Balancer,
+    /// The gateways of the nodes.
+    pub gateways: &'a [NodeGateway<'a>],
+    /// The addresses at which the Ingresses are served.
+    pub shared_addresses: &'a [&'a str],
+}
+
+/// The writes for one Gateway, and its addresses.
+pub struct Plan {
+    /// The Service, if it must be created or changed.
+    pub service: Option<Document>,
+    /// The same for the EndpointSlice.
+    pub slice: Option<Document>,
+    /// The addresses, or why the Gateway has none that works.
+    pub addresses: Result<Vec<String>, Problem>,
+}
+
+/// The name of a Gateway's Service and EndpointSlice.
+#[must_use]
+pub fn name_for(gateway: &str) -> String {
+    let starts_with_letter = gateway.starts_with(|first: char| first.is_ascii_lowercase());
+    if starts_with_letter && !gateway.contains('.') && gateway.len() + SUFFIX.len() <= NAME_BYTES {
+        return format!("{gateway}{SUFFIX}");
+    }
+    let digest = ring::digest::digest(&ring::digest::SHA256, gateway.as_bytes());
+    let digest = digest.as_ref().first_chunk().copied().map_or(0, u32::from_be_bytes);
+    let stem: String = gateway.chars().take(40).map(|letter| if letter == '.' { '-' } else { letter }).collect();
+    format!("g-{stem}-{digest:08x}{SUFFIX}")
+}
+
+/// Whether a Service or an EndpointSlice belongs to the Gateway with this uid.
+#[must_use]
+pub fn belongs_to(meta: &ObjectMeta, uid: &str) -> bool {
+    meta.labels.contains_key(GATEWAY_LABEL) && meta.owner_references.iter().any(|owner| owner.uid == uid)
+}
+
+/// The fields of a Service's spec that the gateway sets. A write keeps all others.
+#[derive(Default, PartialEq, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Spec {
+    r#type: String,
+    ports: Vec<ServicePort>,
+    selector: Option<BTreeMap<String, String>>,
+    external_traffic_policy: Option<String>,
+    allocate_load_balancer_node_ports: Option<bool>,
+    #[serde(rename = "loadBalancerIP")]
+    load_balancer_ip: Option<String>,
+}
+
+#[derive(Default, PartialEq, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ServicePort {
+    name: String,
+    protocol: String,
+    port: u16,
+    target_port: Json,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node_port: Option<u16>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StoredService {
+    spec: StoredSpec,
+    status: ServiceStatus,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StoredSpec {
+    #[serde(rename = "clusterIP")]
+    cluster_ip: String,
+    #[serde(flatten)]
+    own: Spec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ServiceStatus {
+    load_balancer: LoadBalancerStatus,
+    conditions: Vec<StoredCondition>,
+}
+
+#[derive(Default, PartialEq, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Slice {
+    address_type: String,
+    ports: Vec<SlicePort>,
+    endpoints: Vec<Endpoint>,
+}
+
+#[derive(Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+struct SlicePort {
+    name: String,
+    protocol: String,
+    port: u16,
+}
+
+#[derive(Default, PartialEq, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Endpoint {
+    addresses: Vec<String>,
+    node_name: String,
+    conditions: Readiness,
+}
+
+#[derive(Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+struct Readiness {
+    ready: bool,
+}
+
+impl Gateway {
+    /// Whether the Gateway needs a Service.
+    #[must_use]
+    pub fn is_accepted(&self) -> bool {
+        self.accepted.is_true
+    }
+
+    /// Compares the stored objects with the name of [`name_for`] to those that an accepted Gateway needs.
+    #[must_use]
+    pub fn plan(&self, cluster: &Cluster<'_>, service: Option<&Document>, slice: Option<&Document>) -> Plan {
+        let name = name_for(&self.source.name);
+        let without_writes = |problem| Plan { service: None, slice: None, addresses: Err(problem) };
+        if service.into_iter().chain(slice).any(|stored| !belongs_to(stored.meta(), &self.uid)) {
+            let message =
+                format!("a Service or an EndpointSlice {name} exists already: delete it, or rename the Gateway");
+            return without_writes(Problem::new(NOT_ASSIGNED, message));
+        }
+        let with_inner = |number: u16| Some((number, cluster.inner_ports.get(&self.uid, number)?));
+        let Some(ports) = self.ports().iter().map(|port| with_inner(port.number)).collect::<Option<Vec<_>>>() else {
+            return without_writes(match cluster.inner_ports.is_full() {
+                true => Problem::new("NoResources", format!("all Gateways may have {MAX_PORTS} ports together")),
+                false => Problem::pending("the API server has not stored the Gateway's ports yet"),
+            });
+        };
+        let stored: StoredService = service.and_then(|it| objects::read(&it.content).ok()).unwrap_or_default();
+        let stored_slice: Slice = slice.and_then(|it| objects::read(&it.content).ok()).unwrap_or_default();
+        let spec = self.spec(cluster.balancer, &ports, &stored.spec.own);
+        let wanted_slice = wanted_slice(&ports, cluster.gateways);
+        let addresses = if !cluster.gateways.iter().any(|gateway| gateway.is_ready) {
+            Err(Problem::pending("no ready node runs a gateway yet"))
+        } else if stored.spec.own.r#type != spec.r#type
+            || stored.spec.own.ports != spec.ports
+            || stored_slice.endpoints.is_empty()
+        {
+            Err(Problem::pending(&format!(
+                "the Service {name} is not written yet. The Gateway's events have the errors"
+            )))
+        } else {
+            self.addresses(cluster, &stored, &name)
+        };
+
+        let mut new_service = self.document(service, ("v1", "Service"), &name, &[]);
+        if stored.spec.own != spec {
+            set_spec(&mut new_service, &spec);
+        }
+        let labels =
+            [("kubernetes.io/service-name", &*name), ("endpointslice.kubernetes.io/managed-by", "gateway.minipod.dev")];
+        let mut new_slice = self.document(slice, ("discovery.k8s.io/v1", "EndpointSlice"), &name, &labels);
+        if stored_slice != wanted_slice {
+            new_slice.set_content(json!(wanted_slice));
+        }
+        Plan {
+            service: Some(new_service).filter(|new| Some(new) != service),
+            slice: Some(new_slice).filter(|new| Some(new) != slice),
+            addresses,
+        }
+    }
+
+    fn spec(&self, balancer: Balancer, ports: &[(u16, u16)], stored: &Spec) -> Spec {
+        // A shared Gateway has the addresses of the Ingresses, and would waste one of the pool.
+        let is_balanced = balancer != Balancer::Absent && !self.is_shared;
+        let has_node_ports = is_balanced && balancer == Balancer::Foreign;
+        let port = |&(number, inner): &(u16, u16)| ServicePort {
+            name: port_name(number),
+            protocol: "TCP".to_owned(),
+            port: number,
+            target_port: inner.into(),
+            node_port: stored.ports.iter().find(|it| is_balanced && it.port == number).and_then(|it| it.node_port),
+        };
+        Spec {
+            r#type: if is_balanced { "LoadBalancer" } else { "ClusterIP" }.to_owned(),
+            ports: ports.iter().map(port).collect(),
+            selector: None,
+            // With this policy the gateway sees the clients' addresses.
+            external_traffic_policy: is_balanced.then(|| "Local".to_owned()),
+            allocate_load_balancer_node_ports: is_balanced.then_some(has_node_ports),
+            load_balancer_ip: self.address.filter(|_| is_balanced).map(|address| address.to_string()),
+        }
+    }
+
+    fn addresses(&self, cluster: &Cluster<'_>, stored: &StoredService, name: &str) -> Result<Vec<String>, Problem> {
+        let addresses: Vec<String> = if self.is_shared && !cluster.shared_addresses.is_empty() {
+            cluster.shared_addresses.iter().map(|address| (*address).to_owned()).collect()
+        } else if stored.spec.own.r#type == "LoadBalancer" {
+            let given = stored.status.load_balancer.ingress.iter();
+            given
+                .map(|it| if it.ip.is_empty() { &it.hostname } else { &it.ip })
+                .filter(|it| !it.is_empty())
+                .cloned()
+                .collect()
+        } else {
+            vec![stored.spec.cluster_ip.clone()]
+        };
+        let cause = match (cluster.balancer, stored.status.conditions.iter().find(|it| it.status == "True")) {
+            _ if self.is_shared => "a shared Gateway has the addresses of the Ingresses",
+            (Balancer::Absent, _) => {
+                "the cluster has no pool. An administrator can set one: minictl address set --pool"
+            }
+            (_, Some(conflict)) => &conflict.message,
+            (Balancer::Pool, None) => "the pool has not given it yet",
+            (Balancer::Foreign, None) => "the controller for LoadBalancers has not given it yet",
+        };
+        match self.address.map(|wanted| wanted.to_string()) {
+            Some(wanted) if !addresses.contains(&wanted) => {
+                let message = format!("the Gateway does not get {wanted}: {cause}");
+                Err(Problem::new("AddressNotUsable", message))
+            }
+            _ if addresses.is_empty() => {
+                Err(Problem::new(NOT_ASSIGNED, format!("the Service {name} has no address: {cause}")))
+            }
+            _ => Ok(addresses),
+        }
+    }
+
+    /// The stored object or a new one, with the metadata that it must have.
+    fn document(
+        &self,
+        stored: Option<&Document>,
+        (api_version, kind): (&str, &str),
+        name: &str,
+        labels: &[(&str, &str)],
+    ) -> Document {
+        let Source { namespace, name: gateway, .. } = &self.source;
+        let mut document = stored.cloned().unwrap_or_else(|| {
+            let owner = OwnerReference {
+                api_version: format!("{GROUP}/v1"),
+                kind: ApiKind::Gateway.name().to_owned(),
+                name: gateway.clone(),
+                uid: self.uid.clone(),
+                controller: Some(true),
+                block_owner_deletion: None,
+            };
+            let mut new =
+                Document { api_version: api_version.to_owned(), kind: kind.to_owned(), ..Document::default() };
+            let meta = new.meta_mut();
+            (meta.namespace, meta.name, meta.owner_references) = (namespace.clone(), name.to_owned(), vec![owner]);
+            new
+        });
+        let meta = document.meta_mut();
+        let [old_labels, old_annotations] = [COPIED_LABELS, COPIED_ANNOTATIONS].map(|key| meta.annotations.remove(key));
+        let copied_labels = copy(&self.infrastructure.labels, old_labels, &mut meta.labels);
+        let copied_annotations = copy(&self.infrastructure.annotations, old_annotations, &mut meta.annotations);
+        meta.annotations.extend(copied_labels.map(|keys| (COPIED_LABELS.to_owned(), keys)));
+        meta.annotations.extend(copied_annotations.map(|keys| (COPIED_ANNOTATIONS.to_owned(), keys)));
+        let own = (GATEWAY_LABEL, if gateway.len() <= NAME_BYTES { gateway.as_str() } else { name });
+        meta.labels.extend(labels.iter().chain([&own]).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        document
+    }
+}
+
+/// Replaces the entries with the `old_keys` by `new`. Returns the new keys with commas between them.
+fn copy(
+    new: &BTreeMap<String, String>,
+    old_keys: Option<String>,
+    map: &mut BTreeMap<String, String>,
+) -> Option<String> {
+    for key in old_keys.unwrap_or_default().split(',') {
+        map.remove(key);
+    }
+    map.extend(new.clone());
+    (!new.is_empty()).then(|| new.keys().map(String::as_str).collect::<Vec<_>>().join(","))
+}
+
+fn port_name(number: u16) -> String {
+    format!("port-{number}")
+}
+
+fn set_spec(service: &mut Document, spec: &Spec) {
+    let mut fields = service.fields().unwrap_or_default();
+    if let (Json::Object(stored), Json::Object(own)) = (fields.entry("spec").or_insert(Map::new().into()), json!(spec))
+    {
+        stored.extend(own);
+        stored.retain(|_, value| !value.is_null());
+    }
+    service.set_content(fields.into());
+}
+
+fn wanted_slice(ports: &[(u16, u16)], gateways: &[NodeGateway<'_>]) -> Slice {
+    // If no node is heard, the fault may lie with the API servers. An empty list would end all requests for certain.
+    let has_ready = gateways.iter().any(|gateway| gateway.is_ready);
+    let port =
+        |&(number, inner): &(u16, u16)| SlicePort { name: port_name(number), protocol: "TCP".to_owned(), port: inner };
+    let endpoint = |NodeGateway { node, address, .. }: &NodeGateway<'_>| Endpoint {
+        addresses: vec![address.to_string()],
+        node_name: (*node).to_owned(),
+        conditions: Readiness { ready: true },
+    };
+    Slice {
+        address_type: "IPv4".to_owned(),
+        ports: ports.iter().map(port).collect(),
+        endpoints: gateways.iter().filter(|it| it.is_ready || !has_ready).take(ENDPOINTS).map(endpoint).collect(),
+    }
+}

@@ -1,0 +1,290 @@
+//! Decides which namespace has which host name. The ConfigMap [`minipod_routing::HOSTS`] has the records.
+//!
+//! - A record stays while its namespace uses the host, and for a day after that. No other namespace can end it.
+//! - The oldest Ingress gets a host without a record. The hosts of a shared Gateway belong to the Gateway's namespace.
+//! - A namespace gets a wildcard, or the rules without a host, only while no other namespace has routes.
+//! - A wildcard reserves the names that it covers. The rules without a host reserve no name: otherwise one default
+//!   backend would shut out all other teams.
+//! - An administrator's record is above these rules.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use jiff::Timestamp;
+
+use crate::{
+    ingress::Ingress,
+    sites::SharedHost,
+    text::{self, quoted},
+};
+
+/// A record stays for this long after its last use.
+pub const KEPT_S: i64 = 24 * 3_600;
+/// The bytes of the records of one namespace. That is about 2,000 usual names.
+const NAMESPACE_BYTES: usize = 128 << 10;
+/// The bytes of all records. A ConfigMap has 1 MiB, and the administrator needs room for grants.
+const ALL_BYTES: usize = 896 << 10;
+/// The bytes of ` until 2026-01-01T00:00:00Z`, and those that the store adds to a key and its value.
+const RECORD_BYTES: usize = 27 + 8;
+
+/// The records, by host.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Records(BTreeMap<String, Record>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Record {
+    /// Empty if the record is unreadable.
+    namespace: String,
+    tenure: Tenure,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Tenure {
+    Granted,
+    Used,
+    /// Unused, and kept until this time in seconds since 1970.
+    Until(i64),
+    /// An administrator has meant something by this value, so nobody gets the host.
+    Unreadable(String),
+}
+
+impl Record {
+    fn read(value: &str) -> Option<Record> {
+        let (namespace, tenure) = match value.split_whitespace().collect::<Vec<_>>()[..] {
+            [namespace] => (namespace, Tenure::Granted),
+            [namespace, "used"] => (namespace, Tenure::Used),
+            [namespace, "until", time] => (namespace, Tenure::Until(time.parse::<Timestamp>().ok()?.as_second())),
+            _ => return None,
+        };
+        text::is_name(namespace).then(|| Record { namespace: namespace.to_owned(), tenure })
+    }
+
+    fn text(&self) -> String {
+        let Record { namespace, tenure } = self;
+        match tenure {
+            Tenure::Granted => namespace.clone(),
+            Tenure::Used => format!("{namespace} used"),
+            Tenure::Until(end) => format!("{namespace} until {}", Timestamp::from_second(*end).unwrap_or_default()),
+            Tenure::Unreadable(value) => value.clone(),
+        }
+    }
+}
+
+/// The key of a host's record. The key of a ConfigMap cannot be empty or have a `*`.
+#[must_use]
+pub fn key_of(host: &str) -> String {
+    if host.is_empty() { "_".to_owned() } else { host.replacen('*', "_", 1) }
+}
+
+fn host_of(key: &str) -> String {
+    match key.strip_prefix('_') {
+        Some("") => String::new(),
+        Some(rest) => format!("*{rest}"),
+        None => key.to_owned(),
+    }
+}
+
+impl Records {
+    /// Reads the ConfigMap's data.
+    #[must_use]
+    pub fn read(data: &BTreeMap<String, String>) -> Records {
+        let record = |(key, value): (&String, &String)| {
+            let host = host_of(key);
+            let unreadable = || Record { namespace: String::new(), tenure: Tenure::Unreadable(value.clone()) };
+            let record = Record::read(value).filter(|_| text::is_host(&host)).unwrap_or_else(unreadable);
+            (host, record)
+        };
+        Records(data.iter().map(record).collect())
+    }
+
+    /// The ConfigMap's data.
+    #[must_use]
+    pub fn to_data(&self) -> BTreeMap<String, String> {
+        self.0.iter().map(|(host, record)| (key_of(host), record.text())).collect()
+    }
+
+    /// One sentence for each unreadable record.
+    #[must_use]
+    pub fn problems(&self) -> Vec<String> {
+        let problem = |(host, record): (&String, &Record)| match &record.tenure {
+            Tenure::Unreadable(value) => Some(format!(
+                "found {} with the value {}: write a host in lower case as the key, and a namespace as the value. \
+                 Until then no namespace gets this host",
+                quoted(&key_of(host)),
+                quoted(value)
+            )),
+            _ => None,
+        };
+        self.0.iter().filter_map(problem).collect()
+    }
+
+    /// The time at which the next record ends, in seconds since 1970.
+    #[must_use]
+    pub fn next_end_s(&self) -> Option<i64> {
+        self.0.values().filter_map(|it| if let Tenure::Until(end) = it.tenure { Some(end) } else { None }).min()
+    }
+
+    /// The namespace that has a host.
+    #[must_use]
+    pub fn owner(&self, host: &str) -> Option<&str> {
+        self.0.get(host).map(|record| record.namespace.as_str())
+    }
+
+    /// Each host with its namespace.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(host, record)| (host.as_str(), record.namespace.as_str()))
+    }
+}
+
+/// Why a namespace does not get a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    Taken,
+    UnderWildcard,
+    NotAlone,
+    NamespaceIsFull,
+    AllIsFull,
+}
+
+impl Refusal {
+    /// The reason and the message of the note. The message does not name the other namespace.
+    pub(crate) fn explain(self, namespace: &str, host: &str) -> (&'static str, String) {
+        let (reason, cause) = match self {
+            Refusal::Taken => ("HostTaken", "another namespace has the record"),
+            Refusal::UnderWildcard => ("HostTaken", "another namespace has the wildcard above it"),
+            Refusal::NotAlone => ("HostNeedsGrant", "other namespaces have routes too"),
+            Refusal::NamespaceIsFull => ("TooManyHosts", "the host records of that namespace have reached 128 KiB"),
+            Refusal::AllIsFull => ("TooManyHosts", "the host records of the cluster have reached 896 KiB"),
+        };
+        let message = format!(
+            "the namespace {namespace} does not get {}, because {cause}. An administrator can run: minictl gateway give \
+             '{}' {namespace}",
+            text::describe_host(host),
+            if host.is_empty() { "*" } else { host }
+        );
+        (reason, message)
+    }
+}
+
+/// The records that the Ingresses need.
+#[derive(Debug)]
+pub struct Plan<'a> {
+    /// The records to store.
+    pub records: Records,
+    /// The namespaces that have a host which they use.
+    with_routes: HashSet<&'a str>,
+    /// By namespace and host.
+    pub(crate) refusals: HashMap<(&'a str, &'a str), Refusal>,
+}
+
+impl<'a> Plan<'a> {
+    /// Makes the plan. `ingresses` has the [oldest first](Ingress::sort).
+    #[must_use]
+    pub fn new(stored: &Records, ingresses: &[&'a Ingress], shared: &'a [SharedHost], now_s: i64) -> Plan<'a> {
+        let claims = ingresses.iter().flat_map(|&it| it.claims().map(move |host| (it.namespace.as_str(), host)));
+        let claims = claims.chain(shared.iter().map(|it| (it.gateway.namespace.as_str(), it.host.as_str())));
+        let mut plan = Plan { records: stored.clone(), with_routes: HashSet::new(), refusals: HashMap::new() };
+        let mut used = HashSet::new();
+        let mut wishes = Vec::new();
+        for (namespace, host) in claims {
+            if stored.owner(host) == Some(namespace) {
+                used.insert(host);
+                plan.with_routes.insert(namespace);
+            } else {
+                wishes.push((namespace, host));
+            }
+        }
+        plan.records.0.retain(|host, record| {
+            match (&record.tenure, used.contains(host.as_str())) {
+                (Tenure::Until(_), true) => record.tenure = Tenure::Used,
+                (Tenure::Used, false) => record.tenure = Tenure::Until(now_s + KEPT_S),
+                (Tenure::Until(end), false) => return *end > now_s,
+                _ => {}
+            }
+            true
+        });
+        let mut room = None;
+        for (namespace, host) in wishes {
+            if let Err(refusal) = plan.take(namespace, host, &mut room) {
+                plan.refusals.insert((namespace, host), refusal);
+            }
+        }
+        plan
+    }
+
+    /// Whether the gateway has something to serve once the records are stored.
+    #[must_use]
+    pub fn has_routes(&self) -> bool {
+        !self.with_routes.is_empty()
+    }
+
+    fn take(&mut self, namespace: &'a str, host: &str, room: &mut Option<Room>) -> Result<(), Refusal> {
+        if let Some(owner) = self.records.owner(host) {
+            return if owner == namespace { Ok(()) } else { Err(Refusal::Taken) };
+        }
+        if text::is_broad(host) && self.with_routes.iter().any(|other| *other != namespace) {
+            return Err(Refusal::NotAlone);
+        }
+        if text::wildcard_of(host).and_then(|it| self.records.owner(&it)).is_some_and(|owner| owner != namespace) {
+            return Err(Refusal::UnderWildcard);
+        }
+        room.get_or_insert_with(|| Room::of(&self.records)).reserve(namespace, host, &mut self.records)?;
+        self.records.0.insert(host.to_owned(), Record { namespace: namespace.to_owned(), tenure: Tenure::Used });
+        self.with_routes.insert(namespace);
+        Ok(())
+    }
+}
+
+/// The space that the records take.
+#[derive(Default)]
+struct Room {
+    bytes: usize,
+    namespaces: HashMap<String, Share>,
+}
+
+#[derive(Default)]
+struct Share {
+    /// Without the administrator's grants.
+    bytes: usize,
+    /// The ends and the hosts of the unused records. The last one ends first.
+    unused: Vec<(i64, String)>,
+}
+
+fn bytes_of(namespace: &str, host: &str) -> usize {
+    host.len() + namespace.len() + RECORD_BYTES
+}
+
+impl Room {
+    fn of(records: &Records) -> Room {
+        let mut room = Room::default();
+        for (host, Record { namespace, tenure }) in &records.0 {
+            room.bytes += bytes_of(namespace, host);
+            if matches!(tenure, Tenure::Used | Tenure::Until(_)) {
+                let share = room.namespaces.entry(namespace.clone()).or_default();
+                share.bytes += bytes_of(namespace, host);
+                if let Tenure::Until(end) = tenure {
+                    share.unused.push((*end, host.clone()));
+                }
+            }
+        }
+        room.namespaces.values_mut().for_each(|share| share.unused.sort_by(|a, b| b.cmp(a)));
+        room
+    }
+
+    /// A namespace at its limit gives up its own unused records, so that short-lived hosts do not block it for a day.
+    fn reserve(&mut self, namespace: &str, host: &str, records: &mut Records) -> Result<(), Refusal> {
+        let share = self.namespaces.entry(namespace.to_owned()).or_default();
+        let needed = bytes_of(namespace, host);
+        while share.bytes + needed > NAMESPACE_BYTES {
+            let (_, unused) = share.unused.pop().ok_or(Refusal::NamespaceIsFull)?;
+            records.0.remove(&unused);
+            share.bytes -= bytes_of(namespace, &unused);
+            self.bytes -= bytes_of(namespace, &unused);
+        }
+        if self.bytes + needed > ALL_BYTES {
+            return Err(Refusal::AllIsFull);
+        }
+        share.bytes += needed;
+        self.bytes += needed;
+        Ok(())
+    }
+}

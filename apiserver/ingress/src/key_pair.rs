@@ -1,0 +1,123 @@
+//! Checks a certificate and its private key, and makes their row.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use minipod_routing::table::{Certificate, Row};
+use rustls::{
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    sign::CertifiedKey,
+};
+use x509_parser::extensions::GeneralName;
+
+use crate::{
+    note::{Note, Stage},
+    text,
+};
+
+/// The size of a chain and its key together. A chain with a hundred names has about 10 KiB.
+const PAIR_BYTES: usize = 64 << 10;
+
+/// The key and the JSON of a row.
+pub type EncodedRow = (Arc<str>, Bytes);
+
+/// Encodes a row for the table.
+#[must_use]
+pub fn encode(row: &Row) -> EncodedRow {
+    (row.key().into(), row.to_json().into_boxed_slice().into())
+}
+
+/// A certificate with the key that belongs to it.
+pub struct KeyPair {
+    /// `NAMESPACE/NAME` of the Secret.
+    pub(crate) name: String,
+    pub(crate) row: EncodedRow,
+    /// The DNS names, in lower case.
+    hosts: Vec<String>,
+    /// The start and the end of the validity, in seconds since 1970.
+    not_before_s: i64,
+    not_after_s: i64,
+}
+
+impl KeyPair {
+    /// Reads the data `tls.crt` and `tls.key` of the Secret `name`.
+    ///
+    /// # Errors
+    /// When a gateway could not use the pair. The text says what would be right, and has no part of the key.
+    pub fn read(name: &str, chain: &[u8], key: &[u8]) -> Result<KeyPair, String> {
+        if chain.len() + key.len() > PAIR_BYTES {
+            return Err(format!("tls.crt and tls.key may have {} KiB together", PAIR_BYTES >> 10));
+        }
+        let as_text = |pem| std::str::from_utf8(pem).unwrap_or_default().trim_start_matches('\u{feff}');
+        let (chain, key) = (as_text(chain), as_text(key));
+        let certificates = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let certificates = certificates.unwrap_or_default();
+        let first = certificates.first().and_then(|first| x509_parser::parse_x509_certificate(first).ok());
+        let (_, first) = first.ok_or("tls.crt must have certificates in the format PEM")?;
+        let private_key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+            .map_err(|_| "tls.key must have a private key in the format PEM, without a password")?;
+        let provider = rustls::crypto::ring::default_provider();
+        CertifiedKey::from_der(certificates.clone(), private_key, &provider).map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => "tls.key must be the key of the first certificate in tls.crt",
+            rustls::Error::InvalidCertificate(_) => "the first certificate in tls.crt must be valid X.509 of version 3",
+            _ => "tls.key must be a key of RSA with 2048 to 4096 bits, of P-256, of P-384 or of Ed25519",
+        })?;
+        let names = first.subject_alternative_name().ok().flatten();
+        let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
+            GeneralName::DNSName(host) => Some(host.to_ascii_lowercase()),
+            _ => None,
+        });
+        let certificate = Certificate { name: name.to_owned(), chain: chain.to_owned(), key: key.to_owned() };
+        Ok(KeyPair {
+            name: name.to_owned(),
+            row: encode(&Row::Certificate(certificate)),
+            hosts: hosts.collect(),
+            not_before_s: first.validity().not_before.timestamp(),
+            not_after_s: first.validity().not_after.timestamp(),
+        })
+    }
+
+    /// Returns a note if the certificate is not valid now.
+    /// If its validity begins or ends before `changes_at_s`, sets `changes_at_s` to that time.
+    pub(crate) fn check_validity(&self, now_s: i64, changes_at_s: &mut Option<i64>) -> Option<Note> {
+        let next = [self.not_before_s, self.not_after_s.saturating_add(1)].into_iter().find(|time| *time > now_s);
+        *changes_at_s = changes_at_s.take().into_iter().chain(next).min();
+        let time = |seconds| Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
+        if now_s > self.not_after_s {
+            Some(self.refused("CertificateExpired", &format!("has expired at {}: renew it", time(self.not_after_s))))
+        } else if now_s < self.not_before_s {
+            Some(self.refused("CertificateNotYetValid", &format!("is not valid before {}", time(self.not_before_s))))
+        } else {
+            None
+        }
+    }
+
+    /// The note that browsers refuse the certificate.
+    pub(crate) fn refused(&self, reason: &'static str, cause: &str) -> Note {
+        let message = format!("browsers refuse the certificate in the Secret {}, because it {cause}", self.name);
+        Note::warning(Stage::Certificate, reason, message)
+    }
+
+    /// Whether a browser accepts the certificate for this host.
+    pub(crate) fn covers(&self, host: &str) -> bool {
+        let wildcard = text::wildcard_of(host);
+        self.hosts.iter().any(|name| name == host || Some(name) == wildcard.as_ref())
+    }
+}
+
+/// The contents of the Secret in which the cluster keeps its certificate for a host.
+#[derive(Default)]
+pub struct ClusterCertificate {
+    /// `None` until the cluster has made the certificate.
+    pub pair: Option<KeyPair>,
+    /// The row that answers a certificate authority, during an order.
+    pub challenge: Option<EncodedRow>,
+}
+
+/// The row in the data `challenge` of the cluster's Secret for a host; `None` if it is not the challenge of that host.
+#[must_use]
+pub fn challenge_row(host: &str, json: &[u8]) -> Option<EncodedRow> {
+    let row = Row::from_json(json).ok()?;
+    matches!(&row, Row::Challenge(challenge) if challenge.host == host).then(|| encode(&row))
+}

@@ -1,0 +1,36 @@
+//! Decides what the gateway serves for the Ingresses and Gateways of a cluster. All functions are pure.
+//! The API server's task `gateway` gives them the objects, and publishes the result.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`objects`] | the fields of Ingresses, Services and EndpointSlices |
+//! | [`settings`] | reads the administrator's settings |
+//! | [`class`] | decides which Ingresses the gateway serves |
+//! | [`annotations`] | reads the annotations of ingress-nginx |
+//! | `paths` | turns the path of a rule into a test, and ranks it |
+//! | [`ingress`] | checks one Ingress, without looking at other objects |
+//! | [`key_pair`], [`passwords`] | check the Secrets that Ingresses name |
+//! | [`hosts`] | decides which namespace has which host name |
+//! | [`sites`] | joins the Ingresses into the rows of the table |
+//! | [`endpoints`] | decides which addresses get the requests for a Service |
+//! | [`ports`] | decides whether the gateway gets the nodes' ports, and what an Ingress's status lists |
+//! | [`gateway_api`] | decides about Gateways and their routes |
+//! | [`note`] | a finding about an Ingress, a Gateway or a route |
+//! | `text` | checks of the users' text that ends in headers and in the keys of rows |
+#![forbid(unsafe_code)]
+
+pub mod annotations;
+pub mod class;
+pub mod endpoints;
+pub mod gateway_api;
+pub mod hosts;
+pub mod ingress;
+pub mod key_pair;
+pub mod note;
+pub mod objects;
+pub mod passwords;
+mod paths;
+pub mod ports;
+pub mod settings;
+pub mod sites;
+mod text;

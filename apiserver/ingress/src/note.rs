@@ -1,0 +1,57 @@
+//! A finding about an Ingress, a Gateway or a route, for events and for `minictl why`.
+
+/// Something that the owner of an Ingress should know.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Note {
+    /// The part of a request's way that the note is about.
+    pub stage: Stage,
+    /// The host that it is about; `None`: all hosts of the Ingress.
+    pub host: Option<String>,
+    /// The name of the backend that it is about.
+    pub backend: Option<String>,
+    /// The reason of its event, such as `HostTaken`.
+    pub reason: &'static str,
+    /// The fault and its remedy. It names no object of another team.
+    pub message: String,
+    /// Whether requests fail because of it.
+    pub is_fatal: bool,
+}
+
+/// The parts of a request's way, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    /// The ports of the nodes.
+    Listener,
+    /// The certificate of the host.
+    Certificate,
+    /// The class, the host, the path and the annotations.
+    Route,
+    /// Authentication and source ranges.
+    Guard,
+    /// The Service and its port.
+    Service,
+    /// The pods behind the Service.
+    Endpoints,
+}
+
+impl Note {
+    /// A note about something that makes requests fail.
+    #[must_use]
+    pub fn fatal(stage: Stage, reason: &'static str, message: String) -> Note {
+        Note { stage, host: None, backend: None, reason, message, is_fatal: true }
+    }
+
+    /// A note about something that lets requests pass.
+    #[must_use]
+    pub fn warning(stage: Stage, reason: &'static str, message: String) -> Note {
+        Note { is_fatal: false, ..Note::fatal(stage, reason, message) }
+    }
+
+    pub(crate) fn at_host(self, host: &str) -> Note {
+        Note { host: Some(host.to_owned()), ..self }
+    }
+
+    pub(crate) fn at_backend(self, backend: &str) -> Note {
+        Note { backend: Some(backend.to_owned()), ..self }
+    }
+}

@@ -1,0 +1,208 @@
+//! Turns the path of a rule into a test, and gives it its rank among the paths of a host.
+
+use std::{cmp::Reverse, sync::OnceLock};
+
+use minipod_routing::{matching, path::normalise, route::PathMatch};
+use regex::Regex;
+
+use crate::{objects::PathType, text::percent_encoded};
+
+/// The longest path of a rule, after its encoding.
+const PATH_BYTES: usize = 1_024;
+/// A path of the type `Prefix` is a pattern only with one of these characters. A dot alone is common in plain paths.
+const PATTERN_SIGNS: [char; 12] = ['(', ')', '[', ']', '{', '}', '|', '*', '+', '?', '$', '\\'];
+
+/// The place of a path among those of its host. The smaller rank comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    AppRoot,
+    Exact,
+    /// Prefixes and patterns, by the length of their text.
+    Length(Reverse<usize>),
+    DefaultBackend,
+}
+
+#[derive(Debug)]
+pub(crate) struct Path {
+    pub test: PathMatch,
+    pub rank: Rank,
+    /// Each path that passes the test begins with this text. For a pattern, its case may differ.
+    pub start: String,
+    /// Only an external authentication needs the compiled pattern.
+    compiled: OnceLock<Option<Regex>>,
+}
+
+impl Path {
+    fn new(test: PathMatch, rank: Rank, start: &str) -> Path {
+        Path { test, rank, start: start.to_owned(), compiled: OnceLock::new() }
+    }
+
+    pub fn app_root() -> Path {
+        Path::new(PathMatch::Exact("/".to_owned()), Rank::AppRoot, "/")
+    }
+
+    pub fn default_backend() -> Path {
+        Path::new(PathMatch::default(), Rank::DefaultBackend, "/")
+    }
+
+    /// Reads the path of a rule, but does not [check a pattern](Path::check_pattern). The error has the remedy.
+    pub fn read(text: &str, path_type: PathType, may_be_pattern: bool) -> Result<Path, String> {
+        let text = if text.is_empty() { "/" } else { text };
+        let is_pattern = match path_type {
+            PathType::Exact => false,
+            PathType::Prefix => may_be_pattern && text.contains(PATTERN_SIGNS),
+            PathType::ImplementationSpecific => may_be_pattern && text != "/",
+        };
+        // A client sends these characters encoded, and the gateway matches the encoded path.
+        let encoded = percent_encoded(text, if is_pattern { b"" } else { b"?#\"<>`" });
+        if encoded.len() > PATH_BYTES {
+            return Err(format!("a path has at most {PATH_BYTES} bytes"));
+        }
+        if is_pattern {
+            let start = plain_start(&encoded).to_owned();
+            return Ok(Path::new(PathMatch::Pattern(encoded), Rank::Length(Reverse(text.len())), &start));
+        }
+        let path = normalise(&encoded).map_err(|bad| bad.text().to_owned())?;
+        let trimmed = path.trim_end_matches('/');
+        let rank = Rank::Length(Reverse(trimmed.len()));
+        Ok(match path_type {
+            PathType::Exact => Path::new(PathMatch::Exact(path.to_string()), Rank::Exact, &path),
+            PathType::ImplementationSpecific if !path.ends_with('/') => {
+                Path::new(PathMatch::Pattern(format!("(?-i){}", regex::escape(&path))), rank, &path)
+            }
+            _ => {
+                let prefix = if trimmed.is_empty() { "/" } else { trimmed };
+                Path::new(PathMatch::Prefix(prefix.to_owned()), rank, prefix)
+            }
+        })
+    }
+
+    /// Compiles the test if it is a pattern. That can take milliseconds. The error says what would be right.
+    pub fn check_pattern(&self) -> Result<(), String> {
+        let PathMatch::Pattern(text) = &self.test else { return Ok(()) };
+        matching::pattern(text).map(drop).map_err(|error| pattern_problem(&error))
+    }
+
+    /// A test that passes all paths which an invalid one may have meant.
+    pub fn around_invalid(text: &str) -> Path {
+        let start: String = plain_start(text).chars().take(PATH_BYTES / 4).collect();
+        let start = normalise(&percent_encoded(&start, b"")).map_or_else(|_| "/".to_owned(), |it| it.into_owned());
+        Path::new(PathMatch::Pattern(regex::escape(&start)), Rank::Length(Reverse(text.len())), &start)
+    }
+
+    pub fn is_pattern(&self) -> bool {
+        matches!(self.test, PathMatch::Pattern(_))
+    }
+
+    /// Two paths with the same identity have the same test.
+    pub fn identity(&self) -> (u8, &str) {
+        match &self.test {
+            PathMatch::Exact(text) => (0, text),
+            PathMatch::Prefix(text) => (1, text),
+            PathMatch::Pattern(text) => (2, text),
+        }
+    }
+
+    /// Whether a normal path passes the test.
+    pub fn fits(&self, path: &str) -> bool {
+        match &self.test {
+            PathMatch::Exact(exact) => path == exact,
+            PathMatch::Prefix(prefix) => {
+                let rest = path.strip_prefix(prefix.trim_end_matches('/'));
+                rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            }
+            PathMatch::Pattern(text) => {
+                let compiled = || self.compiled.get_or_init(|| matching::pattern(text).ok());
+                path.get(..self.start.len()).is_some_and(|start| start.eq_ignore_ascii_case(&self.start))
+                    && compiled().as_ref().is_some_and(|pattern| pattern.is_match(path))
+            }
+        }
+    }
+
+    /// The attribute `Path` of a cookie that a browser sends with all requests for this path.
+    pub fn cookie_path(&self) -> &str {
+        let start = self.start.split(';').next().unwrap_or_default();
+        if !self.is_pattern() && start == self.start {
+            return start;
+        }
+        start.rfind('/').filter(|_| start.starts_with('/')).map_or("/", |last| &start[..last.max(1)])
+    }
+}
+
+/// The text at the start of a pattern that each match begins with.
+fn plain_start(pattern: &str) -> &str {
+    if has_outer_alternatives(pattern) {
+        return "";
+    }
+    let end = pattern.find(|sign| PATTERN_SIGNS.contains(&sign) || sign == '.' || sign == '^').unwrap_or(pattern.len());
+    let mut start = pattern[..end].chars();
+    if pattern[end..].starts_with(['?', '*', '{']) {
+        start.next_back();
+    }
+    start.as_str()
+}
+
+/// Whether a `|` may lie outside of all groups. In doubt the answer is yes.
+fn has_outer_alternatives(pattern: &str) -> bool {
+    let (mut depth, mut is_escaped, mut is_in_class) = (0_usize, false, false);
+    for sign in pattern.chars() {
+        match sign {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '(' if is_in_class => return pattern.contains('|'),
+            '[' => is_in_class = true,
+            ']' => is_in_class = false,
+            '(' => depth += 1,
+            ')' => depth = depth.saturating_sub(1),
+            '|' if depth == 0 => return true,
+            _ => {}
+        }
+    }
+    false
+}
+
+fn pattern_problem(error: &regex::Error) -> String {
+    match error {
+        // The lines before the last one repeat the pattern.
+        regex::Error::Syntax(text) => {
+            let cause = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
+            format!("the pattern is invalid: {cause}")
+        }
+        _ => "the pattern is too large: write smaller repetitions, and [a-z0-9_] instead of \\w".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_routing::{
+        matching::{Choice, Matcher},
+        route::{Action, Route},
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_path_fits_exactly_when_the_gateway_chooses_it() {
+        let pieces = ["/", "/", "a", "A", "b", ".", "(", ")", "|", "?", "*", "[", "]", "\\", "$", "ä", "%61", ";"];
+        let requests = ["/", "/a", "/A", "/b", "/a/", "/a/b", "/ab", "/aa", "/a.", "/a(", "/%C3%A4", "/b/a"];
+        let types = [PathType::Exact, PathType::Prefix, PathType::ImplementationSpecific];
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut fitting = 0;
+        for _ in 0..2_000 {
+            let rest: String = (0..random.usize(..6)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+            let text = format!("/{rest}");
+            let path = Path::read(&text, types[random.usize(..3)], random.bool());
+            let path = path.and_then(|path| path.check_pattern().map(|()| path));
+            let path = path.unwrap_or_else(|_| Path::around_invalid(&text));
+            let route = Route { path: path.test.clone(), action: Action::Forward(Box::default()), ..Route::default() };
+            let matcher = Matcher::new(&[route]).expect("the gateway can compile every test");
+            for request in requests {
+                assert_eq!(path.fits(request), matcher.choose(request) == Choice::Route(0), "{path:?} {request}");
+                fitting += usize::from(path.fits(request));
+            }
+            let cookie = path.cookie_path();
+            assert!(cookie.starts_with('/') && cookie.is_ascii() && !cookie.contains(';'), "{path:?}");
+        }
+        assert!(fitting > 2_000, "{fitting}");
+    }
+}

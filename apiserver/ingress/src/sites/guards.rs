@@ -1,0 +1,111 @@
+//! Finds the passwords and the server of an authentication.
+
+use minipod_routing::{
+    path::normalise,
+    route::{BasicAuth, ExternalAuth, Guards, Protocol},
+};
+
+use super::work::{Candidate, Drafts, Work};
+use crate::{
+    annotations::{AuthServer, REFUSED},
+    endpoints::BackendRef,
+    ingress::{Ingress, Target},
+    note::{Note, Stage},
+    paths::Rank,
+    text::quoted,
+};
+
+/// The guards of an Ingress at a host; `None` if its routes are not safe to serve.
+pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts: &Drafts<'_>) -> Option<Guards> {
+    let wanted = &ingress.options.guards;
+    if ingress.options.is_refused {
+        return None;
+    }
+    let mut guards = wanted.plain.clone();
+    if let Some(basic) = &wanted.basic {
+        let secret = &basic.secret;
+        let Some(passwords) = work.objects.passwords(secret, basic.secret_type) else {
+            let message = format!("the Secret {secret} with the passwords does not exist: create it. {REFUSED}");
+            work.note(ingress, Note::fatal(Stage::Guard, "AuthSecretMissing", message));
+            return None;
+        };
+        let is_fatal = passwords.users.is_empty();
+        if let Some(problem) = &passwords.problem {
+            let effect = if is_fatal { REFUSED } else { "The other users can log in" };
+            let message = format!("the Secret {secret} has a mistake: {problem}. {effect}");
+            work.note(ingress, Note { is_fatal, ..Note::warning(Stage::Guard, "InvalidAuthSecret", message) });
+        }
+        if is_fatal {
+            return None;
+        }
+        guards.basic = Some(BasicAuth { realm: basic.realm.clone(), users: passwords.users.clone() });
+    }
+    if let Some(external) = &wanted.external {
+        let question = &external.question;
+        let found = match &external.server {
+            AuthServer::Service(backend) => Ok((backend, Some(question.protocol).filter(|it| *it != Protocol::Http))),
+            AuthServer::Host(other) => server_behind(ingress, other, &question.path, drafts),
+            AuthServer::SameHost => server_behind(ingress, host, &question.path, drafts),
+        };
+        let (backend, stated) = found
+            .map_err(|cause| {
+                let message = format!("the gateway cannot ask the server of auth-url, because {cause}. {REFUSED}");
+                work.note(ingress, Note::fatal(Stage::Guard, "InvalidGuard", message).at_host(host));
+            })
+            .ok()?;
+        let protocol = protocol(work, stated, backend);
+        guards.external =
+            Some(ExternalAuth { backend: work.use_backend(ingress, backend), protocol, ..question.clone() });
+    }
+    Some(guards)
+}
+
+/// The backend of the route for a host and a path, and the protocol that its Ingress states.
+fn server_behind<'a>(
+    asker: &Ingress,
+    host: &str,
+    path_and_query: &str,
+    drafts: &Drafts<'a>,
+) -> Result<(&'a BackendRef, Option<Protocol>), String> {
+    let path = path_and_query.split('?').next().unwrap_or_default();
+    let path = normalise(path).ok().filter(|path| !path.contains('$'));
+    let path = path.ok_or("its path is invalid or has a variable: name a Service in the URL")?;
+    // A wildcard does not count: the name may belong to a server outside of the cluster.
+    let site = drafts.get(host).filter(|site| site.closed_by.is_none());
+    let found = site.and_then(|site| site.candidates.iter().find(|candidate| candidate.rule.path.fits(&path)));
+    let found = found.filter(|it| it.ingress.namespace == asker.namespace && it.rule.path.rank != Rank::DefaultBackend);
+    let place = quoted(&format!("{host}{path}"));
+    let Some(&Candidate { ingress, rule }) = found else {
+        return Err(format!(
+            "no Ingress of this namespace has a rule for {place}: add one, or name a Service as \
+             SERVICE.{}.svc.cluster.local",
+            asker.namespace
+        ));
+    };
+    let options = &ingress.options;
+    // A guarded application must not answer the question itself: its 200 would let every client in.
+    if options.is_refused || options.guards.basic.is_some() || options.guards.external.is_some() {
+        return Err(format!("the rule for {place} needs an authentication itself: add an Ingress without one"));
+    }
+    match &rule.target {
+        Target::Service(backend) if options.redirect.is_none() && options.forward.rewrite.is_none() => {
+            Ok((backend, options.protocol))
+        }
+        _ => Err(format!("the rule for {place} must lead to a Service, without a redirect or a rewrite")),
+    }
+}
+
+/// The protocol of a backend: the stated one, else that of the `appProtocol` of the Service's port.
+pub(super) fn protocol(work: &mut Work<'_>, stated: Option<Protocol>, backend: &BackendRef) -> Protocol {
+    stated.unwrap_or_else(|| {
+        let service = work.objects.service(&backend.service);
+        let port = service.as_ref().and_then(|service| service.port(&backend.port));
+        if port.is_some_and(|port| port.app_protocol == "kubernetes.io/h2c") { Protocol::H2c } else { Protocol::Http }
+    })
+}
+
+/// About the bytes that the users' passwords take in each route of an Ingress.
+pub(super) fn password_bytes(work: &mut Work<'_>, ingress: &Ingress) -> usize {
+    let basic = ingress.options.guards.basic.as_ref();
+    basic.and_then(|basic| work.objects.passwords(&basic.secret, basic.secret_type)).map_or(0, |found| found.bytes())
+}

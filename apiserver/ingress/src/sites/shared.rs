@@ -1,0 +1,66 @@
+//! Leads hosts at the nodes' ports to the Gateways that the administrator has named. The namespace of such a Gateway
+//! needs the record of each host, as that of an Ingress does.
+
+use minipod_routing::{gateway_api::Source, table::Site};
+
+use super::{
+    HOST_PENDING, Inputs, certificates,
+    work::{Draft, Drafts, Work},
+};
+use crate::{
+    note::{Note, Stage},
+    text::{describe_host, is_broad, wildcard_of},
+};
+
+/// A host that a route of a shared Gateway needs at the nodes' ports.
+#[derive(Debug)]
+pub struct SharedHost {
+    pub(crate) gateway: Source,
+    /// The source of the route.
+    pub(crate) route: String,
+    pub(crate) host: String,
+    /// Whether its listener ends TLS, and has no certificate of its own.
+    pub(crate) needs_certificate: bool,
+}
+
+/// Gives the Gateways their hosts. Call it after all Ingresses have theirs.
+pub(super) fn add<'a>(work: &mut Work<'a>, inputs: &Inputs<'a>, drafts: &mut Drafts<'a>) {
+    for wish in inputs.shared_hosts {
+        let (namespace, host) = (wish.gateway.namespace.as_str(), wish.host.as_str());
+        let (reason, cause) = if inputs.records.owner(host) == Some(namespace) {
+            // The wildcard of an Ingress keeps its names from the routes of other teams.
+            let is_foreign = wish.route.split('/').next() != Some(namespace);
+            let wildcard = wildcard_of(host).filter(|it| is_foreign && inputs.records.owner(it) == Some(namespace));
+            let is_reserved = wildcard.is_some_and(|it| drafts.get(it.as_str()).is_some_and(Draft::has_ingress));
+            let draft = drafts.entry(host).or_default();
+            if !is_reserved
+                && !draft.has_ingress()
+                && draft.shared.first().is_none_or(|first| first.gateway == wish.gateway)
+            {
+                draft.shared.push(wish);
+                work.decision.served.insert(wish.route.clone());
+                continue;
+            }
+            ("HostTaken", format!("an Ingress or another Gateway of its namespace has {}", describe_host(host)))
+        } else {
+            let pending = || (HOST_PENDING, format!("the record for {} is not stored yet", describe_host(host)));
+            inputs
+                .plan
+                .refusals
+                .get(&(namespace, host))
+                .map_or_else(pending, |refusal| refusal.explain(namespace, host))
+        };
+        let message = format!("the nodes' ports do not lead to the Gateway {}: {cause}", wish.gateway.key());
+        let note = Note::fatal(Stage::Listener, reason, message).at_host(host);
+        work.decision.notes.entry(wish.route.clone()).or_default().push(note);
+    }
+}
+
+/// The site for a host that a Gateway has got.
+pub(super) fn site(work: &mut Work<'_>, host: &str, draft: &Draft<'_>) -> Option<Site> {
+    let gateway = draft.shared.first()?.gateway.key();
+    let mut uncertified = draft.shared.iter().filter(|it| it.needs_certificate).map(|it| it.route.clone()).peekable();
+    let is_needed = uncertified.peek().is_some() && !is_broad(host);
+    let certificate = if is_needed { certificates::of_cluster(work, host, uncertified) } else { None };
+    Some(Site { host: host.to_owned(), certificate, gateway: Some(gateway), ..Site::default() })
+}

@@ -1,0 +1,92 @@
+//! The addresses that get requests. These tests only ask the function, and send nothing.
+
+use std::net::Ipv4Addr;
+
+use minipod_apiserver_ingress::{
+    endpoints::{BackendRef, Holder, Network, Refusal, Source},
+    objects::{self, BackendPort, EndpointSlice, Service},
+};
+use serde_json::{Value as Json, json};
+
+fn network(allows_outside: bool) -> Network {
+    let ranges = ["10.42.0.0/16", "10.43.0.0/16"].map(|range| range.parse().expect("a range")).into();
+    Network { ranges, nodes: [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(10, 42, 0, 1)].into(), allows_outside }
+}
+
+#[test]
+fn only_own_pods_and_allowed_outside_addresses_get_requests() {
+    use Refusal::{Foreign, Node, Outside, Special};
+    for (address, holder, by_default, if_allowed) in [
+        ("10.42.0.5", Holder::Pod, Ok(()), Ok(())),
+        ("10.42.0.6", Holder::Nobody, Err(Foreign), Err(Foreign)),
+        ("10.43.0.1", Holder::Nobody, Err(Foreign), Err(Foreign)),
+        ("198.51.100.1", Holder::Nobody, Err(Outside), Ok(())),
+        ("192.0.2.1", Holder::Nobody, Err(Node), Err(Node)),
+        ("10.42.0.1", Holder::Pod, Err(Node), Err(Node)),
+        ("198.51.100.1", Holder::HostNetworkPod, Err(Node), Err(Node)),
+        ("127.0.0.2", Holder::Pod, Err(Special), Err(Special)),
+        ("169.254.1.1", Holder::Nobody, Err(Special), Err(Special)),
+        ("0.0.0.0", Holder::Nobody, Err(Special), Err(Special)),
+        ("224.0.0.1", Holder::Nobody, Err(Special), Err(Special)),
+        ("255.255.255.255", Holder::Nobody, Err(Special), Err(Special)),
+    ] {
+        let found = [false, true].map(|allows| network(allows).admit(address.parse().expect("an address"), holder));
+        assert_eq!(found, [by_default, if_allowed], "{address}");
+    }
+}
+
+/// The endpoints for the port 80, and the reason of the note. The pods of the namespace have 10.42.1.0/24.
+fn resolve(service: Option<&Json>, endpoints: &[Json]) -> (Vec<String>, Option<&'static str>) {
+    let ports = json!([{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "http", "port": 8080}]);
+    let slice = |one| objects::read(&json!({"ports": ports, "endpoints": [one]}).to_string()).expect("a slice");
+    let slices: Vec<EndpointSlice> = endpoints.iter().map(slice).collect();
+    let service: Option<Service> = service.map(|json| objects::read(&json.to_string()).expect("a Service"));
+    let backend = BackendRef::new("a", "web", BackendPort { number: 80, name: String::new() }).expect("valid names");
+    let source = Source { service: service.as_ref(), slices: &slices, network: &network(false) };
+    let mut holder =
+        |address: Ipv4Addr, _: Option<&str>| if address.octets()[2] == 1 { Holder::Pod } else { Holder::Nobody };
+    let (row, note) = source.resolve(&backend, &mut holder);
+    assert!(
+        note.iter().all(|note| note.is_fatal == row.endpoints.is_empty() && note.backend == Some(row.name.clone()))
+    );
+    (row.endpoints.iter().map(ToString::to_string).collect(), note.map(|note| note.reason))
+}
+
+fn service() -> Json {
+    json!({"spec": {"ports": [{"name": "dns", "port": 80, "protocol": "UDP"}, {"name": "http", "port": 80}]}})
+}
+
+#[test]
+fn all_ready_pods_get_requests_and_else_those_that_still_serve() {
+    let endpoint =
+        |last: u8, conditions: Json| json!({"addresses": [format!("10.42.1.{last}")], "conditions": conditions});
+    let mut endpoints = vec![
+        endpoint(20, json!({"ready": false, "serving": true, "terminating": true})),
+        endpoint(21, json!({"ready": false, "serving": false, "terminating": true})),
+        endpoint(22, json!({"ready": false})),
+    ];
+    assert_eq!(resolve(Some(&service()), &endpoints[1..]), (Vec::new(), Some("NoEndpoints")));
+    assert_eq!(resolve(Some(&service()), &endpoints), (vec!["10.42.1.20:8080".to_owned()], None));
+    endpoints.extend((1..=10).rev().map(|last| endpoint(last, json!({"ready": true}))));
+    endpoints.push(endpoint(1, Json::Null));
+    let all: Vec<String> = (1..=10).map(|last| format!("10.42.1.{last}:8080")).collect();
+    assert_eq!(resolve(Some(&service()), &endpoints), (all, None));
+}
+
+#[test]
+fn a_backend_without_usable_endpoints_gets_a_note_with_the_cause() {
+    let own = json!({"addresses": ["10.42.1.1"]});
+    for address in ["10.42.2.1", "198.51.100.7", "::ffff:10.42.1.1", "web.example"] {
+        let found = resolve(Some(&service()), &[json!({"addresses": [address]}), own.clone()]);
+        assert_eq!(found, (vec!["10.42.1.1:8080".to_owned()], Some("EndpointRefused")), "{address}");
+    }
+    let ended = json!({"addresses": ["10.42.2.1"], "targetRef": {"name": "web-1"}});
+    assert_eq!(resolve(Some(&service()), &[ended]), (Vec::new(), Some("NoEndpoints")));
+    let external = json!({"spec": {"type": "ExternalName", "ports": [{"name": "http", "port": 80}]}});
+    let other_port = json!({"spec": {"ports": [{"name": "http", "port": 81}]}});
+    for (service, reason) in
+        [(None, "ServiceMissing"), (Some(&external), "ExternalName"), (Some(&other_port), "PortMissing")]
+    {
+        assert_eq!(resolve(service, std::slice::from_ref(&own)), (Vec::new(), Some(reason)));
+    }
+}

@@ -1,0 +1,14 @@
+//! The tests of the decisions. They read the rows as a gateway does, and choose routes with the gateway's own code.
+
+// Helpers.
+mod world;
+
+// Tests.
+mod annotations;
+mod authentication;
+mod certificates;
+mod endpoints;
+mod gateways;
+mod hosts;
+mod rules;
+mod settings;

@@ -1,0 +1,216 @@
+//! A cluster in memory, and the table that it leads to.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_apiserver_ingress::{
+    gateway_api::{self, ApiObject, Outcome, inner_ports::InnerPorts},
+    hosts::{Plan, Records},
+    ingress::Ingress,
+    key_pair::{ClusterCertificate, KeyPair},
+    objects::{self, Metadata, Service},
+    passwords::{Passwords, SecretType},
+    settings::Settings,
+    sites::{Decision, Inputs, Objects, decide},
+};
+use minipod_routing::{
+    matching::{Choice, Matcher, host_name, site_for},
+    path::normalise,
+    route::{Action, Forward, Route},
+    table::{Row, Site},
+};
+use serde_json::{Value as Json, json};
+
+/// 2030-01-01T00:00:00Z.
+pub const NOW_S: i64 = 1_893_456_000;
+pub const PREFIX: &str = "nginx.ingress.kubernetes.io/";
+
+pub type Pairs<'a> = &'a [(&'a str, &'a str)];
+
+pub fn map(pairs: Pairs<'_>) -> BTreeMap<String, String> {
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+pub fn backend(service: &str) -> Json {
+    json!({"service": {"name": service, "port": {"number": 80}}})
+}
+
+/// A spec with one rule for each `HOST/PATH TYPE SERVICE`.
+pub fn spec(rules: &[&str]) -> Json {
+    let rule = |rule: &&str| {
+        let [place, path_type, service] = rule.split(' ').collect::<Vec<_>>()[..] else { panic!("{rule}") };
+        let (host, path) = place.split_at(place.find('/').expect("a path"));
+        json!({"host": host, "http": {"paths": [{"path": path, "pathType": path_type, "backend": backend(service)}]}})
+    };
+    json!({"rules": rules.iter().map(rule).collect::<Vec<_>>()})
+}
+
+#[derive(Default)]
+pub struct World {
+    ingresses: Vec<Ingress>,
+    pub api_objects: Vec<ApiObject>,
+    pub inner_ports: InnerPorts,
+    /// The data of the ConfigMap with the settings.
+    pub settings: BTreeMap<String, String>,
+    created_ms: i64,
+    /// The data of the ConfigMap with the host records.
+    pub records: BTreeMap<String, String>,
+    /// The seconds since [`NOW_S`].
+    pub elapsed_s: i64,
+    pub stored: Stored,
+}
+
+#[derive(Default)]
+pub struct Stored {
+    pub services: BTreeMap<String, Json>,
+    pub secrets: BTreeMap<String, BTreeMap<String, String>>,
+    pub cluster_certificates: BTreeMap<String, Arc<ClusterCertificate>>,
+}
+
+impl Objects for Stored {
+    fn service(&mut self, key: &str) -> Option<Arc<Service>> {
+        self.services.get(key).map(|json| Arc::new(objects::read(&json.to_string()).expect("a Service")))
+    }
+
+    fn key_pair(&mut self, key: &str) -> Option<Arc<Result<KeyPair, String>>> {
+        self.secrets
+            .get(key)
+            .map(|data| KeyPair::read(key, data["tls.crt"].as_bytes(), data["tls.key"].as_bytes()).into())
+    }
+
+    fn passwords(&mut self, key: &str, secret_type: SecretType) -> Option<Arc<Passwords>> {
+        self.secrets.get(key).map(|data| Passwords::read(data, secret_type).into())
+    }
+
+    fn cluster_certificate(&mut self, host: &str) -> Option<Arc<ClusterCertificate>> {
+        self.cluster_certificates.get(host).cloned()
+    }
+}
+
+impl World {
+    /// Adds the youngest Ingress. The name of an annotation without a slash gets the prefix of ingress-nginx.
+    pub fn add(&mut self, key: &str, annotations: Pairs<'_>, spec: &Json) -> &mut World {
+        let (namespace, name) = key.split_once('/').expect("a key");
+        let prefixed = |name: String| if name.contains('/') { name } else { format!("{PREFIX}{name}") };
+        let annotations = map(annotations).into_iter().map(|(name, value)| (prefixed(name), value)).collect();
+        self.created_ms += 1;
+        let metadata = Metadata { namespace, name, created_ms: self.created_ms, annotations: &annotations };
+        self.remove(key).ingresses.push(Ingress::read(metadata, &json!({"spec": spec}).to_string()));
+        self
+    }
+
+    pub fn remove(&mut self, key: &str) -> &mut World {
+        self.ingresses.retain(|ingress| ingress.key != key);
+        self
+    }
+
+    /// The table after the write of the host records.
+    pub fn table(&mut self) -> Table {
+        self.decide(true)
+    }
+
+    pub fn decide(&mut self, can_store: bool) -> Table {
+        let now_s = NOW_S + self.elapsed_s;
+        let mut ingresses: Vec<&Ingress> = self.ingresses.iter().rev().collect();
+        Ingress::sort(&mut ingresses);
+        let (settings, _) = Settings::read(&self.settings);
+        let mut objects: Vec<&ApiObject> = self.api_objects.iter().rev().collect();
+        ApiObject::sort(&mut objects);
+        let labels_of = |namespace: &str| map(&[("name", namespace)]);
+        let inputs = gateway_api::Inputs { objects: &objects, labels_of: &labels_of, settings: &settings, now_s };
+        let (mut outcome, mut of_gateways) = gateway_api::decide(&inputs, &mut self.stored);
+        self.inner_ports = InnerPorts::read(&self.inner_ports.next(&outcome).to_data());
+        of_gateways.rows.extend(outcome.port_rows(&self.inner_ports));
+        let shared_hosts = &outcome.shared_hosts;
+        let plan = Plan::new(&Records::read(&self.records), &ingresses, shared_hosts, now_s);
+        if can_store {
+            self.records = plan.records.to_data();
+            let again = Plan::new(&Records::read(&self.records), &ingresses, shared_hosts, now_s);
+            assert!(again.records == plan.records, "another API server would write the records again");
+        }
+        let records = Records::read(&self.records);
+        let inputs =
+            Inputs { ingresses: &ingresses, shared_hosts, records: &records, plan: &plan, settings: &settings, now_s };
+        let decision = decide(&inputs, &mut self.stored, of_gateways);
+        outcome.add_refused_hosts(&decision);
+        let read = |(key, json): (&Arc<str>, &bytes::Bytes)| {
+            let row = Row::from_json(json).expect("a gateway can read every row");
+            assert!(row.key() == **key && !key.contains([' ', '\n']), "{key}");
+            (key.to_string(), row)
+        };
+        Table { rows: decision.rows.iter().map(read).collect(), decision, outcome }
+    }
+}
+
+/// The table for the Ingress `a/shop` with these annotations, which leads `shop.example` to the Service `web`.
+pub fn shop_with(annotations: Pairs<'_>) -> Table {
+    World::default().add("a/shop", annotations, &spec(&["shop.example/ Prefix web"])).table()
+}
+
+pub struct Table {
+    pub rows: BTreeMap<String, Row>,
+    pub decision: Decision,
+    pub outcome: Outcome,
+}
+
+impl Table {
+    pub fn site(&self, host: &str) -> Option<&Site> {
+        if let Row::Site(site) = self.rows.get(&format!("site/{host}"))? { Some(site) } else { None }
+    }
+
+    /// The route for `HOST/PATH`, and the path for its backend.
+    pub fn follow(&self, url: &str) -> Option<(&Route, String)> {
+        let (host, path) = url.split_at(url.find('/').expect("a path"));
+        let site = site_for(&host_name(host), |host| self.site(host))?;
+        let path = normalise(path).expect("a valid path");
+        let matcher = Matcher::new(&site.routes).expect("a gateway can compile every pattern");
+        let Choice::Route(index) = matcher.choose(&path) else { return None };
+        let sent = match &site.routes[index].action {
+            Action::Forward(forward) => forward.rewrite.as_ref().map(|target| matcher.rewrite(index, &path, target)),
+            _ => None,
+        };
+        Some((&site.routes[index], normalise(sent.as_deref().unwrap_or(&path)).expect("a valid path").into_owned()))
+    }
+
+    pub fn route(&self, url: &str) -> &Route {
+        self.follow(url).unwrap_or_else(|| panic!("no route for {url}")).0
+    }
+
+    pub fn forward(&self, url: &str) -> &Forward {
+        match &self.route(url).action {
+            Action::Forward(forward) => forward,
+            other => panic!("{url}: {other:?}, with the notes {:?}", self.decision.notes),
+        }
+    }
+
+    /// The key of the Service that gets a request, or the gateway's own answer.
+    pub fn answer(&self, url: &str) -> String {
+        match self.follow(url).map(|(route, _)| &route.action) {
+            Some(Action::Forward(forward)) => self.decision.backends[&forward.backend].backend.service.clone(),
+            Some(Action::Redirect { status, location }) => format!("{status} {location}"),
+            Some(Action::Refuse) => "503".to_owned(),
+            Some(other) => panic!("no Ingress has the action {other:?}"),
+            None => "404".to_owned(),
+        }
+    }
+
+    #[track_caller]
+    pub fn expect(&self, answers: Pairs<'_>) {
+        for (url, want) in answers {
+            assert_eq!(self.answer(url), *want, "{url}, with the notes {:?}", self.decision.notes);
+        }
+    }
+
+    /// The reasons of an Ingress's notes. A fatal one ends with `!`.
+    pub fn reasons(&self, key: &str) -> Vec<String> {
+        self.decision.notes[key]
+            .iter()
+            .map(|it| format!("{}{}", it.reason, if it.is_fatal { "!" } else { "" }))
+            .collect()
+    }
+
+    pub fn messages(&self, key: &str) -> String {
+        self.decision.notes[key].iter().map(|note| note.message.as_str()).collect::<Vec<_>>().join("\n")
+    }
+}
+
+pub const NO_NOTES: [&str; 0] = [];

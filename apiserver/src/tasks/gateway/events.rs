@@ -1,0 +1,48 @@
+//! Records the new notes as events. Equal events of several API servers are counted in one object.
+
+use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_ingress::{endpoints::NO_ENDPOINTS, note::Note, sites::HOST_PENDING};
+use minipod_apiserver_nodes::gateway::GatewayTable;
+use minipod_apiserver_write::events::Recorder;
+use minipod_proto::{Kind, v1::ObjectMeta};
+
+/// The events of one object in one round. The queue of events serves the whole cluster.
+const EVENTS: usize = 10;
+/// Every new Ingress has these notes for a moment.
+const PASSING: [&str; 2] = [NO_ENDPOINTS, HOST_PENDING];
+
+/// Records the notes of `new` that `old` lacks. `find` returns the object for a key of the notes.
+pub(super) fn of_notes<'a>(
+    recorder: &Recorder,
+    find: impl Fn(&str) -> Option<&'a Entry>,
+    old: Option<&GatewayTable>,
+    new: &GatewayTable,
+) {
+    for (key, notes) in new.notes.iter().filter(|(_, notes)| !notes.is_empty()) {
+        let known = old.and_then(|old| old.notes.get(key)).map_or(&[][..], Vec::as_slice);
+        let is_news = |note: &&Note| !PASSING.contains(&note.reason) && known.binary_search(note).is_err();
+        let mut news: Vec<_> =
+            notes.iter().filter(is_news).map(|note| (!note.is_fatal, note.reason, &note.message)).collect();
+        news.sort_unstable();
+        news.dedup();
+        let Some(entry) = find(key) else { continue };
+        for (_, reason, message) in news.into_iter().take(EVENTS) {
+            recorder.of_object(&entry.object, ("Warning", reason, message.clone()));
+        }
+    }
+}
+
+/// The mistakes in one of the administrator's ConfigMaps that have an event.
+#[derive(Default)]
+pub(super) struct Mistakes(Vec<String>);
+
+impl Mistakes {
+    /// Records those of the present mistakes that are new.
+    pub fn set(&mut self, recorder: &Recorder, map: &ObjectMeta, reason: &str, mut present: Vec<String>) {
+        present.truncate(EVENTS);
+        for message in present.iter().filter(|message| !self.0.contains(message)) {
+            recorder.of_controlled(Kind::ConfigMap, map, ("Warning", reason, message.clone()));
+        }
+        self.0 = present;
+    }
+}

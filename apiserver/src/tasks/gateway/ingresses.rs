@@ -1,0 +1,108 @@
+//! The Ingresses and their classes. An Ingress is read again only when its spec or its annotations change.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_apiserver_ingress::{
+    class::{Classes, class_of},
+    ingress::Ingress,
+    objects::Metadata,
+};
+use minipod_proto::{Kind, v1::Object};
+
+use super::status::Listed;
+
+/// The JSON of a document without its metadata.
+pub(super) fn content(object: &Object) -> &str {
+    object.as_document().map_or("", |document| &document.content)
+}
+
+/// An Ingress of any class.
+pub(super) struct Known {
+    pub entry: Arc<Entry>,
+    class: Option<String>,
+    /// Set while the gateway serves its class.
+    pub ours: Option<Ingress>,
+    pub listed: Listed,
+}
+
+#[derive(Default)]
+pub(super) struct Ingresses {
+    pub all: BTreeMap<String, Known>,
+    classes: Classes,
+    /// Whether an Ingress of the gateway has changed, come or gone since the last [`Ingresses::settle`].
+    has_changed: bool,
+}
+
+impl Ingresses {
+    /// Follows the present state of an Ingress.
+    pub fn set(&mut self, key: &str, entry: Option<Arc<Entry>>) {
+        let old = self.all.remove(key);
+        let Some(entry) = entry else {
+            self.has_changed |= old.is_some_and(|old| old.ours.is_some());
+            return;
+        };
+        let old = match old {
+            Some(old) if old.entry.outline.uid != entry.outline.uid => {
+                self.has_changed |= old.ours.is_some();
+                None
+            }
+            old => old,
+        };
+        let listed = Listed::read(&entry.object, old.as_ref().map(|old| &old.listed));
+        let known = match old {
+            Some(old) if has_same_meaning(&old.entry.object, &entry.object) => Known { entry, listed, ..old },
+            old => {
+                self.has_changed |= old.is_some_and(|old| old.ours.is_some());
+                let class = class_of(&entry.object.meta().annotations, content(&entry.object));
+                Known { entry, class, ours: None, listed }
+            }
+        };
+        self.all.insert(key.to_owned(), known);
+    }
+
+    /// Follows all Ingresses after some changes were missed.
+    pub fn reload(&mut self, cache: &Cache) {
+        let gone: Vec<String> = self.all.keys().filter(|key| !cache.has(Kind::Ingress, key)).cloned().collect();
+        gone.iter().for_each(|key| self.set(key, None));
+        for entry in cache.all(Kind::Ingress) {
+            self.set(&entry.key.clone(), Some(entry));
+        }
+    }
+
+    /// Reads the classes, and the Ingresses that need it. Returns whether those of the gateway have changed.
+    pub async fn settle(&mut self, cache: &Cache) -> bool {
+        self.classes = Classes::default();
+        for class in cache.all(Kind::IngressClass) {
+            self.classes.add(&class.key, &class.object.meta().annotations, content(&class.object));
+        }
+        for known in self.all.values_mut() {
+            let is_ours = self.classes.serves(known.class.as_deref());
+            if is_ours == known.ours.is_some() {
+                continue;
+            }
+            self.has_changed = true;
+            known.ours = is_ours.then(|| read(&known.entry.object));
+            known.listed.was_ours |= is_ours;
+            tokio::task::coop::consume_budget().await;
+        }
+        std::mem::take(&mut self.has_changed)
+    }
+
+    /// The Ingresses of the gateway.
+    pub fn ours(&self) -> impl Iterator<Item = &Ingress> {
+        self.all.values().filter_map(|known| known.ours.as_ref())
+    }
+}
+
+fn has_same_meaning(old: &Object, new: &Object) -> bool {
+    old.meta().annotations == new.meta().annotations && !minipod_controllers::has_new_spec(old, new)
+}
+
+fn read(object: &Object) -> Ingress {
+    let meta = object.meta();
+    let created_ms = meta.creation_timestamp.map_or(0, |time| time.unix_ms());
+    let metadata =
+        Metadata { namespace: &meta.namespace, name: &meta.name, created_ms, annotations: &meta.annotations };
+    Ingress::read(metadata, content(object))
+}

@@ -1,0 +1,126 @@
+//! Keeps the table of the gateway, which the sessions send to the nodes. `minipod_apiserver_ingress` makes the
+//! decisions. This task gives it the objects, and writes the results.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `state.rs` | follows the cache, and decides again where a change matters |
+//! | `ingresses.rs` | the Ingresses and their classes |
+//! | `lookups.rs` | the Services and Secrets that the routes refer to |
+//! | `backends.rs` | the endpoints of these Services |
+//! | `nodes.rs` | the addresses, labels and gateways of the nodes |
+//! | `records.rs` | stores which namespace has which host, and which ports the gateway has |
+//! | `table.rs` | puts the parts together into one table |
+//! | `status.rs` | writes the status of the Ingresses |
+//! | `api.rs` | the objects of the Gateway API, and the writes that they need |
+//! | `api_writes.rs` | performs these writes, and creates the GatewayClass |
+//! | `writer.rs` | repeats writes until they succeed |
+//! | `events.rs` | records the new notes as events |
+//!
+//! All API servers decide the same from the same objects. Each write names the revision that it is based on, so a
+//! server that lags behind cannot undo the write of another one.
+
+mod api;
+mod api_writes;
+mod backends;
+mod events;
+mod ingresses;
+mod lookups;
+mod nodes;
+mod records;
+mod state;
+mod status;
+mod table;
+mod writer;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::{Follower, States};
+use minipod_apiserver_nodes::gateway::GatewayTable;
+use minipod_apiserver_write::{built_in_ingress_class, chain::WriteChain};
+use minipod_proto::{Kind, defaults};
+use state::State;
+use tokio::sync::watch;
+
+use super::retry::retry;
+
+/// The minimum pause between two rounds, because each new table sends a message to every node.
+const SETTLE: Duration = Duration::from_millis(2);
+
+/// Keeps the table, the host records and the status of Ingresses and Gateways up to date.
+pub async fn run(chain: Arc<WriteChain>, tables: watch::Sender<Option<Arc<GatewayTable>>>) {
+    super::routes::caught_up(&chain.registry.cache, &chain.registry.storage).await;
+    let (statuses, wanted) = watch::channel(Arc::default());
+    let (api_writes, wanted_of_api) = watch::channel(Arc::default());
+    let state = State::new(Arc::clone(&chain), tables, statuses, api_writes);
+    tokio::join!(
+        create_class(&chain),
+        api_writes::create_class(&chain),
+        follow(&chain, state),
+        writer::run(&chain, wanted),
+        writer::run(&chain, wanted_of_api)
+    );
+}
+
+/// A new cluster gets the class, as its default, before the namespace `default`. So a class that is missing after that
+/// belongs to an upgraded cluster, or an administrator has deleted it. It must take no Ingress of another controller.
+async fn create_class(chain: &WriteChain) {
+    let cache = &chain.registry.cache;
+    loop {
+        let revision = cache.revision();
+        if cache.has(Kind::Namespace, defaults::NAMESPACE) {
+            break;
+        }
+        cache.passed(revision).await;
+    }
+    if !cache.has(Kind::IngressClass, minipod_routing::CLASS) {
+        let create = || chain.create_if_missing(built_in_ingress_class(false));
+        retry("the IngressClass minipod is not there yet", create).await;
+    }
+}
+
+async fn follow(chain: &WriteChain, mut state: State) {
+    let registry = &chain.registry;
+    let mut settings = registry.settings.until(|_| true).await;
+    let idle = registry
+        .cache
+        .follow(|kind, _| matches!(kind, Kind::Ingress | Kind::IngressClass | Kind::ConfigMap | Kind::Custom));
+    // Until the first Ingress or Gateway, the changes of pods and nodes do not even wake this task.
+    let mut busy: Option<Arc<Follower>> = None;
+    loop {
+        let wake_at = state.due().unwrap_or_else(Instant::now);
+        // All arms are cancel safe.
+        let changes: Option<Vec<States>> = tokio::select! {
+            changes = busy.as_ref().unwrap_or(&idle).next() => changes,
+            // A follower lasts as long as the cache, and keeps the changes that nobody reads.
+            _ = idle.next(), if busy.is_some() => continue,
+            () = tokio::time::sleep_until(wake_at.into()), if state.due().is_some() => Some(Vec::new()),
+            new = registry.settings.until(|now| *now != settings) => {
+                settings = new;
+                None
+            }
+        };
+        state.follow(changes).await;
+        if busy.is_none() && state.is_active() {
+            busy = Some(registry.cache.follow(is_followed));
+            continue;
+        }
+        if !state.has_work() {
+            continue;
+        }
+        let work = state.round().await;
+        // The pause is at least as long as the work, so the task takes at most half of a core.
+        tokio::time::sleep(work.max(SETTLE)).await;
+    }
+}
+
+fn is_followed(kind: Kind, _: bool) -> bool {
+    use Kind::{ConfigMap, EndpointSlice, Ingress, IngressClass, Namespace, Node, Pod, Secret, Service};
+    kind == Kind::Custom
+        || matches!(
+            kind,
+            Ingress | IngressClass | ConfigMap | Secret | Service | EndpointSlice | Pod | Node | Namespace
+        )
+}

@@ -1,0 +1,104 @@
+//! The addresses, labels and gateways of the nodes. A heartbeat changes none of them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+};
+
+use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_apiserver_ingress::{gateway_api::service::NodeGateway, settings::NodeChoice};
+use minipod_proto::{Kind, v1::Node};
+use minipod_routing::table::Range;
+
+#[derive(Default)]
+pub(super) struct Nodes {
+    choice: NodeChoice,
+    all: BTreeMap<String, Facts>,
+}
+
+#[derive(Default, PartialEq)]
+struct Facts {
+    /// With the address of its bridge.
+    addresses: BTreeSet<Ipv4Addr>,
+    is_chosen: bool,
+    /// The address for the status of Ingresses, while the node is ready and its gateway listens.
+    listed: Option<String>,
+    /// The own address of its gateway, and whether the node is ready.
+    gateway: Option<(Ipv4Addr, bool)>,
+}
+
+/// The results that a node's change makes stale.
+#[derive(Default)]
+pub(super) struct NodeChange {
+    pub has_new_addresses: bool,
+    pub has_new_choice: bool,
+    pub has_new_listing: bool,
+}
+
+impl Facts {
+    fn of(node: &Node, is_chosen: bool) -> Facts {
+        let status = node.status();
+        // Of a node's further addresses, the server knows only those at which the node has refused a port.
+        let further = status.refused_ports.iter().filter(|it| it.is_own_address).map(|it| &it.address);
+        let stated = status.addresses.iter().map(|it| &it.address).chain(further).filter_map(|it| it.parse().ok());
+        let range = node.spec().pod_cidr.split('/').next().and_then(|base| base.parse::<Ipv4Addr>().ok());
+        let bridge = range.map(|base| Ipv4Addr::from_bits(base.to_bits().wrapping_add(1)));
+        let listens = is_chosen && node.is_ready() && status.gateway.as_ref().is_some_and(|it| !it.ports.is_empty());
+        let listed = node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| listens);
+        // A node must not lead the Gateways' clients to an address outside of its own pod range.
+        let is_own = |address: &Ipv4Addr| {
+            Range::try_from(node.spec().pod_cidr.clone()).is_ok_and(|it| it.0.contains(&IpAddr::V4(*address)))
+        };
+        let gateway = status.gateway.as_ref().and_then(|it| it.address.parse().ok());
+        let gateway = gateway.filter(|address| is_chosen && is_own(address)).map(|address| (address, node.is_ready()));
+        Facts { addresses: stated.chain(bridge).collect(), is_chosen, listed: listed.map(str::to_owned), gateway }
+    }
+}
+
+impl Nodes {
+    pub fn load(cache: &Cache, choice: NodeChoice) -> Nodes {
+        let mut nodes = Nodes { choice, all: BTreeMap::new() };
+        for entry in cache.all(Kind::Node) {
+            nodes.set(&entry.key, Some(&entry));
+        }
+        nodes
+    }
+
+    /// Follows the present state of a node.
+    pub fn set(&mut self, name: &str, entry: Option<&Entry>) -> NodeChange {
+        let new = entry.and_then(|entry| {
+            let object = entry.object.peek();
+            Some(Facts::of(object.as_node()?, self.choice.selects(&object.meta().labels)))
+        });
+        let (absent, old) = (Facts::default(), self.all.remove(name));
+        let (before, after) = (old.as_ref().unwrap_or(&absent), new.as_ref().unwrap_or(&absent));
+        let change = NodeChange {
+            has_new_addresses: before.addresses != after.addresses,
+            has_new_choice: before.is_chosen != after.is_chosen && self.choice != NodeChoice::All,
+            has_new_listing: before.listed != after.listed || before.gateway != after.gateway,
+        };
+        self.all.extend(new.map(|new| (name.to_owned(), new)));
+        change
+    }
+
+    pub fn addresses(&self) -> BTreeSet<Ipv4Addr> {
+        self.all.values().flat_map(|facts| &facts.addresses).copied().collect()
+    }
+
+    /// The nodes that run a gateway; `None`: all.
+    pub fn chosen(&self) -> Option<BTreeSet<String>> {
+        let chosen = self.all.iter().filter(|(_, facts)| facts.is_chosen).map(|(name, _)| name.clone());
+        (self.choice != NodeChoice::All).then(|| chosen.collect())
+    }
+
+    /// The gateways that the nodes have reported.
+    pub fn gateways(&self) -> Vec<NodeGateway<'_>> {
+        let reported = self.all.iter().filter_map(|(node, facts)| Some((node, facts.gateway?)));
+        reported.map(|(node, (address, is_ready))| NodeGateway { node, address, is_ready }).collect()
+    }
+
+    /// The addresses for the status of Ingresses.
+    pub fn listed(&self) -> impl Iterator<Item = &str> {
+        self.all.values().filter_map(|facts| facts.listed.as_deref())
+    }
+}

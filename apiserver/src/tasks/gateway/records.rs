@@ -1,0 +1,107 @@
+//! Stores which namespace has which host, and which ports of the nodes the gateway has. One ConfigMap has both.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_ingress::{hosts::Records, ports};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::{
+    chain::WriteChain,
+    registry::Verdict,
+    request::{Operation, WriteRequest},
+};
+use minipod_controllers::exposure::{self, Exposure, Place, Port};
+use minipod_proto::{
+    Kind,
+    v1::{ConfigMap, Object, ObjectMeta, object},
+};
+use minipod_routing::{HOSTS, NAMESPACE};
+
+/// Time limit for a write. The changes of endpoints wait meanwhile.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The data of a ConfigMap.
+pub(super) fn data_of(object: &Object) -> &BTreeMap<String, String> {
+    static EMPTY: BTreeMap<String, String> = BTreeMap::new();
+    if let Some(object::Kind::ConfigMap(map)) = &object.kind { &map.data } else { &EMPTY }
+}
+
+/// One state of the ConfigMap.
+#[derive(Default)]
+pub(super) struct Stored {
+    pub records: Records,
+    pub ports: Vec<u16>,
+    /// 0: the ConfigMap does not exist.
+    pub revision: i64,
+}
+
+impl Stored {
+    pub fn read(object: &Object) -> Stored {
+        let meta = object.meta();
+        Stored {
+            records: Records::read(data_of(object)),
+            ports: meta.annotations.get(ports::ANNOTATION).map(|text| ports::read(text)).unwrap_or_default(),
+            revision: meta.resource_version.parse().unwrap_or_default(),
+        }
+    }
+
+    /// Replaces this state in the store. Returns the new state; `None` if the store has another state than this one.
+    pub async fn replace(&self, chain: &WriteChain, records: &Records, held: &[u16]) -> Result<Option<Stored>, String> {
+        let written = tokio::time::timeout(WRITE_TIMEOUT, self.write(chain, records, held)).await;
+        match written.map_err(|_| format!("the store has not answered within {} s", WRITE_TIMEOUT.as_secs()))? {
+            Ok(revision) => {
+                Ok(revision.map(|revision| Stored { records: records.clone(), ports: held.into(), revision }))
+            }
+            Err(ApiError::Exists { .. } | ApiError::NotFound { .. }) => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    async fn write(&self, chain: &WriteChain, records: &Records, held: &[u16]) -> Result<Option<i64>, ApiError> {
+        let with = |mut meta: ObjectMeta| {
+            meta.annotations.insert(ports::ANNOTATION.to_owned(), ports::annotation(held));
+            ConfigMap { metadata: Some(meta), data: records.to_data(), ..ConfigMap::default() }
+        };
+        if self.revision == 0 {
+            let meta = ObjectMeta { namespace: NAMESPACE.to_owned(), name: HOSTS.to_owned(), ..ObjectMeta::default() };
+            let request = WriteRequest::by_server(Operation::Create, Kind::ConfigMap);
+            let created = chain.create(&request, with(meta).into()).await?;
+            return Ok(created.resource_version().parse().ok());
+        }
+        // The write chain would record an owner for each host. That would double the size, and make an administrator's
+        // server-side apply conflict.
+        let (key, version) = (format!("{NAMESPACE}/{HOSTS}"), self.revision.to_string());
+        let mut is_current = false;
+        let written = chain.registry.modify(Kind::ConfigMap, &key, |stored| {
+            is_current = stored.meta().resource_version == version;
+            if !is_current {
+                return Ok(Verdict::Keep);
+            }
+            let mut new = Object::from(with(stored.meta().clone()));
+            new.set_type();
+            Ok(Verdict::put(new))
+        });
+        let revision = written.await?.revision;
+        Ok(is_current.then_some(revision))
+    }
+}
+
+/// The key of a Service that asks for a TCP port of the nodes.
+pub(super) fn rival(cache: &Cache, nodes: &BTreeSet<Ipv4Addr>, port: u16) -> Option<String> {
+    let port = Port { protocol: "TCP".to_owned(), number: port.into() };
+    let is_on_nodes = |place: &Place| match place {
+        Place::Nodes => exposure::is_balancer_on(cache),
+        Place::Address(IpAddr::V4(address)) => nodes.contains(address),
+        Place::Address(IpAddr::V6(_)) => false,
+    };
+    let pool = exposure::pool(cache);
+    cache.all(Kind::Service).iter().find_map(|entry| {
+        let service = entry.object.peek();
+        let exposure = exposure::may_have_places(&service).then(|| Exposure::of(&service).with_pool(&pool))?;
+        (exposure.ports.contains(&port) && exposure.places.iter().any(is_on_nodes)).then_some(exposure.key)
+    })
+}

@@ -1,0 +1,126 @@
+//! Records which LoadBalancer has which address of the pool, and keeps the list of moving addresses for the nodes.
+
+use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
+
+use minipod_apiserver_cache::{Cache, Follower};
+use minipod_apiserver_pki::{Pki, PkiSlot};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
+use minipod_controllers::{address_pool, exposure};
+use minipod_proto::{
+    Kind, Resource,
+    v1::{ConfigMap, MovingAddresses, Object},
+};
+use minipod_routing::pool::{self, Pool};
+use ring::hmac;
+use tokio::sync::watch;
+
+/// The minimum pause between two rounds, each of which looks at all Services.
+const SETTLE: Duration = Duration::from_millis(100);
+/// Pause before a failed write is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Keeps `lists` up to date. `api_port` is this server's secure port.
+pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, api_port: u16, lists: watch::Sender<Option<MovingAddresses>>) {
+    let (registry, pki) = (&chain.registry, pki.wait().await);
+    let cache = &*registry.cache;
+    super::routes::caught_up(cache, &registry.storage).await;
+    let follower = cache.follow(|kind, _| matches!(kind, Kind::ConfigMap | Kind::Service | Kind::Namespace));
+    let mut told = Vec::new();
+    loop {
+        let mut list = MovingAddresses::default();
+        let mut has_failed = false;
+        if let Some(stored) = exposure::stored_pool(cache) {
+            let settings = registry.settings.get();
+            let of_nodes = addresses_of_nodes(cache);
+            let is_usable = |ip: Ipv4Addr| {
+                !of_nodes.contains(&ip) && !settings.pods.contains(ip) && !settings.services.contains(ip)
+            };
+            let pool = exposure::pool(cache);
+            let problems = problems(&pool, is_usable);
+            for problem in problems.iter().filter(|problem| !told.contains(*problem)) {
+                chain.recorder.of_controlled(
+                    Kind::ConfigMap,
+                    stored.meta(),
+                    ("Warning", "BadAddress", problem.clone()),
+                );
+            }
+            told = problems;
+            list = list_of(&pool, is_usable, &pki, api_port);
+            let data = address_pool::next_data(&stored, cache, is_usable, registry.now());
+            if data != stored.data && settings.has_controllers {
+                let written = write(&chain, ConfigMap { data, ..stored }).await;
+                has_failed = written.inspect_err(|error| tracing::debug!(%error, "addresses are given soon")).is_err();
+            }
+        }
+        lists.send_if_modified(|known| known.replace(list.clone()) != Some(list));
+        tokio::time::sleep(SETTLE).await;
+        // Both arms are cancel safe.
+        tokio::select! {
+            () = until_concerned(&follower, cache) => {}
+            () = tokio::time::sleep(RETRY_PAUSE), if has_failed => {}
+        }
+    }
+}
+
+/// Waits for a change of the ConfigMap. While it exists, a change of a LoadBalancer or of its switch counts too.
+async fn until_concerned(follower: &Follower, cache: &Cache) {
+    let key = exposure::pool_key();
+    while let Some(changes) = follower.next().await {
+        let has_pool = cache.has(Kind::ConfigMap, &key);
+        let mut states = changes.iter().flat_map(|(before, after)| before.iter().chain(after));
+        let is_concerned = states.any(|entry| match entry.object.stored_kind() {
+            Kind::ConfigMap => entry.key == key,
+            Kind::Service => has_pool && exposure::may_have_places(&entry.object),
+            _ => has_pool && entry.key == exposure::SWITCH_NAMESPACE,
+        });
+        if is_concerned {
+            return;
+        }
+    }
+}
+
+/// The own addresses of the nodes and of the API servers.
+fn addresses_of_nodes(cache: &Cache) -> BTreeSet<Ipv4Addr> {
+    let nodes = cache.all(Kind::Node);
+    let of_nodes = nodes.iter().filter_map(|node| node.object.as_node()).flat_map(|node| &node.status().addresses);
+    let of_servers = cache.replicas().into_values().filter_map(|it| it.secure.rsplit_once(':')?.0.parse().ok());
+    of_nodes.filter_map(|address| address.address.parse().ok()).chain(of_servers).collect()
+}
+
+fn problems(pool: &Pool, is_usable: impl Fn(Ipv4Addr) -> bool) -> Vec<String> {
+    let of_pool = pool.addresses.iter().copied().find(|address| !is_usable(*address));
+    let named = [(pool::POOL, of_pool), (pool::GATEWAY, pool.gateway), (pool::API, pool.api)];
+    let unusable = named.into_iter().filter_map(|(key, address)| {
+        let address = address.filter(|address| !is_usable(*address))?;
+        Some(format!("{key}: found {address}: a node, the pods or the Services have it, so choose a free address"))
+    });
+    pool.problems.iter().cloned().chain(unusable).collect()
+}
+
+fn list_of(pool: &Pool, is_usable: impl Fn(Ipv4Addr) -> bool, pki: &Pki, api_port: u16) -> MovingAddresses {
+    let text = |address: Option<Ipv4Addr>| address.filter(|it| is_usable(*it)).map(|it| it.to_string());
+    let of_services = pool.given.iter().filter_map(|(address, key)| Some((key.clone(), text(Some(*address))?)));
+    let list = MovingAddresses {
+        of_services: of_services.collect(),
+        of_gateway: text(pool.gateway).unwrap_or_default(),
+        of_api: text(pool.api).unwrap_or_default(),
+        ..MovingAddresses::default()
+    };
+    if list == MovingAddresses::default() {
+        return list;
+    }
+    // Each API server derives the same key, and nothing of the CA's key follows from it.
+    let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, pki.authority.key().as_bytes()), b"moving addresses");
+    let authority = pki.authority.certificate().to_owned();
+    MovingAddresses { api_port: api_port.into(), authority, key: key.as_ref().to_vec().into(), ..list }
+}
+
+/// Does nothing if the ConfigMap has changed since it was read.
+async fn write(chain: &WriteChain, next: ConfigMap) -> Result<(), ApiError> {
+    let decide = |stored: &Object| {
+        let is_unchanged = stored.meta().resource_version == next.meta().resource_version;
+        Ok(if is_unchanged { Verdict::put(next.clone()) } else { Verdict::Keep })
+    };
+    chain.registry.modify(Kind::ConfigMap, &next.key(), decide).await.map(drop)
+}

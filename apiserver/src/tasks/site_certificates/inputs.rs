@@ -1,0 +1,99 @@
+//! Reads what the certificates depend on: the wishes of the routes, the settings, and the CA for sites.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_certificates::{Authority, CA_CONFIG_MAP, Settings, Situation};
+use minipod_apiserver_nodes::gateway::{GatewayTable, GatewayTables};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::chain::WriteChain;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{ConfigMap, ObjectMeta, object},
+};
+use minipod_routing::{NAMESPACE, SETTINGS};
+
+/// The part of the gateway's table that matters for certificates.
+#[derive(PartialEq)]
+pub(super) struct Wishes {
+    /// The hosts that need a certificate, with the keys of their Ingresses. Empty in a cluster without routes.
+    pub hosts: BTreeMap<String, BTreeSet<String>>,
+    has_http: bool,
+    has_https: bool,
+}
+
+impl Wishes {
+    fn of(table: &GatewayTable) -> Wishes {
+        let mut hosts = table.uncertified_hosts.clone();
+        if !table.rows.is_empty() {
+            hosts.entry(String::new()).or_default();
+        }
+        let has_nodes = table.nodes.as_ref().is_none_or(|nodes| !nodes.is_empty());
+        Wishes { hosts, has_http: table.has_http && has_nodes, has_https: table.has_https && has_nodes }
+    }
+
+    /// Waits for wishes that differ from `known`. Cancel safe.
+    pub async fn next(tables: &mut GatewayTables, known: Option<&Wishes>) -> Wishes {
+        loop {
+            let table = tables.borrow_and_update().clone();
+            if let Some(wishes) = table.as_deref().map(Wishes::of).filter(|wishes| Some(wishes) != known) {
+                return wishes;
+            }
+            // The sender of the tables is dropped only when the server shuts down.
+            if tables.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}
+
+/// The inputs of one plan.
+pub(super) struct Inputs {
+    pub settings: Settings,
+    pub authority: Authority,
+    /// The CA's ConfigMap, if the stored one must change.
+    pub new_ca: Option<ConfigMap>,
+    has_http: bool,
+    has_https: bool,
+}
+
+impl Inputs {
+    /// Returns `None` if no host needs a certificate. The error is that of making the CA.
+    pub fn read(cache: &Cache, cluster_key: &str, wishes: &Wishes, now: i64) -> Result<Option<Inputs>, String> {
+        if wishes.hosts.is_empty() {
+            return Ok(None);
+        }
+        let data = config_map(cache, SETTINGS).data;
+        let settings = Settings::read(|key| data.get(key).map(String::as_str));
+        let stored = config_map(cache, CA_CONFIG_MAP);
+        let authority = Authority::restore(cluster_key, &stored.data, &settings.private_domains, now);
+        let authority = authority.map_err(|error| error.to_string())?;
+        let new_ca = (*authority.data() != stored.data).then(|| ConfigMap { data: authority.data().clone(), ..stored });
+        Ok(Some(Inputs { settings, authority, new_ca, has_http: wishes.has_http, has_https: wishes.has_https }))
+    }
+
+    pub fn situation(&self, now: i64) -> Situation<'_> {
+        let Inputs { settings, authority, has_http, has_https, .. } = self;
+        Situation { settings, authority, has_http: *has_http, has_https: *has_https, now }
+    }
+}
+
+/// The stored ConfigMap, or an empty one with its name.
+fn config_map(cache: &Cache, name: &str) -> ConfigMap {
+    match cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{name}")).and_then(|entry| entry.object.kind.clone()) {
+        Some(object::Kind::ConfigMap(stored)) => stored,
+        _ => {
+            let meta = ObjectMeta { namespace: NAMESPACE.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
+            ConfigMap { metadata: Some(meta), ..ConfigMap::default() }
+        }
+    }
+}
+
+/// Writes the CA's ConfigMap, unless another server has written it since it was read.
+pub(super) async fn store_ca(chain: &WriteChain, config_map: ConfigMap) -> Result<(), ApiError> {
+    if config_map.meta().resource_version.is_empty() {
+        chain.create_if_missing(config_map.into()).await
+    } else {
+        chain.update_as_server(config_map.into()).await
+    }
+}

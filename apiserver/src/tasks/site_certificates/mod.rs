@@ -1,0 +1,251 @@
+//! Gives a certificate to each host of the gateway that has none, and renews it. The decisions are those of
+//! [`minipod_apiserver_certificates`].
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `inputs.rs` | reads the wishes of the routes, the settings, and the CA |
+//! | `secrets.rs` | reads and writes the Secrets, and records events |
+//! | `orders.rs` | runs the attempts to get certificates by ACME |
+//!
+//! Only the controllers' leader writes. Each write names the resourceVersion that it has seen, and an order begins with
+//! a write. So a leader that has frozen cannot repeat an order.
+
+mod inputs;
+mod orders;
+mod secrets;
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use minipod_apiserver_cache::{Follower, States};
+use minipod_apiserver_certificates::{CA_CONFIG_MAP, SECRET_PREFIX, Step, retire};
+use minipod_apiserver_claim_data::runner::Lead;
+use minipod_apiserver_nodes::gateway::GatewayTables;
+use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::chain::WriteChain;
+use minipod_proto::Kind;
+use minipod_routing::{NAMESPACE, SETTINGS};
+
+use inputs::{Inputs, Wishes};
+use orders::Orders;
+use secrets::{Own, Secrets, Site};
+
+/// Changes within this time cause only one plan.
+const DEBOUNCE: Duration = Duration::from_millis(50);
+/// While work runs or waits, the lead is confirmed this often.
+const TICK: Duration = Duration::from_millis(500);
+/// The longest sleep. The times of certificates are those of the wall clock, which may be set meanwhile.
+const MAX_SLEEP: Duration = Duration::from_secs(60);
+/// Pause for a host after a failed write or an attempt, in which the cache gets the last write.
+const PAUSE: Duration = Duration::from_secs(2);
+/// Pause after a write that needs an administrator.
+const LONG_PAUSE: Duration = Duration::from_secs(30);
+/// The writes of one plan. They run at the same time.
+const WRITES_AT_ONCE: usize = 32;
+
+/// Keeps the certificates. It follows nothing and writes nothing in a cluster that has never had a route.
+pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables, lead: Arc<impl Lead>) {
+    let cluster_key = pki.wait().await.authority.key();
+    let cache = Arc::clone(&chain.registry.cache);
+    let mut wishes = Wishes::next(&mut tables, None).await;
+    while wishes.hosts.is_empty() && secrets::candidates(&cache).is_empty() {
+        wishes = Wishes::next(&mut tables, Some(&wishes)).await;
+    }
+    let follower = cache.follow(|kind, _| matches!(kind, Kind::Secret | Kind::ConfigMap | Kind::Ingress));
+    let mut keeper = Keeper {
+        chain,
+        cluster_key,
+        secrets: Secrets::default(),
+        orders: Orders::default(),
+        paused: HashMap::new(),
+        warned: BTreeSet::new(),
+    };
+    loop {
+        let sleep = Box::pin(keeper.work(&wishes, &*lead)).await;
+        // All arms are cancel safe.
+        tokio::select! {
+            new = Wishes::next(&mut tables, Some(&wishes)) => wishes = new,
+            () = until_own_object_changes(&follower) => {}
+            host = keeper.orders.ended() => keeper.pause(host, PAUSE),
+            () = tokio::time::sleep(sleep) => {}
+        }
+        tokio::time::sleep(DEBOUNCE).await;
+    }
+}
+
+async fn until_own_object_changes(follower: &Follower) {
+    let matters = |(before, after): &States| {
+        after.as_ref().or(before.as_ref()).is_some_and(|entry| {
+            let name = entry.key.strip_prefix(NAMESPACE).and_then(|rest| rest.strip_prefix('/'));
+            let is_ingress = entry.object.stored_kind() == Kind::Ingress;
+            name.is_some_and(|it| is_ingress || it == SETTINGS || it == CA_CONFIG_MAP || it.starts_with(SECRET_PREFIX))
+        })
+    };
+    while follower.next().await.is_some_and(|changes| !changes.iter().any(matters)) {}
+}
+
+struct Keeper {
+    chain: Arc<WriteChain>,
+    /// The PEM key of the CA for logins.
+    cluster_key: String,
+    secrets: Secrets,
+    orders: Orders,
+    /// The hosts that rest until a time.
+    paused: HashMap<String, Instant>,
+    /// The warnings that are recorded and still true.
+    warned: BTreeSet<Warning>,
+}
+
+/// An event about a ConfigMap or an Ingress.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Warning {
+    kind: Kind,
+    key: String,
+    reason: &'static str,
+    message: String,
+}
+
+/// The work that is due.
+#[derive(Default)]
+struct Plan {
+    writes: Vec<(Site, Option<Arc<Own>>, Step)>,
+    orders: Vec<(Site, Arc<Own>)>,
+    warnings: BTreeSet<Warning>,
+    /// The next time at which work is due, in seconds since 1970.
+    wake: Option<i64>,
+}
+
+impl Keeper {
+    fn pause(&mut self, host: String, pause: Duration) {
+        self.paused.insert(host, Instant::now() + pause);
+    }
+
+    /// Does the work that is due. Returns the time until the next call.
+    async fn work(&mut self, wishes: &Wishes, lead: &impl Lead) -> Duration {
+        let chain = Arc::clone(&self.chain);
+        let now = chain.registry.now().seconds;
+        let inputs = match Inputs::read(&chain.registry.cache, &self.cluster_key, wishes, now) {
+            Ok(inputs) => inputs.map(Arc::new),
+            Err(error) => {
+                tracing::warn!(error, "the CA for sites cannot be made");
+                return MAX_SLEEP;
+            }
+        };
+        let may_lead = lead.may_lead();
+        self.orders.keep(inputs.as_deref().filter(|_| may_lead), wishes);
+        self.paused.retain(|_, until| *until > Instant::now());
+        let plan = self.plan(wishes, inputs.as_deref(), now);
+        self.warned.retain(|warning| plan.warnings.contains(warning));
+
+        let new_ca = inputs.as_ref().and_then(|inputs| inputs.new_ca.clone());
+        let has_work = new_ca.is_some() || !plan.writes.is_empty() || !plan.orders.is_empty() || self.orders.is_busy();
+        if has_work && !(may_lead && lead.confirm().await) {
+            // The first confirmation only takes the lead, and the next plan has the last leader's writes.
+            return if lead.may_lead() { DEBOUNCE } else { TICK };
+        }
+        for warning in plan.warnings.into_iter().filter(|_| may_lead) {
+            if self.warned.insert(warning.clone()) {
+                secrets::record_event(&chain, warning.kind, &warning.key, ("Warning", warning.reason, warning.message));
+            }
+        }
+        if let Some(config_map) = new_ca {
+            // The CA signs nothing before the cache has it, because another server may have stored another key.
+            return match inputs::store_ca(&chain, config_map).await {
+                Err(error) if is_lasting(&error) => {
+                    tracing::warn!(%error, "no host gets a certificate, because {CA_CONFIG_MAP} cannot be written");
+                    LONG_PAUSE
+                }
+                _ => PAUSE,
+            };
+        }
+
+        let writes = plan.writes.into_iter().take(WRITES_AT_ONCE).map(|(site, own, step)| {
+            let (chain, inputs) = (&chain, inputs.as_deref());
+            async move { (write(chain, inputs, &site, own.as_deref(), step).await, site) }
+        });
+        for (written, site) in join_all(writes.collect::<Vec<_>>()).await {
+            let Err(error) = written else { continue };
+            tracing::debug!(host = site.host, %error, "a certificate is stored later");
+            if is_lasting(&error) {
+                site.warn(&chain, &format!("the Secret cannot be written: {error}"));
+            }
+            self.pause(site.host, if is_lasting(&error) { LONG_PAUSE } else { PAUSE });
+        }
+        if let Some(inputs) = &inputs {
+            self.orders.start(&chain, inputs, plan.orders);
+        }
+        if has_work || !self.paused.is_empty() {
+            return TICK;
+        }
+        let seconds = plan.wake.map_or(u64::MAX, |wake| wake.saturating_sub(now).unsigned_abs());
+        Duration::from_secs(seconds).min(MAX_SLEEP)
+    }
+
+    fn plan(&mut self, wishes: &Wishes, inputs: Option<&Inputs>, now: i64) -> Plan {
+        self.secrets.refresh(&self.chain.registry.cache);
+        let mut plan = Plan::default();
+        for message in inputs.iter().flat_map(|inputs| inputs.settings.problems.clone()) {
+            let key = format!("{NAMESPACE}/{SETTINGS}");
+            plan.warnings.insert(Warning { kind: Kind::ConfigMap, key, reason: "InvalidSetting", message });
+        }
+        let unused = self.secrets.hosts().filter(|host| !wishes.hosts.contains_key(*host));
+        for host in wishes.hosts.keys().map(String::as_str).chain(unused) {
+            let ingresses = wishes.hosts.get(host);
+            let own = match self.secrets.find(host) {
+                Ok(own) => own,
+                Err(message) => {
+                    let (kind, reason) = (Kind::Ingress, secrets::FAILED);
+                    let warning = |key: &String| Warning { kind, key: key.clone(), reason, message: message.clone() };
+                    plan.warnings.extend(ingresses.into_iter().flatten().map(warning));
+                    continue;
+                }
+            };
+            if self.paused.contains_key(host) || self.orders.has(host) {
+                continue;
+            }
+            let record = own.as_ref().map(|own| &own.record);
+            let step = match (inputs.filter(|_| ingresses.is_some()), record) {
+                (Some(inputs), _) => inputs.situation(now).decide(record),
+                (None, Some(record)) => retire(record, now),
+                (None, None) => continue,
+            };
+            let site = || Site { host: host.to_owned(), ingresses: ingresses.cloned().unwrap_or_default() };
+            match (step, own) {
+                (Step::Wait(time), _) => plan.wake = Some(time.min(plan.wake.unwrap_or(time))),
+                (Step::Order, Some(own)) => plan.orders.push((site(), own)),
+                (step, own) => plan.writes.push((site(), own, step)),
+            }
+        }
+        plan
+    }
+}
+
+/// Performs a step that needs one write.
+async fn write(
+    chain: &WriteChain,
+    inputs: Option<&Inputs>,
+    site: &Site,
+    own: Option<&Own>,
+    step: Step,
+) -> Result<(), ApiError> {
+    let record = match (step, inputs, own) {
+        (Step::Delete, _, Some(own)) => return secrets::delete(chain, own).await,
+        (Step::Store(record), ..) => *record,
+        (Step::Issue, Some(inputs), _) => {
+            let issued = inputs.situation(chain.registry.now().seconds).issue(&site.host, own.map(|own| &own.record));
+            issued.map_err(|error| ApiError::Invalid(error.to_string()))?
+        }
+        _ => return Ok(()),
+    };
+    site.store(chain, own, record).await.map(drop)
+}
+
+/// Whether a write fails until an administrator acts, because of a quota, a policy or an immutable object.
+fn is_lasting(error: &ApiError) -> bool {
+    matches!(error, ApiError::Invalid(_) | ApiError::Refused { .. } | ApiError::Forbidden(_) | ApiError::Denied(_))
+}

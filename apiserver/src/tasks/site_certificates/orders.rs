@@ -1,0 +1,136 @@
+//! Runs the attempts to get certificates by ACME. An attempt may be ended at any moment: the Secret has its order, and
+//! the next attempt goes on with it.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use minipod_apiserver_certificates::{
+    Acme, Order, Record,
+    acme::{Client, Failure, Journal},
+};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::chain::WriteChain;
+use minipod_routing::table::Challenge;
+use tokio::task::{AbortHandle, JoinSet};
+
+use super::{
+    inputs::{Inputs, Wishes},
+    secrets::{Own, Site},
+};
+
+/// The attempts that run at the same time.
+const AT_ONCE: usize = 4;
+/// The time for a challenge to reach all gateways, which usually takes milliseconds. The first route must also start
+/// them. A CA checks only once, and counts the failures.
+const SPREADING: Duration = Duration::from_secs(5);
+
+/// The attempts that run.
+#[derive(Default)]
+pub(super) struct Orders {
+    tasks: JoinSet<()>,
+    /// By host.
+    running: HashMap<String, AbortHandle>,
+    /// The client of the running attempts, with its settings and the id of the cluster's CA, which has its key.
+    client: Option<(Acme, String, Arc<Client>)>,
+}
+
+impl Orders {
+    pub fn is_busy(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    pub fn has(&self, host: &str) -> bool {
+        self.running.contains_key(host)
+    }
+
+    /// Ends the attempts that these inputs do not ask for. Without inputs, it ends all.
+    pub fn keep(&mut self, inputs: Option<&Inputs>, wishes: &Wishes) {
+        self.running.retain(|host, task| {
+            let is_current = inputs.zip(self.client.as_ref()).is_some_and(|(inputs, (acme, id, _))| {
+                inputs.situation(0).usable_acme(host) == Some(acme) && inputs.authority.id() == id
+            });
+            let is_wanted = is_current && wishes.hosts.contains_key(host);
+            if !is_wanted {
+                task.abort();
+            }
+            is_wanted
+        });
+        if self.running.is_empty() {
+            self.client = None;
+        }
+    }
+
+    /// Starts as many of these attempts as may run.
+    pub fn start(&mut self, chain: &Arc<WriteChain>, inputs: &Arc<Inputs>, mut due: Vec<(Site, Arc<Own>)>) {
+        let Some(acme) = &inputs.settings.acme else { return };
+        // Hosts that fail again and again must not delay the others.
+        due.sort_by_key(|(_, own)| (!own.record.is_ordering(), own.record.attempts()));
+        for (site, own) in due.into_iter().take(AT_ONCE.saturating_sub(self.running.len())) {
+            let (.., client) = self.client.get_or_insert_with(|| {
+                (acme.clone(), inputs.authority.id().to_owned(), Arc::new(Client::new(acme, &inputs.authority)))
+            });
+            let host = site.host.clone();
+            let attempt = Attempt { chain: Arc::clone(chain), inputs: Arc::clone(inputs), site, own };
+            self.running.insert(host, self.tasks.spawn(attempt.run(acme.clone(), Arc::clone(client))));
+        }
+    }
+
+    /// Waits until an attempt ends by itself, and returns its host. Cancel safe.
+    pub async fn ended(&mut self) -> String {
+        while let Some(ended) = self.tasks.join_next_with_id().await {
+            let id = ended.map_or_else(|error| error.id(), |(id, ())| id);
+            if let Some((host, _)) = self.running.extract_if(|_, task| task.id() == id).next() {
+                return host;
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+struct Attempt {
+    chain: Arc<WriteChain>,
+    inputs: Arc<Inputs>,
+    site: Site,
+    /// The Secret after this attempt's last write.
+    own: Arc<Own>,
+}
+
+impl Attempt {
+    async fn run(mut self, acme: Acme, client: Arc<Client>) {
+        if let Err(error) = self.obtain(&acme, &client).await {
+            tracing::debug!(host = self.site.host, %error, "an attempt to get a certificate goes on later");
+        }
+    }
+
+    async fn obtain(&mut self, acme: &Acme, client: &Client) -> Result<(), ApiError> {
+        self.write(self.inputs.situation(self.now()).begin(self.own.record.clone(), acme)).await?;
+        let (host, order) = (self.site.host.clone(), self.own.record.order().cloned());
+        let outcome = client.obtain(&host, order, self).await;
+        let record = self.inputs.situation(self.now()).end(self.own.record.clone(), outcome);
+        match &record.problem {
+            Some(problem) => tracing::warn!(host, problem, "the host has got no certificate by ACME"),
+            None => tracing::info!(host, "the host has got a certificate by ACME"),
+        }
+        self.write(record).await
+    }
+
+    fn now(&self) -> i64 {
+        self.chain.registry.now().seconds
+    }
+
+    async fn write(&mut self, record: Record) -> Result<(), ApiError> {
+        self.own = Arc::new(self.site.store(&self.chain, Some(&self.own), record).await?);
+        Ok(())
+    }
+}
+
+impl Journal for Attempt {
+    async fn store(&mut self, order: &Order, challenge: Option<Challenge>) -> Result<(), Failure> {
+        let has_challenge = challenge.is_some();
+        let written = self.write(self.own.record.clone().with_order(order.clone(), challenge)).await;
+        written.map_err(|error| Failure::passing(format!("the order cannot be stored: {error}")))?;
+        if has_challenge {
+            tokio::time::sleep(SPREADING).await;
+        }
+        Ok(())
+    }
+}

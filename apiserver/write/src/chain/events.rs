@@ -1,0 +1,81 @@
+//! Writes one event. Equal events are counted in one object.
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{
+    Kind,
+    v1::{Event, EventSource, ObjectReference, object},
+};
+
+use super::WriteChain;
+use crate::{events::PendingEvent, registry::Verdict};
+
+/// Longest message, in characters; longer ones are cut.
+const MESSAGE_LIMIT: usize = 1_024;
+
+impl WriteChain {
+    /// Writes an event at once. An event that may get lost belongs into the queue of the [`Recorder`](crate::events::Recorder).
+    ///
+    /// # Errors
+    /// When the store cannot be written.
+    pub async fn store_event(&self, pending: &PendingEvent) -> Result<(), ApiError> {
+        let report = &pending.report;
+        let now = self.registry.now();
+        let name = name_of(pending);
+        let counted = self
+            .registry
+            .modify(Kind::Event, &format!("{}/{name}", report.namespace), |old| {
+                let mut object = old.clone();
+                if let Some(object::Kind::Event(event)) = &mut object.kind {
+                    event.count = event.count.saturating_add(1);
+                    event.last_timestamp = Some(now);
+                }
+                Ok(Verdict::put(object))
+            })
+            .await;
+        match counted {
+            Err(ApiError::NotFound { .. }) => {}
+            done => return done.map(drop),
+        }
+        let built_in = || (pending.kind.api_version().to_owned(), pending.kind.name().to_owned());
+        let (api_version, kind) = pending.custom_type.clone().unwrap_or_else(built_in);
+        let mut event = Event {
+            involved_object: Some(ObjectReference {
+                kind,
+                namespace: if pending.kind.namespaced() { report.namespace.clone() } else { String::new() },
+                name: report.pod.clone(),
+                uid: report.uid.clone(),
+                api_version,
+                field_path: report.field_path.clone(),
+                ..ObjectReference::default()
+            }),
+            reason: report.reason.clone(),
+            message: report.message.chars().take(MESSAGE_LIMIT).collect(),
+            source: Some(EventSource { component: pending.component.clone(), host: pending.host.clone() }),
+            first_timestamp: Some(now),
+            last_timestamp: Some(now),
+            count: 1,
+            r#type: if report.r#type == "Warning" { "Warning".into() } else { "Normal".into() },
+            reporting_component: pending.component.clone(),
+            reporting_instance: pending.host.clone(),
+            ..Event::default()
+        };
+        let meta = event.metadata.get_or_insert_default();
+        meta.namespace.clone_from(&report.namespace);
+        meta.name = name;
+        self.create_if_missing(event.into()).await
+    }
+}
+
+/// The name of the Event object. Equal events get the same name, so that they are counted in one object.
+fn name_of(pending: &PendingEvent) -> String {
+    let report = &pending.report;
+    let parts = [&report.uid, &report.reason, &report.message, &report.field_path, &pending.component, &pending.host];
+    // FNV-1a gives the same result after restarts and in other builds, which the standard hasher does not promise. A
+    // collision only merges the counts of two events.
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    for byte in parts.into_iter().flat_map(|part| part.bytes().chain([0])) {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    }
+    let stem: String = report.pod.chars().take(200).collect();
+    format!("{}.{hash:016x}", stem.trim_end_matches(['.', '-']))
+}

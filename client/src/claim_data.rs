@@ -1,0 +1,115 @@
+//! Calls about the data of claims and about backups. Every call can fail with `Unsupported` if the API server is too
+//! old, and with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
+
+use std::time::Duration;
+
+use minipod_proto::Kind;
+use minipod_proto::v1::claim_data_client::ClaimDataClient;
+use minipod_proto::v1::{
+    BackupName, BackupObject, BackupSummary, DiscardCopiesRequest, MeasureClaimsRequest, measured_claims,
+};
+
+use crate::calls::subject;
+use crate::client::{Client, MAX_MESSAGE_BYTES};
+use crate::error::{ClientError, Operation};
+use crate::servers::Retry;
+use crate::transport::Transport;
+
+/// Time limit for a measurement. The API server waits for nodes, which walk through directories.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for reading a repository, which may be at the end of a slow line.
+const READ_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time limit for a deletion. It may rewrite files in the repositories of all namespaces.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(1_800);
+
+fn api(channel: Transport) -> ClaimDataClient<Transport> {
+    ClaimDataClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+fn backup_subject(backup: &BackupName) -> String {
+    let BackupName { destination, namespace, name } = backup;
+    let what = if name.is_empty() { "the backups".to_owned() } else { format!("backup {name}") };
+    let owner = if namespace.is_empty() { "the cluster".to_owned() } else { format!("namespace {namespace}") };
+    format!("{what} of {owner} in destination {destination}")
+}
+
+impl Client {
+    /// Asks the nodes how much data claims have. An empty `namespace` or `claim` means all.
+    ///
+    /// # Errors
+    /// The errors that every call has. A node that does not answer is no error: the result lacks its claims.
+    pub async fn measure_claims(
+        &self,
+        namespace: &str,
+        claim: &str,
+    ) -> Result<Vec<measured_claims::Claim>, ClientError> {
+        let call = |channel| {
+            let request = MeasureClaimsRequest { namespace: namespace.to_owned(), claim: claim.to_owned() };
+            async move { api(channel).measure(request).await }
+        };
+        let operation = Operation::new("measure", "the data of claims");
+        Ok(self.call_for(MEASURE_TIMEOUT, operation, Retry::Always, call).await?.claims)
+    }
+
+    /// Lets the nodes delete the copies of a claim that were replaced or set aside. Returns these nodes.
+    ///
+    /// # Errors
+    /// `NotFound`, and the errors that every call has.
+    pub async fn discard_copies(&self, namespace: &str, claim: &str) -> Result<Vec<String>, ClientError> {
+        let call = |channel| {
+            let request = DiscardCopiesRequest { namespace: namespace.to_owned(), claim: claim.to_owned() };
+            async move { api(channel).discard(request).await }
+        };
+        let claim = subject(Kind::PersistentVolumeClaim, namespace, claim);
+        Ok(self.call(Operation::new("discard the spare copies of", claim), Retry::NeverSent, call).await?.nodes)
+    }
+
+    /// The complete backups in a repository, the oldest first.
+    ///
+    /// # Errors
+    /// When the destination does not exist or cannot be read, and the errors that every call has.
+    pub async fn list_backups(&self, repository: &BackupName) -> Result<Vec<BackupSummary>, ClientError> {
+        let call = |channel| async move { api(channel).list_backups(repository.clone()).await };
+        let operation = Operation::new("list", backup_subject(repository));
+        Ok(self.call_for(READ_TIMEOUT, operation, Retry::Always, call).await?.backups)
+    }
+
+    /// The objects of a namespace's backup.
+    ///
+    /// # Errors
+    /// `NotFound`, and those of [`Client::list_backups`].
+    pub async fn read_backup(&self, backup: &BackupName) -> Result<Vec<BackupObject>, ClientError> {
+        let call = |channel| async move { api(channel).read_backup(backup.clone()).await };
+        let operation = Operation::new("read", backup_subject(backup));
+        let mut stream = self.call_for(READ_TIMEOUT, operation.clone(), Retry::Always, call).await?;
+        let mut objects = Vec::new();
+        loop {
+            match tokio::time::timeout(READ_TIMEOUT, stream.message()).await {
+                Ok(Ok(Some(object))) => objects.push(object),
+                Ok(Ok(None)) => return Ok(objects),
+                Ok(Err(status)) => return Err(ClientError::from_status(operation, &status)),
+                Err(_) => return Err(ClientError::Timeout { operation, seconds: READ_TIMEOUT.as_secs() }),
+            }
+        }
+    }
+
+    /// Deletes a backup. The API server deletes a backup of the cluster in all namespaces too.
+    ///
+    /// # Errors
+    /// As [`Client::read_backup`].
+    pub async fn delete_backup(&self, backup: &BackupName) -> Result<(), ClientError> {
+        let call = |channel| async move { api(channel).delete_backup(backup.clone()).await };
+        let operation = Operation::new("delete", backup_subject(backup));
+        self.call_for(DELETE_TIMEOUT, operation, Retry::NeverSent, call).await.map(drop)
+    }
+
+    /// The password of a repository.
+    ///
+    /// # Errors
+    /// `NotFound`, and the errors that every call has.
+    pub async fn backup_password(&self, repository: &BackupName) -> Result<String, ClientError> {
+        let call = |channel| async move { api(channel).password(repository.clone()).await };
+        let operation = Operation::new("get the password for", backup_subject(repository));
+        Ok(self.call(operation, Retry::Always, call).await?.password)
+    }
+}

@@ -1,0 +1,51 @@
+//! Questions about the gateway, which serves Ingresses and Gateways.
+//!
+//! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
+
+use minipod_proto::Kind;
+use minipod_proto::v1::gateway_client::GatewayClient;
+use minipod_proto::v1::{AccessLogRequest, AccessLogResponse, ExplainRouteRequest, RouteExplanation};
+
+use crate::calls::subject;
+use crate::client::Client;
+use crate::error::{ClientError, Operation};
+use crate::servers::Retry;
+
+fn route_subject(kind: &str, namespace: &str, name: &str) -> String {
+    if kind.is_empty() {
+        subject(Kind::Ingress, namespace, name)
+    } else {
+        format!("{} {namespace}/{name}", kind.to_lowercase())
+    }
+}
+
+impl Client {
+    /// Follows a request from the nodes to the pods, or checks each rule of an Ingress or of a route.
+    ///
+    /// # Errors
+    /// `NotFound`, `Invalid`, `Unsupported` from an API server without a gateway, and the errors that every call has.
+    pub async fn explain_route(&self, request: ExplainRouteRequest) -> Result<RouteExplanation, ClientError> {
+        let ExplainRouteRequest { namespace, name, url, kind } = &request;
+        let object = if url.is_empty() { route_subject(kind, namespace, name) } else { "the URL".to_owned() };
+        let call = |channel| {
+            let request = request.clone();
+            async move { GatewayClient::new(channel).explain(request).await }
+        };
+        self.call(Operation::new("explain", object), Retry::Always, call).await
+    }
+
+    /// Reads the newest requests that the nodes' gateways have served for an Ingress or a route.
+    ///
+    /// # Errors
+    /// `NotFound`, `Refused` for an Ingress of another controller, `Unsupported` from an API server without a gateway,
+    /// and the errors that every call has.
+    pub async fn access_log(&self, request: AccessLogRequest) -> Result<AccessLogResponse, ClientError> {
+        let operation =
+            Operation::new("read the log of", route_subject(&request.kind, &request.namespace, &request.name));
+        let call = |channel| {
+            let request = request.clone();
+            async move { GatewayClient::new(channel).access_log(request).await }
+        };
+        self.call(operation, Retry::Always, call).await
+    }
+}

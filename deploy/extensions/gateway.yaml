@@ -1,0 +1,29 @@
+# A Gateway and a route for the example shop. docs/gateway-api.md has the steps, and the definitions that must come first.
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata:
+  name: main
+spec:
+  gatewayClassName: minipod
+  listeners:
+    - {name: http, protocol: HTTP, port: 80}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata:
+  name: shop
+spec:
+  parentRefs:
+    - name: main
+  hostnames: [shop.localhost]
+  rules:
+    - backendRefs:
+        - {name: shop, port: 80}
+    - matches:
+        - path: {type: PathPrefix, value: /old}
+      filters:
+        - type: URLRewrite
+          urlRewrite:
+            path: {type: ReplacePrefixMatch, replacePrefixMatch: /}
+      backendRefs:
+        - {name: shop, port: 80}

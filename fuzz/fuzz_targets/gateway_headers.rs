@@ -1,0 +1,67 @@
+//! Fuzzes the gateway's own parsers: hosts, rewrites, forwarded headers, cookies, framing and the hashes of passwords.
+//! The first line of an input is a URI, and each further line is a header.
+#![no_main]
+
+// The parsers are private, and their crate would bring hyper and rustls along.
+#[allow(dead_code)]
+#[path = "../../nodeagent/gateway/src/message/mod.rs"]
+mod message;
+
+use http::{HeaderName, HeaderValue, Request, request::Parts};
+use libfuzzer_sys::fuzz_target;
+use message::{cookies, forwarded, framing::HeadScan, hashes, hops, target::Target};
+use minipod_routing::table::Range;
+
+/// A letter stands for a header that the gateway reads, so that the fuzzer need not guess its name.
+fn name(text: &[u8]) -> Option<HeaderName> {
+    let name: &[u8] = match text {
+        b"c" => b"cookie",
+        b"f" => b"x-forwarded-for",
+        b"h" => b"host",
+        b"n" => b"connection",
+        b"p" => b"x-forwarded-proto",
+        b"u" => b"upgrade",
+        other => other,
+    };
+    HeaderName::from_bytes(name).ok()
+}
+
+fn head_of(bytes: &[u8]) -> Option<Parts> {
+    let mut lines = bytes.split(|byte| *byte == b'\n');
+    let mut request = Request::get(lines.next()?);
+    for line in lines.take(100) {
+        let (before, after) = line.split_at(line.iter().position(|byte| *byte == b':')?);
+        request = request.header(name(before)?, HeaderValue::from_bytes(&after[1..]).ok()?);
+    }
+    Some(request.body(()).ok()?.into_parts().0)
+}
+
+fuzz_target!(|bytes: &[u8]| {
+    assert_eq!(bytes.chunks(3).fold(HeadScan::default(), HeadScan::after), HeadScan::default().after(bytes));
+    hashes::credentials(bytes);
+    // A higher cost of bcrypt would only slow the fuzzer down.
+    let text = String::from_utf8_lossy(bytes);
+    for start in ["{SHA}", "$apr1$", "$2y$04$"].into_iter().filter(|_| bytes.starts_with(b"#")) {
+        assert!(!hashes::verify(b"a password that no input has", &format!("{start}{}", &text[1..])));
+    }
+
+    let Some(mut head) = head_of(bytes) else { return };
+    assert!(cookies::find(&head.headers, "a").is_none_or(|value| !value.contains(&b';')));
+    cookies::sticky_token(&head.headers, "a");
+    let Ok(target) = Target::of(&head) else { return };
+    assert!(!target.expand("$request_uri", false).starts_with("//") && !target.url(false).contains('\\'));
+    if let Ok(path) = target.rewritten(&format!("/public/{}", target.path().get(2..).unwrap_or_default())) {
+        assert!(path.path().starts_with("/public/"));
+    }
+
+    hops::clean_request(&mut head);
+    let peer = forwarded::Sender::direct([10, 0, 0, 1].into(), false);
+    let peer_text = forwarded::address_text(peer.address);
+    for trusted in [Vec::new(), vec![Range::try_from("10.0.0.0/8".to_owned()).expect("a range")]] {
+        let mut headers = head.headers.clone();
+        let sender = forwarded::replace(&mut headers, peer, &peer_text, target.authority(), &trusted);
+        assert_eq!(headers.get_all("x-real-ip").iter().collect::<Vec<_>>(), [&sender.address.to_string()]);
+        assert!(headers["x-forwarded-for"].as_bytes().ends_with(b"10.0.0.1"));
+        assert!(!trusted.is_empty() || (sender == peer && headers["x-forwarded-for"] == "10.0.0.1"));
+    }
+});

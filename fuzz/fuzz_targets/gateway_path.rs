@@ -1,0 +1,41 @@
+//! Fuzzes the normal form of a path, and the choice of its route. The normal form must be stable, and no path of an
+//! open route may become one of the guarded route for a lenient backend.
+#![no_main]
+
+use std::sync::LazyLock;
+
+use libfuzzer_sys::fuzz_target;
+use minipod_routing::{
+    matching::{Choice, Matcher},
+    path::{lenient_reading, normalise},
+    route::{Action, PathMatch, Route},
+};
+
+const GUARDED: usize = 0;
+
+static MATCHER: LazyLock<Matcher> = LazyLock::new(|| {
+    let open = |path| Route { path, action: Action::Forward(Box::default()), ..Route::default() };
+    let routes = [
+        Route { path: PathMatch::Prefix("/a".into()), action: Action::Refuse, ..Route::default() },
+        open(PathMatch::Exact("/b".into())),
+        open(PathMatch::Pattern("/c(/|$)(.*)".into())),
+        open(PathMatch::Prefix("/".into())),
+    ];
+    Matcher::new(&routes).expect("valid patterns")
+});
+
+fuzz_target!(|path: &str| {
+    let Ok(normal) = normalise(path) else { return };
+    assert_eq!(normalise(&normal).as_deref(), Ok(&*normal));
+    assert!(!normal.contains("//") && normal.split('/').all(|segment| segment != "." && segment != ".."));
+    let is_below_guard = |path: &str| path == "/a" || path.starts_with("/a/");
+    match MATCHER.choose(&normal) {
+        Choice::Route(GUARDED) => assert!(is_below_guard(&normal)),
+        Choice::Route(open) => {
+            assert!(!is_below_guard(&normal) && !lenient_reading(&normal).is_some_and(|path| is_below_guard(&path)));
+            assert!(MATCHER.rewrite(open, &normal, "/d/$2").starts_with("/d/"));
+        }
+        Choice::Ambiguous => {}
+        Choice::None => panic!("the last route fits every path"),
+    }
+});

@@ -1,0 +1,98 @@
+//! The description of a complete backup. This is a stored format.
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Context, Error};
+
+/// The name of the manifest in the last snapshot of a backup.
+pub(crate) const MANIFEST_FILE: &str = "manifest.json";
+const FORMAT: u32 = 1;
+
+/// The contents of a backup.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Manifest {
+    /// The version of this format. [`Repository::finish`](crate::Repository::finish) writes 1.
+    pub format: u32,
+    /// The backup's name.
+    pub name: String,
+    /// The plan that started the backup, if one did.
+    pub plan: String,
+    /// Empty for a backup of the cluster.
+    pub namespace: String,
+    /// The user who asked for the backup.
+    pub author: String,
+    /// The backup's time, since 1970.
+    pub time_ms: i64,
+    /// The backup has only chosen claims.
+    pub is_partial: bool,
+    /// The saved volumes.
+    pub claims: Vec<ClaimCopy>,
+    /// The number of saved objects.
+    pub objects: u64,
+    /// The namespaces that a backup of the cluster covers.
+    pub namespaces: Vec<String>,
+    /// Things that the backup does not have.
+    pub left_out: Vec<String>,
+}
+
+/// The saved volume of a claim.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ClaimCopy {
+    /// The claim's name.
+    pub name: String,
+    /// The claim's uid.
+    pub uid: String,
+    /// The node that had the volume.
+    pub node: String,
+    /// The id of the snapshot.
+    pub snapshot: String,
+    /// The instant of the copy, since 1970.
+    pub time_ms: i64,
+    /// The size of all files.
+    pub bytes: u64,
+    /// The number of files.
+    pub files: u64,
+    /// The claims of one group were saved at the same instant.
+    pub group: u32,
+}
+
+/// The one field that every format has.
+#[derive(Deserialize)]
+struct Version {
+    #[serde(default)]
+    format: u32,
+}
+
+fn check_format(format: u32) -> Result<(), Error> {
+    if format > FORMAT {
+        let text = format!("the manifest has format {format}, but this minipod reads up to {FORMAT}: use a newer one");
+        return Err(Error::new(text));
+    }
+    Ok(())
+}
+
+impl Manifest {
+    pub(crate) fn encode(&self) -> Result<String, Error> {
+        check_format(self.format)?;
+        serde_json::to_string(&Manifest { format: FORMAT, ..self.clone() }).context("encode the manifest")
+    }
+
+    pub(crate) fn decode(json: &[u8]) -> Result<Manifest, Error> {
+        check_format(serde_json::from_slice::<Version>(json).context("decode the manifest")?.format)?;
+        serde_json::from_slice(json).context("decode the manifest")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_format_is_refused_whatever_its_fields_are() {
+        let error = Manifest::decode(br#"{"format":2,"claims":{}}"#).unwrap_err();
+        assert!(error.to_string().contains("format 2"), "{error}");
+        assert_eq!(Manifest::decode(br#"{"format":1,"timeMs":5,"later":1}"#).unwrap().time_ms, 5);
+    }
+}

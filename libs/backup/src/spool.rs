@@ -1,0 +1,119 @@
+//! Files without a name in the scratch directory. The kernel frees them when they are closed, also after a crash.
+
+use std::{
+    fs::File,
+    io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write},
+    os::unix::fs::FileExt,
+    path::Path,
+    sync::Arc,
+    time::Instant,
+};
+
+use rustix::io::Errno;
+
+/// A file system shares blocks between two files only at offsets that are multiples of its block size.
+const BLOCK_BYTES: u64 = 4096;
+/// A copy checks its deadline after this many bytes: a fifth of a second on a slow disk.
+const STEP_BYTES: u64 = 8 << 20;
+
+/// Writes records, each of a fixed number of fields.
+pub(crate) struct RecordWriter(BufWriter<File>);
+
+impl RecordWriter {
+    pub(crate) fn new(scratch: &Path) -> io::Result<RecordWriter> {
+        Ok(RecordWriter(BufWriter::new(tempfile::tempfile_in(scratch)?)))
+    }
+
+    pub(crate) fn push(&mut self, fields: &[&[u8]]) -> io::Result<()> {
+        fields.iter().try_for_each(|field| {
+            self.0.write_all(&(field.len() as u32).to_le_bytes())?;
+            self.0.write_all(field)
+        })
+    }
+
+    /// Ends the writing, and reads from the start.
+    pub(crate) fn read_back(&mut self) -> io::Result<RecordReader> {
+        self.0.rewind()?;
+        Ok(RecordReader(BufReader::new(self.0.get_ref().try_clone()?)))
+    }
+}
+
+pub(crate) struct RecordReader(BufReader<File>);
+
+impl RecordReader {
+    pub(crate) fn pop<const FIELDS: usize>(&mut self) -> io::Result<Option<[Vec<u8>; FIELDS]>> {
+        if self.0.fill_buf()?.is_empty() {
+            return Ok(None);
+        }
+        let mut fields = std::array::from_fn(|_| Vec::new());
+        for field in &mut fields {
+            let mut length = [0; 4];
+            self.0.read_exact(&mut length)?;
+            field.resize(u32::from_le_bytes(length) as usize, 0);
+            self.0.read_exact(field)?;
+        }
+        Ok(Some(fields))
+    }
+}
+
+pub(crate) fn check_deadline(deadline: Instant) -> io::Result<()> {
+    if Instant::now() < deadline {
+        return Ok(());
+    }
+    Err(io::Error::new(io::ErrorKind::TimedOut, "the time for which the pod may be frozen is over"))
+}
+
+/// The contents of many files in one file.
+pub(crate) struct ContentSpool {
+    pub(crate) file: Arc<File>,
+    end: u64,
+}
+
+impl ContentSpool {
+    pub(crate) fn new(scratch: &Path) -> io::Result<ContentSpool> {
+        Ok(ContentSpool { file: Arc::new(tempfile::tempfile_in(scratch)?), end: 0 })
+    }
+
+    /// Copies the first `size` bytes of a file, and returns their offset. Holes stay holes.
+    pub(crate) fn push(&mut self, mut source: &File, size: u64, deadline: Instant) -> io::Result<u64> {
+        let offset = self.end;
+        let mut target = &*self.file;
+        let mut position = 0;
+        while position < size {
+            check_deadline(deadline)?;
+            let start = match rustix::fs::seek(source, rustix::fs::SeekFrom::Data(position)) {
+                Err(Errno::NXIO) => break,
+                start => start?,
+            };
+            let hole = rustix::fs::seek(source, rustix::fs::SeekFrom::Hole(start))?;
+            position = hole.min(size).min(start + STEP_BYTES);
+            source.seek(SeekFrom::Start(start))?;
+            target.seek(SeekFrom::Start(offset + start))?;
+            // Between two files this is copy_file_range, which shares the blocks on XFS and btrfs.
+            io::copy(&mut source.take(position.saturating_sub(start)), &mut target)?;
+        }
+        self.end = (offset + size).next_multiple_of(BLOCK_BYTES);
+        Ok(offset)
+    }
+}
+
+/// Reads exactly `size` bytes from `offset`, so the content agrees with the size in the snapshot.
+///
+/// Zeros follow the file's end: a spool may end with a hole, and a file of a running pod may shrink.
+pub(crate) fn section(file: Arc<File>, offset: u64, size: u64) -> impl Read + Send {
+    // rustic reads in steps of 4 KiB.
+    BufReader::with_capacity(size.min(128 << 10) as usize, Section { file, offset }.chain(io::repeat(0)).take(size))
+}
+
+struct Section {
+    file: Arc<File>,
+    offset: u64,
+}
+
+impl Read for Section {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.file.read_at(buffer, self.offset)?;
+        self.offset += length as u64;
+        Ok(length)
+    }
+}

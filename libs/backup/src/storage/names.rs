@@ -1,0 +1,62 @@
+//! The names of files in a storage.
+
+use std::io;
+
+use bytes::Bytes;
+use ring::digest;
+
+/// The directories of a restic repository.
+const DIRECTORIES: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The id under which restic stores this content.
+pub(crate) fn content_id(content: &[Bytes]) -> String {
+    let mut hash = digest::Context::new(&digest::SHA256);
+    content.iter().for_each(|part| hash.update(part));
+    hex(hash.finish().as_ref())
+}
+
+pub(crate) fn is_id(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Joins two paths, of which either may be empty.
+pub(crate) fn join(dir: &str, name: &str) -> String {
+    if dir.is_empty() || name.is_empty() { format!("{dir}{name}") } else { format!("{dir}/{name}") }
+}
+
+/// Refuses a name that could lead out of the storage, or to one of its temporary files.
+pub(crate) fn check_relative(name: &str) -> io::Result<()> {
+    let is_plain = |part: &str| !part.is_empty() && !part.starts_with('.') && !part.contains(char::is_control);
+    require(name.split('/').all(is_plain), name, "a relative path whose parts do not begin with a dot")
+}
+
+/// Like [`check_relative`], but the empty name stands for the whole storage.
+pub(crate) fn check_relative_dir(dir: &str) -> io::Result<()> {
+    if dir.is_empty() { Ok(()) } else { check_relative(dir) }
+}
+
+pub(crate) fn check_repository_dir(dir: &str) -> io::Result<()> {
+    require(DIRECTORIES.contains(&dir), dir, "a directory of a restic repository")
+}
+
+pub(crate) fn check_repository_file(name: &str) -> io::Result<()> {
+    let is_valid = match name.splitn(4, '/').collect::<Vec<_>>()[..] {
+        ["config"] => true,
+        ["data", start, id] => is_id(id) && id[..2] == *start,
+        [dir, id] => dir != "data" && DIRECTORIES.contains(&dir) && is_id(id),
+        _ => false,
+    };
+    require(is_valid, name, "a file of a restic repository")
+}
+
+fn require(is_valid: bool, name: &str, expected: &str) -> io::Result<()> {
+    if is_valid {
+        Ok(())
+    } else {
+        Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is not {expected}")))
+    }
+}

@@ -1,0 +1,91 @@
+//! Storages that show a part of another storage, or permit less.
+
+use std::{io, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+
+use super::{Shared, Storage, names};
+
+/// The files below a directory of `storage`.
+pub fn below(storage: Shared, dir: &str) -> Shared {
+    Arc::new(Below { storage, dir: dir.to_owned() })
+}
+
+/// Refuses every change.
+pub fn read_only(storage: Shared) -> Shared {
+    Arc::new(Limited { storage, may_append: false })
+}
+
+/// Permits only new packs, indexes and snapshots of one repository.
+///
+/// A file's name must be the SHA-256 of its content, so a write cannot change a file that exists.
+pub fn append_only(storage: Shared) -> Shared {
+    Arc::new(Limited { storage, may_append: true })
+}
+
+struct Below {
+    storage: Shared,
+    dir: String,
+}
+
+impl Below {
+    fn name(&self, name: &str) -> io::Result<String> {
+        names::check_relative(name).map(|()| names::join(&self.dir, name))
+    }
+}
+
+impl Storage for Below {
+    fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
+        names::check_relative_dir(dir)?;
+        self.storage.list(&names::join(&self.dir, dir))
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        self.storage.read(&self.name(name)?, range)
+    }
+
+    fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
+        self.storage.write(&self.name(name)?, content)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.storage.remove(&self.name(name)?)
+    }
+}
+
+struct Limited {
+    storage: Shared,
+    may_append: bool,
+}
+
+fn refuse(reason: &str) -> io::Result<()> {
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
+}
+
+impl Storage for Limited {
+    fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
+        self.storage.list(dir)
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        self.storage.read(name, range)
+    }
+
+    fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
+        if !self.may_append {
+            return refuse("the storage is read-only");
+        }
+        names::check_repository_file(name)?;
+        if !["data/", "index/", "snapshots/"].iter().any(|dir| name.starts_with(dir)) {
+            return refuse("the storage accepts only packs, indexes and snapshots");
+        }
+        if !name.ends_with(&names::content_id(&content)) {
+            return refuse("the name of a file must be the SHA-256 of its content");
+        }
+        self.storage.write(name, content)
+    }
+
+    fn remove(&self, _name: &str) -> io::Result<()> {
+        refuse("the storage permits no removal")
+    }
+}

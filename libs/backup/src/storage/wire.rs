@@ -1,0 +1,223 @@
+//! A storage at the other end of a byte stream.
+//!
+//! A request is an operation (one byte) and two fields: a name and a body. An answer is a status (one byte) and one
+//! field. A field is a length (32 bits) and that many bytes. Numbers are big-endian.
+
+use std::{
+    io::{self, BufReader, BufWriter, ErrorKind, Read, Write},
+    ops::Range,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::{Shared, Storage, names};
+
+/// Four times the largest pack, and enough for a list of 800,000 packs.
+const MAX_BODY_BYTES: usize = 64 << 20;
+/// The longest name in a repository has 74 bytes.
+const MAX_NAME_BYTES: usize = 255;
+const BUFFER_BYTES: usize = 64 << 10;
+
+const LIST: u8 = 1;
+/// The body is empty, or the start and the end of a range.
+const READ: u8 = 2;
+const WRITE: u8 = 3;
+const REMOVE: u8 = 4;
+
+const SUCCESS: u8 = 0;
+/// The status of an error is one more than its place here. The last kind stands for all others.
+const ERROR_KINDS: [ErrorKind; 5] = [
+    ErrorKind::NotFound,
+    ErrorKind::PermissionDenied,
+    ErrorKind::InvalidInput,
+    ErrorKind::StorageFull,
+    ErrorKind::Other,
+];
+
+fn invalid(text: impl Into<String>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, text.into())
+}
+
+fn check_length(length: usize, limit: usize) -> io::Result<()> {
+    if length > limit {
+        Err(invalid(format!("a message has {length} bytes, and the limit is {limit}")))
+    } else {
+        Ok(())
+    }
+}
+
+fn write_field(output: &mut impl Write, parts: &[Bytes]) -> io::Result<()> {
+    output.write_all(&(parts.iter().map(Bytes::len).sum::<usize>() as u32).to_be_bytes())?;
+    parts.iter().try_for_each(|part| output.write_all(part))
+}
+
+fn read_field(input: &mut impl Read, limit: usize) -> io::Result<Bytes> {
+    let mut length = [0; 4];
+    input.read_exact(&mut length)?;
+    let length = u32::from_be_bytes(length) as usize;
+    check_length(length, limit)?;
+    let mut field = vec![0; length];
+    input.read_exact(&mut field)?;
+    Ok(field.into())
+}
+
+fn encode_list(files: &[(String, u64)]) -> Bytes {
+    let mut body = Vec::new();
+    for (name, size) in files {
+        body.put_u64(*size);
+        body.put_u32(name.len() as u32);
+        body.put_slice(name.as_bytes());
+    }
+    body.into()
+}
+
+fn decode_list(mut body: &[u8]) -> io::Result<Vec<(String, u64)>> {
+    let mut files = Vec::new();
+    while !body.is_empty() {
+        let size = body.try_get_u64()?;
+        // S3 permits names of this length.
+        let name = read_field(&mut body, 1024)?;
+        files.push((String::from_utf8_lossy(&name).into_owned(), size));
+    }
+    Ok(files)
+}
+
+fn decode_range(mut body: &[u8]) -> io::Result<Option<Range<u64>>> {
+    if body.is_empty() {
+        return Ok(None);
+    }
+    let range = body.try_get_u64()?..body.try_get_u64()?;
+    let length = range.end.checked_sub(range.start).ok_or_else(|| invalid("a range ends before its start"))?;
+    check_length(usize::try_from(length).unwrap_or(usize::MAX), MAX_BODY_BYTES)?;
+    Ok(Some(range))
+}
+
+/// Answers the requests of [`remote`] from the files of one repository, until the input ends.
+///
+/// The other end is not trusted: it can name only files of restic's layout, and a message has at most 64 MiB.
+pub fn serve(storage: &dyn Storage, input: impl Read, output: impl Write) -> io::Result<()> {
+    serve_names(storage, |name| Some(name), input, output)
+}
+
+/// As [`serve`], for the files of all repositories of a destination.
+pub fn serve_destination(storage: &dyn Storage, input: impl Read, output: impl Write) -> io::Result<()> {
+    serve_names(storage, within_repository, input, output)
+}
+
+/// The part of a destination's name after the directory of its repository.
+fn within_repository(name: &str) -> Option<&str> {
+    match name.split_once('/')? {
+        ("cluster", rest) => Some(rest),
+        ("namespaces", rest) => Some(rest.split_once('/')?.1),
+        _ => None,
+    }
+}
+
+/// `in_repository` gives the part of a name that must fit restic's layout.
+fn serve_names(
+    storage: &dyn Storage,
+    in_repository: fn(&str) -> Option<&str>,
+    input: impl Read,
+    output: impl Write,
+) -> io::Result<()> {
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+    let mut output = BufWriter::with_capacity(BUFFER_BYTES, output);
+    while let Some(operation) = input.by_ref().bytes().next().transpose()? {
+        let name = read_field(&mut input, MAX_NAME_BYTES)?;
+        let body = read_field(&mut input, if operation == WRITE { MAX_BODY_BYTES } else { 16 })?;
+        let name = String::from_utf8_lossy(&name);
+        let check = if operation == LIST { names::check_repository_dir } else { names::check_repository_file };
+        let checked = in_repository(&name).map_or_else(|| Err(invalid(format!("{name:?} is in no repository"))), check);
+        let (status, answer) = match checked.and_then(|()| perform(storage, operation, &name, body)) {
+            Ok(answer) => (SUCCESS, answer),
+            Err(error) => {
+                let place = ERROR_KINDS.iter().position(|kind| *kind == error.kind());
+                (place.map_or(ERROR_KINDS.len(), |place| place + 1) as u8, error.to_string().into())
+            }
+        };
+        output.write_all(&[status])?;
+        write_field(&mut output, &[answer])?;
+        output.flush()?;
+    }
+    Ok(())
+}
+
+fn perform(storage: &dyn Storage, operation: u8, name: &str, body: Bytes) -> io::Result<Bytes> {
+    let answer = match operation {
+        LIST => encode_list(&storage.list(name)?),
+        READ => storage.read(name, decode_range(&body)?)?,
+        WRITE => storage.write(name, vec![body]).map(|()| Bytes::new())?,
+        REMOVE => storage.remove(name).map(|()| Bytes::new())?,
+        _ => return Err(invalid(format!("the operation {operation} is unknown"))),
+    };
+    check_length(answer.len(), MAX_BODY_BYTES)?;
+    Ok(answer)
+}
+
+/// The storage that [`serve`] offers at the other end of a byte stream. It sends one request at a time.
+pub fn remote(input: impl Read + Send + 'static, output: impl Write + Send + 'static) -> Shared {
+    let input = BufReader::with_capacity(BUFFER_BYTES, Box::new(input) as Box<dyn Read + Send>);
+    let output = BufWriter::with_capacity(BUFFER_BYTES, Box::new(output) as Box<dyn Write + Send>);
+    Arc::new(Remote(Mutex::new(Ok(Stream { input, output }))))
+}
+
+/// After an error of the stream only its text remains: the next byte may be in the middle of an answer.
+struct Remote(Mutex<Result<Stream, String>>);
+
+struct Stream {
+    input: BufReader<Box<dyn Read + Send>>,
+    output: BufWriter<Box<dyn Write + Send>>,
+}
+
+impl Stream {
+    fn exchange(&mut self, operation: u8, name: &str, body: &[Bytes]) -> io::Result<(u8, Bytes)> {
+        self.output.write_all(&[operation])?;
+        write_field(&mut self.output, &[Bytes::copy_from_slice(name.as_bytes())])?;
+        write_field(&mut self.output, body)?;
+        self.output.flush()?;
+        let mut status = [0];
+        self.input.read_exact(&mut status)?;
+        Ok((status[0], read_field(&mut self.input, MAX_BODY_BYTES)?))
+    }
+}
+
+impl Remote {
+    fn call(&self, operation: u8, name: &str, body: &[Bytes]) -> io::Result<Bytes> {
+        check_length(name.len(), MAX_NAME_BYTES)?;
+        check_length(body.iter().map(Bytes::len).sum(), MAX_BODY_BYTES)?;
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let stream = state.as_mut().map_err(|text| io::Error::other(text.clone()))?;
+        match stream.exchange(operation, name, body) {
+            Ok((SUCCESS, answer)) => Ok(answer),
+            Ok((status, text)) => {
+                let kind = ERROR_KINDS.get(usize::from(status) - 1).copied().unwrap_or(ErrorKind::Other);
+                Err(io::Error::new(kind, String::from_utf8_lossy(&text)))
+            }
+            Err(error) => {
+                let text = format!("the connection to the storage failed: {error}");
+                *state = Err(text.clone());
+                Err(io::Error::other(text))
+            }
+        }
+    }
+}
+
+impl Storage for Remote {
+    fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
+        decode_list(&self.call(LIST, dir, &[])?)
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        let body = range.map(|range| [range.start.to_be_bytes(), range.end.to_be_bytes()].concat().into());
+        self.call(READ, name, body.as_slice())
+    }
+
+    fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
+        self.call(WRITE, name, &content).map(drop)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.call(REMOVE, name, &[]).map(drop)
+    }
+}

@@ -1,0 +1,111 @@
+//! A storage behind a byte stream.
+
+use std::{
+    fs,
+    io::{self, Cursor, ErrorKind},
+    os::unix::net::UnixStream,
+    sync::Arc,
+};
+
+use minipod_backup::{Repository, Shared, append_only, below, directory, read_only, remote, serve};
+
+use crate::fixture::{Fixture, PASSWORD};
+
+/// The SHA-256 of "abc".
+const ID: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+
+fn through_stream(storage: Shared) -> Shared {
+    let (near, far) = UnixStream::pair().unwrap();
+    std::thread::spawn(move || serve(&*storage, &far, &far).unwrap());
+    remote(near.try_clone().unwrap(), near)
+}
+
+#[test]
+fn a_node_saves_and_restores_through_limited_storages() {
+    let fixture = Fixture::new();
+    fixture.write("file", "content");
+    let open = |storage| Repository::open(through_stream(storage), PASSWORD).unwrap().unwrap();
+    let draft = open(append_only(fixture.storage())).save_tree(&fixture.tree("backup"), None, Arc::default()).unwrap();
+    let into = fixture.path("scratch");
+    open(read_only(fixture.storage())).restore_tree(&draft.saved().snapshot, "data", &into, Arc::default()).unwrap();
+    assert_eq!(fs::read(into.join("file")).unwrap(), b"content");
+}
+
+#[test]
+fn limited_storages_refuse_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = below(directory(dir.path()), "namespaces/a");
+    let appending = through_stream(append_only(storage.clone()));
+    let pack = format!("data/ba/{ID}");
+    let write = |storage: &Shared, name: &str, text: &'static str| storage.write(name, vec![text.into()]);
+    assert_eq!(appending.read(&pack, None).unwrap_err().kind(), ErrorKind::NotFound);
+    appending.write(&pack, vec!["a".into(), "bc".into()]).unwrap();
+    for refused in [
+        write(&appending, &pack, "other"),
+        write(&appending, "config", "abc"),
+        write(&appending, &format!("keys/{ID}"), "abc"),
+        appending.remove(&pack),
+        write(&through_stream(read_only(storage.clone())), &pack, "abc"),
+        through_stream(read_only(storage)).remove(&pack),
+    ] {
+        assert_eq!(refused.unwrap_err().kind(), ErrorKind::PermissionDenied);
+    }
+    assert_eq!(appending.read(&pack, Some(1..9)).unwrap(), "bc");
+    assert_eq!(appending.list("data").unwrap(), [(ID.to_owned(), 3)]);
+    assert!(appending.read(&pack, Some(0..u64::MAX)).unwrap_err().to_string().contains("the limit is"));
+}
+
+#[test]
+fn only_names_of_a_repository_pass() {
+    let dir = tempfile::tempdir().unwrap();
+    let served = through_stream(below(directory(dir.path()), "a"));
+    let outside = dir.path().join("config").display().to_string();
+    let misplaced = format!("data/00/{ID}");
+    for name in ["", "..", "../config", &outside, "data/../../config", "other", "keys/x", &misplaced, "config/"] {
+        let results = [served.read(name, None).map(drop), served.write(name, vec![]), served.remove(name)];
+        for result in results.into_iter().chain([served.list(name).map(drop)]) {
+            assert_eq!(result.unwrap_err().kind(), ErrorKind::InvalidInput, "{name}");
+        }
+    }
+    assert_eq!(
+        directory(&dir.path().join("a")).write("../config", vec![]).unwrap_err().kind(),
+        ErrorKind::InvalidInput
+    );
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+fn field(content: &[u8]) -> Vec<u8> {
+    [&(content.len() as u32).to_be_bytes(), content].concat()
+}
+
+fn damage(random: &mut fastrand::Rng, mut message: Vec<u8>) -> Vec<u8> {
+    for _ in 0..random.usize(..3) {
+        let place = random.usize(..message.len());
+        message[place] = if random.bool() { random.u8(..6) } else { random.u8(..) };
+    }
+    message.truncate(random.usize(..message.len() * 3));
+    message
+}
+
+#[test]
+fn damaged_messages_cause_no_panic_and_no_change() {
+    let dir = tempfile::tempdir().unwrap();
+    directory(dir.path()).write("config", vec!["abc".into()]).unwrap();
+    let storage = append_only(directory(dir.path()));
+    let range = [1u64.to_be_bytes(), 2u64.to_be_bytes()].concat();
+    let request =
+        |operation: u8, name: &str, body: &[u8]| [vec![operation], field(name.as_bytes()), field(body)].concat();
+    let requests =
+        [request(1, "data", b""), request(2, "config", &range), request(3, "config", b"x"), request(4, "config", b"")];
+    let answer = [vec![0], field(&[&3u64.to_be_bytes()[..], &field(b"name")].concat())].concat();
+    let (mut served, mut listed) = (0, 0);
+    for seed in 0..3000 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        served += u32::from(serve(&*storage, &damage(&mut random, requests.concat())[..], io::sink()).is_ok());
+        listed += u32::from(remote(Cursor::new(damage(&mut random, answer.clone())), io::sink()).list("data").is_ok());
+        assert_eq!(storage.read("config", None).unwrap(), "abc", "seed {seed}");
+    }
+    assert!((300..2700).contains(&served) && (300..2700).contains(&listed), "{served} and {listed} passed");
+    let huge = [vec![3], field(b"config"), u32::MAX.to_be_bytes().to_vec()].concat();
+    assert_eq!(serve(&*storage, &huge[..], io::sink()).unwrap_err().kind(), ErrorKind::InvalidData);
+}

@@ -1,0 +1,92 @@
+//! Lets a thread with blocking code read and write the byte streams of async tasks.
+
+use std::io::{self, Read, Write};
+
+use bytes::{Buf, Bytes};
+use tokio::sync::mpsc;
+
+/// Reads the pieces from a channel. An empty piece marks the end. A channel that closes before it is an error, so that
+/// nobody takes a broken stream for a whole one.
+#[derive(Debug)]
+pub struct Reader {
+    pieces: mpsc::Receiver<Bytes>,
+    rest: Bytes,
+    has_ended: bool,
+}
+
+/// Sends each write to a channel, in pieces of a limited size.
+#[derive(Debug)]
+pub struct Writer<T> {
+    /// The channel.
+    pub messages: mpsc::Sender<T>,
+    /// Makes the message for a piece.
+    pub wrap: fn(Bytes) -> T,
+    /// The maximum size of a piece.
+    pub piece_bytes: usize,
+}
+
+/// The error for a channel whose other end is gone.
+#[must_use]
+pub fn closed() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the connection has ended early")
+}
+
+impl Reader {
+    /// Reads from `pieces`.
+    #[must_use]
+    pub fn new(pieces: mpsc::Receiver<Bytes>) -> Reader {
+        Reader { pieces, rest: Bytes::new(), has_ended: false }
+    }
+}
+
+impl Read for Reader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.rest.is_empty() && !self.has_ended {
+            self.rest = self.pieces.blocking_recv().ok_or_else(closed)?;
+            self.has_ended = self.rest.is_empty();
+        }
+        let count = self.rest.len().min(buffer.len());
+        self.rest.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
+    }
+}
+
+impl<T> Clone for Writer<T> {
+    fn clone(&self) -> Self {
+        Writer { messages: self.messages.clone(), ..*self }
+    }
+}
+
+impl<T> Write for Writer<T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = &bytes[..bytes.len().min(self.piece_bytes)];
+        if !piece.is_empty() {
+            self.messages.blocking_send((self.wrap)(Bytes::copy_from_slice(piece))).map_err(|_| closed())?;
+        }
+        Ok(piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_marked_end_is_an_end() {
+        for is_marked in [true, false] {
+            let (messages, pieces) = mpsc::channel(4);
+            let mut writer = Writer { messages, wrap: std::convert::identity, piece_bytes: 3 };
+            writer.write_all(b"four").expect("written");
+            if is_marked {
+                writer.messages.try_send(Bytes::new()).expect("sent");
+            }
+            drop(writer);
+            let read = io::read_to_string(Reader::new(pieces));
+            assert_eq!(read.ok().as_deref(), is_marked.then_some("four"));
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Chooses the site for a host, and the route for a path.
+
+use std::{borrow::Cow, collections::HashMap};
+
+use regex::{Regex, RegexBuilder};
+
+use crate::{
+    conditions::{Compiled, Request},
+    path::{lenient_reading, one_spelling},
+    route::{Action, Guards, PathMatch, Route},
+};
+
+/// The memory that one pattern may take, for its program and again for the cache of its matches.
+const PATTERN_BYTES: usize = 256 << 10;
+
+/// The name in a header `Host`: without the port and a last dot, in lower case.
+#[must_use]
+pub fn host_name(authority: &str) -> Cow<'_, str> {
+    let name = match authority.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
+        _ => authority,
+    };
+    let name = name.strip_suffix('.').unwrap_or(name);
+    if name.bytes().any(|byte| byte.is_ascii_uppercase()) { name.to_ascii_lowercase().into() } else { name.into() }
+}
+
+/// The site for a [host name](host_name): its own, else that of its wildcard, else the one without a host.
+pub fn site_for<T>(host: &str, find: impl Fn(&str) -> Option<T>) -> Option<T> {
+    let wildcard = || host.split_once('.').and_then(|(_, parent)| find(&format!("*.{parent}")));
+    find(host).or_else(wildcard).or_else(|| find(""))
+}
+
+/// Compiles the text of a [`PathMatch::Pattern`].
+///
+/// # Errors
+/// When it is invalid or too large. Patterns have no look-around and no back-references, so a match takes linear time.
+pub fn pattern(text: &str) -> Result<Regex, regex::Error> {
+    let build = |text: &str| {
+        RegexBuilder::new(text).case_insensitive(true).size_limit(PATTERN_BYTES).dfa_size_limit(PATTERN_BYTES).build()
+    };
+    // The first call refuses a text such as `a)|(b`, which would escape from the anchor.
+    build(text)?;
+    build(&format!("^(?:{text})"))
+}
+
+/// Finds the first route of a site that fits a request. The time grows with the site's patterns and with the routes
+/// that fit the path, and not with its other routes.
+#[derive(Debug, Default)]
+pub struct Matcher {
+    exact: HashMap<String, Vec<usize>>,
+    /// By the prefix without its last slash.
+    prefixes: HashMap<String, Vec<usize>>,
+    longest_prefix: usize,
+    /// In the order of the routes.
+    patterns: Vec<(usize, Regex)>,
+    /// By the position of their route.
+    conditions: HashMap<usize, Compiled>,
+    /// Whether each route keeps some clients out.
+    is_guarded: Vec<bool>,
+}
+
+/// The route for a path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Choice {
+    /// The route at this position.
+    Route(usize),
+    /// No route fits.
+    None,
+    /// A [lenient backend](lenient_reading) would read the path as one of another route, which has a guard.
+    Ambiguous,
+}
+
+impl Matcher {
+    /// # Errors
+    /// When a pattern is invalid.
+    pub fn new(routes: &[Route]) -> Result<Matcher, regex::Error> {
+        let mut matcher = Matcher::default();
+        for (index, route) in routes.iter().enumerate() {
+            match &route.path {
+                PathMatch::Exact(path) => {
+                    matcher.exact.entry(one_spelling(path).into_owned()).or_default().push(index);
+                }
+                PathMatch::Prefix(path) => {
+                    let path = one_spelling(path);
+                    matcher.longest_prefix = matcher.longest_prefix.max(path.len());
+                    matcher.prefixes.entry(path.trim_end_matches('/').to_owned()).or_default().push(index);
+                }
+                PathMatch::Pattern(text) => matcher.patterns.push((index, pattern(text)?)),
+            }
+            if let Some(conditions) = &route.conditions {
+                matcher.conditions.insert(index, Compiled::new(conditions)?);
+            }
+            let is_closed = matches!(route.action, Action::Refuse | Action::Fail { .. });
+            matcher.is_guarded.push(route.guards != Guards::default() || is_closed);
+        }
+        Ok(matcher)
+    }
+
+    /// The route for a [plain request](Request::get) of a path in its normal form.
+    #[must_use]
+    pub fn choose(&self, path: &str) -> Choice {
+        self.choose_for(&Request::get(path))
+    }
+
+    /// The route for a request.
+    #[must_use]
+    pub fn choose_for(&self, request: &Request<'_>) -> Choice {
+        let Some(index) = self.first(request.path, request) else { return Choice::None };
+        match lenient_reading(request.path).and_then(|lenient| self.first(&lenient, request)) {
+            Some(other) if other != index && self.is_guarded[other] => Choice::Ambiguous,
+            _ => Choice::Route(index),
+        }
+    }
+
+    /// The path for the backend: `target` with the groups of the route's pattern in place of `$1` to `$9`. The caller
+    /// must normalise the result, because the groups are the client's text.
+    #[must_use]
+    pub fn rewrite(&self, index: usize, path: &str, target: &str) -> String {
+        let position = self.patterns.binary_search_by_key(&index, |(index, _)| *index);
+        let pattern = position.ok().map(|position| &self.patterns[position].1);
+        let spelled = one_spelling(path);
+        let groups = pattern.and_then(|pattern| pattern.captures(path).or_else(|| pattern.captures(&spelled)));
+        let mut parts = target.split('$');
+        let mut rewritten = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            match part.chars().next().and_then(|digit| digit.to_digit(10)) {
+                Some(number) => {
+                    let group = groups.as_ref().and_then(|groups| groups.get(number as usize));
+                    rewritten.extend([group.map_or("", |group| group.as_str()), &part[1..]]);
+                }
+                None => rewritten.extend(["$", part]),
+            }
+        }
+        rewritten
+    }
+
+    fn first(&self, as_sent: &str, request: &Request<'_>) -> Option<usize> {
+        let is_met = |index: &usize| self.conditions.get(index).is_none_or(|conditions| conditions.are_met(request));
+        let path = &*one_spelling(as_sent);
+        let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
+        let prefixes = ends.take_while(|end| *end <= self.longest_prefix).map(|end| self.prefixes.get(&path[..end]));
+        let lists = prefixes.chain([self.exact.get(path)]).flatten();
+        let plain = lists.filter_map(|list| list.iter().copied().find(is_met)).min();
+        let mut earlier = self.patterns.iter().take_while(|(index, _)| plain.is_none_or(|plain| *index < plain));
+        let fits = |pattern: &Regex| pattern.is_match(path) || (path != as_sent && pattern.is_match(as_sent));
+        earlier.find(|(index, pattern)| fits(pattern) && is_met(index)).map(|(index, _)| *index).or(plain)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::BasicAuth;
+
+    #[test]
+    fn a_host_has_its_own_site_or_that_of_one_label_less() {
+        let sites = ["a.example", "*.example", ""];
+        let site = |authority: &str| site_for(&host_name(authority), |host| sites.into_iter().find(|it| *it == host));
+        let found = ["A.Example.:8080", "b.example", "c.b.example", "example", "[::1]"].map(site);
+        assert_eq!(found, ["a.example", "*.example", "", "", ""].map(Some));
+    }
+
+    #[test]
+    fn a_route_gets_each_spelling_of_its_path() {
+        let route = |path| Route { path, ..Route::default() };
+        let routes = [
+            route(PathMatch::Prefix("/@admin".into())),
+            route(PathMatch::Exact("/a%2Bb/%C3%A4%7C".into())),
+            route(PathMatch::Pattern("/user:(.*)".into())),
+        ];
+        let matcher = Matcher::new(&routes).expect("valid patterns");
+        for (path, want) in [("/%40admin/x", 0), ("/a+b/ä|", 1), ("/a%2Bb/%C3%A4%7C", 1), ("/user%3Aanna", 2)] {
+            assert_eq!(matcher.choose(path), Choice::Route(want), "{path}");
+        }
+        assert_eq!(matcher.choose("/%2540admin"), Choice::None);
+        assert_eq!(matcher.rewrite(2, "/user%3Aanna", "/$1"), "/anna");
+    }
+
+    #[test]
+    fn the_first_route_that_fits_gets_a_path() {
+        let route = |path| Route { path, action: Action::Forward(Box::default()), ..Route::default() };
+        let guards = Guards { basic: Some(BasicAuth::default()), ..Guards::default() };
+        let routes = [
+            route(PathMatch::Exact("/a".into())),
+            route(PathMatch::Pattern("/api(/|$)(.*)".into())),
+            Route { guards, ..route(PathMatch::Prefix("/admin/".into())) },
+            route(PathMatch::Prefix("/a".into())),
+            route(PathMatch::Prefix("/".into())),
+        ];
+        let matcher = Matcher::new(&routes).expect("valid patterns");
+        for (path, want) in [("/a", 0), ("/a/", 3), ("/ab", 4), ("/API/x", 1), ("/x/api", 4), ("/admin", 2), ("/", 4)] {
+            assert_eq!(matcher.choose(path), Choice::Route(want), "{path}");
+        }
+        for path in ["/admin%2Fusers", "/admin;x/users", "/%5Cadmin"] {
+            assert_eq!(matcher.choose(path), Choice::Ambiguous, "{path}");
+        }
+        assert_eq!(matcher.choose("/a%2Fb"), Choice::Route(4));
+        assert_eq!(matcher.rewrite(1, "/api/v1/x", "/$2/$9$"), "/v1/x/$");
+        assert_eq!(Matcher::new(&routes[..2]).expect("valid patterns").choose("/b"), Choice::None);
+        assert!(pattern("/a)|(b").is_err());
+    }
+}

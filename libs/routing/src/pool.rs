@@ -1,0 +1,183 @@
+//! The addresses that move between the nodes, as the ConfigMap [`CONFIG_MAP`] names them.
+//!
+//! The administrator writes the keys [`POOL`], [`GATEWAY`] and [`API`]. The API servers write [`SINCE`], and one key
+//! for each address that a Service has got.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
+
+use ipnet::Ipv4Net;
+
+/// The name of the ConfigMap, in [`crate::NAMESPACE`].
+pub const CONFIG_MAP: &str = "minipod-addresses";
+/// The key with the addresses for LoadBalancers, see [`parse_addresses`].
+pub const POOL: &str = "pool";
+/// The key with the gateway's address.
+pub const GATEWAY: &str = "gateway";
+/// The key with the API's address.
+pub const API: &str = "api";
+/// The key with the time since which the cluster has a pool, in seconds since 1970.
+pub const SINCE: &str = "pool-since";
+/// The most addresses in a pool. One heartbeat of a node has room for all of them.
+pub const MAX_ADDRESSES: usize = 256;
+
+/// The contents of the ConfigMap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Pool {
+    /// The addresses for LoadBalancers, with the retired ones. They lack those of the gateway and of the API.
+    pub addresses: BTreeSet<Ipv4Addr>,
+    /// The given addresses that [`POOL`] no longer names. Their Services keep them, so that a mistake takes no site
+    /// down. Only an empty [`POOL`] takes all addresses back.
+    pub retired: BTreeSet<Ipv4Addr>,
+    /// The gateway's address.
+    pub gateway: Option<Ipv4Addr>,
+    /// The API's address.
+    pub api: Option<Ipv4Addr>,
+    /// See [`SINCE`]. A LoadBalancer from before keeps the nodes' ports.
+    pub since_s: Option<i64>,
+    /// The key of the Service that has each address.
+    pub given: BTreeMap<Ipv4Addr, String>,
+    /// The mistakes in the ConfigMap.
+    pub problems: Vec<String>,
+}
+
+impl Pool {
+    /// Reads the data of the ConfigMap.
+    #[must_use]
+    pub fn read(data: &BTreeMap<String, String>) -> Pool {
+        let mut pool = Pool::default();
+        let mut addresses = Some(BTreeSet::new());
+        for (key, value) in data {
+            let value = value.trim();
+            let read = match (key.as_str(), key.parse()) {
+                (POOL, _) => parse_addresses(value).map(|all| addresses = Some(all)).inspect_err(|_| addresses = None),
+                (GATEWAY, _) => parse_address(value).map(|address| pool.gateway = Some(address)),
+                (API, _) => parse_address(value).map(|address| pool.api = Some(address)),
+                (SINCE, _) => {
+                    pool.since_s = value.parse().ok();
+                    continue;
+                }
+                (_, Ok(address)) => {
+                    pool.given.insert(address, value.to_owned());
+                    continue;
+                }
+                _ => Err(format!("this key is unknown: write {POOL}, {GATEWAY} or {API}")),
+            };
+            pool.problems.extend(read.err().map(|problem| format!("{key}: {problem}")));
+        }
+        if let Some(address) = pool.gateway.take_if(|gateway| Some(*gateway) == pool.api) {
+            pool.problems.push(format!("{GATEWAY}: found {address}: the API has this address, so choose another one"));
+        }
+        if addresses.as_ref().is_some_and(BTreeSet::is_empty) {
+            pool.given.clear();
+        }
+        let is_for_services = |address: &Ipv4Addr| ![pool.gateway, pool.api].contains(&Some(*address));
+        pool.given.retain(|address, _| is_for_services(address));
+        pool.addresses = addresses.unwrap_or_default().into_iter().filter(is_for_services).collect();
+        pool.retired = pool.given.keys().copied().filter(|address| !pool.addresses.contains(address)).collect();
+        pool.addresses.extend(&pool.retired);
+        pool
+    }
+
+    /// Whether the administrator has named this address for any purpose.
+    #[must_use]
+    pub fn contains(&self, address: Ipv4Addr) -> bool {
+        self.addresses.contains(&address) || [self.gateway, self.api].contains(&Some(address))
+    }
+
+    /// The address of the Service with this key.
+    #[must_use]
+    pub fn address_of(&self, service: &str) -> Option<Ipv4Addr> {
+        self.given.iter().find(|(_, key)| *key == service).map(|(address, _)| *address)
+    }
+}
+
+/// Reads one address that a machine may have.
+///
+/// # Errors
+/// With the value, and what would be right.
+pub fn parse_address(text: &str) -> Result<Ipv4Addr, String> {
+    let shown: String = text.chars().take(50).collect();
+    let address: Ipv4Addr =
+        text.trim().parse().map_err(|_| format!("found {shown:?}: write an IPv4 address, such as 192.168.1.200"))?;
+    if matches!(address.octets(), [0 | 127 | 224.., ..] | [169, 254, ..]) {
+        return Err(format!("found {address}: write a free address of the nodes' network"));
+    }
+    Ok(address)
+}
+
+/// Reads addresses and ranges, such as `192.0.2.7, 192.0.2.10-192.0.2.20, 192.0.2.64/28`. Lines separate them too.
+///
+/// # Errors
+/// With the value, and what would be right.
+pub fn parse_addresses(text: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
+    let mut all = BTreeSet::new();
+    for part in text.split([',', '\n']).map(str::trim).filter(|part| !part.is_empty()) {
+        let (first, last) = match (part.split_once('-'), part.parse::<Ipv4Net>()) {
+            (Some((first, last)), _) => (parse_address(first)?, parse_address(last)?),
+            (None, Ok(range)) => (parse_address(&range.network().to_string())?, range.broadcast()),
+            (None, Err(_)) => parse_address(part).map(|address| (address, address))?,
+        };
+        if first > last {
+            return Err(format!("found {first}-{last}: write the lower address first"));
+        }
+        all.extend((first..=last).take(MAX_ADDRESSES + 1));
+        if all.len() > MAX_ADDRESSES {
+            return Err(format!("found {first}-{last}: a pool has at most {MAX_ADDRESSES} addresses"));
+        }
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_read_or_refused_with_the_value() {
+        for (text, want) in [
+            ("", Ok(0)),
+            ("192.0.2.7, 192.0.2.10 - 192.0.2.20\r\n192.0.2.16/28,", Ok(23)),
+            ("192.0.2.0/24", Ok(256)),
+            ("10.0.0.0/8", Err("at most 256")),
+            ("192.0.2.20-192.0.2.10", Err("lower address first")),
+            ("192.0.2.10-20", Err("found \"20\"")),
+            ("2001:db8::1", Err("write an IPv4 address")),
+            ("127.0.0.0/30", Err("found 127.0.0.0")),
+        ] {
+            match (parse_addresses(text), want) {
+                (Ok(all), Ok(count)) => assert_eq!(all.len(), count, "{text}"),
+                (Err(problem), Err(part)) => assert!(problem.contains(part), "{problem}"),
+                (found, _) => panic!("{text}: {found:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn each_accepted_text_reads_like_the_list_of_its_addresses() {
+        let pieces = ["192.0.2.1", "192.0.2.250", "192.0.3.4", "0.0.0.0", "-", "-", ",", ",", "/30", "/0", " ", "ä"];
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..5_000 {
+            let text: String = (0..random.usize(..6)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+            let Ok(all) = parse_addresses(&text) else { continue };
+            let list: Vec<String> = all.iter().map(ToString::to_string).collect();
+            assert_eq!(parse_addresses(&list.join(",")), Ok(all), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_typing_error_takes_no_address_from_a_service() {
+        let read = |pool: &str, api: &str| {
+            let data = [(POOL, pool), (API, api), (GATEWAY, "192.0.2.1"), ("192.0.2.2", "n/a"), ("192.0.2.9", "n/b")];
+            let pool = Pool::read(&data.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
+            (pool.addresses.len(), pool.given.into_values().collect::<Vec<_>>().join(" "), pool.problems.len())
+        };
+        assert_eq!(read("192.0.2.1-192.0.2.4", "192.0.2.100"), (4, "n/a n/b".to_owned(), 0));
+        assert_eq!(read("192.0.2.1-192.0.2.4", "192.0.2.2"), (3, "n/b".to_owned(), 0));
+        assert_eq!(read("192.0.2.1-192.0.2.4", "192.0.2.1"), (4, "n/a n/b".to_owned(), 1));
+        assert_eq!(read("", "192.0.2.100"), (0, String::new(), 0));
+        assert_eq!(read("192.0.2.1-", "192.0.2.100"), (2, "n/a n/b".to_owned(), 1));
+    }
+}

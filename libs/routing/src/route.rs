@@ -1,0 +1,358 @@
+//! One route of a site. A gateway takes these steps in this order: the redirect to HTTPS, the source ranges, the rate
+//! limit, a preflight request of CORS, basic authentication, external authentication, the body's size, the action.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{conditions::Conditions, table::Range};
+
+/// The requests for some paths, and what happens to them.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Route {
+    /// `NAMESPACE/NAME` of the Ingress, or the text of a [`Source`](crate::gateway_api::Source).
+    pub source: String,
+    /// The paths that the route gets.
+    pub path: PathMatch,
+    /// The further tests of a request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Box<Conditions>>,
+    /// Whether a request over plain HTTP gets a redirect (308) to HTTPS.
+    pub needs_https: bool,
+    /// The checks before the action.
+    pub guards: Guards,
+    /// The answers to browsers that call from other sites.
+    pub cors: Option<Cors>,
+    /// The action for a request that has passed the guards.
+    pub action: Action,
+}
+
+/// A test of a path in its [normal form](crate::path).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PathMatch {
+    /// This path alone.
+    Exact(String),
+    /// This path and those below it. `/a` and `/a/` both fit `/a`, `/a/` and `/a/b`, but not `/ab`.
+    Prefix(String),
+    /// The paths whose start fits this regular expression, in upper or lower case.
+    Pattern(String),
+}
+
+impl Default for PathMatch {
+    fn default() -> PathMatch {
+        PathMatch::Prefix("/".to_owned())
+    }
+}
+
+/// The way in which a request gets its answer.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub enum Action {
+    /// A backend answers.
+    Forward(Box<Forward>),
+    /// The gateway answers with a redirect.
+    Redirect {
+        /// 301, 302, 303, 307 or 308.
+        status: u16,
+        /// A URL or a path, with [variables](VARIABLES).
+        location: String,
+    },
+    /// The gateway answers with a redirect to the request's URL, with some parts replaced.
+    Relocate(Box<Relocation>),
+    /// Chance chooses one of these, by their weights.
+    Split(Vec<Share>),
+    /// The action, with changes of the headers.
+    Edit(Box<Edited>),
+    /// The gateway answers with an error, because the route lacks a valid backend or filter.
+    Fail {
+        /// The status.
+        status: u16,
+        /// The text for `minictl why`. No client gets it.
+        cause: String,
+    },
+    /// The gateway answers with 503, because the route is not safe to serve. `minictl why` has the reason.
+    #[default]
+    Refuse,
+}
+
+impl Action {
+    /// All the ways to a backend that the action may take.
+    #[must_use]
+    pub fn forwards(&self) -> Vec<&Forward> {
+        match self {
+            Action::Forward(forward) => vec![forward],
+            Action::Split(shares) => shares.iter().flat_map(|share| share.action.forwards()).collect(),
+            Action::Edit(edited) => edited.action.forwards(),
+            Action::Redirect { .. } | Action::Relocate(_) | Action::Fail { .. } | Action::Refuse => Vec::new(),
+        }
+    }
+}
+
+/// One of the actions of an [`Action::Split`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Share {
+    /// More than 0.
+    pub weight: u32,
+    /// The action.
+    pub action: Action,
+}
+
+/// An action with changes of the headers.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Edited {
+    /// The changes of the request, in their order.
+    pub request: Vec<HeaderEdit>,
+    /// The changes of the answer.
+    pub answer: Vec<HeaderEdit>,
+    /// The action.
+    pub action: Action,
+}
+
+/// A change of a header. The first text is its name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum HeaderEdit {
+    /// Replaces all values.
+    Set(String, String),
+    /// Adds a value after the others.
+    Add(String, String),
+    /// Removes all values.
+    Remove(String),
+}
+
+/// The parts of a URL that a redirect replaces. The query stays.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Relocation {
+    /// 301, 302, 303, 307 or 308.
+    pub status: u16,
+    /// Whether the scheme is `https`.
+    pub is_https: Option<bool>,
+    /// The host.
+    pub host: Option<String>,
+    /// `None`: the usual port of the new scheme. Without a new scheme it is the listener's port.
+    pub port: Option<u16>,
+    /// The path.
+    pub path: Option<NewPath>,
+}
+
+/// A replacement for a path, or for its start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub enum NewPath {
+    /// The whole path.
+    Full(String),
+    /// The first segments. Their number is certain, while their length depends on the client's escapes.
+    Prefix {
+        /// The number of segments to replace.
+        segments: usize,
+        /// The new start.
+        with: String,
+    },
+}
+
+impl NewPath {
+    /// The new path for a path in its normal form.
+    #[must_use]
+    pub fn apply(&self, path: &str) -> String {
+        let new = match self {
+            NewPath::Full(new) => new.clone(),
+            NewPath::Prefix { segments, with } => {
+                let rest = path.match_indices('/').nth(*segments).map_or("", |(slash, _)| &path[slash..]);
+                format!("{}{rest}", with.trim_end_matches('/'))
+            }
+        };
+        if new.starts_with('/') { new } else { format!("/{new}") }
+    }
+}
+
+/// The variables in a redirect's location, in the sign-in page and in the path of an external authentication. They have
+/// their meaning of nginx. A longer name comes before a name that it begins with.
+pub const VARIABLES: [&str; 5] = ["$escaped_request_uri", "$request_uri", "$http_host", "$scheme", "$host"];
+
+/// How a request goes to a backend.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Forward {
+    /// The name of a [`Backend`](crate::table::Backend).
+    pub backend: String,
+    /// The protocol that its endpoints speak.
+    pub protocol: Protocol,
+    /// The new path. `$1` to `$9` stand for the groups of a [`PathMatch::Pattern`]. The query stays.
+    pub rewrite: Option<String>,
+    /// The new path of a route without a pattern.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub new_path: Option<NewPath>,
+    /// The time for the head of the answer, from the head of the request and with all attempts. `None`: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub answer_timeout_ms: Option<u64>,
+    /// The header `Host` for the backend, instead of the client's.
+    pub host: Option<String>,
+    /// A larger body gets 413. `None`: no limit.
+    pub max_body_bytes: Option<u64>,
+    /// The time in which one endpoint must accept a connection. `None`: the gateway's default.
+    pub connect_timeout_ms: Option<u64>,
+    /// The time for which the backend may send nothing. `None`: the gateway's default.
+    pub read_timeout_ms: Option<u64>,
+    /// The time for which the backend may take nothing of the request. `None`: the gateway's default.
+    pub send_timeout_ms: Option<u64>,
+    /// The cookie that keeps a client at its endpoint.
+    pub sticky: Option<Sticky>,
+    /// Another backend for some of the requests.
+    pub canary: Option<Canary>,
+}
+
+/// The protocol of a backend. As in ingress-nginx, the gateway does not check the certificate of an endpoint.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Protocol {
+    /// HTTP/1.1.
+    #[default]
+    Http,
+    /// HTTP/1.1 with TLS.
+    Https,
+    /// HTTP/2 without TLS, as for gRPC.
+    H2c,
+    /// HTTP/2 with TLS.
+    H2,
+}
+
+/// A cookie that names an endpoint without showing its address.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Sticky {
+    /// The cookie's name.
+    pub name: String,
+    /// Its attribute `Path`.
+    pub path: String,
+    /// Its attribute `Max-Age`.
+    pub max_age_s: Option<u64>,
+    /// Its attribute `SameSite`.
+    pub same_site: Option<String>,
+}
+
+/// Another backend for some requests. The header decides first, then the cookie, then the weight. The values `always`
+/// and `never` of the header and of the cookie decide.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Canary {
+    /// `NAMESPACE/NAME` of its Ingress.
+    pub source: String,
+    /// The name of a [`Backend`](crate::table::Backend).
+    pub backend: String,
+    /// The name of the header.
+    pub header: Option<String>,
+    /// If set, only this value of the header decides, and it chooses the canary.
+    pub header_value: Option<String>,
+    /// The name of the cookie.
+    pub cookie: Option<String>,
+    /// The canary gets `weight` of `total` requests.
+    pub weight: u32,
+    /// See `weight`.
+    pub total: u32,
+}
+
+/// The checks that a request must pass.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Guards {
+    /// A client outside of these ranges gets 403. Empty: all clients pass.
+    pub allowed: Vec<Range>,
+    /// A client in these ranges gets 403.
+    pub denied: Vec<Range>,
+    /// The limit for one client at one gateway. The routes of an Ingress share it.
+    pub rate: Option<Rate>,
+    /// Asks for a name and a password.
+    pub basic: Option<BasicAuth>,
+    /// Asks another backend.
+    pub external: Option<ExternalAuth>,
+}
+
+/// A limit of requests. A request above it gets 429.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Rate {
+    /// The requests in a minute.
+    pub per_minute: u32,
+    /// The requests that may come at once.
+    pub burst: u32,
+    /// The clients without a limit.
+    pub exempt: Vec<Range>,
+}
+
+/// Basic authentication (RFC 7617).
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct BasicAuth {
+    /// The text that a browser may show.
+    pub realm: String,
+    /// The hash of each user's password, as `htpasswd` writes it. See [`HASHES`].
+    pub users: std::collections::BTreeMap<String, String>,
+}
+
+/// The starts of the password hashes that a gateway can check: bcrypt, Apache's MD5, and SHA-1.
+pub const HASHES: [&str; 5] = ["$2y$", "$2a$", "$2b$", "$apr1$", "{SHA}"];
+
+/// A backend that gets the head of each request first. 2xx lets the request pass. 401 and 403 go to the client. Every
+/// other outcome gives 500.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct ExternalAuth {
+    /// The name of a [`Backend`](crate::table::Backend).
+    pub backend: String,
+    /// The protocol that its endpoints speak.
+    pub protocol: Protocol,
+    /// The header `Host` of the question, with [variables](VARIABLES).
+    pub host: String,
+    /// The path and the query of the question, with [variables](VARIABLES).
+    pub path: String,
+    /// The headers of its answer that the route's backend gets. The client's headers of these names are removed.
+    pub response_headers: Vec<String>,
+    /// If set, 401 becomes a redirect to this URL, with [variables](VARIABLES). A URL without the parameter `rd` gets
+    /// the request's URL in it.
+    pub sign_in: Option<String>,
+}
+
+/// The headers for requests from the pages of other sites.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Cors {
+    /// `*`, origins such as `https://a.example:8443`, or `https://*.example` for one more label.
+    pub origins: Vec<String>,
+    /// The value of `Access-Control-Allow-Methods`.
+    pub methods: String,
+    /// The value of `Access-Control-Allow-Headers`.
+    pub headers: String,
+    /// The value of `Access-Control-Expose-Headers`; may be empty.
+    pub exposed_headers: String,
+    /// Whether answers have `Access-Control-Allow-Credentials: true`.
+    pub allows_credentials: bool,
+    /// The value of `Access-Control-Max-Age`.
+    pub max_age_s: u64,
+    /// Whether `*` has its meaning of the Gateway API. It then stands for several labels too, and the gateway answers
+    /// with the request's own origin, method and headers, so that browsers accept it with credentials.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub echoes_wildcards: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_prefix_replaces_whole_segments() {
+        for (path, segments, with, want) in [
+            ("/a/b", 1, "/x/", "/x/b"),
+            ("/a", 1, "/x", "/x"),
+            ("/a/", 1, "/x", "/x/"),
+            ("/a/b", 1, "", "/b"),
+            ("/a", 1, "/", "/"),
+            ("/%40a/b/c", 2, "/x", "/x/c"),
+            ("/a", 0, "/x", "/x/a"),
+        ] {
+            assert_eq!(NewPath::Prefix { segments, with: with.into() }.apply(path), want, "{path} {with}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The rows of a gateway's table. Each row is one line of its file: the key, a space, and JSON. A row refers to other
+//! rows only by their keys, so a new endpoint or certificate changes one line.
+
+use std::{fmt, net::SocketAddr};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::{gateway_api::Port, route::Route};
+
+/// One row of the table.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Row {
+    /// The settings for all sites.
+    Settings(Settings),
+    /// The routes of a host name.
+    Site(Site),
+    /// The endpoints of a Service's port.
+    Backend(Backend),
+    /// A certificate with its key.
+    Certificate(Certificate),
+    /// The answer to a certificate authority that checks a host name.
+    Challenge(Challenge),
+    /// A port of a Gateway.
+    Port(Port),
+}
+
+/// The start of the key of a [`Site`]. The rest is its host, after the name of its listener if it has one.
+pub const SITE_PREFIX: &str = "site/";
+/// The start of the key of a [`Port`].
+pub const PORT_PREFIX: &str = "port/";
+
+impl Row {
+    /// The key of the row. It has no space.
+    #[must_use]
+    pub fn key(&self) -> String {
+        match self {
+            Row::Settings(_) => "settings".to_owned(),
+            Row::Site(Site { listener: None, host, .. }) => format!("{SITE_PREFIX}{host}"),
+            Row::Site(Site { listener: Some(listener), host, .. }) => format!("{SITE_PREFIX}{listener}/{host}"),
+            Row::Port(port) => format!("{PORT_PREFIX}{}", Port::name_of(&port.gateway, port.number)),
+            Row::Backend(backend) => format!("backend/{}", backend.name),
+            Row::Certificate(certificate) => format!("certificate/{}", certificate.name),
+            Row::Challenge(challenge) => format!("challenge/{}", challenge.host),
+        }
+    }
+
+    /// The row as JSON, without a line break.
+    #[must_use]
+    pub fn to_json(&self) -> Vec<u8> {
+        // Only a map whose keys are not strings could fail, and no row has one.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// Reads the JSON of a row.
+    ///
+    /// # Errors
+    /// When the row is damaged, or from a newer release with something that this release must not ignore.
+    pub fn from_json(json: &[u8]) -> Result<Row, serde_json::Error> {
+        serde_json::from_slice(json)
+    }
+}
+
+/// The contents of the gateway's file for these keys and their JSON.
+pub fn to_file<K: AsRef<str>, J: AsRef<[u8]>>(rows: impl IntoIterator<Item = (K, J)>) -> Vec<u8> {
+    let mut file = Vec::new();
+    for (key, json) in rows {
+        for part in [key.as_ref().as_bytes(), b" ", json.as_ref(), b"\n"] {
+            file.extend_from_slice(part);
+        }
+    }
+    file
+}
+
+/// The key and the JSON of each row of a file.
+pub fn rows_of(file: &str) -> impl Iterator<Item = (&str, &str)> {
+    file.lines().filter_map(|line| line.split_once(' '))
+}
+
+/// The settings for all sites.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Settings {
+    /// The senders whose headers `X-Forwarded-*` the gateway believes.
+    pub trusted_proxies: Vec<Range>,
+    /// The name of the certificate for a client that names no host, or a host without a certificate.
+    pub default_certificate: Option<String>,
+}
+
+/// The routes of a host name. At the nodes' ports, a request that fits none of them gets 404, and never a route of
+/// another site. [`Listener::sites`](crate::gateway_api::Listener::sites) has the rules for the sites of a listener.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct Site {
+    /// A name in lower case. `*.example.org` stands for one more label. Empty: every host without a site.
+    pub host: String,
+    /// The name of a [`Certificate`].
+    pub certificate: Option<String>,
+    /// The first route that fits a path gets the request.
+    pub routes: Vec<Route>,
+    /// The name of the listener that has the site. `None`: the site is at the nodes' ports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listener: Option<String>,
+    /// `NAMESPACE/NAME` of the Gateway whose ports 80 and 443 get the requests, instead of `routes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<String>,
+}
+
+/// The endpoints of a Service's port.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Backend {
+    /// `NAMESPACE/SERVICE:PORT`, with the port's number or name.
+    pub name: String,
+    /// The addresses that get new requests, in order. Without any, a request gets 503.
+    pub endpoints: Vec<SocketAddr>,
+}
+
+/// A certificate with its key.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Certificate {
+    /// `NAMESPACE/NAME` of its Secret.
+    pub name: String,
+    /// The certificate and its issuers, as PEM.
+    pub chain: String,
+    /// The private key, as PEM.
+    pub key: String,
+}
+
+impl fmt::Debug for Certificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Certificate").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// The answer to a certificate authority that checks a host name by ACME (RFC 8555). It comes before all guards.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Challenge {
+    /// The host name.
+    pub host: String,
+    /// For HTTP-01: the last part of the path `/.well-known/acme-challenge/TOKEN`.
+    pub token: String,
+    /// For HTTP-01: the body of the answer.
+    pub answer: String,
+    /// For TLS-ALPN-01 (RFC 8737): the certificate for a client that offers the protocol `acme-tls/1`.
+    pub certificate: Option<Certificate>,
+}
+
+/// A range of addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Range(pub IpNet);
+
+impl TryFrom<String> for Range {
+    type Error = String;
+
+    /// Reads `192.0.2.0/24`, or a single address.
+    fn try_from(text: String) -> Result<Range, String> {
+        let range = text.parse().or_else(|_| text.parse::<std::net::IpAddr>().map(IpNet::from));
+        range.map(Range).map_err(|_| format!("found {text:?}: write an address, or a range such as 192.0.2.0/24"))
+    }
+}
+
+impl From<Range> for String {
+    fn from(range: Range) -> String {
+        range.0.to_string()
+    }
+}

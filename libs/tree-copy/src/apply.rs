@@ -1,0 +1,96 @@
+//! Applies the untrusted messages of one pass to a tree.
+
+use crate::attributes;
+use crate::content::{self, BLOCK_BYTES, Underneath, ZEROS};
+use crate::entry::{Entry, FileKind};
+use crate::error::{Context, Error, invalid};
+use crate::frame::{Frame, out_of_place};
+use crate::item::{Item, Kind};
+use crate::target::Target;
+use rustix::fs::{self, Advice};
+use std::fs::File;
+use std::io;
+use std::num::NonZeroU64;
+use std::os::fd::OwnedFd;
+
+/// The disk starts on a new file's data after this much, so that the sync at the end has little left.
+const WRITEBACK_BYTES: u64 = 4 << 20;
+
+pub(crate) struct Applier {
+    target: Target,
+    /// The regular file that blocks belong to.
+    file: Option<OpenFile>,
+}
+
+impl Applier {
+    pub(crate) fn new(root: &OwnedFd) -> Result<Applier, Error> {
+        Ok(Applier { target: Target::new(root)?, file: None })
+    }
+
+    pub(crate) fn apply(&mut self, frame: Frame) -> Result<(), Error> {
+        match (frame, &mut self.file) {
+            (Frame::Block { number, data }, Some(file)) => file.write(number, &data).at("write", &file.entry.path),
+            (Frame::Item(item), _) => self.close_file().and_then(|()| self.make(item.into_owned())),
+            (Frame::Remove { path }, _) => self.close_file().and_then(|()| self.target.remove(&path)),
+            _ => Err(out_of_place()).during("read from the sender"),
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> Result<(), Error> {
+        self.close_file()?;
+        self.target.finish()
+    }
+
+    fn make(&mut self, item: Item) -> Result<(), Error> {
+        if item.is(Kind::HardLink) {
+            return self.target.link(&item.path, &item.target);
+        }
+        let is_update = item.is_update;
+        let entry = item.into_entry().during("read from the sender")?;
+        let (file, underneath) = if is_update && entry.kind == FileKind::File {
+            (Some(self.target.open(&entry.path)?), Underneath::OldData)
+        } else {
+            (self.target.create(&entry)?, Underneath::Hole)
+        };
+        let Some(file) = file else { return Ok(()) };
+        // Setting an equal size would change the ctime, and the file would be read again.
+        if file.metadata().at("inspect", &entry.path)?.len() != entry.size {
+            file.set_len(entry.size).at("set the size of", &entry.path)?;
+        }
+        self.file = Some(OpenFile { file, entry, underneath, writeback_offset: 0 });
+        Ok(())
+    }
+
+    fn close_file(&mut self) -> Result<(), Error> {
+        let Some(OpenFile { file, entry, .. }) = self.file.take() else { return Ok(()) };
+        attributes::set(&file, &entry.attributes).at("set the attributes of", &entry.path)
+    }
+}
+
+struct OpenFile {
+    file: File,
+    entry: Entry,
+    underneath: Underneath,
+    writeback_offset: u64,
+}
+
+impl OpenFile {
+    fn write(&mut self, number: u64, data: &[u8]) -> io::Result<()> {
+        let offset = number.saturating_mul(BLOCK_BYTES);
+        let length = self.entry.size.saturating_sub(offset).min(BLOCK_BYTES);
+        let data = if data.is_empty() { &ZEROS[..length as usize] } else { data };
+        if length == 0 || data.len() as u64 != length {
+            return Err(invalid(format!("block {number} does not fit the size of the file")));
+        }
+        content::write_sparse(&self.file, offset, data, self.underneath)?;
+        let end = offset + length;
+        let waiting_bytes = end.saturating_sub(self.writeback_offset);
+        // This advice starts the writing of dirty pages and drops only clean ones. An updated file has clean pages,
+        // which the scan after the pass needs.
+        if self.underneath == Underneath::Hole && waiting_bytes >= WRITEBACK_BYTES {
+            fs::fadvise(&self.file, self.writeback_offset, NonZeroU64::new(waiting_bytes), Advice::DontNeed)?;
+            self.writeback_offset = end;
+        }
+        Ok(())
+    }
+}

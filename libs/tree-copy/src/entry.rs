@@ -1,0 +1,109 @@
+//! The entries of a tree, and the order of its paths.
+
+use std::cmp::Ordering;
+use std::collections::HashMap;
+
+/// The most names in a path. Each level holds a file descriptor, and a pod must not use up those of the agent.
+pub const MAX_DEPTH: usize = 500;
+
+/// A time since 1970.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Timestamp {
+    /// Whole seconds.
+    pub seconds: i64,
+    /// Less than a billion.
+    pub nanos: u32,
+}
+
+/// The type of a file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum FileKind {
+    /// A directory.
+    Directory,
+    /// A regular file.
+    File,
+    /// A symbolic link, with its target.
+    Symlink(Vec<u8>),
+    /// A named pipe.
+    Fifo,
+    /// The name of a Unix socket.
+    Socket,
+    /// A character device, with its number.
+    CharDevice(u64),
+    /// A block device, with its number.
+    BlockDevice(u64),
+}
+
+/// The properties of a file that a copy keeps beside its content.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Attributes {
+    /// The permissions, at most `0o7777`.
+    pub mode: u32,
+    /// The owner.
+    pub uid: u32,
+    /// The group.
+    pub gid: u32,
+    /// When the content last changed.
+    pub mtime: Timestamp,
+    /// When the content was last read.
+    pub atime: Timestamp,
+    /// Names and values of extended attributes, sorted. ACLs are among them, and `security.selinux` is not.
+    pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// One name in a tree.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    /// The names from the root, joined by `/`. Empty for the root.
+    pub path: Vec<u8>,
+    /// The type.
+    pub kind: FileKind,
+    /// Owner, mode, times and extended attributes.
+    pub attributes: Attributes,
+    /// The bytes of a regular file, holes included. 0 for other kinds.
+    pub size: u64,
+    /// The number of the inode.
+    pub inode: u64,
+    /// How many names the inode has.
+    pub links: u64,
+    /// When the inode last changed.
+    pub ctime: Timestamp,
+}
+
+/// The order of a walk: parents before their children, and the names of a directory by their bytes.
+pub fn compare_paths(a: &[u8], b: &[u8]) -> Ordering {
+    let rank = |byte: &u8| if *byte == b'/' { 0 } else { u16::from(*byte) + 1 };
+    a.iter().map(rank).cmp(b.iter().map(rank))
+}
+
+/// Whether `path` is inside of `directory`, which is not the root.
+pub(crate) fn is_below(path: &[u8], directory: &[u8]) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.starts_with(b"/"))
+}
+
+/// The inodes of which a walk has seen some names, but not all.
+#[derive(Default)]
+pub(crate) struct LinkGroups(HashMap<u64, LinkGroup>);
+
+struct LinkGroup {
+    first_path: Vec<u8>,
+    unseen: u64,
+}
+
+impl LinkGroups {
+    /// Counts the entry, and returns the first name of its inode if that is an earlier one.
+    pub(crate) fn earlier_name(&mut self, entry: &Entry) -> Option<Vec<u8>> {
+        if entry.links < 2 || entry.kind == FileKind::Directory {
+            return None;
+        }
+        let Some(group) = self.0.get_mut(&entry.inode) else {
+            self.0.insert(entry.inode, LinkGroup { first_path: entry.path.clone(), unseen: entry.links - 1 });
+            return None;
+        };
+        group.unseen -= 1;
+        if group.unseen > 0 {
+            return Some(group.first_path.clone());
+        }
+        self.0.remove(&entry.inode).map(|group| group.first_path)
+    }
+}

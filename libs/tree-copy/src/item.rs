@@ -1,0 +1,161 @@
+//! An entry as the stream and the index hold it.
+
+use crate::entry::{Attributes, Entry, FileKind, Timestamp};
+use crate::error::invalid;
+use std::io;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Item {
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    #[prost(enumeration = "Kind", tag = "2")]
+    pub kind: i32,
+    /// Of a symbolic link, or the first name of a hard link's inode.
+    #[prost(bytes = "vec", tag = "3")]
+    pub target: Vec<u8>,
+    #[prost(uint64, tag = "4")]
+    pub device: u64,
+    #[prost(uint64, tag = "5")]
+    pub size: u64,
+    #[prost(uint32, tag = "6")]
+    pub mode: u32,
+    #[prost(uint32, tag = "7")]
+    pub uid: u32,
+    #[prost(uint32, tag = "8")]
+    pub gid: u32,
+    #[prost(message, optional, tag = "9")]
+    pub mtime: Option<Time>,
+    #[prost(message, optional, tag = "10")]
+    pub atime: Option<Time>,
+    #[prost(message, repeated, tag = "11")]
+    pub xattrs: Vec<Xattr>,
+    /// Only in an index of this machine, and only if a sync point vouched for it.
+    #[prost(message, optional, tag = "12")]
+    pub stamp: Option<Stamp>,
+    /// Only in a pass: the receiver has this regular file, and the blocks that follow are differences.
+    #[prost(bool, tag = "13")]
+    pub is_update: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
+pub(crate) enum Kind {
+    Directory = 0,
+    File = 1,
+    Symlink = 2,
+    Fifo = 3,
+    Socket = 4,
+    CharDevice = 5,
+    BlockDevice = 6,
+    /// Each name of an inode but the first. It has only a path and a target.
+    HardLink = 7,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Time {
+    #[prost(sint64, tag = "1")]
+    seconds: i64,
+    #[prost(uint32, tag = "2")]
+    nanos: u32,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Xattr {
+    #[prost(bytes = "vec", tag = "1")]
+    name: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
+}
+
+/// Distinguishes a state of a file from later ones. The inode counts because the rename of a directory brings
+/// other files to a path without a change of their ctime.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Stamp {
+    #[prost(uint64, tag = "1")]
+    inode: u64,
+    #[prost(message, optional, tag = "2")]
+    ctime: Option<Time>,
+}
+
+impl Stamp {
+    pub(crate) fn of(entry: &Entry) -> Stamp {
+        Stamp { inode: entry.inode, ctime: time(entry.ctime) }
+    }
+}
+
+fn time(timestamp: Timestamp) -> Option<Time> {
+    Some(Time { seconds: timestamp.seconds, nanos: timestamp.nanos })
+}
+
+fn timestamp(time: Option<Time>) -> Timestamp {
+    let Time { seconds, nanos } = time.unwrap_or_default();
+    Timestamp { seconds, nanos }
+}
+
+impl Item {
+    pub(crate) fn of(entry: &Entry) -> Item {
+        let (kind, target, device) = match &entry.kind {
+            FileKind::Directory => (Kind::Directory, Vec::new(), 0),
+            FileKind::File => (Kind::File, Vec::new(), 0),
+            FileKind::Symlink(target) => (Kind::Symlink, target.clone(), 0),
+            FileKind::Fifo => (Kind::Fifo, Vec::new(), 0),
+            FileKind::Socket => (Kind::Socket, Vec::new(), 0),
+            FileKind::CharDevice(device) => (Kind::CharDevice, Vec::new(), *device),
+            FileKind::BlockDevice(device) => (Kind::BlockDevice, Vec::new(), *device),
+        };
+        let attributes = &entry.attributes;
+        Item {
+            path: entry.path.clone(),
+            kind: kind.into(),
+            target,
+            device,
+            size: entry.size,
+            mode: attributes.mode,
+            uid: attributes.uid,
+            gid: attributes.gid,
+            mtime: time(attributes.mtime),
+            atime: time(attributes.atime),
+            xattrs: attributes.xattrs.iter().cloned().map(|(name, value)| Xattr { name, value }).collect(),
+            stamp: None,
+            is_update: false,
+        }
+    }
+
+    pub(crate) fn hard_link(path: Vec<u8>, first: Vec<u8>) -> Item {
+        Item { path, kind: Kind::HardLink.into(), target: first, ..Item::default() }
+    }
+
+    pub(crate) fn is(&self, kind: Kind) -> bool {
+        self.kind == i32::from(kind)
+    }
+
+    /// The entry to make. It has no inode yet.
+    pub(crate) fn into_entry(self) -> io::Result<Entry> {
+        let kind = match Kind::try_from(self.kind) {
+            Ok(Kind::Directory) => FileKind::Directory,
+            Ok(Kind::File) => FileKind::File,
+            Ok(Kind::Symlink) => FileKind::Symlink(self.target),
+            Ok(Kind::Fifo) => FileKind::Fifo,
+            Ok(Kind::Socket) => FileKind::Socket,
+            Ok(Kind::CharDevice) => FileKind::CharDevice(self.device),
+            Ok(Kind::BlockDevice) => FileKind::BlockDevice(self.device),
+            Ok(Kind::HardLink) | Err(_) => return Err(invalid(format!("{} is no kind of file", self.kind))),
+        };
+        let attributes = Attributes {
+            mode: self.mode,
+            uid: self.uid,
+            gid: self.gid,
+            mtime: timestamp(self.mtime),
+            atime: timestamp(self.atime),
+            xattrs: self.xattrs.into_iter().map(|xattr| (xattr.name, xattr.value)).collect(),
+        };
+        Ok(Entry {
+            path: self.path,
+            kind,
+            attributes,
+            size: self.size,
+            inode: 0,
+            links: 1,
+            ctime: Timestamp::default(),
+        })
+    }
+}

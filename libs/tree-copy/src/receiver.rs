@@ -1,0 +1,118 @@
+//! The side of a copy that gets the tree.
+
+use crate::apply::Applier;
+use crate::error::{Context, Error, invalid};
+use crate::frame::{Digest, Frame, VERSION};
+use crate::handle;
+use crate::index::{Index, IndexWriter};
+use crate::scan::{Ignore, scan};
+use crate::sync_point::{GRAIN, SyncPoint};
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::thread;
+
+const SEND: &str = "send to the sender";
+
+/// Applies the passes of a [`Sender`](crate::Sender) to the existing directory `root`, which nobody else may change.
+///
+/// It returns Ok only after a last pass that left both sides equal and this side synced. `complete` runs then, before
+/// the answer that ends the sender's pass. Indexes are files without a name in the directory `scratch`.
+///
+/// The input cannot reach anything outside of `root`. Inside it can make devices and setuid programs, so keep `root`
+/// where other users cannot enter. `input` and `output` need no buffers.
+pub fn receive(
+    root: &Path,
+    scratch: &Path,
+    input: impl Read,
+    output: impl Write,
+    complete: impl FnOnce() -> io::Result<()>,
+) -> Result<(), Error> {
+    let mut stream = Stream { input: BufReader::new(input), output: BufWriter::new(output) };
+    Frame::Hello { version: VERSION }.write(&mut stream.output).during(SEND)?;
+    let started = handle::open_root(root).and_then(|root| {
+        let mut index = rescan(&root, scratch, IndexWriter::new(scratch)?.finish()?)?;
+        index.send(&mut stream.output)?;
+        Ok((root, index))
+    });
+    let (root, mut index) = stream.answer(started)?;
+    loop {
+        let end = stream.apply_pass(&root)?;
+        let settled = settle(&root, scratch, index, &end);
+        if let End::Last(digest) = end {
+            let equal = settled.and_then(|index| compare(&index.digest, &digest));
+            return stream.answer(equal.and_then(|()| complete().during("complete the copy")));
+        }
+        index = stream.answer(settled)?;
+    }
+}
+
+enum End {
+    Live,
+    Last(Digest),
+}
+
+struct Stream<R, W: Write> {
+    input: BufReader<R>,
+    output: BufWriter<W>,
+}
+
+impl<R: Read, W: Write> Stream<R, W> {
+    /// Applies messages up to the end of a pass. The sender listens only after a question, so after a failure the
+    /// messages up to the next one are dropped.
+    fn apply_pass(&mut self, root: &OwnedFd) -> Result<End, Error> {
+        let mut applier = Applier::new(root);
+        let end = loop {
+            match Frame::read(&mut self.input).during("read from the sender") {
+                // An earlier failure says more than the end of the stream.
+                Err(error) => return applier.and(Err(error)),
+                Ok(Frame::Check) => applier = Ok(self.answer(applier)?),
+                Ok(Frame::EndLive) => break End::Live,
+                Ok(Frame::EndLast(digest)) => break End::Last(digest),
+                Ok(frame) => applier = applier.and_then(|mut applier| applier.apply(frame).map(|()| applier)),
+            }
+        };
+        match applier.and_then(Applier::finish) {
+            Ok(()) => Ok(end),
+            Err(error) => self.answer(Err(error)),
+        }
+    }
+
+    /// Tells the sender the outcome, and passes it on.
+    fn answer<T>(&mut self, outcome: Result<T, Error>) -> Result<T, Error> {
+        let frame = match &outcome {
+            Ok(_) => Frame::Done,
+            Err(error) => Frame::Failure { is_disk_full: error.is_disk_full(), text: error.text() },
+        };
+        let sent = frame.write(&mut self.output).and_then(|()| self.output.flush()).during(SEND);
+        outcome.and_then(|value| sent.map(|()| value))
+    }
+}
+
+/// Syncs the tree, and reads meanwhile what the pass has changed.
+fn settle(root: &OwnedFd, scratch: &Path, previous: Index, end: &End) -> Result<Index, Error> {
+    thread::scope(|scope| {
+        let syncing = thread::Builder::new().spawn_scoped(scope, || handle::sync_file_system(root));
+        let syncing = syncing.during("start a thread")?;
+        if matches!(end, End::Live) {
+            // Otherwise the newest files are too new to be vouched for, and the next pass reads them again.
+            thread::sleep(GRAIN);
+        }
+        let index = rescan(root, scratch, previous);
+        syncing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        index
+    })
+}
+
+fn rescan(root: &OwnedFd, scratch: &Path, previous: Index) -> Result<Index, Error> {
+    // The only writer of this tree uses no mmap, so ctimes are right without a sync.
+    scan(root, scratch, previous, SyncPoint::now(), &mut Ignore).map(|(index, _)| index)
+}
+
+fn compare(ours: &Digest, theirs: &Digest) -> Result<(), Error> {
+    if ours == theirs {
+        return Ok(());
+    }
+    let reason = "they differ; nothing else may write to the copy, and its file system must keep all attributes";
+    Err(invalid(reason)).during("compare the copy with the original")
+}

@@ -1,0 +1,184 @@
+//! Compares a tree with its previous index, reports the differences and writes the next index.
+//!
+//! The next index describes exactly what was reported, even where the tree changed during the scan.
+
+use crate::content::{self, BLOCK_BYTES};
+use crate::entry::{Entry, FileKind, LinkGroups, compare_paths, is_below};
+use crate::error::{Context, Error};
+use crate::frame::{BlockHash, Frame};
+use crate::index::{Index, IndexWriter};
+use crate::item::{Item, Kind, Stamp};
+use crate::sync_point::SyncPoint;
+use crate::walk::Walker;
+use std::borrow::Cow;
+use std::fs::File;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+/// The numbers of one pass so far.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Totals {
+    /// The names that are no directories.
+    pub files: u64,
+    /// The data of all files, changed or not, as [`measure`](crate::measure) counts it.
+    pub bytes: u64,
+    /// The data that was read, because its file may have changed.
+    pub read_bytes: u64,
+    /// The data that was sent, because it differs. Names and attributes do not count.
+    pub sent_bytes: u64,
+}
+
+/// Takes the results of a scan.
+pub(crate) trait Changes {
+    fn change(&mut self, frame: &Frame) -> Result<(), Error>;
+    fn progress(&mut self, totals: &Totals);
+}
+
+/// For a scan that is made for its index alone.
+pub(crate) struct Ignore;
+
+impl Changes for Ignore {
+    fn change(&mut self, _: &Frame) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn progress(&mut self, _: &Totals) {}
+}
+
+pub(crate) fn scan(
+    root: &OwnedFd,
+    scratch: &Path,
+    previous: Index,
+    sync: SyncPoint,
+    changes: &mut dyn Changes,
+) -> Result<(Index, Totals), Error> {
+    let mut scan = Scan {
+        walker: Walker::at(root)?,
+        previous,
+        next: IndexWriter::new(scratch)?,
+        sync,
+        changes,
+        links: LinkGroups::default(),
+        gone: None,
+        totals: Totals::default(),
+        block: vec![0; BLOCK_BYTES as usize],
+    };
+    while let Some(entry) = scan.walker.next().transpose()? {
+        scan.visit(&entry)?;
+        scan.changes.progress(&scan.totals);
+    }
+    scan.remove_while(|_| true)?;
+    Ok((scan.next.finish()?, scan.totals))
+}
+
+struct Scan<'a> {
+    walker: Walker,
+    previous: Index,
+    next: IndexWriter,
+    sync: SyncPoint,
+    changes: &'a mut dyn Changes,
+    links: LinkGroups,
+    /// The latest path that was removed or is no directory now. Its children are gone too.
+    gone: Option<Vec<u8>>,
+    totals: Totals,
+    block: Vec<u8>,
+}
+
+impl Scan<'_> {
+    fn visit(&mut self, entry: &Entry) -> Result<(), Error> {
+        self.remove_while(|old| compare_paths(&old.path, &entry.path).is_lt())?;
+        let old = self.previous.item_if(|old| old.path == entry.path)?;
+        // Every directory is reported: the receiver opens it for the paths below, and sets its mtime after them.
+        if entry.kind == FileKind::Directory {
+            return self.report(Item::of(entry), None);
+        }
+        self.gone = Some(entry.path.clone());
+        self.totals.files += 1;
+        // Every hard link is reported, because its first name may have become a new inode at the receiver. Only a
+        // first name is ever updated in place, so no two files of this tree write to one inode there.
+        if let Some(first) = self.links.earlier_name(entry) {
+            return self.report(Item::hard_link(entry.path.clone(), first), None);
+        }
+        let bytes_after = self.totals.bytes + self.walker.data_bytes();
+        let stamp = Stamp::of(entry);
+        match old {
+            Some(old) if old.stamp == Some(stamp) && old.size == entry.size => self.keep(old)?,
+            _ => {
+                let is_update = entry.kind == FileKind::File && old.is_some_and(|old| old.is(Kind::File));
+                let file = self.walker.open(entry)?;
+                // A file that has just lost its last name is reported as all zeros, and the next scan corrects that.
+                let is_whole = file.is_some() || entry.kind != FileKind::File;
+                let stamp = (is_whole && self.sync.vouches_for(entry.ctime)).then_some(stamp);
+                self.report(Item { is_update, ..Item::of(entry) }, stamp)?;
+                if let Some(file) = file {
+                    self.compare_blocks(&file, entry, bytes_after)?;
+                }
+                self.clear_blocks_before(entry.size.div_ceil(BLOCK_BYTES))?;
+            }
+        }
+        self.totals.bytes = bytes_after;
+        Ok(())
+    }
+
+    fn report(&mut self, item: Item, stamp: Option<Stamp>) -> Result<(), Error> {
+        self.changes.change(&Frame::Item(Cow::Borrowed(&item)))?;
+        self.next.add_item(Item { stamp, ..item })
+    }
+
+    fn keep(&mut self, old: Item) -> Result<(), Error> {
+        self.next.add_item(old)?;
+        while let Some((number, hash)) = self.previous.hash_if(|_| true)? {
+            self.next.add_hash(number, hash)?;
+        }
+        Ok(())
+    }
+
+    fn remove_while(&mut self, is_missing: impl Fn(&Item) -> bool) -> Result<(), Error> {
+        while let Some(old) = self.previous.item_if(&is_missing)? {
+            if !self.gone.as_ref().is_some_and(|gone| is_below(&old.path, gone)) {
+                self.changes.change(&Frame::Remove { path: old.path.clone() })?;
+                self.gone = Some(old.path);
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_blocks(&mut self, file: &File, entry: &Entry, bytes_after: u64) -> Result<(), Error> {
+        let count = entry.size.div_ceil(BLOCK_BYTES);
+        let mut from = 0;
+        while from < count {
+            let found = content::next_data_block(file, from).at("find the data of", &entry.path)?;
+            let Some(number) = found.filter(|number| *number < count) else { break };
+            from = number + 1;
+            self.clear_blocks_before(number)?;
+            let length = BLOCK_BYTES.min(entry.size - number * BLOCK_BYTES);
+            let data = &mut self.block[..length as usize];
+            content::read_padded(file, number * BLOCK_BYTES, data).at("read", &entry.path)?;
+            if !content::is_zero(data) {
+                let hash = hash(data);
+                self.next.add_hash(number, hash)?;
+                if self.previous.hash_if(|old| old == number)? != Some((number, hash)) {
+                    self.changes.change(&Frame::Block { number, data: Cow::Borrowed(data) })?;
+                    self.totals.sent_bytes += length;
+                }
+            }
+            self.totals.read_bytes += length;
+            self.totals.bytes = bytes_after.min(self.totals.bytes + length);
+            self.changes.progress(&self.totals);
+        }
+        Ok(())
+    }
+
+    /// Reports the blocks before `end` that had data and have none now.
+    fn clear_blocks_before(&mut self, end: u64) -> Result<(), Error> {
+        while let Some((number, _)) = self.previous.hash_if(|number| number < end)? {
+            self.changes.change(&Frame::Block { number, data: Cow::Borrowed(&[]) })?;
+        }
+        Ok(())
+    }
+}
+
+fn hash(data: &[u8]) -> BlockHash {
+    let full = blake3::hash(data);
+    std::array::from_fn(|position| full.as_bytes()[position])
+}

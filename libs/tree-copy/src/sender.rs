@@ -1,0 +1,142 @@
+//! The side of a copy that has the tree.
+
+use crate::error::{Context, Error, invalid};
+use crate::frame::{BUFFER_BYTES, Frame, VERSION, out_of_place};
+use crate::handle;
+use crate::index::{Index, IndexWriter};
+use crate::item::Item;
+use crate::scan::{Changes, Totals, scan};
+use crate::sync_point::SyncPoint;
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+
+/// After this much the sender asks whether the receiver has failed. Each question costs a round trip, which is a few
+/// percent of the time that this much takes.
+const CHECK_BYTES: usize = 64 << 20;
+/// The weight of a message without data: making a file takes about as long as writing this much.
+const MESSAGE_BYTES: usize = 4096;
+/// The receiver's text ends up in the status of an object.
+const FAILURE_CHARS: usize = 1000;
+const SEND: &str = "send to the receiver";
+const HEAR: &str = "read from the receiver";
+
+/// The kind of a pass.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Pass {
+    /// The tree may change meanwhile. The pass starts with a sync of the file system.
+    Live,
+    /// Nobody writes to the tree. The pass fails unless both sides are equal after it, and it ends the copy.
+    Last,
+}
+
+/// Sends a tree to [`receive`](crate::receive), in passes. Each pass sends what has changed since the one before.
+pub struct Sender<R, W: Write> {
+    root: OwnedFd,
+    scratch: PathBuf,
+    stream: Stream<R, W>,
+    /// The index of the receiver's files. None after the last pass, and after a failed one.
+    index: Option<Index>,
+}
+
+impl<R: Read, W: Write> Sender<R, W> {
+    /// Reads the receiver's index of what it has already, so that a second try sends only differences.
+    ///
+    /// Indexes are files without a name in the directory `scratch`. `input` and `output` need no buffers.
+    pub fn start(root: &Path, scratch: &Path, input: R, output: W) -> Result<Self, Error> {
+        let root = handle::open_root(root)?;
+        let output = BufWriter::with_capacity(BUFFER_BYTES, output);
+        let mut stream = Stream { input: BufReader::new(input), output };
+        let index = Some(stream.read_index(scratch)?);
+        Ok(Sender { root, scratch: scratch.to_owned(), stream, index })
+    }
+
+    /// Makes one pass, and returns when the receiver has applied and synced it. `progress` gets the totals after each
+    /// file and each block. After an error, close the stream and start a new copy.
+    pub fn pass(&mut self, kind: Pass, progress: &mut dyn FnMut(&Totals)) -> Result<Totals, Error> {
+        let previous = self.index.take().ok_or_else(|| invalid("the copy has ended")).during("start a pass")?;
+        let sync = match kind {
+            Pass::Live => SyncPoint::make_at(&self.root)?,
+            Pass::Last => SyncPoint::NEVER,
+        };
+        let mut changes = Outgoing { stream: &mut self.stream, progress, unchecked_bytes: 0 };
+        let (index, totals) = scan(&self.root, &self.scratch, previous, sync, &mut changes)?;
+        match kind {
+            Pass::Live => {
+                self.stream.ask(&Frame::EndLive)?;
+                self.index = Some(index);
+            }
+            Pass::Last => self.stream.ask(&Frame::EndLast(index.digest))?,
+        }
+        Ok(totals)
+    }
+}
+
+struct Stream<R, W: Write> {
+    input: BufReader<R>,
+    output: BufWriter<W>,
+}
+
+impl<R: Read, W: Write> Stream<R, W> {
+    fn read_index(&mut self, scratch: &Path) -> Result<Index, Error> {
+        match Frame::read(&mut self.input).during(HEAR)? {
+            Frame::Hello { version: VERSION } => {}
+            Frame::Hello { version } => {
+                return Err(invalid(format!("it speaks version {version} of the protocol; want {VERSION}")))
+                    .during(HEAR);
+            }
+            _ => return Err(out_of_place()).during(HEAR),
+        }
+        let mut index = IndexWriter::new(scratch)?;
+        loop {
+            match Frame::read(&mut self.input).during(HEAR)? {
+                // Only this machine can vouch for its files.
+                Frame::Item(item) => index.add_item(Item { stamp: None, ..item.into_owned() })?,
+                Frame::Hash { number, hash } => index.add_hash(number, hash)?,
+                answer => return accept(answer).and_then(|()| index.finish()),
+            }
+        }
+    }
+
+    fn ask(&mut self, question: &Frame) -> Result<(), Error> {
+        question.write(&mut self.output).and_then(|()| self.output.flush()).during(SEND)?;
+        accept(Frame::read(&mut self.input).during(HEAR)?)
+    }
+}
+
+fn accept(answer: Frame) -> Result<(), Error> {
+    match answer {
+        Frame::Done => Ok(()),
+        Frame::Failure { is_disk_full, text } => {
+            let kind = if is_disk_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
+            let text: String = text.chars().filter(|c| !c.is_control()).take(FAILURE_CHARS).collect();
+            Err(Error::new("the receiver failed", io::Error::new(kind, text)))
+        }
+        _ => Err(out_of_place()).during(HEAR),
+    }
+}
+
+struct Outgoing<'a, R, W: Write> {
+    stream: &'a mut Stream<R, W>,
+    progress: &'a mut dyn FnMut(&Totals),
+    unchecked_bytes: usize,
+}
+
+impl<R: Read, W: Write> Changes for Outgoing<'_, R, W> {
+    fn change(&mut self, frame: &Frame) -> Result<(), Error> {
+        frame.write(&mut self.stream.output).during(SEND)?;
+        self.unchecked_bytes += match frame {
+            Frame::Block { data, .. } => data.len(),
+            _ => MESSAGE_BYTES,
+        };
+        if self.unchecked_bytes < CHECK_BYTES {
+            return Ok(());
+        }
+        self.unchecked_bytes = 0;
+        self.stream.ask(&Frame::Check)
+    }
+
+    fn progress(&mut self, totals: &Totals) {
+        (self.progress)(totals);
+    }
+}

@@ -1,0 +1,69 @@
+//! Decides when an equal ctime proves that a file is unchanged.
+//!
+//! Two changes within one tick of the kernel's clock get the same ctime. A write through mmap sets the ctime only
+//! when it makes a clean page dirty. So a ctime proves something only if it is clearly older than a sync.
+
+use crate::entry::Timestamp;
+use crate::error::{Context, Error};
+use crate::handle;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+/// Two ticks of the slowest kernel clock, which has 100 Hz.
+pub(crate) const GRAIN: Duration = Duration::from_millis(20);
+/// For file systems that store whole seconds, or even ones.
+const COARSE_GRAIN: Duration = Duration::from_secs(2);
+/// From linux/magic.h. tmpfs, ramfs and hugetlbfs never clean a page. NFS, FUSE, CIFS and SMB2 have another's clock.
+const UNRELIABLE_FILE_SYSTEMS: [u32; 7] =
+    [0x0102_1994, 0x8584_58f6, 0x9584_58f6, 0x6969, 0x6573_5546, 0xff53_4d42, 0xfe53_4d42];
+
+/// A moment after which every write, also through mmap, changes a ctime.
+#[derive(Clone, Copy, Debug)]
+pub struct SyncPoint {
+    /// None vouches for nothing.
+    since_epoch: Option<Duration>,
+}
+
+impl SyncPoint {
+    pub(crate) const NEVER: SyncPoint = SyncPoint { since_epoch: None };
+
+    /// Syncs the file system of `root`.
+    pub fn make(root: &Path) -> Result<SyncPoint, Error> {
+        SyncPoint::make_at(&handle::open_root(root)?)
+    }
+
+    pub(crate) fn make_at(root: &OwnedFd) -> Result<SyncPoint, Error> {
+        // A page that becomes dirty during the sync may stay dirty, so the moment is its start.
+        let start = SyncPoint::now();
+        handle::sync_file_system(root)?;
+        let magic = rustix::fs::fstatfs(root).during("inspect the file system")?.f_type as u32;
+        Ok(if UNRELIABLE_FILE_SYSTEMS.contains(&magic) { SyncPoint::NEVER } else { start })
+    }
+
+    /// The present moment, for a caller who flushes by other means right afterwards, as a btrfs snapshot does.
+    pub fn now() -> SyncPoint {
+        SyncPoint { since_epoch: SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok() }
+    }
+
+    /// Whether a later change of a file that has this ctime now is sure to change that ctime.
+    pub fn vouches_for(&self, ctime: Timestamp) -> bool {
+        let grain = if ctime.nanos == 0 { COARSE_GRAIN } else { GRAIN };
+        let limit = self.since_epoch.and_then(|moment| moment.checked_sub(grain));
+        limit.is_some_and(|limit| ctime < Timestamp { seconds: limit.as_secs() as i64, nanos: limit.subsec_nanos() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ctime_must_be_older_by_the_grain() {
+        let point = SyncPoint { since_epoch: Some(Duration::from_millis(100_500)) };
+        assert!(point.vouches_for(Timestamp { seconds: 100, nanos: 479_000_000 }));
+        assert!(!point.vouches_for(Timestamp { seconds: 100, nanos: 481_000_000 }));
+        assert!(point.vouches_for(Timestamp { seconds: 98, nanos: 0 }));
+        assert!(!point.vouches_for(Timestamp { seconds: 99, nanos: 0 }));
+    }
+}

@@ -1,0 +1,132 @@
+//! Walks a tree that somebody else may change meanwhile.
+
+use crate::attributes;
+use crate::entry::{Entry, FileKind, MAX_DEPTH, Timestamp};
+use crate::error::{Context, Error, invalid};
+use crate::handle::{self, file_type};
+use rustix::fs::{self, FileType, OFlags, Stat};
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+/// The entries of a tree: the root first, then in the order of [`compare_paths`](crate::compare_paths).
+///
+/// It follows no symbolic link, and leaves out files that vanish. A mount point in the tree is an error.
+pub struct Walker {
+    /// The root, until `next` has returned it.
+    root: Option<OwnedFd>,
+    device: u64,
+    levels: Vec<Level>,
+    path: Vec<u8>,
+    /// The regular file that `next` has just returned.
+    file: Option<OwnedFd>,
+    data_bytes: u64,
+}
+
+struct Level {
+    directory: OwnedFd,
+    path_bytes: usize,
+    names: std::vec::IntoIter<Vec<u8>>,
+}
+
+impl Walker {
+    /// Starts at `root`, which may be a symbolic link to a directory.
+    pub fn new(root: &Path) -> Result<Walker, Error> {
+        Walker::at(&handle::open_root(root)?)
+    }
+
+    pub(crate) fn at(root: &OwnedFd) -> Result<Walker, Error> {
+        let device = fs::fstat(root).at("inspect", b"")?.st_dev;
+        let root = Some(root.try_clone().at("open", b"")?);
+        Ok(Walker { root, device, levels: Vec::new(), path: Vec::new(), file: None, data_bytes: 0 })
+    }
+
+    /// Opens the regular file that `next` has just returned. None: it is gone, or `entry` is another file.
+    pub fn open(&self, entry: &Entry) -> Result<Option<File>, Error> {
+        let Some(file) = &self.file else { return Ok(None) };
+        let stat = fs::fstat(file).at("inspect", &entry.path)?;
+        if stat.st_ino != entry.inode || stat.st_nlink == 0 {
+            return Ok(None);
+        }
+        handle::reopen(file, OFlags::RDONLY).map(Some).at("open", &entry.path)
+    }
+
+    /// The size without holes of the entry that `next` has just returned.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        self.data_bytes
+    }
+
+    fn step(&mut self) -> io::Result<Option<Entry>> {
+        self.file = None;
+        if let Some(root) = self.root.take() {
+            return self.visit(root).map(Some);
+        }
+        while let Some(level) = self.levels.last_mut() {
+            let Some(name) = level.names.next() else {
+                self.levels.pop();
+                continue;
+            };
+            self.path.truncate(level.path_bytes);
+            if !self.path.is_empty() {
+                self.path.push(b'/');
+            }
+            self.path.extend_from_slice(&name);
+            if let Some(child) = handle::open_child(&level.directory, &name)? {
+                return self.visit(child).map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    fn visit(&mut self, handle: OwnedFd) -> io::Result<Entry> {
+        if self.levels.len() > MAX_DEPTH {
+            return Err(invalid(format!("it is too deep; the limit is {MAX_DEPTH} levels")));
+        }
+        // The ctime is read first, so that every change after it shows in the next walk.
+        let stat = fs::fstat(&handle)?;
+        let kind = kind(&handle, &stat)?;
+        let entry = Entry {
+            path: self.path.clone(),
+            attributes: attributes::read(&handle, &stat)?,
+            size: if kind == FileKind::File { stat.st_size as u64 } else { 0 },
+            inode: stat.st_ino,
+            links: handle::link_count(&stat),
+            ctime: Timestamp { seconds: stat.st_ctime, nanos: stat.st_ctime_nsec as u32 },
+            kind,
+        };
+        self.data_bytes = handle::data_bytes(&stat);
+        match entry.kind {
+            // A subvolume of btrfs is no mount, but its inode numbers repeat those of the tree.
+            FileKind::Directory if stat.st_dev != self.device => return Err(handle::other_file_system()),
+            FileKind::Directory => {
+                let names = handle::names(&handle)?.into_iter();
+                self.levels.push(Level { directory: handle, path_bytes: self.path.len(), names });
+            }
+            FileKind::File => self.file = Some(handle),
+            _ => {}
+        }
+        Ok(entry)
+    }
+}
+
+impl Iterator for Walker {
+    type Item = Result<Entry, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.step().at("read", &self.path).transpose()
+    }
+}
+
+fn kind(handle: &OwnedFd, stat: &Stat) -> io::Result<FileKind> {
+    Ok(match file_type(stat) {
+        FileType::Directory => FileKind::Directory,
+        FileType::RegularFile => FileKind::File,
+        FileType::Symlink => FileKind::Symlink(fs::readlinkat(handle, "", Vec::new())?.into_bytes()),
+        FileType::Fifo => FileKind::Fifo,
+        FileType::Socket => FileKind::Socket,
+        FileType::CharacterDevice => FileKind::CharDevice(stat.st_rdev),
+        FileType::BlockDevice => FileKind::BlockDevice(stat.st_rdev),
+        FileType::Unknown => return Err(invalid("its type is unknown")),
+    })
+}

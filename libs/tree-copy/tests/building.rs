@@ -1,0 +1,70 @@
+//! The walker and the builder.
+
+use crate::random_tree::fill;
+use crate::support::{Site, text};
+use fastrand::Rng;
+use minipod_tree_copy::{Attributes, Builder, Entry, FileKind, Timestamp, Walker, compare_paths};
+use std::fs;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::symlink;
+
+#[test]
+fn a_builder_makes_what_a_walker_saw() {
+    for seed in 0..3 {
+        let site = Site::new();
+        fill(&site, &mut Rng::with_seed(seed));
+        let mut walker = Walker::new(&site.source).unwrap();
+        let mut builder = Builder::new(&site.copy).unwrap();
+        let mut paths = Vec::new();
+        while let Some(entry) = walker.next().transpose().unwrap() {
+            match walker.open(&entry).unwrap() {
+                Some(mut file) => builder.add(&entry, &mut file).unwrap(),
+                None => builder.add(&entry, &mut io::empty()).unwrap(),
+            }
+            paths.push(entry.path);
+        }
+        builder.finish().unwrap();
+        assert!(paths.is_sorted_by(|a, b| compare_paths(a, b).is_lt()));
+        site.assert_equal();
+        assert!(Builder::new(&site.copy).is_err());
+    }
+}
+
+#[test]
+fn a_builder_refuses_paths_that_leave_the_root() {
+    let entry = |path: &[u8], kind| Entry {
+        path: path.to_vec(),
+        kind,
+        attributes: Attributes::default(),
+        size: 0,
+        inode: 0,
+        links: 1,
+        ctime: Timestamp::default(),
+    };
+    let site = Site::new();
+    let outside = site.outside_times();
+    let secret = site.outside.join("secret");
+    let mut builder = Builder::new(&site.copy).unwrap();
+    let link = FileKind::Symlink(site.outside.as_os_str().as_bytes().to_vec());
+    builder.add(&entry(b"!link", link), &mut io::empty()).unwrap();
+    for path in
+        [&b"!link/secret"[..], b"!link", b"..", b"../outside/secret", b"", b"z\0", secret.as_os_str().as_bytes()]
+    {
+        let error = builder.add(&entry(path, FileKind::File), &mut &b"changed"[..]).unwrap_err();
+        assert!(text(&error).starts_with("accept "), "{}", text(&error));
+    }
+    assert_eq!(site.outside_times(), outside);
+}
+
+#[test]
+fn a_walker_does_not_open_what_took_the_place_of_a_file() {
+    let site = Site::new();
+    let path = site.source.join("file");
+    fs::write(&path, "mine").unwrap();
+    let mut walker = Walker::new(&site.source).unwrap();
+    let entry = walker.nth(1).unwrap().unwrap();
+    fs::remove_file(&path).unwrap();
+    symlink(site.outside.join("secret"), &path).unwrap();
+    assert!(walker.open(&entry).unwrap().is_none());
+}

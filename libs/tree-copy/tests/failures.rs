@@ -1,0 +1,113 @@
+//! Broken streams, full disks and bad input.
+
+use crate::random_tree::fill;
+use crate::support::{Site, Tmpfs, age, random_bytes, text};
+use fastrand::Rng;
+use minipod_tree_copy::{MAX_DEPTH, Pass, Sender, SyncPoint, Timestamp, receive};
+use std::fs;
+use std::io;
+use std::os::unix::fs::symlink;
+
+#[test]
+fn a_second_try_after_a_broken_stream_sends_less() {
+    for seed in 0..3 {
+        let mut rng = Rng::with_seed(seed);
+        let site = Site::new();
+        fill(&site, &mut rng);
+        fs::write(site.source.join("large"), random_bytes(seed, 1 << 20)).unwrap();
+        let whole_bytes = site.connect().last().sent_bytes;
+        fs::remove_dir_all(&site.copy).unwrap();
+        fs::create_dir(&site.copy).unwrap();
+        site.connect_with(rng.u64(whole_bytes / 3..whole_bytes), || panic!("the copy is not complete")).fail();
+        assert!(site.connect().last().sent_bytes < whole_bytes, "seed {seed}");
+        site.assert_equal();
+    }
+}
+
+#[test]
+fn a_full_disk_stops_the_sender_early_and_says_so() {
+    let site = Site::new();
+    let _small = Tmpfs::mount(&site.copy, "1m");
+    fs::write(site.source.join("large"), vec![1; 70 << 20]).unwrap();
+    let mut sent_bytes = 0;
+    let error = site.connect().sender.pass(Pass::Last, &mut |totals| sent_bytes = totals.sent_bytes).unwrap_err();
+    assert!(error.is_disk_full());
+    assert!(text(&error).starts_with("the receiver failed: write \"large\": No space left"), "{}", text(&error));
+    assert!(sent_bytes <= 64 << 20);
+}
+
+#[test]
+fn a_copy_that_somebody_changed_is_not_completed() {
+    let site = Site::new();
+    fs::write(site.source.join("file"), "right").unwrap();
+    age();
+    let mut connection = site.connect_with(u64::MAX, || panic!("the copy is not equal"));
+    connection.live();
+    let mtime = fs::metadata(site.copy.join("file")).unwrap().modified().unwrap();
+    fs::write(site.copy.join("file"), "wrong").unwrap();
+    fs::File::open(site.copy.join("file")).unwrap().set_modified(mtime).unwrap();
+    assert!(text(&connection.fail()).contains("they differ"));
+}
+
+#[test]
+fn a_failure_to_complete_reaches_the_sender() {
+    let error = Site::new().connect_with(u64::MAX, || Err(io::Error::other("no rename"))).fail();
+    assert_eq!(text(&error), "the receiver failed: complete the copy: no rename");
+    assert!(!error.is_disk_full());
+}
+
+#[test]
+fn a_mount_in_the_tree_is_refused_and_tmpfs_vouches_for_nothing() {
+    let site = Site::new();
+    let inner = site.source.join("inner");
+    fs::create_dir(&inner).unwrap();
+    let _mount = Tmpfs::mount(&inner, "1m");
+    assert!(text(&site.connect().fail()).starts_with("read \"inner\": it is a mount point"));
+    assert!(!SyncPoint::make(&inner).unwrap().vouches_for(Timestamp::default()));
+    assert!(SyncPoint::make(&site.source).unwrap().vouches_for(Timestamp::default()));
+}
+
+#[test]
+fn a_tree_that_is_too_deep_is_refused() {
+    let site = Site::new();
+    fs::create_dir_all(site.source.join("d/".repeat(MAX_DEPTH + 1))).unwrap();
+    let error = minipod_tree_copy::Walker::new(&site.source).unwrap().find_map(Result::err).unwrap();
+    assert!(text(&error).ends_with("it is too deep; the limit is 500 levels"));
+}
+
+#[test]
+fn damaged_input_fails_or_gives_an_equal_copy_and_stays_inside() {
+    // Hello and Done of an empty receiver, and Done for the pass.
+    const ANSWERS: [u8; 19] = [1, 4, 0, 0, 0, 1, 0, 0, 0, 9, 0, 0, 0, 0, 9, 0, 0, 0, 0];
+    let site = Site::new();
+    let outside = site.outside_times();
+    // Without a disk, the sync of each round costs nothing.
+    let _fast = Tmpfs::mount(&site.copy, "16m");
+    fs::create_dir(site.source.join("b")).unwrap();
+    fs::write(site.source.join("b/secret"), "content").unwrap();
+    fs::hard_link(site.source.join("b/secret"), site.source.join("c")).unwrap();
+    symlink(&site.outside, site.source.join("a")).unwrap();
+    let mut valid = Vec::new();
+    let sender = Sender::start(&site.source, site.top.path(), &ANSWERS[..], &mut valid);
+    sender.unwrap().pass(Pass::Last, &mut |_| {}).unwrap();
+    let run = |input: &[u8]| receive(&site.copy, site.top.path(), input, io::sink(), || Ok(()));
+    run(&valid).unwrap();
+    let mut rng = Rng::with_seed(1);
+    for round in 0..1500 {
+        let mut input = if round % 20 == 0 { random_bytes(round, 200) } else { valid.clone() };
+        for _ in 0..rng.usize(1..4) {
+            let position = rng.usize(..input.len());
+            input[position] = if rng.bool() { rng.u8(..) } else { b"ab./\0\x01\x02\x07"[rng.usize(..8)] };
+        }
+        if run(&input).is_ok() {
+            site.assert_equal();
+        }
+    }
+    // Each path of the stream in turn leads through the symbolic link.
+    for position in (0..valid.len()).filter(|position| valid[*position..].starts_with(b"b/secret")) {
+        let mut input = valid.clone();
+        input[position] = b'a';
+        run(&input).unwrap_err();
+    }
+    assert_eq!(site.outside_times(), outside);
+}

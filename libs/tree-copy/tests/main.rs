@@ -1,0 +1,7 @@
+//! Tests of copies on real file systems. They need root, `mount` and `python3`.
+
+mod building;
+mod copying;
+mod failures;
+mod random_tree;
+mod support;

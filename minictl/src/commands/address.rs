@@ -1,0 +1,198 @@
+//! `address`: names the addresses that move between the nodes, and shows which node holds each.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use clap::{Args, Subcommand};
+use minipod_client::{Client, ClientError, Query};
+use minipod_proto::Resource;
+use minipod_proto::v1::{ConfigMap, Node};
+use minipod_routing::NAMESPACE;
+use minipod_routing::pool::{self, Pool};
+use minipod_routing::table::Range;
+
+use crate::connection::Connection;
+use crate::console::{print, print_stderr};
+use crate::error::CliError;
+use crate::view::table::Table;
+use crate::view::text;
+
+/// The value that removes a setting.
+const NONE: &str = "none";
+/// The API servers write the same ConfigMap.
+const ATTEMPTS: usize = 10;
+
+#[derive(Debug, Subcommand)]
+pub enum AddressCommand {
+    /// List the moving addresses, and the node that holds each.
+    #[command(alias = "ls")]
+    List,
+    /// Name free addresses of the nodes' network. The value none removes a setting.
+    Set(SetArgs),
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+pub struct SetArgs {
+    /// The addresses for LoadBalancers: single ones and ranges, with commas between them.
+    #[arg(long, value_name = "ADDRESSES")]
+    pool: Option<String>,
+    /// The address for Ingresses.
+    #[arg(long, value_name = "ADDRESS")]
+    gateway: Option<String>,
+    /// The address for the API.
+    #[arg(long, value_name = "ADDRESS")]
+    api: Option<String>,
+}
+
+/// Runs a subcommand.
+pub async fn run(connection: &Connection, command: &AddressCommand) -> Result<(), CliError> {
+    let client = &connection.client;
+    let nodes = client.list::<Node>(&Query::all()).await?.items;
+    match command {
+        AddressCommand::List => list(&read_pool(client).await?, &nodes),
+        AddressCommand::Set(options) => set(client, options, &nodes).await,
+    }
+}
+
+/// The cluster's moving addresses.
+pub async fn read_pool(client: &Client) -> Result<Pool, ClientError> {
+    Ok(stored(client).await?.map(|stored| Pool::read(&stored.data)).unwrap_or_default())
+}
+
+async fn stored(client: &Client) -> Result<Option<ConfigMap>, ClientError> {
+    match client.get(NAMESPACE, pool::CONFIG_MAP).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+fn list(pool: &Pool, nodes: &[Node]) -> Result<(), CliError> {
+    for problem in &pool.problems {
+        print_stderr!("warning: {}", text::line(problem));
+    }
+    let mut table = Table::new(&["ADDRESS", "FOR", "HOLDER"]);
+    let named = [(pool.api, "api", "a ready API server"), (pool.gateway, "gateway", "a gateway")];
+    for (address, user, need) in named {
+        if let Some(address) = address {
+            table.row([address.to_string(), user.to_owned(), holder(address, need, nodes)]);
+        }
+    }
+    for (address, key) in &pool.given {
+        let user = format!("service {}", text::line(key));
+        table.row([address.to_string(), user, holder(*address, "a way to the Service's pods", nodes)]);
+    }
+    if !table.is_empty() {
+        print(&table.render(true))?;
+    }
+    match pool.addresses.len() {
+        0 if table.is_empty() => print_stderr!("the cluster has no moving addresses: see minictl address set --help"),
+        0 => {}
+        all => print_stderr!("{} of the pool's {all} addresses are free", all - pool.given.len()),
+    }
+    Ok(())
+}
+
+/// The node that holds an address, or why none does. `need` says what a holder must have.
+fn holder(address: Ipv4Addr, need: &str, nodes: &[Node]) -> String {
+    let address = address.to_string();
+    let states = nodes.iter().filter_map(|node| Some((node, node.status().moving_addresses.as_deref()?)));
+    let holders = states.clone().filter(|(node, state)| node.is_ready() && state.held.contains(&address));
+    let mut near = states.clone().filter(|(_, state)| !state.outside.contains(&address)).peekable();
+    match holders.map(|(node, _)| node.name()).collect::<Vec<_>>()[..] {
+        [] if states.count() == 0 => "<none>: no node takes part yet".to_owned(),
+        [] if near.peek().is_none() => "<none>: the address lies in no network of the nodes".to_owned(),
+        [] => match near.find(|(_, state)| !state.problem.is_empty()) {
+            Some((node, state)) => format!("<none>: node {}: {}", node.name(), text::line(&state.problem)),
+            None => format!("<none>: no ready node of that network has {need}, or the election goes on"),
+        },
+        [one] => one.to_owned(),
+        ref several => {
+            format!("{}: these nodes do not hear each other; check their links and UDP port 7658", several.join(", "))
+        }
+    }
+}
+
+async fn set(client: &Client, options: &SetArgs, nodes: &[Node]) -> Result<(), CliError> {
+    let mut attempts = 1..ATTEMPTS;
+    loop {
+        let old = stored(client).await?;
+        let mut new = old.clone().unwrap_or_default();
+        new.meta_mut().namespace = NAMESPACE.to_owned();
+        new.meta_mut().name = pool::CONFIG_MAP.to_owned();
+        change(&mut new.data, options, nodes)
+            .map_err(|problem| CliError::usage(text::line(&problem), "see: minictl address set --help"))?;
+        let Pool { given: kept, retired, .. } = Pool::read(&new.data);
+        let given = old.as_ref().map(|old| Pool::read(&old.data).given).unwrap_or_default();
+        match if old.is_some() { client.update(new).await } else { client.create(new).await } {
+            Err(error) if (error.is_conflict() || error.is_already_exists()) && attempts.next().is_some() => continue,
+            written => written?,
+        };
+        for (address, key) in given.iter().filter(|(address, _)| !kept.contains_key(address)) {
+            print_stderr!("warning: service {} loses its address {address}", text::line(key));
+        }
+        for (address, key) in kept.iter().filter(|(address, _)| retired.contains(address)) {
+            print_stderr!("warning: service {} keeps {address}, which is outside of the pool now", text::line(key));
+        }
+        return print("the addresses are set; minictl address list shows which node holds each\n");
+    }
+}
+
+/// Changes the data of the ConfigMap. An error says which value is wrong.
+fn change(data: &mut BTreeMap<String, String>, options: &SetArgs, nodes: &[Node]) -> Result<(), String> {
+    for (key, value) in [(pool::POOL, &options.pool), (pool::GATEWAY, &options.gateway), (pool::API, &options.api)] {
+        match value.as_deref() {
+            Some(NONE) => drop(data.remove(key)),
+            Some(value) => drop(data.insert(key.to_owned(), value.to_owned())),
+            None => {}
+        }
+    }
+    let pool = Pool::read(data);
+    if let Some(problem) = pool.problems.first() {
+        return Err(problem.clone());
+    }
+    for node in nodes {
+        let mut own = node.status().addresses.iter().filter_map(|address| address.address.parse().ok());
+        if let Some(address) = own.find(|address| pool.contains(*address)) {
+            return Err(format!("found {address}: node {} has this address, so name only free ones", node.name()));
+        }
+        let pods = Range::try_from(node.spec().pod_cidr.clone()).ok();
+        let mut named = pool.addresses.iter().copied().chain(pool.gateway).chain(pool.api);
+        if let Some(address) = named.find(|address| pods.is_some_and(|pods| pods.0.contains(&IpAddr::V4(*address)))) {
+            return Err(format!("found {address}: it is for pods, so name an address of the nodes' own network"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{NodeMovingAddresses, Time};
+
+    use super::*;
+
+    #[test]
+    fn the_list_says_why_an_address_has_not_one_holder() {
+        let node = |(index, state): (usize, &str)| {
+            let list = |name| Vec::from_iter((state == name).then(|| "192.0.2.1".to_owned()));
+            let problem = if state == "broken" { state.to_owned() } else { String::new() };
+            let mut node = Node::default();
+            node.meta_mut().name = format!("n{index}");
+            node.status_mut().set_condition("Ready", "True", "", "", Time::default());
+            let state = NodeMovingAddresses { held: list("holds"), outside: list("outside"), problem };
+            node.status_mut().moving_addresses = Some(Box::new(state));
+            node
+        };
+        for (states, want) in [
+            ("waits holds", "n1"),
+            ("holds holds", "n0, n1: these nodes do not hear each other"),
+            ("outside outside", "<none>: the address lies in no network"),
+            ("outside broken", "<none>: node n1: broken"),
+            ("outside waits", "<none>: no ready node of that network has a gateway"),
+        ] {
+            let nodes: Vec<Node> = states.split(' ').enumerate().map(node).collect();
+            let found = holder(Ipv4Addr::new(192, 0, 2, 1), "a gateway", &nodes);
+            assert!(found.starts_with(want), "{states}: {found}");
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Finds the repository and the backup that a command line means. A destination has one *repository* for each
+//! namespace, and one for the cluster.
+
+use clap::Args;
+use minipod_client::{ClientError, Query};
+use minipod_proto::Kind;
+use minipod_proto::v1::{BackupName, BackupSummary};
+
+use crate::connection::Connection;
+use crate::console::print_stderr;
+use crate::error::CliError;
+
+/// The destination of users who name none and cannot choose the only one.
+const DEFAULT: &str = "default";
+const DEFINE: &str = "minictl backup destination default --directory NODE:/PATH";
+/// The word for the newest backup. The name of a backup ends with a time, so none has this name.
+pub const LATEST: &str = "latest";
+
+#[derive(Debug, Args)]
+pub struct RepositoryArgs {
+    /// The BackupDestination [default: the only one, else the one named default].
+    #[arg(long = "from", value_name = "DESTINATION")]
+    pub destination: Option<String>,
+    /// The backups of the whole cluster, instead of those of the namespace.
+    #[arg(long)]
+    pub cluster: bool,
+}
+
+impl RepositoryArgs {
+    /// The repository, with an empty name of a backup.
+    pub async fn resolve(&self, connection: &Connection) -> Result<BackupName, CliError> {
+        let destination = destination(connection, self.destination.as_deref()).await?;
+        Ok(BackupName { destination, namespace: connection.scope(self.cluster).to_owned(), name: String::new() })
+    }
+}
+
+/// Checks the name of a destination, or chooses one.
+pub async fn destination(connection: &Connection, given: Option<&str>) -> Result<String, CliError> {
+    let wanted = given.unwrap_or(DEFAULT);
+    let all = match connection.client.list_objects(Kind::BackupDestination, &Query::all()).await {
+        Err(ClientError::Denied { .. }) => return Ok(wanted.to_owned()),
+        listed => listed?.items,
+    };
+    let names: Vec<&str> = all.iter().map(|object| object.meta().name.as_str()).collect();
+    match names[..] {
+        [only] if given.is_none() => Ok(only.to_owned()),
+        _ if names.contains(&wanted) => Ok(wanted.to_owned()),
+        [_, _, ..] if given.is_none() => {
+            Err(CliError::usage("the cluster has several destinations", format!("name one of: {}", names.join(", "))))
+        }
+        _ => Err(CliError::unknown("destination", wanted, &names, DEFINE)),
+    }
+}
+
+/// The backup of this name.
+pub fn find<'a>(all: &'a [BackupSummary], name: &str) -> Result<&'a BackupSummary, CliError> {
+    all.iter().find(|backup| backup.name == name).ok_or_else(|| {
+        let newest_first: Vec<&str> = all.iter().rev().map(|backup| backup.name.as_str()).collect();
+        CliError::unknown("backup", name, &newest_first, "minictl backup create; or check --namespace and --cluster")
+    })
+}
+
+/// `namespace NAME` or `the cluster`.
+pub fn owner(repository: &BackupName) -> String {
+    match repository.namespace.as_str() {
+        "" => "the cluster".to_owned(),
+        namespace => format!("namespace {namespace}"),
+    }
+}
+
+/// Tells the user to keep the password of a repository.
+pub fn remind_of_password(repository: &BackupName) {
+    let scope = if repository.namespace.is_empty() { "--cluster" } else { "-n " };
+    print_stderr!(
+        "note: keep the password outside of the cluster, because nobody can read the backups without it. To print it: \
+         minictl backup password --from {} {scope}{}",
+        repository.destination,
+        repository.namespace
+    );
+}

@@ -1,0 +1,261 @@
+//! Decides which backup, claims and objects a restore takes, and in which order. No I/O.
+
+use std::collections::BTreeSet;
+
+use minipod_kube_schema::dormant::TOKEN_SECRET;
+use minipod_proto::claims::Directory;
+use minipod_proto::data_kinds::BackupPlan;
+use minipod_proto::v1::{BackupSummary, Object, ObjectMeta, PersistentVolumeClaim, object};
+use minipod_proto::{Kind, Resource};
+use serde::Deserialize;
+
+/// The ConfigMap with the cluster's CA, which the API server creates in each namespace.
+const AUTHORITY: &str = "kube-root-ca.crt";
+/// The labels of the Endpoints and EndpointSlices that the API server makes for Services.
+const MANAGED: [(&str, &str); 3] = [
+    ("endpoints.kubernetes.io/managed-by", "endpoint-controller"),
+    ("endpointslice.kubernetes.io/managed-by", "endpointslice-controller.k8s.io"),
+    ("endpointslice.kubernetes.io/managed-by", "endpointslicemirroring-controller.k8s.io"),
+];
+
+/// The newest backup that has the data of all these claims. Without claims, the newest one that has everything.
+pub fn latest<'a>(all: &'a [BackupSummary], claims: &[String]) -> Option<&'a BackupSummary> {
+    if claims.is_empty() {
+        return all.iter().rfind(|backup| !backup.is_partial);
+    }
+    all.iter().rfind(|backup| claims.iter().all(|name| backup.claims.iter().any(|claim| claim.name == *name)))
+}
+
+/// The knowledge about one claim.
+#[derive(Clone, Copy)]
+pub struct ClaimFacts<'a> {
+    /// The object in the backup.
+    pub saved: Option<&'a PersistentVolumeClaim>,
+    /// Whether the backup has the claim's files.
+    pub has_data: bool,
+    /// The object in the cluster.
+    pub existing: Option<&'a PersistentVolumeClaim>,
+    pub overwrites: bool,
+}
+
+/// A restore's action for one claim.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClaimStep {
+    CreateAndFill,
+    Fill,
+    /// The claim never had data.
+    CreateEmpty,
+    /// The claim exists, and needs no data or may not be overwritten.
+    Keep,
+    /// The claim is part of a pod, and ends with it.
+    Ephemeral,
+    /// The claim had data that the backup lacks. An empty claim would hide that loss.
+    LacksData,
+    /// The backup has the files, but the user cannot read the object.
+    LacksObject,
+}
+
+pub fn claim_step(facts: ClaimFacts<'_>) -> ClaimStep {
+    let ClaimFacts { saved, has_data, existing, overwrites } = facts;
+    if saved.or(existing).and_then(|claim| claim.meta().controller()).is_some_and(|owner| owner.kind == "Pod") {
+        return ClaimStep::Ephemeral;
+    }
+    match (existing, saved) {
+        (Some(claim), _) if has_data && (needs_data(claim) || overwrites) => ClaimStep::Fill,
+        (Some(claim), _) if needs_data(claim) => ClaimStep::LacksData,
+        (Some(_), _) => ClaimStep::Keep,
+        (None, None) => ClaimStep::LacksObject,
+        (None, Some(_)) if has_data => ClaimStep::CreateAndFill,
+        (None, Some(claim)) if had_data(claim) => ClaimStep::LacksData,
+        (None, Some(_)) => ClaimStep::CreateEmpty,
+    }
+}
+
+fn needs_data(claim: &PersistentVolumeClaim) -> bool {
+    claim.is_lost() || claim.data().awaits_restore
+}
+
+fn had_data(claim: &PersistentVolumeClaim) -> bool {
+    let has_place = claim.node().is_some() || !claim.volume_name().is_empty();
+    needs_data(claim) || (has_place && claim.directory() != Directory::NotMade)
+}
+
+/// The parts of a Job and a StatefulSet that the choice needs.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Workload {
+    spec: WorkloadSpec,
+    status: WorkloadStatus,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct WorkloadSpec {
+    volume_claim_templates: Vec<Template>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Template {
+    metadata: ObjectMeta,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WorkloadStatus {
+    conditions: Vec<Condition>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    r#type: String,
+    status: String,
+}
+
+fn workload(object: &Object) -> Workload {
+    object.as_document().and_then(|document| document.read().ok()).unwrap_or_default()
+}
+
+/// Whether a restore creates this object after the namespace and the claims. It leaves out the objects that controllers
+/// make again, and those whose work is done.
+pub fn is_wanted(object: &Object) -> bool {
+    let meta = object.meta();
+    // An operator would make a new password, which would not fit the restored data.
+    let has_own_content = matches!(object.kind_of(), Some(Kind::Secret | Kind::ConfigMap));
+    if (meta.controller().is_some() && !has_own_content) || meta.deletion_timestamp.is_some() {
+        return false;
+    }
+    match object.kind_of() {
+        Some(Kind::Namespace | Kind::PersistentVolumeClaim) => false,
+        Some(Kind::Event | Kind::Lease | Kind::VolumeMove | Kind::VolumeRestore) => false,
+        Some(Kind::Endpoints | Kind::EndpointSlice) => {
+            !MANAGED.iter().any(|(key, value)| meta.labels.get(*key).is_some_and(|found| found == value))
+        }
+        Some(Kind::ConfigMap) => meta.name != AUTHORITY,
+        Some(Kind::Secret) => !matches!(&object.kind, Some(object::Kind::Secret(it)) if it.r#type == TOKEN_SECRET),
+        Some(Kind::Pod) => object.as_pod().is_some_and(|pod| !pod.is_terminal()),
+        Some(Kind::Job) => {
+            let is_end = |it: &Condition| it.status == "True" && matches!(it.r#type.as_str(), "Complete" | "Failed");
+            !workload(object).status.conditions.iter().any(is_end)
+        }
+        Some(Kind::BackupPlan) => BackupPlan::read(object).is_some_and(|plan| !plan.spec.schedule.is_empty()),
+        _ => true,
+    }
+}
+
+/// The claim among `missing` that this object would create empty, if it is a StatefulSet.
+pub fn makes_empty<'a>(object: &Object, missing: &'a BTreeSet<String>) -> Option<&'a String> {
+    if object.kind_of() != Some(Kind::StatefulSet) {
+        return None;
+    }
+    workload(object).spec.volume_claim_templates.iter().find_map(|template| {
+        let start = format!("{}-{}-", template.metadata.name, object.meta().name);
+        missing.iter().find(|name| name.strip_prefix(&start).is_some_and(|number| number.parse::<u32>().is_ok()))
+    })
+}
+
+/// The object's place in the order of creation. Everything that shapes or guards a pod comes before the pods.
+pub fn rank(object: &Object) -> u8 {
+    match object.kind_of() {
+        Some(Kind::ServiceAccount | Kind::Secret | Kind::ConfigMap | Kind::Role) => 0,
+        Some(Kind::RoleBinding | Kind::LimitRange | Kind::NetworkPolicy | Kind::Sidecar | Kind::Service) => 1,
+        Some(Kind::Pod | Kind::Deployment | Kind::StatefulSet | Kind::DaemonSet | Kind::ReplicaSet) => 3,
+        Some(Kind::ReplicationController | Kind::Job | Kind::CronJob) => 3,
+        // A new quota refuses objects until the API server has counted the existing ones.
+        Some(Kind::HorizontalPodAutoscaler | Kind::ResourceQuota) => 4,
+        _ => 2,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cleaning::tests::saved;
+    use super::*;
+
+    fn claim(state: &str) -> Option<PersistentVolumeClaim> {
+        let owner =
+            |kind| format!("ownerReferences: [{{apiVersion: v1, kind: {kind}, name: o, uid: u, controller: true}}]");
+        let meta = if matches!(state, "Pod" | "StatefulSet") { owner(state) } else { String::new() };
+        let fields = if state == "csi" { "spec: {volumeName: disk}" } else { "spec: {}" };
+        let mut claim = saved(Kind::PersistentVolumeClaim, &meta, fields).as_claim()?.clone();
+        match state {
+            "none" => return None,
+            "awaiting" => claim.change_data(|data| data.awaits_restore = true),
+            "bound" | "lost" => {
+                claim.bind("a");
+                if state == "lost" { claim.mark_lost() } else { claim.mark_made() }
+            }
+            _ => {}
+        }
+        Some(claim)
+    }
+
+    #[test]
+    fn no_claim_is_overwritten_unasked_or_made_empty() {
+        use ClaimStep::*;
+        for (saved, has_data, existing, overwrites, want) in [
+            ("bound", true, "none", false, CreateAndFill),
+            ("StatefulSet", true, "none", false, CreateAndFill),
+            ("bound", true, "awaiting", false, Fill),
+            ("bound", true, "lost", false, Fill),
+            ("bound", true, "bound", false, Keep),
+            ("bound", true, "pending", false, Keep),
+            ("bound", true, "bound", true, Fill),
+            ("csi", false, "csi", true, Keep),
+            ("csi", false, "none", false, LacksData),
+            ("lost", false, "none", false, LacksData),
+            ("awaiting", false, "none", false, LacksData),
+            ("bound", false, "lost", false, LacksData),
+            ("pending", false, "none", false, CreateEmpty),
+            ("Pod", true, "none", false, Ephemeral),
+            ("none", true, "none", false, LacksObject),
+        ] {
+            let [in_backup, in_cluster] = [saved, existing].map(claim);
+            let facts = ClaimFacts { saved: in_backup.as_ref(), has_data, existing: in_cluster.as_ref(), overwrites };
+            assert_eq!(claim_step(facts), want, "{saved} {existing}");
+        }
+    }
+
+    #[test]
+    fn objects_that_controllers_make_or_that_are_done_are_left_out() {
+        for (kind, meta, fields, want) in [
+            (Kind::Deployment, "", "", true),
+            (Kind::ReplicaSet, "ownerReferences: [{kind: Deployment, controller: true}]", "", false),
+            (Kind::ConfigMap, "ownerReferences: [{kind: Deployment}]", "", true),
+            (Kind::Secret, "ownerReferences: [{kind: Database, controller: true}]", "", true),
+            (Kind::Endpoints, "", "", true),
+            (Kind::Endpoints, "labels: {endpoints.kubernetes.io/managed-by: endpoint-controller}", "", false),
+            (Kind::Secret, "", "type: Opaque", true),
+            (Kind::Secret, "", "type: kubernetes.io/service-account-token", false),
+            (Kind::Job, "", "status: {conditions: [{type: Suspended, status: 'True'}]}", true),
+            (Kind::Job, "", "status: {conditions: [{type: Complete, status: 'True'}]}", false),
+            (Kind::Pod, "", "status: {phase: Running}", true),
+            (Kind::Pod, "", "status: {phase: Succeeded}", false),
+            (Kind::BackupPlan, "", "spec: {schedule: '@daily'}", true),
+            (Kind::BackupPlan, "", "spec: {}", false),
+            (Kind::Lease, "", "", false),
+        ] {
+            assert_eq!(is_wanted(&saved(kind, meta, fields)), want, "{kind} {meta} {fields}");
+        }
+    }
+
+    #[test]
+    fn latest_is_the_newest_backup_that_has_what_is_wanted() {
+        let backup = |(name, is_partial): (&str, bool)| {
+            let claims = vec![minipod_proto::v1::backup_summary::Claim { name: "a".into(), ..Default::default() }];
+            BackupSummary { name: name.into(), is_partial, claims, ..BackupSummary::default() }
+        };
+        let all = [("whole", false), ("part", true)].map(backup);
+        let name = |claims: &[String]| latest(&all, claims).map(|backup| backup.name.as_str());
+        assert_eq!([name(&[]), name(&["a".into()]), name(&["b".into()])], [Some("whole"), Some("part"), None]);
+    }
+
+    #[test]
+    fn a_stateful_set_is_found_by_the_name_of_its_claim() {
+        let set = saved(Kind::StatefulSet, "", "spec: {volumeClaimTemplates: [{metadata: {name: data}}]}");
+        for (name, want) in [("data-a-0", true), ("data-a-b-0", false), ("data", false)] {
+            assert_eq!(makes_empty(&set, &[name.to_owned()].into()).is_some(), want, "{name}");
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Turns the objects of a backup into objects that a user can create. No I/O.
+
+use minipod_proto::v1::{Document, Object, ObjectMeta, PersistentVolumeClaim};
+use minipod_proto::{Kind, Resource, claim_data, claims, data_kinds, helpers, manifest};
+use serde::Deserialize;
+
+use crate::objects::remove_field;
+
+/// The beginnings of the annotations that the API server and its controllers write.
+const SERVERS_ANNOTATIONS: [&str; 10] = [
+    "pv.kubernetes.io/",
+    "volume.kubernetes.io/",
+    "volume.beta.kubernetes.io/storage-provisioner",
+    "deployment.kubernetes.io/revision",
+    "minipod.dev/ports-added-at",
+    minipod_volume_binding::SELECTED_FOR,
+    claims::DIRECTORY,
+    claim_data::ANNOTATION,
+    claim_data::AWAIT_RESTORE,
+    data_kinds::AUTHOR,
+];
+/// The labels with the uid of a Job.
+const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
+
+/// The fields of a Service or a Job that say whether the user or the API server has chosen other fields.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Choices {
+    #[serde(rename = "clusterIP")]
+    cluster_ip: String,
+    #[serde(rename = "manualSelector")]
+    has_manual_selector: bool,
+}
+
+/// Reads an object of a backup. A pod loses the volume with its token.
+pub fn parse(json: &str) -> Result<Object, String> {
+    let json: serde_json::Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    let document = Document::from_json(json.clone()).map_err(|error| error.to_string())?;
+    let name = format!("{} {}", document.kind, document.meta().name);
+    match Kind::from_name(&document.kind).filter(|kind| kind.api_version() == document.api_version) {
+        None | Some(Kind::Custom) => Ok(document.into()),
+        Some(kind @ (Kind::Pod | Kind::PersistentVolumeClaim)) => {
+            manifest::from_value(kind, json).map_err(|problems| format!("{name}: {problems}"))
+        }
+        Some(kind) => Object::from_json(kind, json).map_err(|error| format!("{name}: {error}")),
+    }
+}
+
+/// The object without the fields that belong to its former life.
+pub fn object(saved: &Object) -> Object {
+    let mut object = manifest::for_creation(saved.clone());
+    let kind = object.kind_of();
+    if let Some(pod) = object.as_pod_mut() {
+        helpers::hide(pod);
+        pod.spec_mut().helpers.clear();
+        pod.status = None;
+    }
+    // The status of a custom resource may be an ordinary field.
+    if let (Some(kind), Some(document)) = (kind, object.as_document_mut()) {
+        clean_content(kind, document);
+    }
+    if let Some(meta) = object.meta_mut() {
+        clean_meta(meta);
+    }
+    object
+}
+
+/// The claim without its place and its volume. With `awaits_restore` it gets no empty directory.
+pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) -> PersistentVolumeClaim {
+    let mut claim = PersistentVolumeClaim { status: None, ..saved.clone() };
+    claim.spec.get_or_insert_default().volume_name.clear();
+    let meta = claim.meta_mut();
+    clean_meta(meta);
+    meta.finalizers.retain(|finalizer| finalizer != claims::PROTECTION);
+    if meta.name != name {
+        name.clone_into(&mut meta.name);
+        meta.annotations.retain(|key, _| !key.ends_with("/last-applied-configuration"));
+    }
+    if awaits_restore {
+        meta.annotations.insert(claim_data::AWAIT_RESTORE.to_owned(), "true".to_owned());
+    }
+    claim
+}
+
+fn clean_meta(meta: &mut ObjectMeta) {
+    let ObjectMeta { name, namespace, labels, mut annotations, finalizers, .. } = std::mem::take(meta);
+    annotations.retain(|key, _| !SERVERS_ANNOTATIONS.iter().any(|start| key.starts_with(start)));
+    *meta = ObjectMeta { name, namespace, labels, annotations, finalizers, ..ObjectMeta::default() };
+}
+
+fn clean_content(kind: Kind, document: &mut Document) {
+    let mut json = document.to_json();
+    remove_field(&mut json, &["status"]);
+    let choices = json.get("spec").and_then(|spec| Choices::deserialize(spec).ok()).unwrap_or_default();
+    if kind == Kind::Service && choices.cluster_ip != "None" {
+        remove_field(&mut json, &["spec", "clusterIP"]);
+        remove_field(&mut json, &["spec", "clusterIPs"]);
+    }
+    if kind == Kind::Job && !choices.has_manual_selector {
+        remove_field(&mut json, &["spec", "selector"]);
+        for label in JOB_UID_LABELS {
+            remove_field(&mut json, &["spec", "template", "metadata", "labels", label]);
+            document.meta_mut().labels.remove(label);
+        }
+    }
+    document.set_content(json);
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+    use crate::objects;
+
+    /// An object as a backup has it. `meta` and `fields` are YAML.
+    pub fn saved(kind: Kind, meta: &str, fields: &str) -> Object {
+        let version = kind.api_version();
+        let text =
+            format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: a, uid: old, {meta}}}, {fields}}}");
+        parse(&manifest::parse_value(&text).expect("YAML").to_string()).expect("an object")
+    }
+
+    #[test]
+    fn an_object_loses_what_the_server_has_given_it() {
+        let token = "spec: {nodeName: gone, containers: [{name: c, image: stays, volumeMounts: [{name: \
+                     kube-api-access-gone, mountPath: /var/run/secrets/kubernetes.io/serviceaccount}]}], volumes: \
+                     [{name: kube-api-access-gone, projected: {sources: [{serviceAccountToken: {path: token}}]}}]}";
+        let job = "spec: {selector: {matchLabels: {controller-uid: gone}}, template: {metadata: {labels: \
+                   {controller-uid: gone, app: stays}}}}";
+        let owner = "ownerReferences: [{kind: A, name: gone, uid: gone}], resourceVersion: gone, labels: {a: stays}";
+        for (kind, meta, fields) in [
+            (Kind::ConfigMap, owner, ""),
+            (Kind::Pod, "", token),
+            (Kind::Job, "labels: {controller-uid: gone}", job),
+            (Kind::Job, "", "spec: {manualSelector: true, selector: {matchLabels: {a: stays}}}"),
+            (Kind::Service, "", "spec: {clusterIP: gone, clusterIPs: [gone], type: stays}, status: {a: gone}"),
+            (Kind::Service, "", "spec: {clusterIP: None, clusterIPs: [stays]}"),
+            (Kind::BackupPlan, "annotations: {minipod.dev/author: gone, own: stays}", ""),
+        ] {
+            let text = objects::json(&object(&saved(kind, meta, fields))).to_string();
+            assert!(text.contains("stays") && !text.contains("gone") && !text.contains("\"old\""), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_custom_resource_keeps_its_fields_although_its_kind_has_a_known_name() {
+        let json = r#"{"apiVersion":"example.com/v1","kind":"Service","spec":{"clusterIP":"a"},"status":{"b":1}}"#;
+        let custom = object(&parse(json).expect("an object"));
+        let text = objects::json(&custom).to_string();
+        assert!(
+            custom.kind_of().is_none() && ["example.com", "clusterIP", "status"].iter().all(|it| text.contains(it)),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_claim_loses_its_place_and_waits_for_its_data() {
+        let meta = "finalizers: [kubernetes.io/pvc-protection], annotations: {volume.kubernetes.io/selected-node: n, \
+                    minipod.dev/directory: made, minipod.dev/data: '{}', pv.kubernetes.io/bind-completed: 'yes'}";
+        let saved = saved(Kind::PersistentVolumeClaim, meta, "spec: {volumeName: pvc-old}, status: {phase: Bound}");
+        let new = claim(saved.as_claim().expect("a claim"), "b", true);
+        assert_eq!(Vec::from_iter(new.meta().annotations.keys()), [claim_data::AWAIT_RESTORE]);
+        assert!(new.name() == "b" && new.is_directory() && new.status.is_none() && new.meta().finalizers.is_empty());
+    }
+}

@@ -1,0 +1,44 @@
+//! A chapter of the demo: the shop's database moves to the other node, with its data.
+
+use minipod_proto::Kind;
+use minipod_proto::data_kinds::{MoveSpec, Phase, new_object};
+
+use super::stage::{NAMESPACE, Stage};
+use crate::error::CliError;
+use crate::operations;
+
+const POD: &str = "db-0";
+const CLAIM: &str = "data-db-0";
+
+/// Needs the running shop.
+pub async fn run(stage: &Stage) -> Result<(), CliError> {
+    let claim =
+        "The database has its data in a directory of one node. A move takes the data and the pod to the other node.";
+    stage.chapter("shop: the database moves", claim).await;
+    let before = stage.until_ready(POD).await?;
+    stage.say(&format!("minictl exec {POD} -- sh -c 'echo coffee >/data/order'"));
+    stage.exec(POD, "db", &["sh", "-c", "echo coffee >/data/order"]).await?;
+
+    stage.say(&format!("minictl volume move {CLAIM}"));
+    let spec = MoveSpec { claim: CLAIM.to_owned(), ..MoveSpec::default() };
+    let object = new_object(Kind::VolumeMove, &operations::named(NAMESPACE, CLAIM), &spec);
+    stage.client.create_object(object, false).await?;
+    let look = async || {
+        let object = stage.client.get_object(Kind::VolumeMove, NAMESPACE, CLAIM).await?;
+        let status = operations::progress(&object);
+        match status.phase {
+            Phase::Succeeded => Ok(Ok(())),
+            Phase::Failed => Err(operations::failure(&object)),
+            _ => Ok(Err(status.message)),
+        }
+    };
+    stage.until_some("the claim has moved", look).await?;
+
+    let after = stage.until_ready(POD).await?;
+    let [from, to] = [&before, &after].map(|pod| pod.node_name().unwrap_or_default());
+    stage.say(&format!("minictl exec {POD} -- cat /data/order"));
+    let (_, order) = stage.exec(POD, "db", &["cat", "/data/order"]).await?;
+    stage.quote(&order);
+    let claim = format!("{POD} runs on {to} now, and has the file that it wrote on {from}");
+    stage.prove(&claim, from != to && order == "coffee", &order)
+}

@@ -1,0 +1,72 @@
+//! A chapter of the demo: the shop gets a host name, and this machine reaches it as a browser would.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use minipod_client::DeleteOptions;
+use minipod_proto::Kind;
+use minipod_proto::v1::{AccessLogRequest, ExplainRouteRequest};
+use minipod_routing::control::Access;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::stage::{NAMESPACE, Stage};
+use crate::commands::expose::ingress::Routes;
+use crate::error::CliError;
+use crate::local::SitePorts;
+use crate::view::gateway;
+use crate::{objects, sites};
+
+const HOST: &str = "shop.localhost";
+/// Time limit for one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The shop must be running.
+pub async fn run(stage: &Stage, ports: SitePorts) -> Result<(), CliError> {
+    let claim = "One command gives the shop a host name. The nodes start their gateways only now.";
+    stage.chapter("shop: a host name", claim).await;
+    stage.show_command(&format!("expose deployment/shop --host {HOST}"));
+    let routes = Routes { hosts: &[HOST.to_owned()], path: "/", service: "shop", port: 80 };
+    stage.client.create_object(routes.new_ingress(NAMESPACE, "shop")?, false).await?;
+    let url = sites::url(HOST, "/", Some(ports));
+    stage.say(&format!("curl {url}"));
+    let page = stage.until_some("the shop answers at its host name", async || Ok(get(ports.http).await)).await?;
+    stage.quote(&page);
+    stage.prove("this machine reaches the shop by its name", page.contains("sells"), &page)?;
+
+    stage.show_command(&format!("why {url}"));
+    let question = ExplainRouteRequest { namespace: NAMESPACE.to_owned(), url, ..ExplainRouteRequest::default() };
+    let explain = async || {
+        let steps = stage.client.explain_route(question.clone()).await?.steps;
+        Ok(if steps.iter().any(|step| step.is_wrong) { Err(gateway::steps(&steps)) } else { Ok(steps) })
+    };
+    stage.quote(&gateway::steps(&stage.until_some("no step of the request is wrong", explain).await?));
+
+    stage.show_command("logs ingress/shop --tail=1");
+    let question = AccessLogRequest { namespace: NAMESPACE.to_owned(), name: "shop".to_owned(), ..Default::default() };
+    let read_log = async || {
+        let log = stage.client.access_log(question.clone()).await?;
+        Ok(log.entries.last().cloned().ok_or_else(|| format!("an empty log, with the problems {:?}", log.problems)))
+    };
+    let last = stage.until_some("the log has the request", read_log).await?;
+    stage.quote(&gateway::access(&serde_json::from_slice::<Access>(&last).map_err(objects::unreadable)?));
+    stage.show_command("delete ingress shop");
+    stage.client.delete_object(Kind::Ingress, NAMESPACE, "shop", &DeleteOptions::default()).await?;
+    Ok(())
+}
+
+/// The body of the shop's page, or else what has happened instead.
+async fn get(port: u16) -> Result<String, String> {
+    let ask = async {
+        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
+        stream.write_all(format!("GET / HTTP/1.0\r\nHost: {HOST}:{port}\r\n\r\n").as_bytes()).await?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.map(|_| answer)
+    };
+    let answer = tokio::time::timeout(REQUEST_TIMEOUT, ask).await.map_err(|_| "no answer")?;
+    let answer = answer.map_err(|error| error.to_string())?;
+    match answer.split_once("\r\n\r\n") {
+        Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
+        _ => Err(format!("the answer {answer:?}")),
+    }
+}

@@ -1,0 +1,252 @@
+//! Takes the claims of drained pods along. A VolumeMove evicts the pods of its claims, so `drain` must not. If no move
+//! is possible, `drain` evicts the pods itself, and their successors wait for the node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_client::{ClientError, Query};
+use minipod_proto::data_kinds::{MoveSpec, Phase};
+use minipod_proto::v1::{Node, ObjectMeta, PersistentVolumeClaim, Pod};
+use minipod_proto::{Kind, Resource, claims, features, node_loss};
+
+use crate::connection::Connection;
+use crate::console::{print_escaped, print_stderr};
+use crate::error::CliError;
+use crate::operations::{self, Meter};
+use crate::view::text;
+use crate::waiting;
+
+/// The beginning of the message of a move that has failed for lack of a target.
+const NO_NODE_FITS: &str = "no node fits";
+
+/// Claims that move together, because pods share them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Group {
+    namespace: String,
+    node: String,
+    claims: BTreeSet<String>,
+}
+
+impl Group {
+    fn is_used_by(&self, pod: &Pod) -> bool {
+        !pod.is_terminal()
+            && pod.namespace() == self.namespace
+            && claims::of_pod(pod).iter().any(|name| self.claims.contains(*name))
+    }
+
+    fn names(&self) -> String {
+        let keys: Vec<String> = self.claims.iter().map(|name| format!("\"{}/{name}\"", self.namespace)).collect();
+        format!("claim{} {}", if keys.len() == 1 { "" } else { "s" }, keys.join(", "))
+    }
+}
+
+/// Groups the claims that have their data on the node of one of these pods. The claim of an ephemeral volume ends with
+/// its pod, so it does not move.
+fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<Group> {
+    let by_name: BTreeMap<_, _> = all.iter().map(|claim| ((claim.namespace(), claim.name()), claim)).collect();
+    let mut groups: Vec<Group> = Vec::new();
+    for pod in pods.iter().filter(|pod| !pod.is_terminal()) {
+        let Some(node) = pod.node_name() else { continue };
+        let own = claims::of_pod(pod).into_iter().filter_map(|name| by_name.get(&(pod.namespace(), name)));
+        let own = own.filter(|it| it.node() == Some(node) && !it.is_lost() && it.meta().deletion_timestamp.is_none());
+        let mut claims: BTreeSet<String> = own.map(|claim| claim.name().to_owned()).collect();
+        if !claims.is_empty() {
+            claims.extend(groups.extract_if(.., |group| group.is_used_by(pod)).flat_map(|group| group.claims));
+            groups.push(Group { namespace: pod.namespace().to_owned(), node: node.to_owned(), claims });
+        }
+    }
+    groups
+}
+
+struct Running {
+    group: Group,
+    meta: ObjectMeta,
+    meter: Meter,
+}
+
+/// The moves of one `drain`.
+pub struct Moves<'a> {
+    connection: &'a Connection,
+    /// Whether the user wants no moves.
+    leaves_claims: bool,
+    running: Vec<Running>,
+    /// The claims for which no move is possible.
+    staying: Vec<Group>,
+    /// The uids of the pods whose claims were looked at.
+    seen: BTreeSet<String>,
+}
+
+impl<'a> Moves<'a> {
+    pub fn new(connection: &'a Connection, leaves_claims: bool) -> Moves<'a> {
+        Moves { connection, leaves_claims, running: Vec::new(), staying: Vec::new(), seen: BTreeSet::new() }
+    }
+
+    /// Whether a running move evicts this pod.
+    pub fn evicts(&self, pod: &Pod) -> bool {
+        self.running.iter().any(|running| running.group.is_used_by(pod))
+    }
+
+    /// The state of a move that is not finished.
+    pub fn unfinished(&self) -> Option<String> {
+        self.running.first().map(|running| format!("the move of {} is {}", running.group.names(), running.meter.state))
+    }
+
+    /// Names the claims that have their data on the nodes and get no move. With `is_dry_run` it names the moves too.
+    pub async fn announce(&self, nodes: &[String], pods: &[Pod], is_dry_run: bool) -> Result<(), CliError> {
+        let mut all = self.claims().await?;
+        all.retain(|claim| !claim.is_lost() && nodes.iter().any(|node| claim.node() == Some(node)));
+        let groups = groups(&Vec::from_iter(pods), &all);
+        for group in groups.iter().filter(|_| is_dry_run && !self.leaves_claims) {
+            match self.obstacle(&group.node).await? {
+                Some(why) => warn(group, &why),
+                None => print_escaped(&format!("{} would be moved\n", group.names()))?,
+            }
+        }
+        for claim in all.iter().filter(|claim| claim.meta().controller().is_none_or(|owner| owner.kind != "Pod")) {
+            let key = claim.key();
+            let node = claim.node().unwrap_or_default();
+            let has_pod = groups.iter().any(|it| it.namespace == claim.namespace() && it.claims.contains(claim.name()));
+            if !has_pod {
+                let command = format!("minictl volume move {} -n {}", claim.name(), claim.namespace());
+                print_stderr!(
+                    "note: claim {key:?} stays on {node}, because no drained pod uses it; to move it: {command}"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the moves that these pods need, and reads the state of all moves.
+    pub async fn advance(&mut self, pods: &[Pod]) -> Result<(), CliError> {
+        let mut new: Vec<&Pod> = pods.iter().filter(|pod| !self.seen.contains(pod.uid())).collect();
+        new.retain(|pod| !claims::of_pod(pod).is_empty() && !self.evicts(pod));
+        new.retain(|pod| !self.staying.iter().any(|group| group.is_used_by(pod)));
+        if !self.leaves_claims && !new.is_empty() {
+            for group in groups(&new, &self.claims().await?) {
+                self.start(group).await?;
+            }
+            self.seen.extend(new.iter().map(|pod| pod.uid().to_owned()));
+        }
+        for index in (0..self.running.len()).rev() {
+            self.poll(index).await?;
+        }
+        Ok(())
+    }
+
+    /// All claims; none if the user may not list them or the API server does not know the kind.
+    async fn claims(&self) -> Result<Vec<PersistentVolumeClaim>, ClientError> {
+        match self.connection.client.list(&Query::all()).await {
+            Err(error @ (ClientError::Denied { .. } | ClientError::Invalid { .. })) => {
+                if !self.leaves_claims {
+                    print_stderr!("warning: all claims stay on their nodes: {}", text::line(&error.to_string()));
+                }
+                Ok(Vec::new())
+            }
+            listed => Ok(listed?.items),
+        }
+    }
+
+    /// Why a node cannot send data.
+    async fn obstacle(&self, name: &str) -> Result<Option<String>, ClientError> {
+        let node = match self.connection.client.get::<Node>("", name).await {
+            Err(error) if error.is_not_found() => return Ok(Some("the node is deleted".to_owned())),
+            node => node?,
+        };
+        if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) {
+            return Ok(Some("the node does not answer".to_owned()));
+        }
+        let can_send = node.status().declared_features.iter().any(|feature| feature == features::CLAIM_WORK);
+        Ok((!can_send).then(|| "the node's agent is too old to move data".to_owned()))
+    }
+
+    async fn start(&mut self, group: Group) -> Result<(), CliError> {
+        if let Some(why) = self.obstacle(&group.node).await? {
+            self.leave(group, &why);
+            return Ok(());
+        }
+        let spec = MoveSpec { claim: group.claims.first().cloned().unwrap_or_default(), ..MoveSpec::default() };
+        match operations::start_move(self.connection, &group.namespace, &spec).await {
+            Ok(started) => {
+                let meter = Meter::new(&format!("volumemove/{}", started.metadata.name), false);
+                self.running.push(Running { group, meta: started.metadata, meter });
+            }
+            Err(error) if waiting::is_temporary(&error) => return Err(error.into()),
+            Err(error) => self.leave(group, &error.to_string()),
+        }
+        Ok(())
+    }
+
+    async fn poll(&mut self, index: usize) -> Result<(), CliError> {
+        let Running { group, meta, .. } = &self.running[index];
+        let found = operations::find(self.connection, Kind::VolumeMove, meta).await?;
+        let Some(object) = found.filter(|object| object.meta().uid == meta.uid) else {
+            let message = format!("the move of {} was deleted before its end", group.names());
+            return Err(CliError::failed(message, "the nodes stay cordoned; drain them again, or add --leave-claims"));
+        };
+        let status = operations::progress(&object);
+        let why_staying = match status.phase {
+            Phase::Succeeded => {
+                print_escaped(&format!("{} moved to {}\n", group.names(), status.to_node))?;
+                self.running.remove(index);
+                return Ok(());
+            }
+            Phase::Failed if status.message.starts_with(NO_NODE_FITS) => Some(status.message.clone()),
+            Phase::Failed => return Err(operations::failure(&object)),
+            Phase::Waiting => self.obstacle(&group.node).await?,
+            Phase::Copying | Phase::Switching | Phase::Starting => None,
+        };
+        match why_staying {
+            Some(why) => {
+                // A move that waits for a dead node would be in the way of a promotion or a restore.
+                if status.phase == Phase::Waiting {
+                    operations::delete(self.connection, Kind::VolumeMove, meta).await?;
+                }
+                let ended = self.running.remove(index);
+                self.leave(ended.group, &why);
+            }
+            None => self.running[index].meter.show(&status),
+        }
+        Ok(())
+    }
+
+    fn leave(&mut self, group: Group, why: &str) {
+        warn(&group, why);
+        self.staying.push(group);
+    }
+}
+
+fn warn(group: &Group, why: &str) {
+    let line = format!("the data of {} stays on {}, and its pods wait for that node: {why}", group.names(), group.node);
+    print_stderr!("warning: {}", text::line(&line));
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{PersistentVolumeClaimVolumeSource, Volume};
+
+    use super::*;
+
+    #[test]
+    fn claims_that_pods_share_are_one_group() {
+        let all = [("a", "here"), ("b", "here"), ("c", "here"), ("far", "there")].map(|(name, node)| {
+            let mut claim = PersistentVolumeClaim::default();
+            claim.meta_mut().name = name.into();
+            claim.bind(node);
+            claim
+        });
+        let pod = |names: &str| {
+            let mut pod = Pod::default();
+            pod.spec_mut().node_name = "here".into();
+            for name in names.split('+') {
+                let source = PersistentVolumeClaimVolumeSource { claim_name: name.into(), ..Default::default() };
+                pod.spec_mut().volumes.push(Volume { persistent_volume_claim: Some(source), ..Volume::default() });
+            }
+            pod
+        };
+        for (pods, want) in [("a b", "a b"), ("a b a+b c", "a+b c"), ("a a", "a"), ("far unknown", ""), ("a+far", "a")]
+        {
+            let pods: Vec<Pod> = pods.split(' ').map(pod).collect();
+            let found = groups(&Vec::from_iter(&pods), &all).into_iter().map(|it| Vec::from_iter(it.claims).join("+"));
+            assert_eq!(Vec::from_iter(found).join(" "), want);
+        }
+    }
+}

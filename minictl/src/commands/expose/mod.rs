@@ -1,0 +1,176 @@
+//! `expose`: creates a Service that selects the pods of a workload, or the pods with the labels of one pod. With a host
+//! name, it also writes an Ingress that leads to the Service.
+
+pub(super) mod ingress;
+mod service;
+
+use clap::Args;
+use minipod_proto::Kind;
+use minipod_proto::v1::Object;
+
+use super::scale::SCALABLE;
+use crate::args::{DryRun, Format, SimpleFormat};
+use crate::connection::Connection;
+use crate::console::{print, print_objects, print_stderr};
+use crate::error::CliError;
+use crate::local::SitePorts;
+use crate::targets::OneObjectArgs;
+use crate::{objects, sites};
+use ingress::Routes;
+
+#[derive(Debug, Args)]
+pub struct ExposeArgs {
+    #[command(flatten)]
+    pub workload: OneObjectArgs,
+    /// Also lead the requests for this host name to the Service, with HTTPS; may be given several times.
+    #[arg(long = "host", value_name = "HOST", value_parser = sites::host)]
+    pub hosts: Vec<String>,
+    /// Lead only this path of the hosts, and the paths below it, to the Service [default: /].
+    #[arg(long, requires = "hosts", value_parser = ingress::path)]
+    pub path: Option<String>,
+    /// The port of the Service [default: all ports that the containers name].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    pub port: Option<u16>,
+    /// The number or the name of the pods' port [default: --port].
+    #[arg(long, value_name = "PORT", requires = "port")]
+    pub target_port: Option<String>,
+    /// The protocol of --port.
+    #[arg(long, default_value = "TCP", value_parser = ["TCP", "UDP", "SCTP"])]
+    pub protocol: String,
+    /// NodePort also opens a high port on all nodes. LoadBalancer opens the Service's own port there too.
+    #[arg(long = "type", value_name = "TYPE", default_value = "ClusterIP", value_parser = ["ClusterIP", "NodePort", "LoadBalancer"])]
+    pub kind: String,
+    /// The name of the Service and of the Ingress [default: that of the object].
+    #[arg(long)]
+    pub name: Option<String>,
+    /// The address of the Service, or None for a headless one [default: a free one].
+    #[arg(long, value_name = "IP")]
+    pub cluster_ip: Option<String>,
+    /// Let the server check everything, and store nothing; client: only read from the server.
+    #[arg(
+        long,
+        value_enum,
+        value_name = "WHERE",
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "none",
+        default_missing_value = "server",
+        hide_default_value = true
+    )]
+    pub dry_run: DryRun,
+    /// How to print the Service and the Ingress [default: one line each, and the URLs].
+    #[arg(short, long, value_enum)]
+    pub output: Option<SimpleFormat>,
+}
+
+/// The step that `expose` takes for one object.
+enum Write {
+    Create(Object),
+    Update(Object),
+    Keep(Object),
+}
+
+/// Writes the Service, and with hosts the Ingress.
+pub async fn run(connection: &Connection, options: &ExposeArgs) -> Result<(), CliError> {
+    let kinds = [&SCALABLE[..], &[Kind::DaemonSet, Kind::Pod, Kind::Service]].concat();
+    let (kind, object) = options.workload.get(connection, &kinds).await?;
+    let name = options.name.clone().unwrap_or_else(|| object.meta().name.clone());
+    let path = options.path.as_deref().unwrap_or("/");
+    let mut writes = vec![plan_service(connection, options, kind, object, &name).await?];
+    if !options.hosts.is_empty() {
+        let (Write::Create(target) | Write::Update(target) | Write::Keep(target)) = &writes[0];
+        let port = service::http_port(target, options.port)?;
+        let routes = Routes { hosts: &options.hosts, path, service: &target.meta().name, port };
+        let ingress = match existing(connection, Kind::Ingress, &name).await? {
+            None => Write::Create(routes.new_ingress(&connection.namespace, &name)?),
+            Some(stored) => routes.add_to(&stored)?.map_or(Write::Keep(stored), Write::Update),
+        };
+        writes.push(ingress);
+    }
+
+    let format = options.output.filter(|format| *format != SimpleFormat::Wide);
+    let suffix = if options.dry_run.is_on() { " (dry run)" } else { "" };
+    let mut written = Vec::new();
+    for write in writes {
+        let (object, result) = perform(connection, write, options.dry_run).await?;
+        if format.is_none() {
+            print(&format!("{} {result}{suffix}\n", objects::name(&object)))?;
+        }
+        written.push(object);
+    }
+    if let Some(format) = format {
+        return print_objects(&Format::Simple(format), &written, written.len() == 1);
+    }
+    if options.hosts.is_empty() || options.dry_run.is_on() {
+        return Ok(());
+    }
+    let ports = SitePorts::of_cluster(&connection.client.servers());
+    print(&options.hosts.iter().map(|host| sites::url(host, path, ports) + "\n").collect::<String>())?;
+    print_stderr!("if a URL does not work, ask for the reason: minictl why URL -n {}", connection.namespace);
+    Ok(())
+}
+
+/// Decides whether the Service is new. Only a route may use an existing one.
+async fn plan_service(
+    connection: &Connection,
+    options: &ExposeArgs,
+    kind: Kind,
+    object: Object,
+    name: &str,
+) -> Result<Write, CliError> {
+    let wishes = service::Wishes {
+        port: options.port,
+        target_port: options.target_port.as_deref(),
+        protocol: &options.protocol,
+        kind: &options.kind,
+        cluster_ip: options.cluster_ip.as_deref(),
+    };
+    if !options.hosts.is_empty() && options.protocol != "TCP" {
+        return Err(CliError::usage("a host name leads only to a port of TCP", "leave out --protocol"));
+    }
+    if kind == Kind::Service {
+        if options.hosts.is_empty() {
+            let message = format!("{} is a Service already", objects::name(&object));
+            return Err(CliError::usage(message, "to give it a host name, add --host shop.example.org"));
+        }
+        wishes.check(&object)?;
+        return Ok(Write::Keep(object));
+    }
+    let pods = service::Pods::of(kind, &object);
+    if !options.hosts.is_empty()
+        && let Some(stored) = existing(connection, Kind::Service, name).await?
+    {
+        pods.check_selected_by(&stored)?;
+        wishes.check(&stored)?;
+        return Ok(Write::Keep(stored));
+    }
+    Ok(Write::Create(pods.new_service(name, &wishes)?))
+}
+
+async fn existing(connection: &Connection, kind: Kind, name: &str) -> Result<Option<Object>, CliError> {
+    match connection.client.get_object(kind, &connection.namespace, name).await {
+        Ok(object) => Ok(Some(object)),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the object after the write, and a word for what has happened.
+async fn perform(connection: &Connection, write: Write, dry_run: DryRun) -> Result<(Object, &'static str), CliError> {
+    let result = match &write {
+        Write::Create(object) if object.kind_of() == Some(Kind::Service) => "exposed",
+        Write::Create(_) => "created",
+        Write::Update(_) => "configured",
+        Write::Keep(_) => "unchanged",
+    };
+    let object = match write {
+        Write::Create(new) if dry_run != DryRun::Client => {
+            connection.client.create_object(new, dry_run.is_on()).await?
+        }
+        Write::Update(new) if dry_run != DryRun::Client => {
+            connection.client.update_object(new, dry_run.is_on()).await?
+        }
+        Write::Create(object) | Write::Update(object) | Write::Keep(object) => object,
+    };
+    Ok((object, result))
+}

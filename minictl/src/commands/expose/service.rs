@@ -1,0 +1,176 @@
+//! The Service of `expose`: makes a new one, or checks that an existing one fits.
+
+use std::collections::BTreeMap;
+
+use minipod_kube_schema::elements;
+use minipod_proto::Kind;
+use minipod_proto::v1::Object;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use crate::error::CliError;
+use crate::objects;
+
+type Labels = BTreeMap<String, String>;
+
+/// The options of `expose` that describe the Service.
+pub struct Wishes<'a> {
+    pub port: Option<u16>,
+    pub target_port: Option<&'a str>,
+    pub protocol: &'a str,
+    pub kind: &'a str,
+    pub cluster_ip: Option<&'a str>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Spec {
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    #[serde(rename = "clusterIP")]
+    cluster_ip: Option<String>,
+    selector: Option<Labels>,
+    ports: Option<Vec<Port>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Port {
+    name: Option<String>,
+    port: u16,
+    protocol: Option<String>,
+    target_port: Option<Json>,
+}
+
+impl Spec {
+    fn of(service: &Object) -> Result<Spec, CliError> {
+        Spec::deserialize(&service.to_json()["spec"]).map_err(objects::unreadable)
+    }
+
+    fn tcp_ports(&self) -> impl Iterator<Item = &Port> {
+        self.ports.iter().flatten().filter(|port| matches!(port.protocol.as_deref(), None | Some("" | "TCP")))
+    }
+}
+
+impl Wishes<'_> {
+    fn target(&self) -> Option<Json> {
+        self.target_port.map(|target| target.parse::<u16>().map_or(json!(target), Json::from))
+    }
+
+    /// Fails if an existing Service contradicts an option.
+    pub fn check(&self, service: &Object) -> Result<(), CliError> {
+        let spec = Spec::of(service)?;
+        let port = spec.tcp_ports().find(|port| Some(port.port) == self.port);
+        let stored_target = port.map(|port| port.target_port.clone().unwrap_or(port.port.into()));
+        let option = if spec.kind.as_deref() == Some("ExternalName") {
+            let message = format!("{} has the type ExternalName", objects::name(service));
+            return Err(CliError::failed(message, "the gateway leads only to the endpoints of a Service"));
+        } else if self.kind != "ClusterIP" && spec.kind.as_deref() != Some(self.kind) {
+            "--type"
+        } else if self.cluster_ip.is_some() && self.cluster_ip != spec.cluster_ip.as_deref() {
+            "--cluster-ip"
+        } else if port.is_some() && self.target_port.is_some() && stored_target != self.target() {
+            "--target-port"
+        } else {
+            return Ok(());
+        };
+        let message = format!("{} exists, and does not fit {option}", objects::name(service));
+        Err(CliError::failed(message, format!("leave out {option}, or make another Service for the pods with --name")))
+    }
+}
+
+/// The port of a Service that a route leads to: the wanted one, the only one, the one named `http`, or 80.
+pub fn http_port(service: &Object, wanted: Option<u16>) -> Result<u16, CliError> {
+    let spec = Spec::of(service)?;
+    let numbers: Vec<u16> = spec.tcp_ports().map(|port| port.port).collect();
+    let named = spec.tcp_ports().find(|port| port.name.as_deref() == Some("http")).map(|port| port.port);
+    let only = numbers.first().copied().filter(|_| numbers.len() == 1);
+    let chosen = wanted.or(only).or(named).unwrap_or(80);
+    if numbers.contains(&chosen) {
+        return Ok(chosen);
+    }
+    let name = objects::name(service);
+    let hint = format!("choose one of {numbers:?} with --port");
+    Err(match wanted {
+        _ if numbers.is_empty() => {
+            CliError::usage(format!("{name} has no port of TCP"), "a route needs one: --port=80")
+        }
+        Some(port) => CliError::usage(format!("{name} has no port {port} of TCP"), hint),
+        None => CliError::usage(format!("{name} has several ports, and none is named http"), hint),
+    })
+}
+
+/// The pods of a workload, or one pod.
+pub struct Pods<'a> {
+    object: &'a Object,
+    /// The labels that select them; null if the workload's selector is not a plain one.
+    selector: Json,
+    /// The pod, or the template of the pods.
+    template: Json,
+}
+
+impl<'a> Pods<'a> {
+    pub fn of(kind: Kind, object: &'a Object) -> Pods<'a> {
+        let json = object.to_json();
+        let (selector, template) = match kind {
+            Kind::Pod => (&json["metadata"]["labels"], &json),
+            Kind::ReplicationController => (&json["spec"]["selector"], &json["spec"]["template"]),
+            _ => (&json["spec"]["selector"]["matchLabels"], &json["spec"]["template"]),
+        };
+        let is_plain = json["spec"]["selector"]["matchExpressions"].is_null();
+        Pods { object, selector: if is_plain { selector.clone() } else { Json::Null }, template: template.clone() }
+    }
+
+    /// Fails unless the Service selects these pods.
+    pub fn check_selected_by(&self, service: &Object) -> Result<(), CliError> {
+        let labels = Labels::deserialize(&self.template["metadata"]["labels"]).unwrap_or_default();
+        let selector = Spec::of(service)?.selector.unwrap_or_default();
+        if !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value)) {
+            return Ok(());
+        }
+        let (service, pods) = (objects::name(service), objects::name(self.object));
+        let message = format!("{service} exists, and does not select the pods of {pods}");
+        Err(CliError::failed(message, "make another Service for them: --name NAME"))
+    }
+
+    pub fn new_service(&self, name: &str, wishes: &Wishes) -> Result<Object, CliError> {
+        let owner = objects::name(self.object);
+        if self.selector.is_null() {
+            let message = format!("{owner} has no plain labels by which a Service could select its pods");
+            return Err(CliError::usage(message, "give the pods a label, or write the Service as a manifest"));
+        }
+        let ports = self.ports(wishes);
+        if ports.is_empty() && wishes.cluster_ip != Some("None") {
+            return Err(CliError::usage(format!("the containers of {owner} name no port"), "say which one: --port=80"));
+        }
+        let meta = self.object.meta();
+        let mut spec = json!({"type": wishes.kind, "selector": self.selector, "ports": ports});
+        if let Some(address) = wishes.cluster_ip {
+            spec["clusterIP"] = address.into();
+        }
+        objects::document(&json!({
+            "apiVersion": Kind::Service.api_version(),
+            "kind": Kind::Service.name(),
+            "metadata": {"namespace": meta.namespace, "name": name, "labels": meta.labels},
+            "spec": spec,
+        }))
+    }
+
+    fn ports(&self, wishes: &Wishes) -> Vec<Json> {
+        if let Some(port) = wishes.port {
+            let target = wishes.target().unwrap_or(port.into());
+            return vec![json!({"port": port, "protocol": wishes.protocol, "targetPort": target})];
+        }
+        let containers = elements(&self.template["spec"]["containers"]);
+        let declared: Vec<&Json> = containers.iter().flat_map(|it| elements(&it["ports"])).collect();
+        let port = |(index, port): (usize, &&Json)| {
+            let name = port.get("name").cloned().or((declared.len() > 1).then(|| format!("port-{}", index + 1).into()));
+            let mut made = json!({"name": name, "port": port["containerPort"], "protocol": port["protocol"]});
+            if let Some(fields) = made.as_object_mut() {
+                fields.retain(|_, value| !value.is_null());
+            }
+            made
+        };
+        declared.iter().enumerate().map(port).collect()
+    }
+}

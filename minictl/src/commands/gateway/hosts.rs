@@ -1,0 +1,45 @@
+//! The records that say which namespace has which host name. A record's key is the host with `_` for `*`, because the
+//! key of a ConfigMap cannot have a `*`. Its value is `NAMESPACE`, `NAMESPACE used` or `NAMESPACE until TIME`.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::names;
+
+use crate::sites;
+use crate::view::table::Table;
+
+/// Parses the host of a record.
+pub fn parse(text: &str) -> Result<String, String> {
+    if text == "*" { Ok(text.to_owned()) } else { sites::host(text) }
+}
+
+/// Parses the name of a namespace.
+pub fn namespace(text: &str) -> Result<String, String> {
+    names::dns_label(text).map(|()| text.to_owned()).map_err(|_| "want the name of a namespace".to_owned())
+}
+
+pub fn key(host: &str) -> String {
+    host.replace('*', "_")
+}
+
+/// The namespace in the value of a record.
+pub fn owner(record: &str) -> &str {
+    record.split(' ').next().unwrap_or_default()
+}
+
+pub fn is_in_use(record: &str) -> bool {
+    record.ends_with(" used")
+}
+
+pub fn table(records: &BTreeMap<String, String>) -> Table {
+    let mut table = Table::new(&["HOST", "NAMESPACE", "STATE"]);
+    for (key, record) in records {
+        let state = match record.split_once(' ') {
+            None => "given".to_owned(),
+            Some((_, "used")) => "in use".to_owned(),
+            Some((_, until)) => format!("unused, kept {until}"),
+        };
+        table.row([key.replace('_', "*"), owner(record).to_owned(), state]);
+    }
+    table
+}

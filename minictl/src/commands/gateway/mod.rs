@@ -1,0 +1,139 @@
+//! `gateway`: the administrator's commands for the gateway. They read and change ConfigMaps in `kube-system`.
+
+mod hosts;
+mod settings;
+
+use std::collections::BTreeMap;
+
+use clap::Subcommand;
+use minipod_proto::Resource;
+use minipod_proto::v1::ConfigMap;
+use minipod_routing::{HOSTS, NAMESPACE, SETTINGS};
+use serde_json::json;
+
+use crate::connection::Connection;
+use crate::console::{print, print_escaped, print_stderr};
+use crate::error::CliError;
+use crate::view::text;
+use settings::Change;
+
+/// The ConfigMap with the CA for browsers, and its key.
+const CA: (&str, &str) = ("minipod-gateway-ca", "ca.crt");
+
+#[derive(Debug, Subcommand)]
+pub enum GatewayCommand {
+    /// Print the certificate of the CA that signs for private names, such as shop.localhost and shop.internal.
+    Ca,
+    /// List which namespace has which host name.
+    Hosts,
+    /// Give a host name to a namespace. The Ingresses of other namespaces lose it.
+    Give {
+        /// A name, a wildcard such as *.example.org, or * for rules without a host and for default backends.
+        #[arg(value_parser = hosts::parse)]
+        host: String,
+        /// The namespace that gets it.
+        #[arg(value_name = "NAMESPACE", value_parser = hosts::namespace)]
+        owner: String,
+    },
+    /// Take a host name from its namespace. The next Ingress that uses the name gets it.
+    Release {
+        /// A host of `minictl gateway hosts`.
+        #[arg(value_parser = hosts::parse)]
+        host: String,
+    },
+    /// List the settings, with their values and meanings.
+    Settings,
+    /// Change settings, or remove them.
+    Set {
+        /// KEY=VALUE, KEY=@FILE for the content of a file, or KEY- to remove the setting.
+        #[arg(required = true, value_name = "KEY=VALUE")]
+        changes: Vec<String>,
+    },
+}
+
+/// Runs a subcommand of `gateway`.
+pub async fn run(connection: &Connection, command: &GatewayCommand) -> Result<(), CliError> {
+    match command {
+        GatewayCommand::Ca => match read(connection, CA.0).await?.get(CA.1) {
+            Some(certificate) => print_escaped(certificate),
+            None => Err(CliError::failed(
+                "the gateway has no CA yet",
+                "the cluster makes it with the first certificate: minictl expose deployment/NAME --host NAME.localhost",
+            )),
+        },
+        GatewayCommand::Hosts => {
+            let records = read(connection, HOSTS).await?;
+            if records.is_empty() {
+                print_stderr!("no namespace has a host name");
+                return Ok(());
+            }
+            print(&hosts::table(&records).render(true))
+        }
+        GatewayCommand::Give { host, owner } => give(connection, host, owner).await,
+        GatewayCommand::Release { host } => release(connection, host).await,
+        GatewayCommand::Settings => print(&settings::table(&read(connection, SETTINGS).await?).render(true)),
+        GatewayCommand::Set { changes } => set(connection, changes).await,
+    }
+}
+
+async fn give(connection: &Connection, host: &str, owner: &str) -> Result<(), CliError> {
+    // A mistyped namespace would take a working site from its team.
+    connection.client.get_object(minipod_proto::Kind::Namespace, "", owner).await?;
+    let key = hosts::key(host);
+    let before = read(connection, HOSTS).await?.remove(&key);
+    write(connection, HOSTS, &[Change { key, value: Some(owner.to_owned()) }]).await?;
+    if let Some(former) = before.as_deref().map(hosts::owner).filter(|former| *former != owner) {
+        print_stderr!("note: the namespace {} loses the host", text::line(former));
+    }
+    print(&format!("host {host} given to namespace {owner}\n"))
+}
+
+async fn release(connection: &Connection, host: &str) -> Result<(), CliError> {
+    let key = hosts::key(host);
+    let Some(record) = read(connection, HOSTS).await?.remove(&key) else {
+        return Err(CliError::failed(format!("no namespace has the host {host}"), "see all: minictl gateway hosts"));
+    };
+    write(connection, HOSTS, &[Change { key, value: None }]).await?;
+    if hosts::is_in_use(&record) {
+        print_stderr!("note: an Ingress still uses the host, and may take it again. To move it: minictl gateway give");
+    }
+    print(&format!("host {host} released\n"))
+}
+
+async fn set(connection: &Connection, words: &[String]) -> Result<(), CliError> {
+    let changes = words.iter().map(|word| Change::parse(word)).collect::<Result<Vec<_>, _>>()?;
+    write(connection, SETTINGS, &changes).await?;
+    let line = |it: &Change| format!("setting {} {}\n", it.key, if it.value.is_some() { "set" } else { "removed" });
+    print(&changes.iter().map(line).collect::<String>())
+}
+
+/// The data of a ConfigMap; empty if it does not exist.
+async fn read(connection: &Connection, name: &str) -> Result<BTreeMap<String, String>, CliError> {
+    match connection.client.get::<ConfigMap>(NAMESPACE, name).await {
+        Ok(map) => Ok(map.data),
+        Err(error) if error.is_not_found() => Ok(BTreeMap::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Changes some keys of a ConfigMap in one write. Creates the ConfigMap if a key needs it.
+async fn write(connection: &Connection, name: &str, changes: &[Change]) -> Result<(), CliError> {
+    let data: BTreeMap<&String, &Option<String>> = changes.iter().map(|it| (&it.key, &it.value)).collect();
+    let patch = json!({"data": data}).to_string();
+    let send_patch = || connection.client.patch::<ConfigMap>(NAMESPACE, name, &patch);
+    match send_patch().await {
+        Err(error) if error.is_not_found() => {}
+        patched => return Ok(patched.map(drop)?),
+    }
+    let data = data.into_iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
+    let mut new = ConfigMap { data, ..ConfigMap::default() };
+    new.meta_mut().namespace = NAMESPACE.to_owned();
+    new.meta_mut().name = name.to_owned();
+    if new.data.is_empty() {
+        return Ok(());
+    }
+    match connection.client.create(new).await {
+        Err(error) if error.is_already_exists() => Ok(send_patch().await.map(drop)?),
+        created => Ok(created.map(drop)?),
+    }
+}

@@ -1,0 +1,68 @@
+//! `logs ingress/NAME` and `logs httproute/NAME`: prints the requests that the nodes' gateways have served.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use minipod_proto::v1::{AccessLogRequest, Time};
+use minipod_routing::control::Access;
+
+use super::LogsArgs;
+use crate::connection::Connection;
+use crate::console::{print, print_stderr};
+use crate::error::CliError;
+use crate::view::{gateway, text};
+use crate::{objects, sites};
+
+/// The pause between two questions with `--follow`.
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Served<'_>) -> Result<(), CliError> {
+    if let Some(option) = option_of_pods(options) {
+        let hint = "the log of requests has --follow, --tail, --since and --since-time";
+        return Err(CliError::usage(format!("{option} works only for the logs of pods"), hint));
+    }
+    let since = options.since.and_then(|age| SystemTime::now().checked_sub(age)).map(Time::from).or(options.since_time);
+    let first_ms = since.and_then(|time| u64::try_from(time.unix_ms()).ok()).unwrap_or(0);
+    let mut tail = options.tail.and_then(|lines| usize::try_from(lines).ok());
+    let namespace = connection.namespace.clone();
+    let mut request = AccessLogRequest {
+        namespace,
+        name: served.name.to_owned(),
+        kind: served.kind.to_owned(),
+        cursors: BTreeMap::new(),
+    };
+    let mut told = BTreeMap::new();
+    loop {
+        let answer = connection.client.access_log(request.clone()).await.map_err(sites::call_error)?;
+        for (node, problem) in answer.problems.iter().filter(|(node, problem)| told.get(*node) != Some(*problem)) {
+            print_stderr!("warning: the log lacks requests of node {}: {}", text::line(node), text::line(problem));
+        }
+        let read = answer.entries.iter().map(|json| serde_json::from_slice::<Access>(json));
+        let mut entries = read.collect::<Result<Vec<_>, _>>().map_err(objects::unreadable)?;
+        entries.retain(|entry| entry.time_ms >= first_ms);
+        let skipped = tail.take().map_or(0, |lines| entries.len().saturating_sub(lines));
+        print(&entries[skipped..].iter().map(gateway::access).collect::<String>())?;
+        if !options.follow {
+            return Ok(());
+        }
+        told = answer.problems;
+        request.cursors = answer.cursors;
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// The first given option that has no meaning for an Ingress.
+fn option_of_pods(options: &LogsArgs) -> Option<&'static str> {
+    let given = [
+        ("a container", options.named.is_some() || !options.container.is_empty()),
+        ("--selector", !options.selector.is_empty()),
+        ("--all-pods", options.all_pods),
+        ("--all-containers", options.all_containers),
+        ("--prefix", options.prefix),
+        ("--previous", options.previous),
+        ("--limit-bytes", options.limit_bytes.is_some()),
+        ("--pod-running-timeout", options.pod_running_timeout.is_some()),
+        ("--raw", options.raw),
+    ];
+    given.into_iter().find(|(_, is_given)| *is_given).map(|(option, _)| option)
+}

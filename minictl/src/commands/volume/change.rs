@@ -1,0 +1,138 @@
+//! `volume move` and `volume promote`: both give a claim another node, by a VolumeMove.
+
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use minipod_proto::data_kinds::{MoveSpec, Phase, Progress, VolumeMove};
+use minipod_proto::v1::Time;
+use minipod_proto::{Kind, Resource, claims};
+
+use crate::args::duration_or_unlimited;
+use crate::connection::Connection;
+use crate::console::{print, print_escaped};
+use crate::error::CliError;
+use crate::operations::{self, TimeLimit};
+use crate::targets;
+use crate::view::claim_data::standby_age;
+
+#[derive(Debug, Args)]
+pub struct MoveArgs {
+    /// The PersistentVolumeClaim.
+    claim: String,
+    /// The next node [default: one that fits the pods].
+    #[arg(long = "to", value_name = "NODE")]
+    node: Option<String>,
+    /// How long to wait at most, such as 30s or 2m; 0: without end. The move goes on after that, and after Ctrl-C.
+    #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
+    timeout: Duration,
+    /// Stop the claim's running move. The claim stays on its node.
+    #[arg(long, conflicts_with = "node")]
+    cancel: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct PromoteArgs {
+    /// The PersistentVolumeClaim.
+    claim: String,
+    /// How long to wait at most, such as 30s or 2m; 0: without end.
+    #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
+    timeout: Duration,
+}
+
+/// Moves a claim, and waits until its pods run again.
+pub async fn move_claim(connection: &Connection, options: &MoveArgs) -> Result<(), CliError> {
+    let claim = operations::directory_claim(connection, &options.claim).await?;
+    let name = claim.name();
+    if options.cancel {
+        return cancel(connection, name).await;
+    }
+    let node = options.node.as_deref().map(|word| targets::name_of(Kind::Node, word)).transpose()?;
+    if let Some(node) = node {
+        operations::check_node(connection, node).await?;
+    }
+    let Some(present) = claim.node() else {
+        let message = format!("persistentvolumeclaim {name:?} has no node and no data yet");
+        return Err(CliError::failed(message, "it gets the node of the first pod that uses it"));
+    };
+    if claim.is_lost() {
+        let hint = format!("see the ways out: minictl why pvc/{name} -n {}", claim.namespace());
+        return Err(CliError::failed(claims::lost(name, present), hint));
+    }
+    let spec = MoveSpec { claim: name.to_owned(), node: node.unwrap_or_default().to_owned(), promote: false };
+    print_escaped(&outcome(name, &perform(connection, &spec, options.timeout).await?))
+}
+
+/// The sentence about a move that has succeeded.
+fn outcome(claim: &str, status: &Progress) -> String {
+    let Progress { from_node, to_node, .. } = status;
+    if from_node == to_node || from_node.is_empty() {
+        return format!("claim {claim} is on node {to_node} already\n");
+    }
+    let others: Vec<&str> = status.claims.iter().map(String::as_str).filter(|name| *name != claim).collect();
+    let others = if others.is_empty() { String::new() } else { format!(", together with {}", others.join(", ")) };
+    let pause = match status.pause_milliseconds {
+        0 => String::new(),
+        ms => format!("; its pods paused for {:.1} s", Duration::from_millis(ms).as_secs_f64()),
+    };
+    format!("claim {claim} moved from {from_node} to {to_node}{others}{pause}\n")
+}
+
+/// Promotes a claim's standby copy, and waits until its pods run again.
+pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(), CliError> {
+    let claim = operations::directory_claim(connection, &options.claim).await?;
+    let name = claim.name();
+    let Some(standby) = claim.data().standby else {
+        let hint = format!("see its copies and backups: minictl why pvc/{name} -n {}", claim.namespace());
+        return Err(CliError::failed(format!("persistentvolumeclaim {name:?} has no standby copy"), hint));
+    };
+    let age = standby_age(&standby, SystemTime::now().into());
+    let spec = MoveSpec { claim: name.to_owned(), node: String::new(), promote: true };
+    let status = perform(connection, &spec, options.timeout).await?;
+    print_escaped(&format!(
+        "claim {name} promoted on node {}; the writes since {} ({age} before the promotion) are missing\n",
+        status.to_node,
+        Time::from_unix_ms(standby.time_ms()),
+    ))
+}
+
+async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) -> Result<Progress, CliError> {
+    let limit = TimeLimit::from_now(timeout);
+    let running = operations::start_move(connection, &connection.namespace, spec).await?;
+    if !fulfils(&running, spec) {
+        let name = &running.metadata.name;
+        let aim = match &running.spec {
+            MoveSpec { promote: true, .. } => "promotes the standby copy".to_owned(),
+            MoveSpec { node, .. } if node.is_empty() => "moves the claim to a node of its own choice".to_owned(),
+            MoveSpec { node, .. } => format!("moves the claim to node {node}"),
+        };
+        let message = format!("volumemove/{name} is not finished, and has another aim: it {aim}");
+        let cancel = format!("minictl volume move {} --cancel -n {}", running.spec.claim, connection.namespace);
+        return Err(CliError::failed(message, format!("wait for its end, or stop it: {cancel}")));
+    }
+    Ok(operations::progress(&operations::follow(connection, Kind::VolumeMove, &running.metadata, limit).await?))
+}
+
+/// Whether a running move does what `wanted` asks for.
+fn fulfils(running: &VolumeMove, wanted: &MoveSpec) -> bool {
+    let has_claim = running.spec.claim == wanted.claim || running.status.claims.contains(&wanted.claim);
+    let has_node = wanted.node.is_empty() || [&running.spec.node, &running.status.to_node].contains(&&wanted.node);
+    has_claim && has_node && running.spec.promote == wanted.promote
+}
+
+async fn cancel(connection: &Connection, claim: &str) -> Result<(), CliError> {
+    let moves = operations::moves_of(connection, &connection.namespace, claim).await?;
+    if moves.is_empty() {
+        return print(&format!("claim {claim} has no running move\n"));
+    }
+    for running in moves {
+        if running.status.phase == Phase::Starting {
+            let Progress { from_node, to_node, .. } = running.status;
+            let hint =
+                format!("move it back: minictl volume move {claim} --to {from_node} -n {}", connection.namespace);
+            return Err(CliError::failed(format!("the data of claim {claim} is on node {to_node} already"), hint));
+        }
+        operations::delete(connection, Kind::VolumeMove, &running.metadata).await?;
+        print_escaped(&format!("volumemove/{} cancelled\n", running.metadata.name))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,49 @@
+//! Reads the facts about the data of claims for `why` and `describe`. A fact that the user may not read, or that no
+//! node tells, is left out.
+
+use std::time::{Duration, SystemTime};
+
+use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod, measured_claims::Claim as Measured};
+use minipod_proto::{Resource, claims, node_loss};
+
+use crate::connection::Connection;
+use crate::view::claim_data::{self, NodeState};
+
+/// How long the user waits for the size, which is only one detail of the answer.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
+
+async fn node_state(connection: &Connection, claim: &PersistentVolumeClaim) -> NodeState {
+    let Some(name) = claim.node() else { return NodeState::Heard };
+    match connection.client.get::<Node>("", name).await {
+        Ok(node) if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) => NodeState::Silent,
+        Err(error) if error.is_not_found() => NodeState::Deleted,
+        _ => NodeState::Heard,
+    }
+}
+
+/// The size of a claim's data.
+pub async fn measure(connection: &Connection, claim: &PersistentVolumeClaim) -> Option<Measured> {
+    if claim.node().is_none() || claim.is_lost() || node_state(connection, claim).await != NodeState::Heard {
+        return None;
+    }
+    let measuring = connection.client.measure_claims(claim.namespace(), claim.name());
+    tokio::time::timeout(MEASURE_TIMEOUT, measuring).await.ok()?.ok()?.pop()
+}
+
+/// The lines about one claim.
+pub async fn of_claim(connection: &Connection, claim: &PersistentVolumeClaim) -> Vec<String> {
+    let now = SystemTime::now().into();
+    let (state, measured) = tokio::join!(node_state(connection, claim), measure(connection, claim));
+    claim_data::lines(claim, measured.as_ref(), state, now)
+}
+
+/// The lines about the directories that outlive a pod.
+pub async fn of_pod(connection: &Connection, pod: &Pod) -> Vec<String> {
+    let each = claims::of_pod(pod).into_iter().map(|name| async move {
+        match connection.client.get::<PersistentVolumeClaim>(pod.namespace(), name).await {
+            Ok(claim) if claim.is_directory() => of_claim(connection, &claim).await,
+            _ => Vec::new(),
+        }
+    });
+    futures_util::future::join_all(each).await.concat()
+}

@@ -1,0 +1,232 @@
+//! Starts and follows the *operations* on the data of claims: VolumeMoves, VolumeRestores, and backup plans that run
+//! once. The API server does the work, so an operation goes on when minictl ends.
+
+use std::io::{IsTerminal, Write as _};
+use std::time::Duration;
+
+use minipod_client::{ClientError, DeleteOptions, Query};
+use minipod_proto::data_kinds::{MoveSpec, Phase, Progress, Typed, VolumeMove, new_object};
+use minipod_proto::v1::{Node, Object, ObjectMeta, PersistentVolumeClaim};
+use minipod_proto::{Kind, Resource};
+use serde::de::IgnoredAny;
+use tokio::time::{Instant, sleep};
+
+use crate::connection::Connection;
+use crate::console::print_stderr;
+use crate::error::CliError;
+use crate::view::copying::{self, Speed};
+use crate::view::text;
+use crate::{objects, targets, waiting};
+
+/// How long the API servers may be away before minictl gives up. A machine reboots within this time.
+const MAX_OUTAGE: Duration = Duration::from_secs(300);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The time between two lines with bytes, if standard error is no terminal.
+const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
+/// The attempts to create an operation: one finds the finished object, and one may lose against another client.
+const ATTEMPTS: usize = 3;
+
+/// The metadata of a new object.
+pub fn named(namespace: &str, name: &str) -> ObjectMeta {
+    ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() }
+}
+
+/// The fields of the status that all operations have.
+pub fn progress(object: &Object) -> Progress {
+    Typed::<IgnoredAny, Progress>::read(object).map(|typed| typed.status).unwrap_or_default()
+}
+
+/// Reads an object; `None` if it does not exist.
+pub async fn find(connection: &Connection, kind: Kind, meta: &ObjectMeta) -> Result<Option<Object>, ClientError> {
+    match connection.client.get_object(kind, &meta.namespace, &meta.name).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// Deletes this very object. It is no error if the object is gone or replaced.
+pub async fn delete(connection: &Connection, kind: Kind, meta: &ObjectMeta) -> Result<(), ClientError> {
+    let only_this = DeleteOptions { uid: meta.uid.clone(), ..DeleteOptions::default() };
+    match connection.client.delete_object(kind, &meta.namespace, &meta.name, &only_this).await {
+        Err(ClientError::NotFound { .. } | ClientError::Refused { .. }) => Ok(()),
+        deleted => deleted.map(drop),
+    }
+}
+
+/// Creates an operation, in place of a finished one of the same name. If an operation of that name runs, the result is
+/// that one, whose spec may differ.
+pub async fn start(connection: &Connection, kind: Kind, object: &Object) -> Result<Object, ClientError> {
+    for _ in 1..ATTEMPTS {
+        match connection.client.create_object(object.clone(), false).await {
+            Err(error) if error.is_already_exists() => {}
+            created => return created,
+        }
+        match find(connection, kind, object.meta()).await? {
+            Some(old) if progress(&old).phase.is_finished() => delete(connection, kind, old.meta()).await?,
+            Some(running) => return Ok(running),
+            None => {}
+        }
+    }
+    connection.client.create_object(object.clone(), false).await
+}
+
+/// The unfinished moves that take a claim along.
+pub async fn moves_of(connection: &Connection, namespace: &str, claim: &str) -> Result<Vec<VolumeMove>, ClientError> {
+    let all = connection.client.list_objects(Kind::VolumeMove, &Query::namespace(namespace)).await?.items;
+    let has_claim = |it: &VolumeMove| it.spec.claim == claim || it.status.claims.iter().any(|name| name == claim);
+    Ok(all.iter().filter_map(VolumeMove::read).filter(|it| !it.status.phase.is_finished() && has_claim(it)).collect())
+}
+
+/// Starts a move, unless one of the claim runs already. The result may be that one, whose spec may differ.
+pub async fn start_move(connection: &Connection, namespace: &str, spec: &MoveSpec) -> Result<VolumeMove, ClientError> {
+    if let Some(running) = moves_of(connection, namespace, &spec.claim).await?.into_iter().next() {
+        return Ok(running);
+    }
+    let object = new_object(Kind::VolumeMove, &named(namespace, &spec.claim), spec);
+    let started = start(connection, Kind::VolumeMove, &object).await?;
+    let metadata = started.meta().clone();
+    Ok(VolumeMove::read(&started).unwrap_or(VolumeMove { metadata, ..VolumeMove::default() }))
+}
+
+/// Shows the progress of an operation until it has succeeded, and returns its last state.
+pub async fn follow(
+    connection: &Connection,
+    kind: Kind,
+    meta: &ObjectMeta,
+    limit: TimeLimit,
+) -> Result<Object, CliError> {
+    let what = format!("{}/{}", kind.name().to_ascii_lowercase(), meta.name);
+    let mut meter = Meter::new(&what, std::io::stderr().is_terminal());
+    let mut outage_since = None;
+    let ended = loop {
+        let waited = waiting::within(connection, kind, (&meta.namespace, &meta.name), limit.deadline, |object| {
+            outage_since = None;
+            let Some(object) = object.filter(|object| object.meta().uid == meta.uid) else { return Some(None) };
+            let status = progress(object);
+            if status.phase.is_finished() {
+                return Some(Some(object.clone()));
+            }
+            meter.show(&status);
+            None
+        });
+        match waited.await {
+            Err(CliError::Client(error)) if waiting::is_temporary(&error) => {
+                let now = Instant::now();
+                if now > limit.deadline.min(*outage_since.get_or_insert(now) + MAX_OUTAGE) {
+                    return Err(error.into());
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+            ended => break ended?,
+        }
+    };
+    meter.clear();
+    match ended {
+        Some(Some(object)) if progress(&object).phase == Phase::Succeeded => Ok(object),
+        Some(Some(object)) => Err(failure(&object)),
+        Some(None) => Err(CliError::Lost { what, why: "it was deleted before its end".to_owned() }),
+        None => Err(CliError::failed(
+            format!("timed out after {} s: {what} is {}", limit.timeout.as_secs(), meter.state),
+            "the API server goes on with it; the same command waits for it again",
+        )),
+    }
+}
+
+/// The error for an operation in the phase `Failed`.
+pub fn failure(object: &Object) -> CliError {
+    let name = objects::name(object);
+    let namespace = &object.meta().namespace;
+    let place = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
+    let message = format!("{name} has failed: {}", progress(object).message);
+    CliError::failed(message, format!("see its events: minictl describe {name}{place}"))
+}
+
+/// The option `--timeout`, which holds for all waits of a command together.
+#[derive(Debug, Clone, Copy)]
+pub struct TimeLimit {
+    timeout: Duration,
+    deadline: Instant,
+}
+
+impl TimeLimit {
+    pub fn from_now(timeout: Duration) -> TimeLimit {
+        TimeLimit { timeout, deadline: waiting::deadline(timeout) }
+    }
+}
+
+/// Prints the progress of one operation on standard error.
+pub struct Meter {
+    name: String,
+    /// Whether each line with bytes replaces the last one.
+    overwrites: bool,
+    has_open_line: bool,
+    /// The last phase with its message.
+    pub state: String,
+    /// The time and the bytes from which the speed is measured.
+    origin: Option<(Instant, u64)>,
+    printed_at: Option<Instant>,
+}
+
+impl Meter {
+    pub fn new(name: &str, overwrites: bool) -> Meter {
+        let name = text::line(name).into_owned();
+        Meter { name, overwrites, has_open_line: false, state: String::new(), origin: None, printed_at: None }
+    }
+
+    pub fn show(&mut self, status: &Progress) {
+        let state = format!("{:?}: {}", status.phase, text::line(&status.message));
+        let state = state.trim_end_matches([':', ' ']);
+        if state != self.state {
+            self.clear();
+            print_stderr!("{}: {state}", self.name);
+            state.clone_into(&mut self.state);
+        }
+        if status.phase != Phase::Copying || status.total_bytes == 0 {
+            self.origin = None;
+            return;
+        }
+        let now = Instant::now();
+        // A further pass counts from 0 again.
+        self.origin.take_if(|(_, bytes)| *bytes > status.done_bytes);
+        let (since, bytes) = *self.origin.get_or_insert((now, status.done_bytes));
+        let speed = Speed { bytes: status.done_bytes - bytes, time: now - since };
+        let line = copying::line(status.done_bytes, status.total_bytes, speed);
+        if self.overwrites {
+            // The work goes on even if nobody reads.
+            let _ = write!(std::io::stderr(), "\r\x1b[K{line}");
+            self.has_open_line = true;
+        } else if self.printed_at.is_none_or(|at| now - at >= PLAIN_INTERVAL) {
+            print_stderr!("{}: {line}", self.name);
+            self.printed_at = Some(now);
+        }
+    }
+
+    fn clear(&mut self) {
+        if std::mem::take(&mut self.has_open_line) {
+            let _ = write!(std::io::stderr(), "\r\x1b[K");
+        }
+    }
+}
+
+/// Reads a claim whose data is a directory of a node. `word` is `NAME` or `pvc/NAME`.
+pub async fn directory_claim(connection: &Connection, word: &str) -> Result<PersistentVolumeClaim, CliError> {
+    let name = targets::name_of(Kind::PersistentVolumeClaim, word)?;
+    let claim: PersistentVolumeClaim = connection.client.get(&connection.namespace, name).await?;
+    if claim.is_directory() {
+        return Ok(claim);
+    }
+    Err(CliError::failed(
+        format!("persistentvolumeclaim {name:?} is no directory of a node: its class is {:?}", claim.class()),
+        "want a claim of a class with the provisioner minipod.dev/local-path; use the tools of the volume's driver",
+    ))
+}
+
+/// Fails if there is no such node. For a user who may not list nodes, the API server checks the name later.
+pub async fn check_node(connection: &Connection, name: &str) -> Result<(), CliError> {
+    let nodes = match connection.client.list::<Node>(&Query::all()).await {
+        Err(ClientError::Denied { .. }) => return Ok(()),
+        listed => listed?.items,
+    };
+    let names: Vec<&str> = nodes.iter().map(Resource::name).collect();
+    if names.contains(&name) { Ok(()) } else { Err(CliError::unknown("node", name, &names, "minictl join")) }
+}

@@ -1,0 +1,121 @@
+//! Host names of Ingresses on the command line, and the URLs at which a user reaches them.
+
+use std::net::IpAddr;
+
+use minipod_client::ClientError;
+use minipod_proto::names;
+
+use crate::error::CliError;
+use crate::local::SitePorts;
+
+/// An object that the gateway serves.
+pub struct Served<'a> {
+    /// Empty for an Ingress.
+    pub kind: &'static str,
+    pub name: &'a str,
+}
+
+impl Served<'_> {
+    /// Reads `KIND/NAME`; `None` for another kind.
+    pub fn parse(word: &str) -> Option<Served<'_>> {
+        let (kind, name) = word.split_once('/')?;
+        match minipod_routing::gateway_api::ApiKind::parse(kind).filter(|kind| kind.has_explanation()) {
+            Some(kind) => Some(Served { kind: kind.name(), name }),
+            None => Some(Served { kind: "", name: crate::targets::name_of(minipod_proto::Kind::Ingress, word).ok()? }),
+        }
+    }
+}
+
+/// Parses the host of an Ingress: a name in lower case, which may begin with `*.`.
+pub fn host(text: &str) -> Result<String, String> {
+    let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
+    let bare = rest.split(['/', ':', '?']).next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+    let name = bare.strip_prefix("*.").unwrap_or(&bare);
+    if text.parse::<IpAddr>().is_ok() || name.parse::<IpAddr>().is_ok() {
+        Err("want a name such as shop.example.org, and not an address".to_owned())
+    } else if !text.is_ascii() {
+        Err("want the name in its ASCII form, which has parts that begin with xn--".to_owned())
+    } else if bare.len() > 253 || name.split('.').any(|label| names::dns_label(label).is_err()) {
+        Err("want a name such as shop.example.org or *.example.org: letters, digits, dashes and dots".to_owned())
+    } else if bare.eq_ignore_ascii_case(text) && bare != text {
+        Err(format!("want lower case: {bare}"))
+    } else if bare != text {
+        Err(format!("want only the name, without a scheme, a port, a path or a last dot: {bare}"))
+    } else {
+        Ok(bare)
+    }
+}
+
+/// Whether browsers take this name for their own machine (RFC 6761).
+pub fn is_localhost(host: &str) -> bool {
+    host == "localhost" || host.ends_with(".localhost")
+}
+
+/// The URL for a host that `expose` has given a route. `ports` are those of a cluster on this machine.
+pub fn url(host: &str, path: &str, ports: Option<SitePorts>) -> String {
+    match ports {
+        _ if !is_localhost(host) => format!("https://{host}{path}"),
+        Some(ports) => format!("http://{host}:{}{path}", ports.http),
+        None => format!("http://{host}{path}"),
+    }
+}
+
+/// The error of a question about the gateway. An API server of an earlier release does not know such questions.
+pub fn call_error(error: ClientError) -> CliError {
+    match error {
+        ClientError::Unsupported { .. } => CliError::failed(
+            "this API server is too old: it has no gateway, and knows nothing about the requests for an Ingress",
+            "upgrade the cluster; `minictl version` shows the versions",
+        ),
+        other => other.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bad_host_gets_advice() {
+        for good in ["shop", "shop.example.org", "*.example.org", "xn--bcher-kva.example", "1.example"] {
+            assert_eq!(host(good).as_deref(), Ok(good));
+        }
+        for (bad, advice) in [
+            ("https://Shop.example.org/cart", "a path or a last dot: shop.example.org"),
+            ("shop.localhost:8080", "a path or a last dot: shop.localhost"),
+            ("shop.example.", "a path or a last dot: shop.example"),
+            ("Shop.example", "lower case: shop.example"),
+            ("192.0.2.1", "not an address"),
+            ("::1", "not an address"),
+            ("bücher.example", "xn--"),
+            ("a.*.example", "dashes and dots"),
+            ("a..example", "dashes and dots"),
+            ("my_shop", "dashes and dots"),
+            ("*", "dashes and dots"),
+            ("", "dashes and dots"),
+        ] {
+            assert!(host(bad).is_err_and(|error| error.contains(advice)), "{bad}: {:?}", host(bad));
+        }
+    }
+
+    #[test]
+    fn an_accepted_host_is_unchanged_and_valid() {
+        let pieces = ["a", "B", "1", ".", ".", "-", "*.", ":", "/", "://", "ä", "?", " "];
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut accepted = 0;
+        for _ in 0..20_000 {
+            let text: String = (0..random.usize(..6)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+            let Ok(name) = host(&text) else { continue };
+            accepted += 1;
+            assert!(name == text && names::dns_subdomain(name.strip_prefix("*.").unwrap_or(&name)).is_ok(), "{text}");
+        }
+        assert!(accepted > 500, "{accepted}");
+    }
+
+    #[test]
+    fn only_a_name_of_this_machine_gets_the_local_port() {
+        let ports = Some(SitePorts { http: 1, https: 2 });
+        let urls = [url("a.localhost", "/", ports), url("a.localhost", "/b", None), url("alocalhost", "/", ports)];
+        assert_eq!(urls, ["http://a.localhost:1/", "http://a.localhost/b", "https://alocalhost/"]);
+    }
+}

@@ -1,0 +1,231 @@
+//! Texts about the data of claims: its place, its size, its copies, and the ways out when its node is lost.
+
+use minipod_proto::claim_data::{Role, Spare, Standby};
+use minipod_proto::v1::{PersistentVolumeClaim, Time, measured_claims::Claim as Measured};
+use minipod_proto::{Resource, claims};
+
+use super::table::Table;
+use super::{age, columns, text, why_placement};
+
+const NONE: &str = "<none>";
+
+/// The state of the node that has a claim's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeState {
+    /// The node sends heartbeats, or its state is unknown.
+    Heard,
+    /// The node sends no heartbeats.
+    Silent,
+    /// The Node is deleted.
+    Deleted,
+}
+
+/// The age of a standby copy, such as `4s`.
+#[must_use]
+pub fn standby_age(standby: &Standby, now: Time) -> String {
+    age::human((now.unix_ms().saturating_sub(standby.time_ms()) / 1_000).max(0))
+}
+
+fn used(measured: &Measured) -> String {
+    format!("{}{}", if measured.is_complete { "" } else { ">" }, text::size(measured.bytes))
+}
+
+/// The table of `minictl volume list`.
+#[must_use]
+pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layout, now: Time) -> Table {
+    let mut titles = Vec::from_iter(layout.has_namespaces.then_some("NAMESPACE"));
+    titles.extend(["CLAIM", "NODE", "STATUS", "USED", "SIZE", "STANDBY", "BACKUP"]);
+    if layout.is_wide {
+        titles.extend(["CLASS", "SPARE COPIES"]);
+    }
+    let mut table = Table::new(&titles);
+    for claim in all {
+        let data = claim.data();
+        let size = measured.iter().find(|it| it.namespace == claim.namespace() && it.name == claim.name());
+        let standby = match (&data.standby, data.standby_policy()) {
+            (Some(standby), _) => format!("{} ({})", standby.node, standby_age(standby, now)),
+            (None, Some(_)) => "<missing>".to_owned(),
+            (None, None) => NONE.to_owned(),
+        };
+        let mut cells = Vec::from_iter(layout.has_namespaces.then(|| claim.namespace().to_owned()));
+        cells.extend([
+            claim.name().to_owned(),
+            claim.node().unwrap_or(NONE).to_owned(),
+            columns::claim_status(claim),
+            size.map_or_else(|| "<unknown>".to_owned(), used),
+            claims::size(claim).unwrap_or_default().to_owned(),
+            standby,
+            data.backup.map_or_else(|| NONE.to_owned(), |backup| age::since(Some(backup.time), now)),
+        ]);
+        if layout.is_wide {
+            let spares: Vec<_> = data.spares.iter().map(|it| format!("{} ({})", it.node, role(it.role))).collect();
+            cells.push(claim.class().to_owned());
+            cells.push(if spares.is_empty() { NONE.to_owned() } else { spares.join(", ") });
+        }
+        table.row(cells);
+    }
+    table
+}
+
+/// The optional columns of [`table`].
+#[derive(Debug, Clone, Copy)]
+pub struct Layout {
+    /// Whether the first column is the namespace.
+    pub has_namespaces: bool,
+    /// Whether the table has the class and the spare copies.
+    pub is_wide: bool,
+}
+
+fn role(role: Role) -> &'static str {
+    match role {
+        Role::Partial => "partial",
+        Role::Unused => "unused",
+        Role::Replaced => "replaced",
+        Role::SetAside => "set aside",
+        Role::Standby => "unused standby",
+    }
+}
+
+fn spare(claim: &PersistentVolumeClaim, spare: &Spare) -> String {
+    let mut line = format!("{}, on node {}", role(spare.role), spare.node);
+    if !spare.path.is_empty() {
+        line += &format!(" in {}", spare.path);
+    }
+    match spare.until {
+        Some(until) => format!("{line}, kept until {until}"),
+        // The entry stays after the removal of its node, because the machine may join again with the data.
+        None if spare.role == Role::SetAside && spare.path.is_empty() => format!(
+            "{line}, which has not reported it yet. If that machine is gone for good: minictl volume discard {} -n {}",
+            claim.name(),
+            claim.namespace()
+        ),
+        None if spare.role == Role::SetAside => format!(
+            "{line}; it may have writes that the claim lacks. To delete it: minictl volume discard {} -n {}",
+            claim.name(),
+            claim.namespace()
+        ),
+        None => line,
+    }
+}
+
+/// The size and the copies of a claim's directory, each with its title. Empty for any other claim.
+#[must_use]
+pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Time) -> Vec<(&'static str, String)> {
+    if !claim.is_directory() {
+        return Vec::new();
+    }
+    let data = claim.data();
+    let mut facts = Vec::from_iter(measured.map(|it| ("Used", format!("{} in {} files", used(it), it.files))));
+    // The quota also counts the file system's own tables, so writes fail a little below the size.
+    let is_full = measured.is_some_and(|it| it.bytes >= claim.size_bytes() / 10 * 9);
+    if is_full && data.standby_policy().is_some() {
+        let size = minipod_proto::claims::size(claim).unwrap_or_default();
+        facts.push(("Nearly full", format!("writes beyond {size} fail; raise spec.resources.requests.storage")));
+    }
+    facts.extend(data.why_held(claim.name()).map(|why| ("Held", why)));
+    let standby = match (&data.standby, data.standby_policy()) {
+        (Some(standby), _) => format!("on node {}, {} old", standby.node, standby_age(standby, now)),
+        (None, Some(_)) => "none yet".to_owned(),
+        (None, None) => "none".to_owned(),
+    };
+    facts.push(("Standby copy", standby));
+    let problems = [("Standby problem", &data.standby_problem), ("No failover", &data.no_failover)];
+    facts.extend(problems.into_iter().filter(|(_, why)| !why.is_empty()).map(|(title, why)| (title, why.clone())));
+    let backup = data.backup.as_ref().map(|backup| {
+        format!("{} in destination {}, {} old", backup.name, backup.destination, age::since(Some(backup.time), now))
+    });
+    facts.push(("Last backup", backup.unwrap_or_else(|| "none".to_owned())));
+    facts.extend(data.spares.iter().map(|one| ("Spare copy", spare(claim, one))));
+    facts
+}
+
+/// The lines of `minictl why` about a claim.
+#[must_use]
+pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: NodeState, now: Time) -> Vec<String> {
+    let place = match (claim.node(), state) {
+        (Some(node), NodeState::Deleted) => format!("its data was on node {node}, which is deleted"),
+        (Some(node), _) if claim.is_lost() => format!("node {node} no longer has its directory"),
+        (Some(node), NodeState::Silent) => format!("its data is on node {node}, which does not answer"),
+        (Some(node), NodeState::Heard) => format!("its data is on node {node}, in {}", why_placement::directory(claim)),
+        (None, _) if claim.is_directory() => "it has no node and no data yet".to_owned(),
+        (None, _) if !claim.volume_name().is_empty() => format!("its data is in the volume {}", claim.volume_name()),
+        (None, _) => claim.why_no_directory().unwrap_or_else(|| "it has no volume yet".to_owned()),
+    };
+    let mut lines = vec![format!("claim {}: {place}", claim.name())];
+    let facts = facts(claim, measured, now).into_iter();
+    lines.extend(facts.map(|(title, fact)| format!("  {}: {fact}", title.to_ascii_lowercase())));
+    if claim.node().is_some() && (claim.is_lost() || state != NodeState::Heard) {
+        lines.extend(ways_out(claim, state, now));
+    }
+    lines
+}
+
+/// The commands that give a claim its data back without its node.
+fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<String> {
+    let data = claim.data();
+    let node = claim.node().unwrap_or_default();
+    let words = format!("{} -n {}", claim.name(), claim.namespace());
+    let is_automatic = data.standby.is_some() && data.fails_over() && data.no_failover.is_empty();
+    let mut lines = Vec::new();
+    if let Some(standby) = &data.standby {
+        let copy = format!("the standby copy on node {}, which is {} old", standby.node, standby_age(standby, now));
+        if is_automatic {
+            lines.push(format!("  automatic failover: when the pod's lease has ended, the API server promotes {copy}"));
+        } else {
+            lines.push(format!("  to go on with {copy}, and lose the later writes:"));
+            lines.push(format!("    minictl volume promote {words}"));
+        }
+    }
+    if let Some(backup) = &data.backup {
+        let age = age::since(Some(backup.time), now);
+        lines.push(format!("  to go on with the backup, which is {age} old, and lose the later writes:"));
+        lines.push(format!("    minictl backup restore {} --from {} --claim {words}", backup.name, backup.destination));
+    }
+    if lines.is_empty() {
+        lines.push(format!("  the cluster knows no copy of this data outside of node {node}"));
+    } else if state == NodeState::Silent && !is_automatic {
+        lines.push(format!(
+            "  a pod without a lease may still write on {node}. So first turn that machine off, and then: \
+             minictl node remove {node}"
+        ));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::claim_data::{LastBackup, Policy, StandbyPolicy};
+    use minipod_proto::v1::MicroTime;
+
+    use super::*;
+
+    #[test]
+    fn the_way_out_depends_on_the_copies() {
+        let promote = "minictl volume promote data -n shop";
+        let restore = "minictl backup restore nightly-1 --from nas --claim data -n shop";
+        for (is_automatic, has_backup, state, want, unwanted) in [
+            (None, false, NodeState::Heard, "last backup: none", "no copy"),
+            (None, false, NodeState::Silent, "no copy of this data outside of node a", "minictl"),
+            (None, true, NodeState::Silent, "minictl node remove a", promote),
+            (None, true, NodeState::Deleted, restore, "node remove"),
+            (Some(false), false, NodeState::Heard, "standby copy: on node b, 7s old", promote),
+            (Some(false), false, NodeState::Silent, promote, "automatic"),
+            (Some(true), false, NodeState::Silent, "automatic failover", promote),
+        ] {
+            let mut claim = PersistentVolumeClaim::default();
+            claim.meta_mut().namespace = "shop".into();
+            claim.meta_mut().name = "data".into();
+            claim.bind("a");
+            claim.change_data(|data| {
+                let standby = is_automatic.map(|is_automatic| StandbyPolicy { is_automatic, ..Default::default() });
+                data.policy = Some(Policy { standby, ..Policy::default() });
+                let copy = Standby { node: "b".into(), snapshot: 1, time: MicroTime::from_unix_ms(93_000) };
+                data.standby = standby.map(|_| copy);
+                let backup = LastBackup { name: "nightly-1".into(), destination: "nas".into(), ..Default::default() };
+                data.backup = has_backup.then_some(backup);
+            });
+            let text = lines(&claim, None, state, Time::from_unix(100, 0)).join("\n");
+            assert!(text.contains(want) && !text.contains(unwanted), "{text}");
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The progress of a move, a backup or a restore as text.
+
+use std::time::Duration;
+
+use super::{age, text};
+
+/// A shorter measurement of the speed gives a time left that jumps.
+const MIN_MEASUREMENT: Duration = Duration::from_secs(1);
+
+/// The bytes that were copied within some time.
+#[derive(Debug, Clone, Copy)]
+pub struct Speed {
+    /// The bytes.
+    pub bytes: u64,
+    /// The time.
+    pub time: Duration,
+}
+
+/// A text such as `1.0GiB of 4.0GiB (25%), about 30s left`.
+#[must_use]
+pub fn line(done_bytes: u64, total_bytes: u64, speed: Speed) -> String {
+    // The data may grow during the copy.
+    let total_bytes = total_bytes.max(done_bytes);
+    let percent = (u128::from(done_bytes) * 100).checked_div(total_bytes.into()).unwrap_or(0);
+    let line = format!("{} of {} ({percent}%)", text::size(done_bytes), text::size(total_bytes));
+    let left_ms = (u128::from(total_bytes - done_bytes) * speed.time.as_millis()).checked_div(speed.bytes.into());
+    match left_ms.and_then(|ms| i64::try_from(ms.div_ceil(1_000)).ok()) {
+        Some(seconds @ 1..) if speed.time >= MIN_MEASUREMENT => format!("{line}, about {} left", age::human(seconds)),
+        _ => line,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_left_needs_a_measured_speed() {
+        for (done, total, bytes, ms, want) in [
+            (100, 400, 100, 10_000, "100B of 400B (25%), about 30s left"),
+            (100, 400, 0, 10_000, "100B of 400B (25%)"),
+            (100, 400, 100, 10, "100B of 400B (25%)"),
+            (500, 400, 500, 10_000, "500B of 500B (100%)"),
+            (0, 0, 0, 0, "0B of 0B (0%)"),
+        ] {
+            assert_eq!(line(done, total, Speed { bytes, time: Duration::from_millis(ms) }), want);
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Formats the steps of a request's way through the gateway, and the entries of an access log.
+
+use minipod_proto::v1::{MicroTime, route_explanation::Step};
+use minipod_routing::control::Access;
+
+use super::text;
+
+/// One line for each step, and a last line that names the first wrong step.
+#[must_use]
+pub fn steps(steps: &[Step]) -> String {
+    let mut lines = String::new();
+    for step in steps {
+        let verdict = match step {
+            Step { is_wrong: true, .. } => "WRONG",
+            Step { is_warning: true, .. } => "note",
+            _ => "ok",
+        };
+        lines += &format!("{verdict:<7}{:<13}{}\n", text::line(&step.name), text::line(&step.text));
+    }
+    match steps.iter().find(|step| step.is_wrong) {
+        Some(step) => format!("{lines}The first wrong step is: {}\n", text::line(&step.name)),
+        None => lines + "No step is wrong.\n",
+    }
+}
+
+/// One request as a line. Only the last column may have spaces, so a client cannot forge a column or a line.
+#[must_use]
+pub fn access(entry: &Access) -> String {
+    let word = |value: &str| if value.is_empty() { "-".to_owned() } else { text::line(value).replace(' ', "%20") };
+    let time = MicroTime::from_unix_ms(i64::try_from(entry.time_ms).unwrap_or(0)).to_string();
+    let client = entry.client.map(|address| address.to_string()).unwrap_or_default();
+    let reason = if entry.reason.is_empty() { String::new() } else { format!(" {}", text::line(&entry.reason)) };
+    format!(
+        "{} {} {} {} {} {} {} {}.{}ms {}{reason}\n",
+        time.replace("000Z", "Z"),
+        word(&entry.node),
+        word(&client),
+        word(&entry.method),
+        word(&entry.host),
+        word(&entry.path),
+        entry.status,
+        entry.duration_us / 1_000,
+        entry.duration_us % 1_000 / 100,
+        word(&entry.endpoint),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_line_names_the_first_wrong_step() {
+        let step =
+            |name: &str, is_wrong, is_warning| Step { name: name.into(), text: "a\n".into(), is_wrong, is_warning };
+        let all = [step("address", false, true), step("service", true, false), step("policy", true, false)];
+        let want = "note   address      a\\n\nWRONG  service      a\\n\nWRONG  policy       a\\n\n";
+        assert_eq!(steps(&all), format!("{want}The first wrong step is: service\n"));
+        assert_eq!(steps(&[step("route", false, false)]), "ok     route        a\\n\nNo step is wrong.\n");
+    }
+
+    #[test]
+    fn the_text_of_a_client_stays_in_its_column() {
+        let entry = Access {
+            time_ms: 1_800_000_000_120,
+            node: "a".into(),
+            client: "192.0.2.1".parse().ok(),
+            method: "GET".into(),
+            host: "shop\u{1b}[2J".into(),
+            path: "/a 200\n".into(),
+            status: 503,
+            duration_us: 12_345,
+            endpoint: String::new(),
+            reason: "no pod".into(),
+        };
+        let want = "2027-01-15T08:00:00.120Z a 192.0.2.1 GET shop\\u{1b}[2J /a%20200\\n 503 12.3ms - no pod\n";
+        assert_eq!(access(&entry), want);
+    }
+}

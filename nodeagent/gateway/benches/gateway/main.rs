@@ -1,0 +1,139 @@
+//! Measures the gateway beside nginx, haproxy and traefik: `cargo xtask bench gateway`. It prints lines of `key value`.
+//!
+//! Each proxy gets the first processor. The clients and the backend share the second. Arguments name the proxies to
+//! measure; the default is all four. `docs/benchmarks.md` has the method.
+
+mod configs;
+mod load;
+mod proxy;
+
+use std::{
+    error::Error,
+    net::{SocketAddr, TcpListener},
+    os::unix::net::UnixListener,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use minipod_nodeagent_gateway::{Config, InnerSockets, Limits};
+use nix::{
+    sched::{CpuSet, sched_getaffinity, sched_setaffinity},
+    unistd::Pid,
+};
+
+use crate::{
+    load::Load,
+    proxy::{Kind, Proxy},
+};
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// The proxies take turns, and each figure is the median of this many rounds.
+const ROUNDS: usize = 5;
+/// The time of one proxy in one round.
+const TURN: Duration = Duration::from_millis(1_500);
+/// The routes of the large table.
+const ROUTES: usize = 1_000;
+
+fn main() -> Result<()> {
+    // `cargo bench` adds `--bench`.
+    let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
+    if let [command, directory, http, https] = &arguments[..]
+        && command == "serve"
+    {
+        return serve(Path::new(directory), http, https);
+    }
+    let kinds: Result<Vec<Kind>> = arguments.iter().map(|name| Kind::named(name)).collect();
+    let kinds = Some(kinds?).filter(|kinds| !kinds.is_empty()).unwrap_or(Kind::ALL.into());
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(measure(&kinds))
+}
+
+/// Runs as the gateway.
+fn serve(directory: &Path, http: &str, https: &str) -> Result<()> {
+    let config = Config {
+        table: directory.join("config"),
+        http: Some(TcpListener::bind(http)?),
+        https: Some(TcpListener::bind(https)?),
+        inner: InnerSockets { address: [127, 0, 0, 1].into(), inherited: Vec::new() },
+        control: UnixListener::bind(directory.join("control"))?,
+        threads: 1,
+        limits: Limits::default(),
+        tracer: None,
+    };
+    Ok(minipod_nodeagent_gateway::run(config, || (), std::future::pending())?)
+}
+
+/// Moves this thread, and the processes that it starts from now on, to one processor.
+fn move_to(processor: usize) -> Result<()> {
+    let mut set = CpuSet::new();
+    set.set(processor)?;
+    Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
+}
+
+async fn measure(kinds: &[Kind]) -> Result<()> {
+    let allowed = sched_getaffinity(Pid::from_raw(0))?;
+    let processors: Vec<usize> = (0..CpuSet::count()).filter(|number| allowed.is_set(*number) == Ok(true)).collect();
+    let [for_proxies, for_load, ..] = processors[..] else { return Err("the benchmark needs two processors".into()) };
+    let backend: SocketAddr = load::start_backend()?;
+    move_to(for_proxies)?;
+    let mut proxies = kinds.iter().map(|kind| Proxy::start(*kind, backend)).collect::<Result<Vec<_>>>()?;
+    move_to(for_load)?;
+    for proxy in &proxies {
+        proxy.wait_for_route(0).await?;
+    }
+
+    let small = Load { connections: 64, path: "/", hosts: 1, is_tls: false, keeps_connections: true };
+    compare(&proxies, small, "rps", "").await?;
+    compare(&proxies, Load { is_tls: true, ..small }, "tls_rps", "tls_").await?;
+    let handshakes = Load { connections: 16, is_tls: true, keeps_connections: false, ..small };
+    compare(&proxies, handshakes, "tls_handshakes_s", "handshake_").await?;
+    compare(&proxies, Load { connections: 8, path: "/large", ..small }, "large_mb_s", "large_").await?;
+
+    for proxy in &mut proxies {
+        proxy.set_routes(ROUTES)?;
+        proxy.wait_for_route(ROUTES - 1).await?;
+    }
+    compare(&proxies, Load { hosts: ROUTES, ..small }, "routes_rps", "routes_").await?;
+    for proxy in &mut proxies {
+        println!("{}rss_mb {:.1}", proxy.kind.prefix(), proxy.resident_bytes() as f64 / 1e6);
+        let mut times = Vec::new();
+        for route in ROUTES..ROUTES + ROUNDS {
+            // The proxy must have finished the last change.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let written: Instant = proxy.set_routes(route + 1)?;
+            proxy.wait_for_route(route).await?;
+            times.push(written.elapsed().as_secs_f64() * 1e3);
+        }
+        println!("{}route_change_ms {:.1}", proxy.kind.prefix(), median(times));
+    }
+    Ok(())
+}
+
+/// Prints the requests in a second as `rate_key`. The keys of the latency and of the CPU time begin with `start`.
+async fn compare(proxies: &[Proxy], load: Load, rate_key: &str, start: &str) -> Result<()> {
+    let mut rounds = vec![Vec::new(); proxies.len()];
+    for _ in 0..ROUNDS {
+        for (proxy, rounds) in proxies.iter().zip(&mut rounds) {
+            let address = if load.is_tls { proxy.setting.https } else { proxy.setting.http };
+            let cpu_before = proxy.cpu_time();
+            let began = Instant::now();
+            let mut times = load.run(address, TURN).await.map_err(|error| format!("{:?}: {error}", proxy.kind))?;
+            let requests = times.len() as f64;
+            let rate = requests / began.elapsed().as_secs_f64();
+            let cpu_us = proxy.cpu_time().saturating_sub(cpu_before).as_secs_f64() * 1e6 / requests;
+            times.sort_unstable();
+            rounds.push([rate, times[times.len() * 99 / 100].as_secs_f64() * 1e3, cpu_us]);
+        }
+    }
+    for (proxy, rounds) in proxies.iter().zip(rounds) {
+        let [rate, p99_ms, cpu_us] = [0, 1, 2].map(|at| median(rounds.iter().map(|round| round[at]).collect()));
+        let prefix = proxy.kind.prefix();
+        println!("{prefix}{rate_key} {rate:.0}\n{prefix}{start}p99_ms {p99_ms:.2}\n{prefix}{start}cpu_us {cpu_us:.1}");
+    }
+    Ok(())
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}

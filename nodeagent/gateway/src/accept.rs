@@ -1,0 +1,231 @@
+//! Accepts connections at the node's ports and at the inner ports of Gateways, and gives each to the worker with the
+//! fewest.
+
+use std::{
+    collections::HashMap,
+    io,
+    net::{self, IpAddr, SocketAddr},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use nix::sys::resource::{Resource, getrlimit};
+use tokio::{
+    net::{TcpListener, TcpSocket},
+    sync::mpsc,
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{client::Entrance, worker::Shared};
+
+/// The pause while the gateway cannot accept a connection.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// The time between two reviews of a crowded gateway's connections. A review wakes each of them.
+const REVIEW_PERIOD: Duration = Duration::from_secs(1);
+/// The pause after a failure to open an inner port. A former gateway may have it for a moment.
+const OPEN_PAUSE: Duration = Duration::from_millis(200);
+/// The connections that may wait at an inner port.
+const BACKLOG: u32 = 4_096;
+
+/// The sockets for the ports of Gateways. The gateway opens and closes them as its table says.
+pub struct InnerSockets {
+    /// The address at which it opens them.
+    pub address: IpAddr,
+    /// The sockets of a former gateway, which may still accept from them.
+    pub inherited: Vec<net::TcpListener>,
+}
+
+/// A message for a worker. The end of the messages begins its drain.
+pub enum Order {
+    /// A new connection.
+    Serve {
+        /// The connection.
+        stream: net::TcpStream,
+        /// The client's address.
+        peer: IpAddr,
+        /// The port at which it has arrived.
+        entrance: Entrance,
+    },
+    /// The gateway is crowded, so each connection must compute its deadline again.
+    Review,
+}
+
+/// The way to a worker.
+pub struct Door {
+    /// Takes its orders.
+    pub orders: mpsc::UnboundedSender<Order>,
+    /// Its open connections.
+    pub connections: Arc<AtomicUsize>,
+}
+
+/// The state that all listening sockets share.
+struct Dispatcher {
+    doors: Vec<Door>,
+    shared: Arc<Shared>,
+    max_connections: usize,
+    next_review: Mutex<Instant>,
+}
+
+impl Dispatcher {
+    async fn accept(self: Arc<Self>, listener: Arc<TcpListener>, entrance: Entrance) {
+        let load = |door: &Door| door.connections.load(Ordering::Relaxed);
+        loop {
+            let (stream, peer) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
+                // The process or the machine lacks files or memory. Closing unused connections helps here too.
+                Err(_) => {
+                    self.make_room().await;
+                    continue;
+                }
+            };
+            while self.doors.iter().map(load).sum::<usize>() >= self.max_connections {
+                self.make_room().await;
+            }
+            self.shared.is_crowded.store(false, Ordering::Relaxed);
+            if let (Ok(stream), Some(door)) = (stream.into_std(), self.doors.iter().min_by_key(|door| load(door))) {
+                door.connections.fetch_add(1, Ordering::Relaxed);
+                let peer = peer.ip().to_canonical();
+                let _ = door.orders.send(Order::Serve { stream, peer, entrance: entrance.clone() });
+            }
+        }
+    }
+
+    async fn make_room(&self) {
+        self.shared.is_crowded.store(true, Ordering::Relaxed);
+        if self.take_review() {
+            for door in &self.doors {
+                let _ = door.orders.send(Order::Review);
+            }
+        }
+        sleep(ACCEPT_PAUSE).await;
+    }
+
+    fn take_review(&self) -> bool {
+        let mut next_review = self.next_review.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = Instant::now() >= *next_review;
+        if is_due {
+            *next_review = Instant::now() + REVIEW_PERIOD;
+        }
+        is_due
+    }
+}
+
+/// The task that accepts from one socket. It ends when this is dropped.
+struct Acceptor {
+    listener: Arc<TcpListener>,
+    entrance: Entrance,
+    task: JoinHandle<()>,
+}
+
+impl Acceptor {
+    fn start(dispatcher: &Arc<Dispatcher>, listener: Arc<TcpListener>, entrance: Entrance) -> Acceptor {
+        let task = tokio::spawn(Arc::clone(dispatcher).accept(Arc::clone(&listener), entrance.clone()));
+        Acceptor { listener, entrance, task }
+    }
+}
+
+impl Drop for Acceptor {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// All listening sockets. They close, and the workers begin to drain, when this is dropped.
+pub struct Acceptors {
+    dispatcher: Arc<Dispatcher>,
+    _of_node: Vec<Acceptor>,
+    inner_address: IpAddr,
+    /// By the inner port.
+    of_gateways: HashMap<u16, Acceptor>,
+    lacks_port: bool,
+}
+
+fn adopt(listener: net::TcpListener) -> io::Result<Arc<TcpListener>> {
+    listener.set_nonblocking(true)?;
+    TcpListener::from_std(listener).map(Arc::new)
+}
+
+fn open(address: SocketAddr) -> io::Result<Arc<TcpListener>> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG).map(Arc::new)
+}
+
+impl Acceptors {
+    /// Begins to accept. `of_node` has the sockets for HTTP and for HTTPS.
+    pub fn start(
+        of_node: [Option<net::TcpListener>; 2],
+        inner: InnerSockets,
+        doors: Vec<Door>,
+        shared: Arc<Shared>,
+    ) -> io::Result<Acceptors> {
+        // A request needs a second file for its endpoint.
+        let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+        let max_connections = shared.limits.connections.min(usize::try_from(files / 2).unwrap_or(usize::MAX));
+        let dispatcher = Arc::new(Dispatcher { doors, shared, max_connections, next_review: Instant::now().into() });
+        let mut started = Vec::new();
+        for (listener, is_tls) in of_node.into_iter().zip([false, true]) {
+            if let Some(listener) = listener {
+                started.push(Acceptor::start(&dispatcher, adopt(listener)?, Entrance { port: None, is_tls }));
+            }
+        }
+        let mut inherited = HashMap::new();
+        for listener in inner.inherited {
+            inherited.insert(listener.local_addr()?.port(), adopt(listener)?);
+        }
+        let mut acceptors = Acceptors {
+            dispatcher,
+            _of_node: started,
+            inner_address: inner.address,
+            of_gateways: HashMap::new(),
+            lacks_port: false,
+        };
+        acceptors.open_inner_ports(inherited);
+        Ok(acceptors)
+    }
+
+    /// Opens and closes the inner ports for each new table. It never returns.
+    pub async fn follow_table(mut self) {
+        let table = Arc::clone(&self.dispatcher.shared.table);
+        loop {
+            if self.lacks_port {
+                let _ = timeout(OPEN_PAUSE, table.changed()).await;
+            } else {
+                table.changed().await;
+            }
+            self.open_inner_ports(HashMap::new());
+        }
+    }
+
+    fn open_inner_ports(&mut self, mut inherited: HashMap<u16, Arc<TcpListener>>) {
+        let table = self.dispatcher.shared.table.get();
+        let mut former = std::mem::take(&mut self.of_gateways);
+        self.lacks_port = false;
+        for (name, port) in table.ports.iter().filter_map(|(name, port)| Some((name, port.row.as_ref()?))) {
+            let entrance = Entrance { port: Some(Arc::clone(name)), is_tls: port.has_tls() };
+            let listener = match former.remove(&port.inner) {
+                Some(same) if same.entrance == entrance => {
+                    self.of_gateways.insert(port.inner, same);
+                    continue;
+                }
+                Some(changed) => Ok(Arc::clone(&changed.listener)),
+                None => inherited.remove(&port.inner).map_or_else(|| open((self.inner_address, port.inner).into()), Ok),
+            };
+            match listener {
+                Ok(listener) => {
+                    self.of_gateways.insert(port.inner, Acceptor::start(&self.dispatcher, listener, entrance));
+                }
+                Err(error) => {
+                    tracing::debug!(%error, port = &**name, "the gateway cannot open an inner port yet");
+                    self.lacks_port = true;
+                }
+            }
+        }
+    }
+}

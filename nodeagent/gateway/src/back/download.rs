@@ -1,0 +1,99 @@
+//! The body of an endpoint's answer.
+
+use std::{
+    pin::Pin,
+    rc::Rc,
+    task::{Context, Poll, Waker, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http_body::{Body, Frame};
+use hyper::body::Incoming;
+use tokio::time::Instant;
+
+use super::{
+    BodyError,
+    link::Link,
+    pool::{Key, Pools},
+    upload::Upload,
+};
+use crate::{alarm::Alarm, socket::Tunnel};
+
+/// The body of an answer. It gives its connection back to the pool when it is complete.
+pub struct Download {
+    incoming: Incoming,
+    link: Option<Link>,
+    pools: Rc<Pools>,
+    key: Key,
+    /// The request's body, which may still be on its way.
+    upload: Option<Upload>,
+    silence: Duration,
+    waiting_since: Option<Instant>,
+    alarm: Alarm,
+    has_ended: bool,
+}
+
+impl Download {
+    /// The body fails when nothing moves in either direction for the time `silence`.
+    pub fn new(
+        incoming: Incoming,
+        link: Link,
+        pools: Rc<Pools>,
+        key: Key,
+        upload: Option<Upload>,
+        silence: Duration,
+    ) -> Download {
+        let link = Some(link);
+        let alarm = Alarm::default();
+        Download { incoming, link, pools, key, upload, silence, waiting_since: None, alarm, has_ended: false }
+    }
+
+    /// The body as hyper has it.
+    pub fn incoming(&self) -> &Incoming {
+        &self.incoming
+    }
+
+    /// The connection after an answer with the status 101.
+    pub fn take_tunnel(&mut self, silence: Duration) -> Option<Tunnel> {
+        let Link::Http1(mut link) = self.link.take()? else { return None };
+        link.drive();
+        let rest = link.rest.take()?;
+        Some(Tunnel { socket: rest.io.into_inner(), unread: Bytes::copy_from_slice(&rest.read_buf), silence })
+    }
+
+    /// Drops the body. A short one that has arrived does not cost the connection.
+    pub fn discard(mut self) {
+        for _ in 0..4 {
+            if !matches!(self.poll_frame(&mut Context::from_waker(Waker::noop())), Poll::Ready(Some(Ok(_)))) {
+                break;
+            }
+        }
+    }
+
+    /// The next frame.
+    pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let mut incoming = Pin::new(&mut self.incoming);
+        let frame = match &mut self.link {
+            Some(Link::Http1(link)) => link.poll(cx, |cx| incoming.as_mut().poll_frame(cx)),
+            _ => incoming.poll_frame(cx),
+        };
+        if let Poll::Ready(frame) = frame {
+            self.waiting_since = None;
+            self.has_ended = frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
+            return Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)));
+        }
+        let since = *self.waiting_since.get_or_insert_with(Instant::now);
+        let since = self.upload.as_ref().map_or(since, |upload| since.max(upload.phase().1));
+        ready!(self.alarm.poll(since + self.silence, cx));
+        Poll::Ready(Some(Err("the endpoint has been silent for too long".into())))
+    }
+}
+
+impl Drop for Download {
+    fn drop(&mut self) {
+        if let Some(link) = self.link.take().filter(|_| self.has_ended || self.incoming.is_end_stream()) {
+            self.pools.give_back(self.key, link);
+        }
+    }
+}

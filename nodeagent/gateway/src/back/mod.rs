@@ -1,0 +1,12 @@
+//! The way of a request to an endpoint, and of its answer back.
+
+pub mod choice;
+pub mod download;
+pub mod exchange;
+pub mod link;
+pub mod pool;
+pub mod stream;
+pub mod upload;
+
+/// The reason for which a body ends early.
+pub type BodyError = Box<dyn std::error::Error + Send + Sync>;

@@ -1,0 +1,196 @@
+//! The state of a client's connection, which its socket, its requests and its timer share.
+
+use std::{
+    cell::{Cell, OnceCell},
+    net::IpAddr,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use http::HeaderValue;
+use tokio::time::Instant;
+
+use crate::{
+    limits::Limits,
+    message::{forwarded, framing::HeadScan},
+    socket::Tunnel,
+};
+
+/// The time in which [`Limits::h2_resets`] counts.
+const RESET_PERIOD: Duration = Duration::from_secs(10);
+
+/// The stage of a connection without an open request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The TLS handshake runs.
+    Handshake,
+    /// The gateway waits for the rest of a head, or for the first head.
+    Head,
+    /// The last request has its answer.
+    Idle,
+}
+
+/// The conditions under which the gateway closes unused connections sooner.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Pressure {
+    /// The start of the drain.
+    pub draining_since: Option<Instant>,
+    /// Whether the gateway has too many connections.
+    pub is_crowded: bool,
+}
+
+/// The port at which a client has arrived.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Entrance {
+    /// The name of a Gateway's port. `None`: a port of the node.
+    pub port: Option<Arc<str>>,
+    /// Whether clients begin with TLS.
+    pub is_tls: bool,
+}
+
+/// A client's connection.
+pub struct Client {
+    /// The address of the other end.
+    pub peer: IpAddr,
+    /// `peer` as text.
+    pub peer_text: HeaderValue,
+    /// Whether the connection has TLS.
+    pub is_tls: bool,
+    /// See [`Entrance::port`].
+    pub port: Option<Arc<str>>,
+    /// The name of the listener whose certificate the client has got.
+    pub listener: OnceCell<String>,
+    /// The stage and its start. They count only while no request is open.
+    pub stage: Cell<(Stage, Instant)>,
+    /// The time since which the socket takes no more bytes.
+    pub blocked_since: Cell<Option<Instant>>,
+    /// Whether bytes have moved since the tunnel has last looked.
+    pub has_traffic: Cell<bool>,
+    /// The findings in the head that arrives over HTTP/1.
+    pub scan: Cell<HeadScan>,
+    /// Whether the body of an answer had a frame when it was last asked. The task of an HTTP/2 stream takes the value.
+    pub had_frame: Cell<Option<bool>>,
+    /// The other half of an upgrade.
+    pub tunnel: Cell<Option<Tunnel>>,
+    open_requests: Cell<usize>,
+    has_had_request: Cell<bool>,
+    /// The cancelled requests, and the start of their period.
+    resets: Cell<(u32, Instant)>,
+}
+
+impl Client {
+    /// A connection that has just begun.
+    pub fn new(peer: IpAddr, entrance: Entrance) -> Client {
+        let Entrance { port, is_tls } = entrance;
+        let now = Instant::now();
+        Client {
+            peer,
+            peer_text: forwarded::address_text(peer),
+            is_tls,
+            port,
+            listener: OnceCell::new(),
+            stage: Cell::new((if is_tls { Stage::Handshake } else { Stage::Head }, now)),
+            blocked_since: Cell::default(),
+            has_traffic: Cell::default(),
+            scan: Cell::default(),
+            had_frame: Cell::default(),
+            tunnel: Cell::default(),
+            open_requests: Cell::default(),
+            has_had_request: Cell::default(),
+            resets: Cell::new((0, now)),
+        }
+    }
+
+    /// Whether a request waits for the end of its answer.
+    pub fn is_busy(&self) -> bool {
+        self.open_requests.get() > 0
+    }
+
+    /// Whether the head of a request has ever arrived.
+    pub fn has_had_request(&self) -> bool {
+        self.has_had_request.get()
+    }
+
+    /// The requests that the client has cancelled in the current period.
+    pub fn resets(&self) -> u32 {
+        self.resets.get().0
+    }
+
+    /// The time at which the connection must end, unless something happens. Open requests have their own timers.
+    pub fn deadline(&self, limits: &Limits, pressure: Pressure) -> Option<Instant> {
+        if let Some(since) = self.blocked_since.get() {
+            return Some(since + limits.stall);
+        }
+        if self.is_busy() {
+            return None;
+        }
+        let (stage, since) = self.stage.get();
+        let usual = match (stage, pressure.draining_since) {
+            (Stage::Handshake, _) => since + limits.handshake,
+            (Stage::Head, _) => since + limits.head,
+            (Stage::Idle, None) => since + limits.idle,
+            (Stage::Idle, Some(drain)) => (since + limits.idle).min(since.max(drain) + limits.drain_idle),
+        };
+        Some(if pressure.is_crowded { usual.min(since + limits.crowded_idle) } else { usual })
+    }
+}
+
+/// Counts as an open request of its connection until it is dropped.
+pub struct OpenRequest {
+    /// The connection.
+    pub client: Rc<Client>,
+    /// Whether the head of the answer exists. Without it, the client has cancelled the request.
+    pub is_answered: bool,
+}
+
+impl OpenRequest {
+    /// Begins a request.
+    pub fn new(client: Rc<Client>) -> OpenRequest {
+        client.open_requests.set(client.open_requests.get() + 1);
+        client.has_had_request.set(true);
+        OpenRequest { client, is_answered: false }
+    }
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        let client = &self.client;
+        let now = Instant::now();
+        client.open_requests.set(client.open_requests.get() - 1);
+        client.stage.set((Stage::Idle, now));
+        if !self.is_answered {
+            let (count, since) = client.resets.get();
+            client.resets.set(if now < since + RESET_PERIOD { (count + 1, since) } else { (1, now) });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_stage_has_its_deadline() {
+        let client = Rc::new(Client::new([127, 0, 0, 1].into(), Entrance { port: None, is_tls: true }));
+        let start = Instant::now();
+        let draining = |after| Pressure { draining_since: Some(start + Duration::from_secs(after)), is_crowded: false };
+        let crowded = Pressure { draining_since: None, is_crowded: true };
+        let seconds = |pressure| client.deadline(&Limits::default(), pressure).map(|end| (end - start).as_secs());
+        for (stage, pressure, want) in [
+            (Stage::Handshake, Pressure::default(), 10),
+            (Stage::Head, draining(0), 30),
+            (Stage::Idle, Pressure::default(), 75),
+            (Stage::Idle, draining(20), 30),
+            (Stage::Idle, draining(70), 75),
+            (Stage::Head, crowded, 2),
+        ] {
+            client.stage.set((stage, start));
+            assert_eq!(seconds(pressure), Some(want), "{stage:?} {pressure:?}");
+        }
+        let _open = OpenRequest::new(Rc::clone(&client));
+        assert_eq!(seconds(crowded), None);
+        client.blocked_since.set(Some(start));
+        assert_eq!(seconds(crowded), Some(60));
+    }
+}

@@ -1,0 +1,111 @@
+//! Basic authentication. Hashes are slow on purpose, so one thread beside the workers computes them.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+};
+
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use minipod_routing::route::BasicAuth;
+use ring::digest::{Context, SHA256};
+use tokio::{sync, task::spawn_blocking};
+
+use crate::message::{hashes, refusal::Refusal};
+
+/// The requests of one Ingress that may wait for a hash. A browser sends many at once.
+const QUEUE: usize = 128;
+/// The right passwords that the gateway remembers.
+const REMEMBERED: usize = 4_096;
+
+/// Checks passwords.
+#[derive(Default)]
+pub struct Passwords {
+    /// The fingerprints of right passwords together with their hashes. So a new hash needs a new check.
+    known: Mutex<HashSet<Vec<u8>>>,
+    /// The queue of each Ingress. Only its first request waits for `hashing`, so the Ingresses take turns.
+    queues: Mutex<HashMap<String, Weak<sync::Mutex<()>>>>,
+    hashing: Arc<sync::Mutex<()>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Passwords {
+    /// Checks the header `Authorization` of a request for the Ingress `source`.
+    pub async fn check(&self, auth: &BasicAuth, source: &str, headers: &HeaderMap) -> Result<(), Refusal> {
+        let credentials = headers.get(header::AUTHORIZATION).and_then(|value| hashes::credentials(value.as_bytes()));
+        let (user, password) = credentials.ok_or_else(|| challenge(auth, "the route needs a name and a password"))?;
+        let wrong = || challenge(auth, "the name or the password is wrong");
+        // An unknown user also costs a hash, so that the time does not show which users exist.
+        let own_hash = auth.users.get(&user);
+        let hash = own_hash.or(auth.users.values().next()).ok_or_else(wrong)?.clone();
+        let mut fingerprint = Context::new(&SHA256);
+        for part in [&hash.len().to_be_bytes()[..], hash.as_bytes(), &password] {
+            fingerprint.update(part);
+        }
+        let fingerprint = fingerprint.finish().as_ref().to_vec();
+        let is_known = || own_hash.is_some() && lock(&self.known).contains(&fingerprint);
+        if is_known() {
+            return Ok(());
+        }
+        let queue = self.join_queue(source)?;
+        let _first = queue.lock().await;
+        if is_known() {
+            return Ok(());
+        }
+        // The thread holds the lock, because it goes on when the client leaves.
+        let hashing = Arc::clone(&self.hashing).lock_owned().await;
+        let verify = move || {
+            let _hashing = hashing;
+            hashes::verify(&password, &hash)
+        };
+        if !spawn_blocking(verify).await.unwrap_or(false) || own_hash.is_none() {
+            return Err(wrong());
+        }
+        let mut known = lock(&self.known);
+        if known.len() >= REMEMBERED {
+            known.clear();
+        }
+        known.insert(fingerprint);
+        Ok(())
+    }
+
+    fn join_queue(&self, source: &str) -> Result<Arc<sync::Mutex<()>>, Refusal> {
+        let mut queues = lock(&self.queues);
+        match queues.get(source).and_then(Weak::upgrade) {
+            Some(queue) if Arc::strong_count(&queue) > QUEUE => {
+                let busy = Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many passwords wait for their check");
+                Err(busy.with(header::RETRY_AFTER, 1.into()))
+            }
+            Some(queue) => Ok(queue),
+            None => {
+                let queue = Arc::default();
+                queues.retain(|_, queue| queue.strong_count() > 0);
+                queues.insert(source.to_owned(), Arc::downgrade(&queue));
+                Ok(queue)
+            }
+        }
+    }
+}
+
+fn challenge(auth: &BasicAuth, reason: &'static str) -> Refusal {
+    let realm = auth.realm.replace(char::is_control, " ").replace('\\', "\\\\").replace('"', "\\\"");
+    let value = HeaderValue::try_from(format!("Basic realm=\"{realm}\"")).unwrap_or(HeaderValue::from_static("Basic"));
+    Refusal::new(StatusCode::UNAUTHORIZED, reason).with(header::WWW_AUTHENTICATE, value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_refuses_only_its_own_ingress() {
+        let passwords = Passwords::default();
+        let mut waiting: Vec<_> = (0..QUEUE).map(|_| passwords.join_queue("a/loud").expect("room")).collect();
+        assert_eq!(passwords.join_queue("a/loud").expect_err("full").status, 503);
+        assert!(passwords.join_queue("a/quiet").is_ok());
+        waiting.pop();
+        assert!(passwords.join_queue("a/loud").is_ok());
+    }
+}

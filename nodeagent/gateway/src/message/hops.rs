@@ -1,0 +1,145 @@
+//! The headers that belong to one connection (RFC 9110, section 7.6.1), and the framing of bodies.
+
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header, request::Parts};
+
+use super::{framing::HeadScan, refusal::Refusal};
+
+/// The items of all headers of a name that hold lists.
+pub fn items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
+    let lists = headers.get_all(name).into_iter();
+    lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+}
+
+fn has_item(headers: &HeaderMap, name: &HeaderName, item: &str) -> bool {
+    items(headers, name).any(|found| found.eq_ignore_ascii_case(item.as_bytes()))
+}
+
+/// Removes the headers whose names pass a test.
+pub fn remove_where(headers: &mut HeaderMap, test: impl Fn(&str) -> bool) {
+    let names: Vec<HeaderName> = headers.keys().filter(|name| test(name.as_str())).cloned().collect();
+    for name in names {
+        headers.remove(name);
+    }
+}
+
+/// Whether `Transfer-Encoding` is just `chunked`. The gateway could not pass on another coding.
+fn is_only_chunked(headers: &HeaderMap) -> bool {
+    let mut codings = items(headers, &header::TRANSFER_ENCODING);
+    codings.next().is_some_and(|coding| coding.eq_ignore_ascii_case(b"chunked")) && codings.next().is_none()
+}
+
+/// Refuses a request whose end two programs could find at different places. hyper has refused the other such cases.
+pub fn check_framing(head: &Parts, scan: HeadScan) -> Result<(), Refusal> {
+    if !head.headers.contains_key(header::TRANSFER_ENCODING) {
+        Ok(())
+    } else if scan.is_ambiguous() {
+        Err(Refusal::bad("a request must not have both Content-Length and Transfer-Encoding"))
+    } else if is_only_chunked(&head.headers) {
+        Ok(())
+    } else {
+        Err(Refusal::bad("Transfer-Encoding must be chunked and nothing else"))
+    }
+}
+
+fn is_for_one_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection"
+            | "keep-alive"
+            | "proxy-connection"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+            | "http2-settings"
+    )
+}
+
+fn remove_named_in_connection(headers: &mut HeaderMap) {
+    let http::header::Entry::Occupied(entry) = headers.entry(header::CONNECTION) else { return };
+    if entry.iter().all(|value| value.as_bytes().eq_ignore_ascii_case(b"keep-alive")) {
+        entry.remove();
+        return;
+    }
+    let names = items(headers, &header::CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
+    for name in names.collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+}
+
+/// Removes the headers that are not for the backend, and joins the cookies. Returns the protocols of an upgrade.
+pub fn clean_request(head: &mut Parts) -> Option<HeaderValue> {
+    let headers = &mut head.headers;
+    // After an upgrade to HTTP/2, the client could send requests to the backend that no guard sees.
+    let is_http = |protocol: &[u8]| {
+        let begins_with = |name: &[u8]| protocol.get(..name.len()).is_some_and(|it| it.eq_ignore_ascii_case(name));
+        begins_with(b"h2") || begins_with(b"http") || begins_with(b"tls")
+    };
+    let upgrade = headers.get(header::UPGRADE).filter(|_| {
+        head.version == Version::HTTP_11
+            && has_item(headers, &header::CONNECTION, "upgrade")
+            && !items(headers, &header::UPGRADE).any(is_http)
+    });
+    let upgrade = upgrade.cloned();
+    let wants_trailers = has_item(headers, &header::TE, "trailers");
+    remove_named_in_connection(headers);
+    // hyper answers `Expect` itself. CGI programs would take `Proxy` for the variable HTTP_PROXY.
+    let is_unwanted =
+        |name: &str| matches!(name, "expect" | "trailer" | "proxy" | "content_length" | "transfer_encoding");
+    remove_where(headers, |name| is_for_one_hop(name) || is_unwanted(name));
+    if wants_trailers {
+        headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
+    if head.version == Version::HTTP_2 && headers.get_all(header::COOKIE).iter().nth(1).is_some() {
+        let cookies: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
+        if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {
+            headers.insert(header::COOKIE, joined);
+        }
+    }
+    upgrade
+}
+
+/// States the length of the body that the gateway sends, whatever the client has said. `None`: it is unknown.
+pub fn set_framing(headers: &mut HeaderMap, method: &Method, length: Option<u64>, is_http1: bool) {
+    let had_length = headers.remove(header::CONTENT_LENGTH).is_some();
+    match length {
+        Some(0) if !had_length && ![Method::POST, Method::PUT, Method::PATCH].contains(method) => {}
+        Some(length) => drop(headers.insert(header::CONTENT_LENGTH, length.into())),
+        None if is_http1 => drop(headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"))),
+        None => {}
+    }
+}
+
+/// Asks for an upgrade to these protocols, or confirms it.
+pub fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
+    headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(header::UPGRADE, protocols);
+}
+
+/// Removes the headers that are not for the client.
+pub fn clean_response(status: StatusCode, headers: &mut HeaderMap, may_upgrade: bool) -> Result<(), Refusal> {
+    let bad = |reason| Refusal::new(StatusCode::BAD_GATEWAY, reason);
+    if headers.contains_key(header::TRANSFER_ENCODING) {
+        if !is_only_chunked(headers) {
+            return Err(bad("the endpoint's Transfer-Encoding is not just chunked"));
+        }
+        headers.remove(header::CONTENT_LENGTH);
+    }
+    let mut upgrade = None;
+    if status == StatusCode::SWITCHING_PROTOCOLS {
+        let protocol = headers.remove(header::UPGRADE).filter(|_| may_upgrade);
+        upgrade = Some(protocol.ok_or_else(|| bad("the endpoint has begun an upgrade that nobody has asked for"))?);
+    }
+    remove_named_in_connection(headers);
+    remove_where(headers, is_for_one_hop);
+    if let Some(protocol) = upgrade {
+        set_upgrade(headers, protocol);
+    }
+    Ok(())
+}
+
+/// Whether a request is a call of gRPC. Such a call may be a stream that is silent before its first message.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}

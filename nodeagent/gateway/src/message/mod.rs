@@ -1,0 +1,12 @@
+//! Pure functions on the heads of requests and answers. The fuzz target `gateway_headers` includes this folder, so it
+//! uses nothing else of the crate.
+
+pub mod cookies;
+pub mod cors;
+pub mod edits;
+pub mod forwarded;
+pub mod framing;
+pub mod hashes;
+pub mod hops;
+pub mod refusal;
+pub mod target;

@@ -1,0 +1,62 @@
+//! Answers the questions of the agent.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use minipod_routing::control::Question;
+use tokio::{
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+    net::{UnixListener, UnixStream},
+    time::{sleep, timeout},
+};
+
+use super::{metrics, stats::Registry};
+use crate::table::CurrentTable;
+
+/// The longest question.
+const QUESTION_BYTES: u64 = 4_096;
+/// The time for a question and its answer.
+const TIME_LIMIT: Duration = Duration::from_secs(30);
+/// The pause after the listener has failed, for example because the process has no file left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The state that the answers come from.
+pub struct Sources {
+    /// The counters and logs.
+    pub registry: Arc<Registry>,
+    /// The table.
+    pub table: Arc<CurrentTable>,
+    /// The open connections of each worker.
+    pub connections: Vec<Arc<AtomicUsize>>,
+}
+
+/// Answers questions. It never returns.
+pub async fn serve(listener: UnixListener, sources: Sources) {
+    let sources = Arc::new(sources);
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => drop(tokio::spawn(timeout(TIME_LIMIT, answer(stream, Arc::clone(&sources))))),
+            Err(_) => sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+/// An unknown question gets no answer.
+async fn answer(mut stream: UnixStream, sources: Arc<Sources>) -> io::Result<()> {
+    let mut line = Vec::new();
+    BufReader::new((&mut stream).take(QUESTION_BYTES)).read_until(b'\n', &mut line).await?;
+    let answer = match serde_json::from_slice(&line)? {
+        Question::Metrics => {
+            let connections = sources.connections.iter().map(|count| count.load(Ordering::Relaxed)).sum();
+            metrics::render(&sources.registry, &sources.table.get(), connections).map_err(io::Error::other)?.into()
+        }
+        Question::AccessLog { source, cursor } => serde_json::to_vec(&sources.registry.access_log(&source, &cursor))?,
+    };
+    stream.write_all(&answer).await
+}

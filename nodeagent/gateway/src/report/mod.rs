@@ -1,0 +1,5 @@
+//! The gateway's account of its work.
+
+pub mod control;
+mod metrics;
+pub mod stats;

@@ -1,0 +1,259 @@
+//! The counters and the access log of each Ingress.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    net::{IpAddr, SocketAddr},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, SystemTime},
+};
+
+use minipod_routing::control::{Access, AccessLog};
+
+/// The upper bounds of the histogram of durations, in microseconds.
+pub const BOUNDS_US: [u64; 10] =
+    [1_000, 5_000, 10_000, 25_000, 100_000, 250_000, 1_000_000, 2_500_000, 10_000_000, 60_000_000];
+/// The bytes of the entries of all access logs. The Ingresses that have had a request get equal shares.
+const ALL_LOGS_BYTES: usize = 2 << 20;
+/// The largest share: about 1,500 entries.
+const LOG_BYTES: usize = 256 << 10;
+/// The bytes of the method, the host and the path in an entry.
+const TEXT_BYTES: [usize; 3] = [20, 254, 200];
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The [`Stats`] of all Ingresses.
+#[derive(Default)]
+pub struct Registry {
+    /// By `NAMESPACE/NAME`. The routes own the values, so those end with their Ingress.
+    all: Mutex<BTreeMap<String, Weak<Stats>>>,
+    used_logs: AtomicUsize,
+}
+
+/// The counters and the access log of one Ingress.
+pub struct Stats {
+    source: String,
+    registry: Arc<Registry>,
+    /// Tells the cursors of this log from those of an earlier Ingress or process.
+    id: u64,
+    state: Mutex<State>,
+}
+
+/// The counters of one Ingress.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Counters {
+    /// The answers with 1xx to 5xx.
+    pub by_class: [u64; 5],
+    /// The durations up to each of [`BOUNDS_US`] and above the one before.
+    pub by_duration: [u64; BOUNDS_US.len()],
+    /// The sum of all durations.
+    pub sum_us: u64,
+    /// All requests.
+    pub requests: u64,
+    /// The attempts after a request's first.
+    pub retries: u64,
+}
+
+#[derive(Default)]
+struct State {
+    counters: Counters,
+    log: VecDeque<Entry>,
+    log_bytes: usize,
+}
+
+/// The end of a request.
+#[derive(Debug, Clone, Copy)]
+pub struct Outcome {
+    /// The status of the answer.
+    pub status: u16,
+    /// The endpoint that has answered.
+    pub endpoint: Option<SocketAddr>,
+    /// Why the gateway has answered itself.
+    pub reason: &'static str,
+}
+
+impl Outcome {
+    /// The outcome of a request without an answer. The status is that of nginx.
+    pub const CLIENT_GONE: Outcome =
+        Outcome { status: 499, endpoint: None, reason: "the client has left before the answer" };
+}
+
+struct Entry {
+    time: SystemTime,
+    duration_us: u64,
+    client: IpAddr,
+    /// The method, the host and the path, each with a space after it. None of them has a space.
+    request: String,
+    outcome: Outcome,
+}
+
+impl Entry {
+    fn bytes(&self) -> usize {
+        size_of::<Entry>() + self.request.capacity()
+    }
+
+    fn to_access(&self) -> Access {
+        let mut texts = self.request.split(' ').map(str::to_owned);
+        let since_1970 = self.time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Access {
+            time_ms: u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX),
+            node: String::new(),
+            client: Some(self.client),
+            method: texts.next().unwrap_or_default(),
+            host: texts.next().unwrap_or_default(),
+            path: texts.next().unwrap_or_default(),
+            status: self.outcome.status,
+            duration_us: self.duration_us,
+            endpoint: self.outcome.endpoint.map(|endpoint| endpoint.to_string()).unwrap_or_default(),
+            reason: self.outcome.reason.to_owned(),
+        }
+    }
+}
+
+impl Registry {
+    /// The counters of an Ingress. They are new if no route has them.
+    pub fn stats_of(self: &Arc<Self>, source: &str) -> Arc<Stats> {
+        let mut all = lock(&self.all);
+        all.get(source).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let registry = Arc::clone(self);
+            let stats = Stats { source: source.to_owned(), registry, id: fastrand::u64(..), state: Mutex::default() };
+            let stats = Arc::new(stats);
+            all.insert(source.to_owned(), Arc::downgrade(&stats));
+            stats
+        })
+    }
+
+    /// The counters of all Ingresses, in the order of their names.
+    pub fn all(&self) -> Vec<Arc<Stats>> {
+        lock(&self.all).values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The entries of an Ingress after a cursor.
+    pub fn access_log(&self, source: &str, cursor: &str) -> AccessLog {
+        let Some(stats) = lock(&self.all).get(source).and_then(Weak::upgrade) else { return AccessLog::default() };
+        let start = format!("{:x}-", stats.id);
+        let seen: u64 = cursor.strip_prefix(&start).and_then(|seen| seen.parse().ok()).unwrap_or(0);
+        let state = lock(&stats.state);
+        let unseen = usize::try_from(state.counters.requests.saturating_sub(seen)).unwrap_or(usize::MAX);
+        let entries = state.log.iter().skip(state.log.len().saturating_sub(unseen)).map(Entry::to_access).collect();
+        AccessLog { entries, cursor: format!("{start}{}", state.counters.requests) }
+    }
+
+    /// The bytes of one log. The share changes only at powers of two, because each change must trim all logs.
+    fn share(&self) -> usize {
+        LOG_BYTES.min(ALL_LOGS_BYTES / self.used_logs.load(Ordering::Relaxed).next_power_of_two())
+    }
+
+    fn add_used_log(&self) {
+        if self.used_logs.fetch_add(1, Ordering::Relaxed).is_power_of_two() {
+            for stats in self.all() {
+                let mut state = lock(&stats.state);
+                state.trim(self.share());
+                state.log.shrink_to_fit();
+            }
+        }
+    }
+}
+
+impl State {
+    fn trim(&mut self, bytes: usize) {
+        while self.log_bytes > bytes
+            && let Some(oldest) = self.log.pop_front()
+        {
+            self.log_bytes -= oldest.bytes();
+        }
+    }
+}
+
+impl Stats {
+    /// `NAMESPACE/NAME` of the Ingress. Empty for the requests without a route.
+    pub fn source(&self) -> &str {
+        &self.source
+    }
+
+    /// The counters.
+    pub fn counters(&self) -> Counters {
+        lock(&self.state).counters
+    }
+
+    /// Counts an attempt after a request's first.
+    pub fn count_retry(&self) {
+        lock(&self.state).counters.retries += 1;
+    }
+
+    /// Counts and logs a request. `texts` has its method, its host and its path.
+    pub fn record(&self, client: IpAddr, texts: [&str; 3], outcome: Outcome, duration: Duration) {
+        let texts: [&str; 3] = std::array::from_fn(|at| &texts[at][..texts[at].floor_char_boundary(TEXT_BYTES[at])]);
+        let mut request = String::with_capacity(texts.iter().map(|text| text.len() + 1).sum());
+        for text in texts {
+            request.push_str(text);
+            request.push(' ');
+        }
+        let duration_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        let entry = Entry { time: SystemTime::now(), duration_us, client, request, outcome };
+
+        let mut state = lock(&self.state);
+        let counters = &mut state.counters;
+        counters.requests += 1;
+        counters.by_class[usize::from(outcome.status / 100).clamp(1, 5) - 1] += 1;
+        counters.sum_us = counters.sum_us.saturating_add(duration_us);
+        if let Some(bucket) = BOUNDS_US.iter().position(|bound| duration_us <= *bound) {
+            counters.by_duration[bucket] += 1;
+        }
+        let is_first = counters.requests == 1;
+        state.log_bytes += entry.bytes();
+        // Without this, the first entry would take the room of four.
+        if is_first {
+            state.log.reserve_exact(1);
+        }
+        state.log.push_back(entry);
+        state.trim(self.registry.share());
+        drop(state);
+        if is_first {
+            self.registry.add_used_log();
+        }
+    }
+}
+
+impl Drop for Stats {
+    fn drop(&mut self) {
+        if lock(&self.state).counters.requests > 0 {
+            self.registry.used_logs.fetch_sub(1, Ordering::Relaxed);
+        }
+        let mut all = lock(&self.registry.all);
+        // A new Ingress of the same name may have taken the entry.
+        if all.get(&self.source).is_some_and(|stats| stats.strong_count() == 0) {
+            all.remove(&self.source);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loud_logs_stay_bounded_and_do_not_flush_a_quiet_one() {
+        let registry = Arc::new(Registry::default());
+        let long = "/ä".repeat(500);
+        let record =
+            |stats: &Stats| stats.record([10; 4].into(), ["GET", "a", &long], Outcome::CLIENT_GONE, Duration::ZERO);
+        let quiet = registry.stats_of("a/quiet");
+        record(&quiet);
+        let mut loud = Vec::new();
+        for number in 0..40 {
+            loud.push(registry.stats_of(&format!("a/loud-{number}")));
+            (0..1_000).for_each(|_| record(&loud[number]));
+            let bytes: usize = registry.all().iter().map(|stats| lock(&stats.state).log_bytes).sum();
+            assert!(bytes <= ALL_LOGS_BYTES, "{number}: {bytes}");
+        }
+        let log = registry.access_log("a/quiet", "");
+        assert_eq!(log.entries.iter().map(|entry| entry.path.len()).collect::<Vec<_>>(), [199]);
+        drop(loud);
+        assert_eq!((lock(&registry.all).len(), registry.share()), (1, LOG_BYTES));
+    }
+}

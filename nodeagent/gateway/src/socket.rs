@@ -1,0 +1,24 @@
+//! A stream of bytes, with or without TLS.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A stream in both directions.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
+
+/// A TCP connection, with or without TLS.
+pub type Socket = Box<dyn Stream>;
+
+/// The connection to an endpoint that has answered with 101.
+pub struct Tunnel {
+    /// The connection.
+    pub socket: Socket,
+    /// The bytes that came with the head of the answer.
+    pub unread: Bytes,
+    /// The time for which both sides may be silent.
+    pub silence: Duration,
+}

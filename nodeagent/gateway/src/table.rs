@@ -1,0 +1,297 @@
+//! The compiled table. A new version shares all unchanged rows with the old one.
+
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, RandomState},
+    net::SocketAddr,
+    sync::{Arc, PoisonError, RwLock, atomic::AtomicUsize},
+};
+
+use minipod_routing::{
+    gateway_api::Port,
+    matching::{Matcher, site_for},
+    route::{Action, Route},
+    table::{self as rows, PORT_PREFIX, Row, SITE_PREFIX, Settings},
+};
+use ring::digest::{SHA256, digest};
+use rustls::{
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    sign::CertifiedKey,
+};
+use tokio::sync::Notify;
+use x509_parser::extensions::GeneralName;
+
+use crate::report::stats::{Registry, Stats};
+
+/// The newest table, for all threads.
+#[derive(Default)]
+pub struct CurrentTable {
+    table: RwLock<Arc<Table>>,
+    changed: Notify,
+}
+
+impl CurrentTable {
+    /// The newest table.
+    pub fn get(&self) -> Arc<Table> {
+        Arc::clone(&self.table.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Replaces the table. The caller still has the old one, so the lock is not held while that is freed.
+    pub fn set(&self, table: Table) {
+        *self.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
+        self.changed.notify_one();
+    }
+
+    /// Waits for a new table. Only one task may call it.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+}
+
+/// A compiled row, with the hash of its JSON. `None`: the gateway cannot read the row.
+pub struct Compiled<T> {
+    hash: u64,
+    /// The row.
+    pub row: Option<T>,
+}
+
+/// The rows of one kind, by the rest of their keys.
+pub type Rows<T> = HashMap<Arc<str>, Arc<Compiled<T>>>;
+
+/// One version of the table.
+#[derive(Default)]
+pub struct Table {
+    /// The settings.
+    pub settings: Settings,
+    /// By host. A site that cannot be read keeps its host, so its requests do not go to a wildcard.
+    pub sites: Rows<Site>,
+    /// By name.
+    pub certificates: Rows<Certificate>,
+    /// By [`Port::name_of`].
+    pub ports: Rows<Port>,
+    backends: Rows<Backend>,
+    challenges: Rows<Challenge>,
+    /// Has a random key, so nobody can write two rows with the same hash.
+    hasher: RandomState,
+}
+
+/// The routes of a host.
+pub struct Site {
+    /// The name of its certificate.
+    pub certificate: Option<String>,
+    /// The Gateway that gets its requests.
+    pub gateway: Option<String>,
+    /// Finds the position of a route.
+    pub matcher: Matcher,
+    /// The routes.
+    pub routes: Box<[CountedRoute]>,
+}
+
+/// A route with the counters of its Ingresses.
+pub struct CountedRoute {
+    /// The route.
+    pub route: Route,
+    /// The counters of its Ingress.
+    pub stats: Arc<Stats>,
+    /// The counters of its canary's Ingress.
+    pub canary_stats: Option<Arc<Stats>>,
+}
+
+/// The endpoints of a Service's port.
+pub struct Backend {
+    /// The endpoints.
+    pub endpoints: Vec<Endpoint>,
+    /// Counts the requests for the round robin. All versions of the row share it.
+    pub turn: Arc<AtomicUsize>,
+}
+
+/// One endpoint.
+#[derive(Debug, Clone, Copy)]
+pub struct Endpoint {
+    /// Its address.
+    pub address: SocketAddr,
+    /// Its name in a sticky cookie, which is the same at all gateways.
+    pub token: u64,
+}
+
+/// A certificate with its key.
+pub struct Certificate {
+    /// The form that rustls needs.
+    pub key: Arc<CertifiedKey>,
+    /// The end of its validity, in seconds since 1970.
+    pub not_after: Option<i64>,
+    /// Its DNS names, in lower case.
+    pub names: Vec<String>,
+}
+
+/// The answers to a certificate authority.
+pub struct Challenge {
+    /// The token of HTTP-01.
+    pub token: String,
+    /// The body for that token.
+    pub answer: String,
+    /// The certificate of TLS-ALPN-01.
+    pub key: Option<Arc<CertifiedKey>>,
+}
+
+impl Table {
+    /// The table of `file`. It compiles only the rows that differ from those of `self`.
+    pub fn next(&self, file: &str, registry: &Arc<Registry>) -> Table {
+        let mut next = Table { hasher: self.hasher.clone(), ..Table::default() };
+        for (key, json) in rows::rows_of(file) {
+            let line = Line { key, json, hash: self.hasher.hash_one(json) };
+            if let Some(host) = key.strip_prefix(SITE_PREFIX) {
+                line.add(host, &self.sites, &mut next.sites, |row| site(row, registry));
+            } else if let Some(name) = key.strip_prefix("backend/") {
+                line.add(name, &self.backends, &mut next.backends, |row| backend(row, self.backend(name)));
+            } else if let Some(name) = key.strip_prefix("certificate/") {
+                line.add(name, &self.certificates, &mut next.certificates, certificate);
+            } else if let Some(host) = key.strip_prefix("challenge/") {
+                line.add(host, &self.challenges, &mut next.challenges, challenge);
+            } else if let Some(name) = key.strip_prefix(PORT_PREFIX) {
+                line.add(name, &self.ports, &mut next.ports, port);
+            } else if key == "settings" {
+                next.settings = match Row::from_json(json.as_bytes()) {
+                    Ok(Row::Settings(settings)) => settings,
+                    _ => self.settings.clone(),
+                };
+            }
+        }
+        next
+    }
+
+    /// The site for a host name.
+    pub fn site(&self, host: &str) -> Option<&Compiled<Site>> {
+        site_for(host, |host| self.sites.get(host).map(|site| &**site))
+    }
+
+    /// The backend of this name.
+    pub fn backend(&self, name: &str) -> Option<&Backend> {
+        self.backends.get(name)?.row.as_ref()
+    }
+
+    /// The port of this name.
+    pub fn port(&self, name: &str) -> Option<&Port> {
+        self.ports.get(name)?.row.as_ref()
+    }
+
+    /// The challenge for a host name.
+    pub fn challenge(&self, host: &str) -> Option<&Challenge> {
+        self.challenges.get(host)?.row.as_ref()
+    }
+
+    /// The certificate of a host's site, else the default certificate.
+    pub fn certificate(&self, host: Option<&str>) -> Option<&Certificate> {
+        let named = |name: &Option<String>| self.certificates.get(name.as_deref()?)?.row.as_ref();
+        let site = host.and_then(|host| self.site(host)?.row.as_ref());
+        site.and_then(|site| named(&site.certificate)).or_else(|| named(&self.settings.default_certificate))
+    }
+}
+
+/// Why a row cannot be compiled. The text never has a part of the row, because rows have keys and hashes of passwords.
+type Problem = &'static str;
+
+const OTHER_KIND: Problem = "its key does not fit its kind";
+
+struct Line<'a> {
+    key: &'a str,
+    json: &'a str,
+    hash: u64,
+}
+
+impl Line<'_> {
+    fn add<T>(&self, name: &str, old: &Rows<T>, new: &mut Rows<T>, compile: impl FnOnce(Row) -> Result<T, Problem>) {
+        if let Some((name, same)) = old.get_key_value(name).filter(|(_, old)| old.hash == self.hash) {
+            new.insert(Arc::clone(name), Arc::clone(same));
+            return;
+        }
+        let row = Row::from_json(self.json.as_bytes()).map_err(|_| "it is damaged, or from a newer release");
+        let row = row.and_then(compile);
+        if let Err(problem) = row {
+            tracing::warn!(key = ?self.key, "the gateway cannot use a row of its table: {problem}");
+        }
+        new.insert(name.into(), Arc::new(Compiled { hash: self.hash, row: row.ok() }));
+    }
+}
+
+fn site(row: Row, registry: &Arc<Registry>) -> Result<Site, Problem> {
+    let Row::Site(site) = row else { return Err(OTHER_KIND) };
+    let matcher = Matcher::new(&site.routes).map_err(|_| "a pattern is invalid")?;
+    let counted = |route: Route| {
+        let canary_stats = match &route.action {
+            Action::Forward(forward) => forward.canary.as_ref().map(|canary| registry.stats_of(&canary.source)),
+            _ => None,
+        };
+        CountedRoute { stats: registry.stats_of(&route.source), canary_stats, route }
+    };
+    let routes = site.routes.into_iter().map(counted).collect();
+    Ok(Site { certificate: site.certificate, gateway: site.gateway, matcher, routes })
+}
+
+fn port(row: Row) -> Result<Port, Problem> {
+    if let Row::Port(port) = row { Ok(port) } else { Err(OTHER_KIND) }
+}
+
+fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, Problem> {
+    let Row::Backend(backend) = row else { return Err(OTHER_KIND) };
+    let endpoint = |address: &SocketAddr| {
+        let hash = digest(&SHA256, format!("{} {address}", backend.name).as_bytes());
+        let token = hash.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes);
+        Endpoint { address: *address, token }
+    };
+    let turn = old.map(|old| Arc::clone(&old.turn)).unwrap_or_default();
+    Ok(Backend { endpoints: backend.endpoints.iter().map(endpoint).collect(), turn })
+}
+
+fn certificate(row: Row) -> Result<Certificate, Problem> {
+    let Row::Certificate(certificate) = row else { return Err(OTHER_KIND) };
+    let key = certified_key(&certificate)?;
+    if matches!(key.keys_match(), Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch))) {
+        return Err("the key does not belong to the certificate");
+    }
+    let parsed = key.cert.first().and_then(|leaf| x509_parser::parse_x509_certificate(leaf).ok());
+    let not_after = parsed.as_ref().map(|(_, leaf)| leaf.validity().not_after.timestamp());
+    let alternatives = parsed.as_ref().and_then(|(_, leaf)| leaf.subject_alternative_name().ok()?);
+    let names = alternatives.iter().flat_map(|it| &it.value.general_names).filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        _ => None,
+    });
+    let names = names.collect();
+    Ok(Certificate { key, not_after, names })
+}
+
+fn challenge(row: Row) -> Result<Challenge, Problem> {
+    let Row::Challenge(challenge) = row else { return Err(OTHER_KIND) };
+    let key = challenge.certificate.as_ref().map(certified_key).transpose()?;
+    Ok(Challenge { token: challenge.token, answer: challenge.answer, key })
+}
+
+/// Does not parse the certificate, because rustls refuses the critical extension of TLS-ALPN-01.
+fn certified_key(certificate: &rows::Certificate) -> Result<Arc<CertifiedKey>, Problem> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.chain.as_bytes()).collect();
+    let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or("the certificate is not PEM")?;
+    let key = PrivateKeyDer::from_pem_slice(certificate.key.as_bytes()).map_err(|_| "the key is not PEM")?;
+    let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| "the key's type is not supported")?;
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_table_shares_unchanged_rows_and_the_round_robin() {
+        let registry = Arc::default();
+        let file = |port: u16| {
+            let site = Row::Site(rows::Site { host: "a".into(), ..rows::Site::default() });
+            let backend = Row::Backend(rows::Backend { name: "b".into(), endpoints: vec![([10; 4], port).into()] });
+            String::from_utf8(rows::to_file([site, backend].map(|row| (row.key(), row.to_json())))).expect("JSON")
+        };
+        let old = Table::default().next(&file(1), &registry);
+        let new = old.next(&file(2), &registry);
+        assert!(Arc::ptr_eq(&old.sites["a"], &new.sites["a"]));
+        let [old, new] = [&old, &new].map(|table| table.backend("b").expect("a backend"));
+        assert_eq!(new.endpoints[0].address.port(), 2);
+        assert!(Arc::ptr_eq(&old.turn, &new.turn));
+    }
+}

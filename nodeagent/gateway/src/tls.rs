@@ -1,0 +1,136 @@
+//! The settings of TLS towards clients and towards endpoints.
+
+use std::{fmt, sync::Arc};
+
+use minipod_routing::matching::host_name;
+use rustls::{
+    ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::ring::{Ticketer, default_provider},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    server::{ClientHello, ResolvesServerCert},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use tokio_rustls::TlsConnector;
+
+use crate::table::CurrentTable;
+
+/// The name of HTTP/2 in ALPN.
+pub const H2: &[u8] = b"h2";
+/// The protocol of a certificate authority that checks a host name (RFC 8737).
+pub const ACME: &[u8] = b"acme-tls/1";
+const HTTP1: &[u8] = b"http/1.1";
+
+/// The server's side: TLS 1.2 and 1.3, with the certificates of the newest table. Sessions resume by tickets.
+pub struct Server(Arc<ServerConfig>);
+
+impl Server {
+    /// Makes the key for the tickets.
+    pub fn new(table: Arc<CurrentTable>) -> Result<Server, Error> {
+        let builder = ServerConfig::builder_with_provider(default_provider().into());
+        let builder = builder.with_safe_default_protocol_versions()?.with_no_client_auth();
+        let mut config = builder.with_cert_resolver(Arc::new(Certificates(table)));
+        config.alpn_protocols = [H2, HTTP1, b"http/1.0", ACME].map(Vec::from).into();
+        config.ticketer = Ticketer::new()?;
+        Ok(Server(Arc::new(config)))
+    }
+
+    /// The settings for the sites at the nodes' ports.
+    pub fn of_sites(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.0)
+    }
+
+    /// The settings for a listener. Without HTTP it agrees on no protocol, because it does not know the backend's.
+    pub fn of_listener(&self, key: Arc<CertifiedKey>, speaks_http: bool) -> Arc<ServerConfig> {
+        let mut config = ServerConfig::clone(&self.0);
+        config.cert_resolver = Arc::new(SingleCertAndKey::from(key));
+        config.alpn_protocols.retain(|protocol| speaks_http && protocol != ACME);
+        Arc::new(config)
+    }
+}
+
+/// Whether the client is a certificate authority that checks a host name.
+pub fn is_challenge(hello: &ClientHello<'_>) -> bool {
+    hello.alpn().is_some_and(|protocols| protocols.eq([ACME]))
+}
+
+struct Certificates(Arc<CurrentTable>);
+
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Certificates")
+    }
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let table = self.0.get();
+        let host = hello.server_name().map(host_name);
+        if is_challenge(&hello) {
+            return table.challenge(&host?)?.key.clone();
+        }
+        table.certificate(host.as_deref()).map(|certificate| Arc::clone(&certificate.key))
+    }
+}
+
+/// The client's side, for each version of HTTP.
+pub struct Connectors {
+    /// Offers HTTP/1.1.
+    pub http1: TlsConnector,
+    /// Offers HTTP/2.
+    pub http2: TlsConnector,
+}
+
+impl Connectors {
+    /// Connectors that accept every certificate, as [`minipod_routing::route::Protocol`] says.
+    pub fn new() -> Result<Connectors, Error> {
+        let connector = |protocol: &[u8]| {
+            let builder = ClientConfig::builder_with_provider(default_provider().into());
+            let builder = builder.with_safe_default_protocol_versions()?.dangerous();
+            let mut config = builder.with_custom_certificate_verifier(Arc::new(AnyCertificate)).with_no_client_auth();
+            config.alpn_protocols = vec![protocol.to_vec()];
+            Ok::<_, Error>(TlsConnector::from(Arc::new(config)))
+        };
+        Ok(Connectors { http1: connector(HTTP1)?, http2: connector(H2)? })
+    }
+}
+
+/// A signature proves nothing without a trusted certificate. Checking it would only refuse the certificates of X.509
+/// version 1 that many pods make for themselves.
+#[derive(Debug)]
+struct AnyCertificate;
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        default_provider().signature_verification_algorithms.supported_schemes()
+    }
+}

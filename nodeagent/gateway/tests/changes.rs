@@ -1,0 +1,257 @@
+//! Changes of the table and of the process, under load.
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+};
+
+use http::Request;
+use minipod_nodeagent_gateway::Limits;
+use minipod_routing::{
+    route::{Forward, Protocol},
+    table::{Certificate, Row, Site},
+};
+use rustls::ClientConfig;
+use tokio::task::JoinSet;
+
+use crate::support::{backend::*, client::*, *};
+
+/// Clients that send requests without a pause. A failed request ends its client with a panic.
+struct Load {
+    clients: JoinSet<()>,
+    answers: Arc<AtomicUsize>,
+    must_end: Arc<AtomicBool>,
+}
+
+/// The habits of one client.
+#[derive(Clone)]
+struct Habits {
+    address: SocketAddr,
+    tls: Option<Arc<ClientConfig>>,
+    is_h2: bool,
+    may_drain: bool,
+    requests_of_connection: usize,
+}
+
+impl Load {
+    fn start(gateway: &Gateway, trusted: &[&Certificate], may_drain: bool) -> Load {
+        let mut load = Load { clients: JoinSet::new(), answers: Arc::default(), must_end: Arc::default() };
+        for (is_h2, protocol) in [(false, "http/1.1"), (true, "h2")] {
+            for (address, tls) in [(gateway.http, None), (gateway.https, Some(trusting(trusted, protocol).into()))] {
+                for requests_of_connection in [5, usize::MAX] {
+                    let habits = Habits { address, tls: tls.clone(), is_h2, may_drain, requests_of_connection };
+                    load.clients.spawn(habits.run(Arc::clone(&load.answers), Arc::clone(&load.must_end)));
+                }
+            }
+        }
+        load
+    }
+
+    /// Waits for more answers.
+    async fn go_on(&mut self, answers: usize) {
+        let goal = count(&self.answers) + answers;
+        until(async || count(&self.answers) >= goal).await;
+        assert!(self.clients.try_join_next().is_none(), "a request has failed");
+    }
+
+    async fn end(self) {
+        self.must_end.store(true, Ordering::SeqCst);
+        soon(self.clients.join_all()).await;
+    }
+}
+
+/// Whether the client has not sent a request, because the connection has ended in order.
+fn is_after_goaway(error: &hyper::Error) -> bool {
+    let h2 = std::error::Error::source(error).and_then(|source| source.downcast_ref::<h2::Error>());
+    error.is_canceled() || h2.is_some_and(|h2| h2.is_go_away() && h2.reason() == Some(h2::Reason::NO_ERROR))
+}
+
+impl Habits {
+    async fn run(self, answers: Arc<AtomicUsize>, must_end: Arc<AtomicBool>) {
+        while !must_end.load(Ordering::SeqCst) {
+            let mut connection = match &self.tls {
+                Some(config) => Connection::over(tls(self.address, HOST, config).await.expect("TLS"), self.is_h2).await,
+                None => Connection::over(tcp(self.address).await, self.is_h2).await,
+            };
+            for number in (0..self.requests_of_connection).take_while(|_| !must_end.load(Ordering::SeqCst)) {
+                let reply = match connection.send(Request::post(["/", "/h2"][number % 2]), full("hi")).await {
+                    Err(error) if self.is_h2 && self.may_drain && number > 0 && is_after_goaway(&error) => break,
+                    answer => Reply::of(answer.expect("an answer")).await,
+                };
+                assert_eq!((reply.status, reply.seen(":body")), (200, vec!["hi"]), "{reply:?}");
+                answers.fetch_add(1, Ordering::SeqCst);
+                if reply.header("connection") == "close" {
+                    break;
+                }
+            }
+        }
+    }
+}
+
+fn rows(certificate: &Certificate, version: usize, addresses: &[SocketAddr]) -> Vec<Row> {
+    let grpc = Forward { protocol: Protocol::H2c, ..web() };
+    let routes = vec![route(&format!("/{version}"), web()), route("/h2", grpc), route("/", web())];
+    let site = Site { host: HOST.into(), certificate: Some(certificate.name.clone()), routes, ..Site::default() };
+    vec![Row::Site(site), Row::Certificate(certificate.clone()), endpoints("web", addresses)]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_fails_while_routes_certificates_and_endpoints_change() {
+    let certificates = [(); 2].map(|()| {
+        // A client finds the issuer by its name, so the two need different ones.
+        let mut params = rcgen::CertificateParams::new([HOST.to_owned()]).expect("a name");
+        params.distinguished_name.push(rcgen::DnType::CommonName, fastrand::u64(..).to_string());
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let chain = params.self_signed(&key).expect("a certificate").pem();
+        Certificate { name: "team/tls".into(), chain, key: key.serialize_pem() }
+    });
+    let [old, new] = &certificates;
+    let mut backends = vec![Backend::start("a"), Backend::start("a")];
+    let addresses = |backends: &[Backend]| backends.iter().map(|backend| backend.address).collect::<Vec<_>>();
+    let gateway = Gateway::start(&rows(old, 0, &addresses(&backends))).await;
+    let mut tunnel = websocket(gateway.http).await;
+    let mut load = Load::start(&gateway, &[old, new], false);
+    let mut ending = JoinSet::new();
+    for version in 1..=100 {
+        // As in a rolling update, an endpoint leaves the table, and ends when the gateway has let go of it.
+        let leaving = (version % 10 == 0).then(|| backends.remove(0));
+        backends.resize_with(2, || Backend::start("a"));
+        gateway.change(&rows(if version < 50 { old } else { new }, version, &addresses(&backends)), "").await;
+        load.go_on(40).await;
+        if let Some(leaving) = leaving {
+            ending.spawn(async move {
+                let counts = &leaving.counts;
+                while count(&counts.closed_connections) < count(&counts.connections) {
+                    tokio::time::sleep(SHORT).await;
+                }
+            });
+        }
+    }
+    soon(ending.join_all()).await;
+    load.go_on(100).await;
+    load.end().await;
+    assert_echoes(&mut tunnel).await;
+    tls(gateway.https, HOST, &trusting(&[new], "h2").into()).await.expect("the new certificate");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_get_fails_when_an_endpoint_ends_before_the_table_says_so() {
+    let mut backends: Vec<_> = (0..5).map(|_| Backend::start("a")).collect();
+    let addresses: Vec<_> = backends.iter().map(|backend| backend.address).collect();
+    let gateway = Gateway::start(&rows(&certificate("team/tls", HOST), 0, &addresses)).await;
+    let answers = Arc::new(AtomicUsize::new(0));
+    let mut clients = JoinSet::new();
+    for path in ["/", "/h2", "/", "/h2", "/", "/h2"] {
+        let mut connection = Connection::http1(gateway.http).await;
+        let answers = Arc::clone(&answers);
+        clients.spawn(async move {
+            while answers.fetch_add(1, Ordering::SeqCst) < 1_500 {
+                let reply = connection.ask(get(path)).await;
+                assert_eq!(reply.status, 200, "{path}: {reply:?}");
+            }
+        });
+    }
+    for step in 1..5 {
+        until(async || count(&answers) > step * 300).await;
+        backends.pop();
+    }
+    soon(clients.join_all()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_fails_while_a_second_gateway_takes_over() {
+    let backend = Backend::start("a");
+    let certificate = certificate("team/tls", HOST);
+    let rows = rows(&certificate, 0, &[backend.address]);
+    let sockets = Setup::default().listeners;
+    let setup = || {
+        let listeners = sockets.each_ref().map(|socket| socket.try_clone().expect("a second file"));
+        Setup { listeners, limits: Limits { drain_idle: NEVER, ..Limits::default() }, ..Setup::default() }
+    };
+    let mut gateway = Gateway::with(&rows, setup()).await;
+    let mut load = Load::start(&gateway, &[&certificate], true);
+    for _ in 0..3 {
+        load.go_on(300).await;
+        let mut old = std::mem::replace(&mut gateway, Gateway::with(&rows, setup()).await);
+        load.go_on(100).await;
+        old.begin_drain();
+        old.ended().await;
+    }
+    load.go_on(100).await;
+    load.end().await;
+}
+
+#[tokio::test]
+async fn a_draining_gateway_serves_open_connections_from_the_newest_table() {
+    let (a, b) = (Backend::start("a"), Backend::start("b"));
+    let rows = |backend: &Backend| shop([route("/", web())], &[backend.address]);
+    let mut gateway = Gateway::with_limits(&rows(&a), Limits { drain_idle: NEVER, ..Limits::default() }).await;
+    let mut tunnel = websocket(gateway.http).await;
+    let mut kept = Vec::new();
+    for _ in 0..50 {
+        kept.push(Connection::http1(gateway.http).await);
+    }
+    for connection in &mut kept {
+        assert_eq!(connection.ask(get("/")).await.header("connection"), "");
+    }
+    let mut h2 = Connection::http2(gateway.http).await;
+    assert_eq!(h2.ask(get("/")).await.status, 200);
+
+    gateway.begin_drain();
+    until(async || tokio::net::TcpStream::connect(gateway.http).await.is_err()).await;
+    until(async || h2.is_closed()).await;
+    gateway.write(&rows(&b), "");
+    // Each look at the table costs a connection.
+    loop {
+        let reply = kept.pop().expect("the new table in time").ask(get("/")).await;
+        assert_eq!(reply.status, 200);
+        if [reply.header("backend"), reply.header("connection")] == ["b", "close"] {
+            break;
+        }
+        tokio::time::sleep(SHORT * 3).await;
+    }
+    assert_echoes(&mut tunnel).await;
+    drop((tunnel, kept));
+    gateway.ended().await;
+}
+
+#[tokio::test]
+async fn a_drain_has_an_end() {
+    let backend = Backend::start("a");
+    let rows = shop([route("/", web())], &[backend.address]);
+    let mut gateway = Gateway::with_limits(&rows, Limits { drain: SHORT, ..Limits::default() }).await;
+    let mut tunnel = websocket(gateway.http).await;
+    gateway.begin_drain();
+    gateway.ended().await;
+    assert_eq!(rest(&mut tunnel).await, "");
+
+    let mut gateway = Gateway::with_limits(&rows, Limits { drain_idle: SHORT, ..Limits::default() }).await;
+    let mut idle = Connection::http1(gateway.http).await;
+    assert_eq!(idle.ask(get("/")).await.status, 200);
+    gateway.begin_drain();
+    gateway.ended().await;
+}
+
+#[tokio::test]
+async fn an_unreadable_site_serves_nothing_and_a_missing_file_changes_nothing() {
+    let backend = Backend::start("a");
+    let rows = [site("*.test", [route("/", web())]), endpoints("web", &[backend.address])];
+    let gateway = Gateway::start(&rows).await;
+    assert_eq!(gateway.ask(get("/")).await.status, 200);
+    let newer = r#"site/shop.test {"site":{"host":"shop.test","routes":[{"guards":{"fingerprint":true}}]}}"#;
+    gateway.change(&rows, &format!("{newer}\nfuture/a {{}}\nnonsense\n")).await;
+    let statuses =
+        async || [gateway.ask(get("/")).await.status, gateway.ask(get("/").header("host", "a.test")).await.status];
+    assert_eq!(statuses().await, [503, 200]);
+    assert_eq!(gateway.metric("unreadable_sites").await, Some(1.0));
+
+    std::fs::remove_file(gateway.table()).expect("no file");
+    tokio::time::sleep(SHORT * 6).await;
+    assert_eq!(statuses().await, [503, 200]);
+    // Only the poll finds a file that no rename has brought.
+    std::fs::write(gateway.table(), "").expect("an empty table");
+    until(async || statuses().await == [404, 404]).await;
+}

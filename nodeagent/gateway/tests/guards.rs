@@ -1,0 +1,177 @@
+//! Source ranges, rate limits, and both kinds of authentication.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use http::Request;
+use minipod_routing::route::{Action, BasicAuth, Cors, ExternalAuth, Forward, Guards, Rate, Route};
+
+use crate::support::{backend::*, client::*, *};
+
+const PASSWORD: &str = "open sesame, and be quick";
+const USERS: [(&str, &str); 3] = [
+    ("bcrypt", "$2y$04$abcdefghijklmnopqrstuunSXrRtdevra2Ie8Y3UELXMxvQ3ifYGy"),
+    ("md5", "$apr1$Qx7/a.Zk$C1PSez/z./JyWtTCihG.X0"),
+    ("sha", "{SHA}T2GswOlu9k6apSCXl1abwFJKF34="),
+];
+
+fn basic(users: &[(&str, &str)]) -> Option<BasicAuth> {
+    let users = users.iter().map(|(user, hash)| (user.to_string(), hash.to_string())).collect();
+    Some(BasicAuth { realm: "the \"shop\"\r\nX: y".into(), users })
+}
+
+fn login(user: &str, password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
+}
+
+fn external() -> ExternalAuth {
+    ExternalAuth {
+        backend: "auth".into(),
+        host: "auth.test".into(),
+        path: "/check?for=$escaped_request_uri".into(),
+        response_headers: vec!["X-User".into(), "X-Role".into()],
+        ..ExternalAuth::default()
+    }
+}
+
+#[tokio::test]
+async fn the_guards_come_in_their_order() {
+    let (backend, auth) = (Backend::start("a"), Backend::start("auth"));
+    let gateway = Gateway::start(&[]).await;
+    let mut guarded = Route {
+        needs_https: true,
+        guards: Guards {
+            allowed: vec![range("127.0.0.0/8")],
+            denied: vec![range("127.0.0.1")],
+            rate: Some(Rate { per_minute: 1, burst: 1, exempt: Vec::new() }),
+            basic: basic(&USERS),
+            external: Some(external()),
+        },
+        cors: Some(Cors { origins: vec!["*".into()], ..Cors::default() }),
+        ..route("/", Forward { max_body_bytes: Some(1), ..web() })
+    };
+    type Change = fn(&mut Route);
+    let steps: [(Change, &[u16]); 8] = [
+        (|_| (), &[308]),
+        (|route| route.needs_https = false, &[403]),
+        (|route| route.guards.denied.clear(), &[204, 429]),
+        (|route| route.guards.rate = None, &[204]),
+        (|route| route.cors = None, &[401]),
+        (|route| route.guards.basic = None, &[500]),
+        (|route| route.guards.external = None, &[413]),
+        (|route| route.action = Action::Refuse, &[503]),
+    ];
+    for (step, statuses) in steps {
+        step(&mut guarded);
+        let rows = [shop([guarded.clone()], &[backend.address]), vec![endpoints("auth", &[auth.address])]].concat();
+        gateway.change(&rows, "").await;
+        for want in statuses {
+            let request = Request::options("/").header("access-control-request-method", "PUT");
+            let request = request.header("status-from-auth", "302");
+            assert_eq!(Connection::http1(gateway.http).await.ask_with(request, full("hi")).await.status, *want);
+        }
+    }
+    assert_eq!([count(&auth.counts.requests), count(&backend.counts.requests)], [1, 0]);
+}
+
+#[tokio::test]
+async fn a_rate_limit_is_shared_by_an_ingress_and_survives_changes() {
+    let backend = Backend::start("a");
+    let limited = |prefix: &str, source: &str, exempt| {
+        let guards = Guards { rate: Some(Rate { per_minute: 1, burst: 2, exempt }), ..Guards::default() };
+        Route { source: source.into(), guards, ..route(prefix, web()) }
+    };
+    let mut routes = vec![
+        limited("/a", "team/one", Vec::new()),
+        limited("/b", "team/one", Vec::new()),
+        limited("/c", "team/two", Vec::new()),
+        limited("/d", "team/three", vec![range("127.0.0.1")]),
+    ];
+    let gateway = Gateway::start(&shop(routes.clone(), &[backend.address])).await;
+    for (path, want) in [("/a", 200), ("/b", 200), ("/a", 429), ("/c", 200), ("/d", 200), ("/d", 200), ("/d", 200)] {
+        assert_eq!(gateway.ask(get(path)).await.status, want, "{path}");
+    }
+    routes.pop();
+    gateway.change(&shop(routes, &[backend.address]), "").await;
+    let reply = gateway.ask(get("/b")).await;
+    assert!(reply.status == 429 && reply.header("retry-after").parse::<u8>().is_ok(), "{reply:?}");
+}
+
+#[tokio::test]
+async fn a_password_opens_a_route_until_its_hash_changes() {
+    let backend = Backend::start("a");
+    let rows = |users: &[(&str, &str)]| {
+        let guards = Guards { basic: basic(users), ..Guards::default() };
+        shop([Route { guards, ..route("/", web()) }], &[backend.address])
+    };
+    let gateway = Gateway::start(&rows(&USERS)).await;
+    let reply = gateway.ask(get("/")).await;
+    assert_eq!((reply.status, reply.header("www-authenticate")), (401, r#"Basic realm="the \"shop\"  X: y""#));
+    let ask = async |user, password| gateway.ask(get("/").header("authorization", login(user, password))).await;
+    for (user, _) in [USERS, USERS].concat() {
+        let reply = ask(user, PASSWORD).await;
+        assert_eq!((reply.status, reply.seen("authorization").len()), (200, 0), "{user}");
+        assert_eq!(ask(user, "wrong").await.status, 401, "{user}");
+    }
+    assert_eq!(ask("unknown", PASSWORD).await.status, 401);
+    gateway.change(&rows(&[("sha", "{SHA}2jmj7l5rSw0yVb/vlWAYkK/YBwk=")]), "").await;
+    assert_eq!([ask("sha", PASSWORD).await.status, ask("md5", PASSWORD).await.status], [401, 401]);
+}
+
+#[tokio::test]
+async fn another_backend_decides_about_a_request() {
+    let (backend, auth) = (Backend::start("a"), Backend::start("auth"));
+    let guarded = |prefix, external| Route {
+        guards: Guards { external: Some(external), ..Guards::default() },
+        ..route(prefix, web())
+    };
+    let routes = [
+        guarded("/page", ExternalAuth { sign_in: Some("https://login.test/start".into()), ..external() }),
+        guarded("/lost", ExternalAuth { backend: "missing".into(), ..external() }),
+        guarded("/", external()),
+    ];
+    let rows = [shop(routes, &[backend.address]), vec![endpoints("auth", &[auth.address])]].concat();
+    let gateway = Gateway::start(&rows).await;
+    let request = Request::post("/").header("reply-x-user", "checked").header("reply-set-cookie", "a=1");
+    let request = request.header("x-user", "claimed").header("x-role", "claimed").header("x_role", "claimed");
+    let reply = Connection::http1(gateway.http).await.ask_with(request, full("hi")).await;
+    assert_eq!(
+        ["x-user", "x-role", "x_role", ":body"].map(|name| reply.seen(name).concat()),
+        ["checked", "", "", "hi"]
+    );
+    assert_eq!(reply.headers.get_all("set-cookie").iter().count(), 2, "one cookie from each backend");
+
+    for (path, status, want) in [("/", 401, 401), ("/", 403, 403), ("/", 302, 500), ("/lost", 200, 500)] {
+        assert_eq!(gateway.ask(get(path).header("status-from-auth", status)).await.status, want, "{path} {status}");
+    }
+    let reply = gateway.ask(get("/page?a=b").header("status-from-auth", 401)).await;
+    let location = "https://login.test/start?rd=http%3A%2F%2Fshop.test%2Fpage%3Fa%3Db";
+    assert_eq!((reply.status, reply.header("location")), (302, location));
+    assert_eq!(count(&backend.counts.requests), 1);
+}
+
+#[tokio::test]
+async fn the_question_describes_the_request_without_its_body() {
+    let (heads, mut seen) = tokio::sync::mpsc::unbounded_channel();
+    let auth = scripted(move |mut stream| {
+        let heads = heads.clone();
+        async move { heads.send(read_head(&mut stream).await) }
+    });
+    let guards = Guards { external: Some(external()), ..Guards::default() };
+    let gateway =
+        Gateway::start(&[site(HOST, [Route { guards, ..route("/", web()) }]), endpoints("auth", &[auth])]).await;
+    let request = Request::put("/b/../a?c").header("cookie", "a=1").header("x-original-method", "GET");
+    let request = request.header("x-user", "claimed");
+    assert_eq!(Connection::http1(gateway.http).await.ask_with(request, full("hi")).await.status, 500);
+    let head = soon(seen.recv()).await.flatten().expect("a question");
+    for line in [
+        "GET /check?for=%2Fa%3Fc HTTP/1.1",
+        "host: auth.test",
+        "cookie: a=1",
+        "x-original-url: http://shop.test/a?c",
+        "x-original-method: PUT",
+        "x-forwarded-for: 127.0.0.1",
+        "x-forwarded-host: shop.test",
+    ] {
+        assert!(head.lines().any(|found| found == line), "{line} in {head}");
+    }
+    assert!(!["content-length", "claimed", "method: GET"].iter().any(|text| head.contains(text)), "{head}");
+}

@@ -1,0 +1,130 @@
+//! The host, the path and the headers that a backend sees.
+
+use minipod_routing::{
+    route::{Guards, Route},
+    table::{Row, Settings},
+};
+
+use crate::support::{backend::*, client::*, *};
+
+fn with_claims(request: http::request::Builder) -> http::request::Builder {
+    let claims = [
+        ("forwarded", "for=192.0.2.9"),
+        ("x-forwarded-for", "192.0.2.8, 192.0.2.9"),
+        ("x-forwarded-host", "outer.test"),
+        ("x-forwarded-proto", "https"),
+        ("x-forwarded-port", "8443"),
+        ("x-forwarded-prefix", "/outer"),
+        ("x-real-ip", "192.0.2.1"),
+        ("x_forwarded_for", "192.0.2.1"),
+        ("x-real_ip", "192.0.2.1"),
+        ("proxy", "http://a.test"),
+        ("my_header", "stays"),
+    ];
+    claims.into_iter().fold(request, |request, (name, value)| request.header(name, value))
+}
+
+const NAMES: [&str; 11] = [
+    "forwarded",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-proto",
+    "x-forwarded-port",
+    "x-forwarded-prefix",
+    "x-real-ip",
+    "x_forwarded_for",
+    "x-real_ip",
+    "proxy",
+    "my_header",
+];
+
+#[tokio::test]
+async fn only_a_trusted_proxy_can_name_the_client() {
+    let backend = Backend::start("a");
+    let guards = Guards { allowed: vec![range("192.0.2.9")], ..Guards::default() };
+    let routes = [
+        Route { guards, ..route("/office", web()) },
+        Route { needs_https: true, ..route("/secure", web()) },
+        route("/", web()),
+    ];
+    let mut rows = shop(routes, &[backend.address]);
+    let gateway = Gateway::start(&rows).await;
+    let seen = async || {
+        let reply = gateway.ask(with_claims(get("/"))).await;
+        NAMES.map(|name| reply.seen(name).join("|"))
+    };
+    let status = async |path| gateway.ask(with_claims(get(path))).await.status;
+    let own = r#"for=127.0.0.1;host="shop.test";proto=http"#;
+    assert_eq!(seen().await, [own, "127.0.0.1", HOST, "http", "80", "", "127.0.0.1", "", "", "", "stays"]);
+    assert_eq!([status("/office").await, status("/secure").await], [403, 308]);
+
+    rows.push(Row::Settings(Settings { trusted_proxies: vec![range("127.0.0.0/8")], ..Settings::default() }));
+    gateway.change(&rows, "").await;
+    let forwarded = format!("for=192.0.2.9, {own}");
+    let chain = "192.0.2.8, 192.0.2.9, 127.0.0.1";
+    let want = [&forwarded, chain, "outer.test", "https", "8443", "/outer", "192.0.2.9", "", "", "", "stays"];
+    assert_eq!(seen().await, want);
+    assert_eq!([status("/office").await, status("/secure").await], [200, 200]);
+}
+
+#[tokio::test]
+async fn an_ipv4_client_of_a_dual_stack_listener_has_its_own_address() {
+    let backend = Backend::start("a");
+    let listeners = [(); 2].map(|()| std::net::TcpListener::bind("[::ffff:127.0.0.1]:0").expect("a listener"));
+    let rows = shop([route("/", web())], &[backend.address]);
+    let gateway = Gateway::with(&rows, Setup { listeners, ..Setup::default() }).await;
+    let mut connection = Connection::http1(([127, 0, 0, 1], gateway.http.port()).into()).await;
+    assert_eq!(connection.ask(get("/")).await.seen("x-real-ip"), ["127.0.0.1"]);
+}
+
+#[tokio::test]
+async fn headers_of_one_hop_end_at_the_gateway() {
+    let backend = Backend::start("a");
+    let gateway = Gateway::start(&shop([route("/", web())], &[backend.address])).await;
+    let request = http::Request::post("/")
+        .header("connection", "private, x-real-ip, host, content-length")
+        .header("private", "1")
+        .header("keep-alive", "timeout=5")
+        .header("proxy-authorization", "Basic YTpi")
+        .header("reply-connection", "inner")
+        .header("reply-inner", "1")
+        .header("reply-keep-alive", "timeout=5");
+    let reply = Connection::http1(gateway.http).await.ask_with(request, full("hi")).await;
+    for name in ["connection", "private", "keep-alive", "proxy-authorization", "inner"] {
+        assert_eq!((reply.seen(name).len(), reply.header(name)), (0, ""), "{name}");
+    }
+    assert_eq!(["x-real-ip", "host", ":body"].map(|name| reply.seen(name).concat()), ["127.0.0.1", HOST, "hi"]);
+
+    let request = get("/").header("cookie", "a=1").header("cookie", "b=2");
+    assert_eq!(Connection::http2(gateway.http).await.ask(request).await.seen("cookie"), ["a=1; b=2"]);
+}
+
+#[tokio::test]
+async fn the_backend_gets_the_host_and_the_path_that_were_matched() {
+    let backend = Backend::start("a");
+    let gateway = Gateway::start(&shop([route("/a", web())], &[backend.address])).await;
+    let ask = async |head: &str| raw(gateway.http, format!("{head}\r\nConnection: close\r\n\r\n")).await;
+    let answer = ask("GET http://shop.test/b/..//%61/%2f?c=/../d HTTP/1.1\r\nHost: other.test").await;
+    assert!(answer.contains(":uri: /a/%2F?c=/../d\n") && answer.contains("\nhost: shop.test\n"), "{answer}");
+    for (head, want) in [
+        ("GET /a HTTP/1.1\r\nHost: SHOP.test.:8080", "200"),
+        ("GET http://other.test/a HTTP/1.1\r\nHost: shop.test", "404"),
+        ("GET http://user@shop.test/a HTTP/1.1\r\nHost: shop.test", "400"),
+        ("GET /a HTTP/1.1\r\nHost: shop.test\r\nHost: other.test", "400"),
+        ("GET /a HTTP/1.1\r\nHost: shop.test:80@other.test", "400"),
+        ("GET /a HTTP/1.1", "400"),
+        ("GET /<script> HTTP/1.1\r\nHost: shop.test", "400"),
+        ("CONNECT shop.test:80 HTTP/1.1\r\nHost: shop.test", "405"),
+    ] {
+        assert_eq!(&ask(head).await[9..12], want, "{head}");
+    }
+    assert_eq!(Connection::http2(gateway.http).await.ask(get("/a").header("host", "other.test")).await.status, 400);
+
+    let head = Connection::http2(gateway.http).await.ask(http::Request::head("/b")).await;
+    assert_eq!((head.status, &*head.body), (404, ""));
+
+    let reply = gateway.ask(get("/b")).await;
+    let kind = [reply.header("content-type"), reply.header("x-content-type-options")];
+    assert_eq!(kind, ["text/plain; charset=utf-8", "nosniff"]);
+    assert_eq!(reply.body, "404 Not Found: no route of this host has this path\n");
+}

@@ -1,0 +1,116 @@
+//! Metrics, access logs and spans.
+
+use std::sync::{Arc, Mutex};
+
+use minipod_nodeagent_gateway::Tracer;
+use minipod_routing::{route::Route, table::Row};
+use tokio::io::AsyncWriteExt;
+use tracing::{
+    Dispatch, Event, Metadata, Subscriber,
+    field::{Empty, Field},
+    span::{Attributes, Id, Record},
+};
+
+use crate::support::{backend::*, client::*, *};
+
+#[tokio::test]
+async fn each_ingress_has_its_metrics_and_its_log() {
+    let backend = Backend::start("a");
+    let routes = [Route { source: "team/\"odd\"".into(), ..Route::default() }];
+    let mut rows = shop([route("/", web())], &[backend.address]);
+    rows.extend([site("odd.test", routes), Row::Certificate(certificate("team/tls", HOST))]);
+    let gateway = Gateway::start(&rows).await;
+    gateway.ask(get("/cart?token=secret")).await;
+    gateway.ask(get("/").header("status-from-a", 404)).await;
+    gateway.ask(get("/").header("host", "odd.test")).await;
+    gateway.ask(get("/").header("host", "unknown.test")).await;
+    gateway.change(&shop([route("/a", web()), route("/", web())], &[backend.address]), "").await;
+    gateway.change(&rows, "").await;
+    gateway.ask(get("/").header("host", "odd.test")).await;
+    for (series, want) in [
+        (r#"requests_total{namespace="team",ingress="shop",code="2xx"}"#, 1.0),
+        (r#"requests_total{namespace="team",ingress="shop",code="4xx"}"#, 1.0),
+        (r#"requests_total{namespace="team",ingress="\"odd\"",code="5xx"}"#, 1.0),
+        (r#"request_duration_seconds_bucket{namespace="team",ingress="shop",le="60"}"#, 2.0),
+        (r#"request_duration_seconds_count{namespace="team",ingress="shop"}"#, 2.0),
+        // rcgen's certificates end on 1 January 4096.
+        (r#"certificate_expiry_timestamp_seconds{namespace="team",secret="tls"}"#, 67_090_118_400.0),
+    ] {
+        assert_eq!(gateway.metric(series).await, Some(want), "{series}");
+    }
+    assert!(gateway.metric(r#"requests_total{namespace="",ingress="",code="4xx"}"#).await >= Some(1.0));
+
+    let log = gateway.log("team/shop", "of another process").await;
+    let [first, _] = &log.entries[..] else { panic!("{log:?}") };
+    let texts = [&first.method, &first.host, &first.path, &first.endpoint, &first.reason];
+    assert_eq!(texts, ["GET", HOST, "/cart", &backend.address.to_string(), ""]);
+    assert_eq!((first.client, first.status), (Some([127, 0, 0, 1].into()), 200));
+    assert_eq!(gateway.log("team/\"odd\"", "").await.entries[0].reason, "the route is not safe to serve");
+    assert_eq!(gateway.log("team/shop", &log.cursor).await.entries, []);
+
+    let mut stream = tcp(gateway.http).await;
+    stream.write_all(b"GET /hang HTTP/1.1\r\nHost: shop.test\r\n\r\n").await.expect("a request");
+    until(async || count(&backend.counts.requests) == 3).await;
+    drop(stream);
+    until(async || gateway.log("team/shop", &log.cursor).await.entries.iter().map(|entry| entry.status).eq([499]))
+        .await;
+}
+
+/// Writes down each recorded field, and the end of each span.
+struct Notes(Arc<Mutex<Vec<String>>>);
+
+impl Subscriber for Notes {
+    fn enabled(&self, _: &Metadata<'_>) -> bool {
+        true
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, values: &Record<'_>) {
+        let mut notes = self.0.lock().expect("a lock");
+        values.record(&mut |field: &Field, value: &dyn std::fmt::Debug| notes.push(format!("{field}={value:?}")));
+    }
+
+    fn try_close(&self, _: Id) -> bool {
+        self.0.lock().expect("a lock").push("end".into());
+        true
+    }
+
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn event(&self, _: &Event<'_>) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+#[tokio::test]
+async fn a_routed_request_has_a_span_until_its_head() {
+    let backend = Backend::start("a");
+    let notes = Arc::new(Mutex::new(Vec::new()));
+    let dispatch = Dispatch::new(Notes(Arc::clone(&notes)));
+    let tracer: Tracer = Arc::new(move |headers, source| {
+        headers.insert("traceparent", source.parse().expect("a value"));
+        tracing::dispatcher::with_default(&dispatch, || {
+            tracing::info_span!(
+                "request",
+                http.request.method = Empty,
+                http.response.status_code = Empty,
+                server.address = Empty,
+                network.peer.address = Empty,
+            )
+        })
+    });
+    let rows = shop([route("/a", web())], &[backend.address]);
+    let gateway = Gateway::with(&rows, Setup { tracer: Some(tracer), ..Setup::default() }).await;
+    assert_eq!(gateway.ask(get("/b")).await.status, 404);
+    assert_eq!(gateway.ask(get("/a")).await.seen("traceparent"), ["team/shop"]);
+    let want = [
+        "http.request.method=\"GET\"",
+        "server.address=\"shop.test\"",
+        "network.peer.address=127.0.0.1",
+        "http.response.status_code=200",
+        "end",
+    ];
+    assert_eq!(*notes.lock().expect("a lock"), want);
+}

@@ -1,0 +1,248 @@
+//! Decides which addresses this node holds. As in VRRP (RFC 9568), only a holder sends heartbeats, and another node
+//! takes an address when they stop. A node that comes back takes no address from a working holder.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use sha2::{Digest as _, Sha256};
+
+use super::heartbeat::Heartbeat;
+
+/// The time between two heartbeats.
+pub const BEAT_MS: u64 = 500;
+/// The time without a heartbeat after which an address has no holder.
+const SILENCE_MS: u64 = 2_000;
+/// Each node waits up to this much longer, by its rank. So mostly only one of them takes an address.
+const SKEW_MS: u64 = 750;
+/// The number of times that a holder tells the neighbours about a new address.
+const ANNOUNCEMENTS: u8 = 3;
+/// The time after which a holder tells them again. A neighbour may have missed all earlier announcements.
+const ANNOUNCE_EVERY_MS: u64 = 10_000;
+
+/// How well a node knows the cluster's Services and routes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// Its agent has had no API server for some time.
+    Outdated,
+    /// Its agent has lost or found an API server a short time ago. If all API servers go or come, all nodes pass this
+    /// state together, and no address moves.
+    Unsettled,
+    /// Its agent has had an API server for some time. Such a node takes the addresses of outdated ones.
+    Current,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Seat {
+    /// The node takes the address at this time, unless it hears a holder before.
+    Waiting {
+        until_ms: u64,
+    },
+    Held {
+        announcements: u8,
+        announced_ms: u64,
+    },
+}
+
+/// The addresses that this node must hold now, and those of them that it must announce.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Duties {
+    pub held: BTreeSet<Ipv4Addr>,
+    pub announced: Vec<Ipv4Addr>,
+    /// The addresses that this node has just lost. Its next heartbeat still has them, so that the winner learns of the
+    /// conflict and announces them again.
+    pub lost: Vec<Ipv4Addr>,
+}
+
+/// The state of each address that this node could hold.
+#[derive(Debug)]
+pub(super) struct Election {
+    node: u64,
+    seats: BTreeMap<Ipv4Addr, Seat>,
+    lost: Vec<Ipv4Addr>,
+    is_first_round: bool,
+}
+
+fn digest(bytes: &[u8]) -> u64 {
+    Sha256::digest(bytes).first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+/// Each address has its own order of the nodes, so that the addresses spread.
+fn rank(node: u64, address: Ipv4Addr) -> u64 {
+    digest(&[&node.to_be_bytes()[..], &address.octets()].concat())
+}
+
+fn waiting(node: u64, address: Ipv4Addr, now_ms: u64) -> Seat {
+    let skew_ms = (u64::MAX - rank(node, address)) / (u64::MAX / SKEW_MS);
+    Seat::Waiting { until_ms: now_ms + SILENCE_MS + skew_ms }
+}
+
+impl Election {
+    pub fn new(node: &str) -> Election {
+        Election { node: digest(node.as_bytes()), seats: BTreeMap::new(), lost: Vec::new(), is_first_round: true }
+    }
+
+    /// The number of this node in heartbeats.
+    pub fn node(&self) -> u64 {
+        self.node
+    }
+
+    /// Takes a heartbeat. Returns whether this node has lost an address.
+    pub fn hear(&mut self, beat: &Heartbeat, standing: Standing, now_ms: u64) -> bool {
+        for &address in beat.held.iter().filter(|_| beat.node != self.node) {
+            let Some(seat) = self.seats.get_mut(&address) else { continue };
+            let own = (standing != Standing::Outdated, rank(self.node, address));
+            match seat {
+                Seat::Waiting { .. } if beat.is_outdated && standing == Standing::Current => {}
+                Seat::Held { announcements, .. } if own > (!beat.is_outdated, rank(beat.node, address)) => {
+                    // The neighbours may have heard the other node last.
+                    *announcements = ANNOUNCEMENTS;
+                }
+                _ => {
+                    self.lost.extend(matches!(seat, Seat::Held { .. }).then_some(address));
+                    *seat = waiting(self.node, address, now_ms);
+                }
+            }
+        }
+        !self.lost.is_empty()
+    }
+
+    /// `candidates` has the addresses that this node could hold, and `present` those that its links have. In the first
+    /// round, these are the addresses of the former process, which go on without a pause.
+    pub fn decide(&mut self, candidates: &BTreeSet<Ipv4Addr>, present: &BTreeSet<Ipv4Addr>, now_ms: u64) -> Duties {
+        let is_first_round = std::mem::take(&mut self.is_first_round);
+        let taken = Seat::Held { announcements: ANNOUNCEMENTS, announced_ms: now_ms };
+        self.seats.retain(|address, _| candidates.contains(address));
+        let mut duties = Duties { lost: std::mem::take(&mut self.lost), ..Duties::default() };
+        for &address in candidates {
+            let is_inherited = is_first_round && present.contains(&address);
+            let first = || if is_inherited { taken } else { waiting(self.node, address, now_ms) };
+            let seat = self.seats.entry(address).or_insert_with(first);
+            if matches!(*seat, Seat::Waiting { until_ms } if until_ms <= now_ms) {
+                *seat = taken;
+            }
+            let Seat::Held { announcements, announced_ms } = seat else { continue };
+            duties.held.insert(address);
+            if *announcements > 0 || now_ms >= *announced_ms + ANNOUNCE_EVERY_MS {
+                (*announcements, *announced_ms) = (announcements.saturating_sub(1), now_ms);
+                duties.announced.push(address);
+            }
+        }
+        duties
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 200);
+    const STEP_MS: u64 = 50;
+
+    struct Node {
+        election: Election,
+        standing: Standing,
+        /// Nodes hear each other only on the same side.
+        side: u8,
+        can_serve: bool,
+        holds: bool,
+        phase_ms: u64,
+    }
+
+    struct Link {
+        nodes: Vec<Node>,
+        now_ms: u64,
+        /// The node that has announced the address last, on the side 0.
+        announced: Option<usize>,
+    }
+
+    impl Link {
+        fn new(random: &mut fastrand::Rng) -> Link {
+            let count = random.usize(2..7);
+            let node = |_| Node {
+                election: Election::new(&random.u64(..).to_string()),
+                standing: Standing::Current,
+                side: 0,
+                can_serve: true,
+                holds: false,
+                phase_ms: random.u64(..BEAT_MS / STEP_MS) * STEP_MS,
+            };
+            Link { nodes: (0..count).map(node).collect(), now_ms: 0, announced: None }
+        }
+
+        /// Returns the holders after this time. Nodes that act in the same step do not hear each other before.
+        fn run(&mut self, duration_ms: u64) -> Vec<usize> {
+            for _ in 0..duration_ms / STEP_MS {
+                self.now_ms += STEP_MS;
+                let mut beats = Vec::new();
+                for (index, node) in self.nodes.iter_mut().enumerate() {
+                    if self.now_ms % BEAT_MS != node.phase_ms {
+                        continue;
+                    }
+                    let candidates = node.can_serve.then_some(ADDRESS).into_iter().collect();
+                    let duties = node.election.decide(&candidates, &BTreeSet::new(), self.now_ms);
+                    node.holds = !duties.held.is_empty();
+                    if !duties.announced.is_empty() && node.side == 0 {
+                        self.announced = Some(index);
+                    }
+                    let held = duties.held.into_iter().chain(duties.lost).collect();
+                    let is_outdated = node.standing == Standing::Outdated;
+                    beats.push((node.side, Heartbeat { node: node.election.node(), is_outdated, held }));
+                }
+                for (side, beat) in beats {
+                    for node in self.nodes.iter_mut().filter(|node| node.side == side) {
+                        node.holds &= !node.election.hear(&beat, node.standing, self.now_ms);
+                    }
+                }
+            }
+            (0..self.nodes.len()).filter(|index| self.nodes[*index].holds).collect()
+        }
+
+        /// The one holder after this time. The neighbours must know it.
+        fn holder_after(&mut self, duration_ms: u64) -> usize {
+            let holders = self.run(duration_ms);
+            assert_eq!(holders, Vec::from_iter(self.announced));
+            holders[0]
+        }
+    }
+
+    #[test]
+    fn an_address_has_one_holder_soon_after_each_fault() {
+        for seed in 0..200 {
+            let mut link = Link::new(&mut fastrand::Rng::with_seed(seed));
+            let first = link.holder_after(4_000);
+            assert_eq!(link.holder_after(20_000), first, "seed {seed}");
+
+            link.nodes[first].side = 1;
+            let on_both_sides = link.run(4_000);
+            assert!(on_both_sides.len() == 2 && on_both_sides.contains(&first), "seed {seed}");
+            link.nodes[first].side = 0;
+            let second = link.holder_after(1_500);
+
+            link.nodes[second].can_serve = false;
+            let third = link.holder_after(4_000);
+            assert_ne!(third, second, "seed {seed}");
+            link.nodes[second].can_serve = true;
+            assert_eq!(link.holder_after(10_000), third, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn only_a_current_node_takes_the_address_of_an_outdated_one() {
+        for seed in 0..50 {
+            let mut link = Link::new(&mut fastrand::Rng::with_seed(seed));
+            let first = link.holder_after(4_000);
+            let other = (first + 1) % link.nodes.len();
+            link.nodes.iter_mut().for_each(|node| node.standing = Standing::Outdated);
+            link.nodes[other].standing = Standing::Unsettled;
+            assert_eq!(link.holder_after(10_000), first, "seed {seed}");
+            link.nodes[other].standing = Standing::Current;
+            assert_eq!(link.holder_after(4_000), other, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_new_process_goes_on_with_the_addresses_of_the_former_one() {
+        let both = BTreeSet::from([ADDRESS, Ipv4Addr::new(192, 0, 2, 201)]);
+        assert_eq!(Election::new("a").decide(&both, &[ADDRESS].into(), 0).held, [ADDRESS].into());
+    }
+}

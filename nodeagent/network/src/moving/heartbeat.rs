@@ -1,0 +1,95 @@
+//! Signs and checks the packets of the holders.
+//!
+//! A packet has an HMAC-SHA256 of the rest (32 bytes), the number of the sender's process (8), a counter (8), the
+//! number of its node (8), flags (1), and 4 bytes for each address. Numbers are big-endian. The counter makes a
+//! recorded packet useless, also on machines without a clock.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
+
+use ring::rand::{SecureRandom as _, SystemRandom};
+use ring::{digest, hmac};
+
+/// Room for 256 addresses of Services, and for those of the gateway and the API.
+pub(super) const MAX_BYTES: usize = 1_200;
+/// The most senders whose counters a node keeps.
+const MAX_SENDERS: usize = 4_096;
+const OUTDATED: u8 = 1;
+
+/// A node says which addresses it holds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Heartbeat {
+    pub node: u64,
+    pub is_outdated: bool,
+    pub held: Vec<Ipv4Addr>,
+}
+
+/// The key, and the counters of this process and of all others.
+pub(super) struct Signer {
+    key: hmac::Key,
+    process: u64,
+    sent: u64,
+    heard: BTreeMap<u64, u64>,
+}
+
+impl Signer {
+    pub fn new(key: &[u8]) -> io::Result<Signer> {
+        let mut process = [0; 8];
+        SystemRandom::new().fill(&mut process).map_err(|_| io::Error::other("the system has no random numbers"))?;
+        let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+        Ok(Signer { key, process: u64::from_be_bytes(process), sent: 0, heard: BTreeMap::new() })
+    }
+
+    pub fn sign(&mut self, beat: &Heartbeat) -> Vec<u8> {
+        self.sent += 1;
+        let mut body = [self.process, self.sent, beat.node].map(u64::to_be_bytes).concat();
+        body.push(if beat.is_outdated { OUTDATED } else { 0 });
+        body.extend(beat.held.iter().flat_map(Ipv4Addr::octets));
+        [hmac::sign(&self.key, &body).as_ref(), &body].concat()
+    }
+
+    /// `None` for a packet that no node of this cluster has signed, or that has come before.
+    pub fn check(&mut self, packet: &[u8]) -> Option<Heartbeat> {
+        let (signature, body) = packet.split_at_checked(digest::SHA256_OUTPUT_LEN)?;
+        hmac::verify(&self.key, body, signature).ok()?;
+        let (numbers, rest) = body.split_at_checked(24)?;
+        let ([process, counter, node], []) = numbers.as_chunks::<8>() else { return None };
+        let [process, counter, node] = [*process, *counter, *node].map(u64::from_be_bytes);
+        let (flags, addresses) = rest.split_first()?;
+        if self.heard.get(&process).is_some_and(|last| *last >= counter) {
+            return None;
+        }
+        if self.heard.len() >= MAX_SENDERS {
+            self.heard.pop_first();
+        }
+        self.heard.insert(process, counter);
+        let held = addresses.as_chunks::<4>().0.iter().copied().map(Ipv4Addr::from).collect();
+        Some(Heartbeat { node, is_outdated: flags & OUTDATED != 0, held })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_and_whole_packet_of_this_cluster_counts() {
+        let [mut sender, mut receiver, mut stranger] =
+            [b"ours", b"ours", b"else"].map(|key| Signer::new(key).expect("random numbers"));
+        let mut random = fastrand::Rng::with_seed(1);
+        for count in 0..=258 {
+            let held = (0..count).map(|_| Ipv4Addr::from_bits(random.u32(..))).collect();
+            let beat = Heartbeat { node: random.u64(..), is_outdated: random.bool(), held };
+            let packet = sender.sign(&beat);
+            assert!(packet.len() <= MAX_BYTES);
+            let mut changed = packet.clone();
+            changed[random.usize(..packet.len())] ^= random.u8(1..);
+            for bad in [&changed, &packet[..random.usize(..packet.len())], &stranger.sign(&beat)] {
+                assert_eq!(receiver.check(bad), None);
+            }
+            assert_eq!(receiver.check(&packet), Some(beat));
+            assert_eq!(receiver.check(&packet), None);
+        }
+    }
+}

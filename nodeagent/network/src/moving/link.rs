@@ -1,0 +1,133 @@
+//! Finds the link of a moving address, gives it the address for a few seconds, and tells the neighbours by ARP.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd as _;
+
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::address::{AddressAttribute, CacheInfo};
+use netlink_packet_route::link::{LinkFlags, LinkMessage};
+use nix::sys::socket::{self, AddressFamily, MsgFlags, SockFlag, SockType};
+
+use crate::Cidr;
+use crate::links::{self, MOVING_LIFETIME_S};
+use crate::netlink::Netlink;
+
+/// An address is renewed when it has no more than this many seconds left.
+const RENEW_AT_S: u32 = MOVING_LIFETIME_S - 2;
+
+/// A network in which this machine has an address of its own.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Link {
+    pub index: u32,
+    subnet: Cidr,
+    pub broadcast: Ipv4Addr,
+}
+
+impl Link {
+    pub fn has_carrier(self, netlink: &mut Netlink) -> bool {
+        let mut question = LinkMessage::default();
+        question.header.index = self.index;
+        match netlink.get(RouteNetlinkMessage::GetLink(question)) {
+            Ok(RouteNetlinkMessage::NewLink(link)) => link.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
+            _ => false,
+        }
+    }
+}
+
+/// A moving address that a link has.
+#[derive(Debug, Clone, Copy)]
+struct Held {
+    index: u32,
+    seconds_left: u32,
+}
+
+/// The IPv4 addresses of this machine at one moment.
+#[derive(Debug, Default)]
+pub struct Links {
+    links: Vec<Link>,
+    own: BTreeSet<Ipv4Addr>,
+    held: BTreeMap<Ipv4Addr, Held>,
+}
+
+impl Links {
+    /// # Errors
+    /// When the kernel does not answer.
+    pub fn read() -> io::Result<Links> {
+        Links::read_with(&mut Netlink::open()?)
+    }
+
+    pub(super) fn read_with(netlink: &mut Netlink) -> io::Result<Links> {
+        let mut all = Links::default();
+        for answer in netlink.dump(links::all_addresses())? {
+            let RouteNetlinkMessage::NewAddress(message) = &answer else { continue };
+            let index = message.header.index;
+            if let Some((address, seconds_left)) = links::moving_address(message) {
+                all.held.insert(address, Held { index, seconds_left });
+            } else if let Some((address, subnet)) = links::own_address(&answer) {
+                all.own.insert(address);
+                all.links.push(Link { index, subnet, broadcast: subnet.last() });
+            }
+        }
+        Ok(all)
+    }
+
+    /// The moving addresses that this machine has.
+    pub fn held(&self) -> impl Iterator<Item = Ipv4Addr> {
+        self.held.keys().copied()
+    }
+
+    /// Whether a machine in one of this machine's networks may have the address.
+    #[must_use]
+    pub fn reaches(&self, address: Ipv4Addr) -> bool {
+        self.for_address(address).is_some()
+    }
+
+    /// `None` also for one of the machine's own addresses, which must never get a lifetime.
+    pub(super) fn for_address(&self, address: Ipv4Addr) -> Option<Link> {
+        let fits = |link: &&Link| link.subnet.base < address && address < link.broadcast;
+        let link = self.links.iter().filter(fits).max_by_key(|link| link.subnet.prefix);
+        link.copied().filter(|_| !self.own.contains(&address))
+    }
+
+    /// Gives the link the address, or renews it if that is due. As a /32 it is never the source of the node's packets.
+    pub(super) fn hold(&self, netlink: &mut Netlink, link: Link, address: Ipv4Addr) -> io::Result<()> {
+        if self.held.get(&address).is_some_and(|held| held.index == link.index && held.seconds_left > RENEW_AT_S) {
+            return Ok(());
+        }
+        let mut lifetime = CacheInfo::default();
+        (lifetime.ifa_preferred, lifetime.ifa_valid) = (MOVING_LIFETIME_S, MOVING_LIFETIME_S);
+        let mut message = links::address(link.index, address, 32);
+        message.attributes.push(AddressAttribute::CacheInfo(lifetime));
+        netlink.call(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
+    }
+
+    pub(super) fn release(&self, netlink: &mut Netlink, address: Ipv4Addr) -> io::Result<()> {
+        let Some(held) = self.held.get(&address) else { return Ok(()) };
+        netlink.call(RouteNetlinkMessage::DelAddress(links::address(held.index, address, 32)), 0)
+    }
+
+    /// Makes the neighbours send the packets for these addresses to this machine.
+    pub(super) fn announce(&self, addresses: &[Ipv4Addr]) -> io::Result<()> {
+        let socket = socket::socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?;
+        for device in nix::ifaddrs::getifaddrs()?.filter_map(|it| it.address?.as_link_addr().copied()) {
+            let Some(mac) = device.addr() else { continue };
+            let is_here = |address: &&Ipv4Addr| {
+                self.for_address(**address).is_some_and(|link| link.index as usize == device.ifindex())
+            };
+            for address in addresses.iter().filter(is_here) {
+                socket::sendto(socket.as_raw_fd(), &announcement(mac, *address), &device, MsgFlags::MSG_DONTWAIT)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The Ethernet frame of an ARP announcement (RFC 5227): a request to everybody for the sender's own address.
+fn announcement(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
+    let (arp, ethernet_and_ipv4, lengths, request) = ([8, 6], [0, 1, 8, 0], [6, 4], [0, 1]);
+    let ip = address.octets();
+    [&[0xff; 6][..], &mac, &arp, &ethernet_and_ipv4, &lengths, &request, &mac, &ip, &[0; 6], &ip].concat()
+}

@@ -1,0 +1,217 @@
+//! The copies of a claim on this node.
+//!
+//! ```text
+//! claims/NAMESPACE_NAME_ID            a complete copy; pods get it while the claim names this node and this epoch
+//! claims/.partial-UID                 a copy that a move or a restore has begun
+//! claims/.former-NAMESPACE_NAME_ID    a copy that was replaced or set aside
+//! ```
+//!
+//! A copy gets its plain name in one step, when it is complete and on the disk. No work writes to it afterwards.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use minipod_podshim::file_error::{FileError, file_error};
+use minipod_proto::claim_data::{Role, split_copy_id};
+use minipod_proto::claim_work::{CopyName, InspectedClaim, Inspection};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use tonic::Status;
+
+use super::link::failed;
+use crate::manifest::Uid;
+use crate::paths::Paths;
+use crate::pod::state::{PodState, PodStates};
+use crate::stats::disks::FileSystem;
+use crate::volumes::claims;
+use crate::volumes::disk::{self, Disk, sync_parent};
+
+/// With less free room, index files go to the run directory. A full disk is a common reason for a move.
+const MIN_SCRATCH_BYTES: u64 = 512 << 20;
+
+#[derive(Debug)]
+pub(super) struct Places {
+    pub paths: Paths,
+    pub pods: Arc<PodStates>,
+}
+
+impl Places {
+    pub fn claims(&self) -> PathBuf {
+        std::path::absolute(self.paths.claims()).unwrap_or_else(|_| self.paths.claims())
+    }
+
+    /// The plain name of a copy. This also checks the request's names before they become a part of any path.
+    pub fn directory(&self, copy: &CopyName) -> Result<PathBuf, Status> {
+        let name = claims::file_name(&copy.namespace, &copy.name, &copy.id()).filter(|_| !copy.uid.contains('.'));
+        Ok(self.claims().join(name.ok_or_else(|| Status::invalid_argument(format!("{copy:?} names no claim")))?))
+    }
+
+    /// As [`Places::directory`], for a copy that must exist.
+    pub fn existing(&self, copy: &CopyName) -> Result<PathBuf, Status> {
+        let dir = self.directory(copy)?;
+        if dir.is_dir() { Ok(dir) } else { Err(Status::not_found(format!("{} does not exist", dir.display()))) }
+    }
+
+    pub fn partial(&self, copy: &CopyName) -> Result<PathBuf, Status> {
+        Ok(self.directory(copy)?.with_file_name(format!(".partial-{}", copy.uid)))
+    }
+
+    pub fn partial_disk(&self, copy: &CopyName) -> Result<Disk, Status> {
+        self.directory(copy)?;
+        Ok(Disk::at(&self.claims(), &format!("partial-{}", copy.uid)))
+    }
+
+    /// The disk that receives the snapshots of this epoch.
+    pub fn standby_disk(&self, copy: &CopyName) -> Result<Disk, Status> {
+        self.directory(copy)?;
+        Ok(Disk::at(&self.claims(), &copy.id()))
+    }
+
+    fn former(&self, copy: &CopyName) -> Result<PathBuf, Status> {
+        let dir = self.directory(copy)?;
+        Ok(dir.with_file_name(format!(".former-{}", dir.file_name().unwrap_or_default().display())))
+    }
+
+    fn free_bytes(&self) -> u64 {
+        FileSystem::of(&self.claims()).map_or(0, |found| found.available_bytes)
+    }
+
+    /// A directory for the index files of a copy.
+    pub fn scratch(&self) -> PathBuf {
+        if self.free_bytes() < MIN_SCRATCH_BYTES { self.paths.pods_run() } else { self.claims() }
+    }
+
+    /// The uids of the pods that have this directory and may still have a process.
+    pub fn users(&self, dir: &Path) -> Vec<String> {
+        let has_ended =
+            |pod: PodState| pod.is_known && pod.pod.is_terminal() && pod.runs.values().all(|it| !it.running);
+        let mut users = claims::pods_linked_to(&self.paths, |target| target.file_name() == dir.file_name());
+        users.retain(|uid| !Uid::parse(uid).and_then(|uid| self.pods.get(&uid)).is_some_and(has_ended));
+        users
+    }
+
+    pub fn check_unused(&self, dir: &Path) -> Result<(), Status> {
+        match self.users(dir).first() {
+            Some(uid) => Err(Status::unavailable(format!("the pod with the uid {uid} still uses {}", dir.display()))),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses the data of an epoch, if this node has the claim in a later one.
+    pub fn check_epoch(&self, copy: &CopyName) -> Result<(), Status> {
+        let listed = claims::list(&self.claims()).map_err(failed)?;
+        let epochs = listed.paths.keys().map(|id| split_copy_id(id)).filter(|(uid, _)| *uid == copy.uid);
+        match epochs.map(|(_, epoch)| epoch).max().filter(|epoch| *epoch > copy.epoch) {
+            Some(epoch) => Err(Status::unavailable(format!(
+                "the node has claim {} in epoch {epoch}, and takes no data of epoch {}",
+                copy.name, copy.epoch
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub fn inspect(&self, copies: &[CopyName], limit: Duration) -> Result<Inspection, Status> {
+        let mut claims = Vec::new();
+        for copy in copies {
+            let dir = self.directory(copy)?;
+            let exists = dir.is_dir();
+            let measured = if exists { dir.clone() } else { self.partial(copy)? };
+            let mut usage = minipod_tree_copy::Usage::default();
+            if !limit.is_zero() && measured.is_dir() {
+                usage = minipod_tree_copy::measure(&measured, limit).map_err(failed)?;
+            }
+            let bytes = if exists { usage.bytes } else { usage.bytes.max(self.standby_disk(copy)?.file_bytes()) };
+            let is_used = !self.users(&dir).is_empty();
+            claims.push(InspectedClaim { exists, is_used, bytes, files: usage.files, is_complete: usage.is_complete });
+        }
+        let why_no_disks = copies.iter().any(|copy| copy.disk_bytes.is_some()).then(disk::lack).flatten();
+        Ok(Inspection { free_bytes: self.free_bytes(), why_no_disks, claims })
+    }
+
+    /// Renames a copy that is no longer the claim's. If the store is restored to an earlier state, the claim then
+    /// becomes `Lost`, and no pod starts on the old data.
+    pub fn retire(&self, copy: &CopyName) -> Result<PathBuf, Status> {
+        let dir = self.directory(copy)?;
+        let former = self.former(copy)?;
+        if dir.symlink_metadata().is_ok() {
+            self.check_unused(&dir)?;
+            rename_new(&dir, &former).map_err(failed)?;
+        }
+        former.symlink_metadata().map_err(|_| Status::not_found(format!("{} does not exist", dir.display())))?;
+        Ok(former)
+    }
+
+    /// Deletes a spare copy. See [`minipod_proto::claim_work::Work::Remove`].
+    pub fn remove(&self, copy: &CopyName, role: Role, present_epoch: Option<u64>) -> Result<(), Status> {
+        let claims = self.claims();
+        match role {
+            Role::Partial => {
+                self.partial_disk(copy)?.delete().map_err(failed)?;
+                return claims::discard(&self.partial(copy)?).map_err(failed);
+            }
+            Role::Standby => {
+                self.directory(copy)?;
+                return claims::delete_unlinked_disks(&claims, &copy.uid, |epoch| epoch == copy.epoch).map_err(failed);
+            }
+            _ if present_epoch == Some(copy.epoch) => {
+                return Err(Status::invalid_argument(format!("epoch {} is the claim's present one", copy.epoch)));
+            }
+            Role::Unused | Role::Replaced | Role::SetAside => {}
+        }
+        let dir = self.directory(copy)?;
+        self.check_unused(&dir)?;
+        claims::discard(&dir).and_then(|()| claims::discard(&self.former(copy).unwrap_or(dir))).map_err(failed)?;
+        if role == Role::Unused {
+            // A promotion has made it in the disk of the standby copy, which stays.
+            for disk in Disk::all(&claims).iter().filter(|disk| split_copy_id(disk.id()).0 == copy.uid) {
+                disk.delete_subvolume(&live_name(copy.epoch)).map_err(failed)?;
+            }
+        }
+        let is_obsolete = |epoch: u64| epoch == copy.epoch || present_epoch.is_none_or(|present| epoch < present);
+        claims::delete_unlinked_disks(&claims, &copy.uid, is_obsolete).map_err(failed)
+    }
+}
+
+/// The name of the subvolume that a promotion makes.
+pub(super) fn live_name(epoch: u64) -> String {
+    format!("live-{epoch}")
+}
+
+/// Renames without replacing anything, and safe from a power cut.
+pub(super) fn rename_new(from: &Path, to: &Path) -> Result<(), FileError> {
+    let renamed = renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE).map_err(io::Error::from);
+    renamed.and_then(|()| sync_parent(to)).map_err(file_error("rename a copy to", to))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_work_harms_the_present_copy_or_one_that_a_pod_has() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let places = Places { paths: Paths::new(dir.path(), dir.path()), pods: Arc::default() };
+        let old = CopyName { namespace: "n".into(), name: "c".into(), uid: "u".into(), ..CopyName::default() };
+        let [old_dir, new_dir] = [0, 2].map(|epoch| places.directory(&old.at(epoch)).expect("a name"));
+        let link = places.paths.pods_data().join("pod/volumes/v");
+        for path in [&old_dir, &new_dir] {
+            std::fs::create_dir_all(path).expect("made");
+        }
+        claims::replace_link(&link, &old_dir).expect("linked");
+        assert!(places.check_epoch(&old.at(1)).is_err() && places.check_epoch(&old.at(2)).is_ok());
+        assert!(rename_new(&old_dir, &new_dir).is_err());
+        assert!(places.retire(&old).is_err() && places.remove(&old, Role::Replaced, Some(2)).is_err());
+        assert!(places.remove(&old.at(2), Role::Unused, Some(2)).is_err());
+        assert!(old_dir.exists() && new_dir.exists());
+
+        std::fs::remove_file(&link).expect("the pod ends");
+        let former = places.retire(&old).expect("retired");
+        assert_eq!(Vec::from_iter(claims::list(&places.claims()).expect("listed").paths.into_keys()), ["2.u"]);
+        places.remove(&old, Role::Replaced, Some(2)).expect("removed");
+        assert!(!former.exists() && new_dir.exists());
+        for uid in ["", "../u", "1.u"] {
+            assert!(places.partial(&CopyName { uid: uid.into(), ..old.clone() }).is_err(), "{uid:?}");
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Keeps a standby copy: makes snapshots of a claim's [`Disk`], sends their differences, and promotes a received one.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::Ordering;
+use std::time::SystemTime;
+
+use minipod_podshim::file_error::{FileError, file_error};
+use minipod_proto::claim_work::{CopyName, FRAME_BYTES, Report};
+use minipod_proto::v1::Time;
+use tonic::Status;
+
+use super::link::{Link, failed, report};
+use super::places::{Places, live_name};
+use crate::freezer::Freezer;
+use crate::volumes::disk::{self, Disk};
+
+const PREFIX: &str = "snap-";
+
+fn name_of(number: u64) -> String {
+    format!("{PREFIX}{number}")
+}
+
+fn mark_of(disk: &Disk, number: u64) -> PathBuf {
+    disk.top.join(name_of(number) + ".done")
+}
+
+/// The numbers of all snapshots in a disk, in ascending order.
+fn numbers(disk: &Disk) -> Vec<u64> {
+    let mut all: Vec<u64> = disk.subvolumes(PREFIX).iter().filter_map(|it| it[PREFIX.len()..].parse().ok()).collect();
+    all.sort_unstable();
+    all
+}
+
+fn complete(disk: &Disk) -> Vec<u64> {
+    numbers(disk).into_iter().filter(|number| mark_of(disk, *number).exists()).collect()
+}
+
+/// The snapshots that stay: the one that the claim records, and the newest, which the API server may be recording.
+fn kept(complete: &[u64], recorded: u64) -> Vec<u64> {
+    complete.iter().copied().filter(|number| *number == recorded || Some(number) == complete.last()).collect()
+}
+
+fn prune(disk: &Disk, recorded: u64) -> Result<(), FileError> {
+    let kept = kept(&complete(disk), recorded);
+    for number in numbers(disk).into_iter().filter(|number| !kept.contains(number)) {
+        let _ = std::fs::remove_file(mark_of(disk, number));
+        disk.delete_subvolume(&name_of(number))?;
+    }
+    Ok(())
+}
+
+/// The disk of a claim's directory.
+pub(super) fn disk_of(dir: &Path) -> Result<Disk, Status> {
+    let plain =
+        || format!("{} is a plain directory, because an agent of an earlier release has made it", dir.display());
+    Disk::of_directory(dir).ok_or_else(|| Status::failed_precondition(plain()))
+}
+
+/// Makes snapshots of all claims as of one instant. Returns their number.
+pub(super) fn snapshot(places: &Places, freezer: &Freezer, claims: &[CopyName], recorded: u64) -> Result<u64, Status> {
+    let mut number = u64::try_from(Time::from(SystemTime::now()).unix_ms()).unwrap_or(0).max(recorded + 1);
+    let mut sources = Vec::new();
+    for claim in claims {
+        let dir = places.existing(claim)?;
+        let disk = disk_of(&dir)?;
+        prune(&disk, recorded).map_err(failed)?;
+        // The user may have raised the claim's size.
+        let size = claim.disk_bytes.unwrap_or_default();
+        disk.provide(size).and_then(|()| disk.limit(&dir, size)).map_err(failed)?;
+        number = number.max(numbers(&disk).last().map_or(0, |last| last + 1));
+        sources.push((dir, disk));
+    }
+    let dirs: Vec<&Path> = sources.iter().map(|(dir, _)| dir.as_path()).collect();
+    let make = || sources.iter().try_for_each(|(dir, disk)| disk.snapshot(dir, &name_of(number), true).map(drop));
+    if let [_] = sources[..] {
+        make().map_err(failed)?;
+    } else {
+        // After a sync the snapshots have little to write, so the pause is short.
+        sources.iter().try_for_each(|(_, disk)| disk.sync()).map_err(failed)?;
+        while_frozen(places, freezer, &dirs, || make().map_err(failed))?;
+    }
+    for (_, disk) in &sources {
+        let mark = mark_of(disk, number);
+        std::fs::write(&mark, "").map_err(file_error("create", &mark)).map_err(failed)?;
+    }
+    Ok(number)
+}
+
+/// Does `work` while no process of any pod can change these directories.
+pub(super) fn while_frozen<T>(
+    places: &Places,
+    freezer: &Freezer,
+    dirs: &[&Path],
+    work: impl FnOnce() -> Result<T, Status>,
+) -> Result<T, Status> {
+    let users = || {
+        let mut uids: Vec<String> = dirs.iter().flat_map(|dir| places.users(dir)).collect();
+        uids.sort();
+        uids.dedup();
+        uids
+    };
+    let before = users();
+    let frozen = (!before.is_empty()).then(|| freezer.freeze(&before)).transpose().map_err(failed)?;
+    let result = work()?;
+    if frozen.is_some_and(|frozen| !frozen.is_intact()) || users().iter().any(|uid| !before.contains(uid)) {
+        return Err(Status::unavailable("a process has started while the claims' pods were frozen"));
+    }
+    Ok(result)
+}
+
+pub(super) fn send(places: &Places, claim: &CopyName, number: u64, bases: &[u64], link: Link) -> Result<(), Status> {
+    let Link { mut output, progress, .. } = link;
+    let disk = disk_of(&places.existing(claim)?)?;
+    let mut command = Command::new("btrfs");
+    command.args(["--quiet", "send"]);
+    if let Some(base) = complete(&disk).into_iter().rfind(|own| *own < number && bases.contains(own)) {
+        command.arg("-p").arg(disk.top.join(name_of(base)));
+    }
+    command.arg(disk.top.join(name_of(number))).stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut sent_bytes = 0;
+    with_child(&mut command, |child| {
+        let mut stream = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let mut piece = Vec::with_capacity(FRAME_BYTES);
+        while stream.by_ref().take(FRAME_BYTES as u64).read_to_end(&mut piece)? > 0 {
+            io::Write::write_all(&mut output, &piece)?;
+            sent_bytes += piece.len() as u64;
+            progress.store(sent_bytes, Ordering::Relaxed);
+            piece.clear();
+        }
+        Ok(())
+    })?;
+    report(&output, &Report::Passed { sent_bytes })
+}
+
+pub(super) fn receive(places: &Places, claim: &CopyName, number: u64, recorded: u64, link: Link) -> Result<(), Status> {
+    let Link { mut input, output, .. } = link;
+    places.check_epoch(claim)?;
+    let disk = places.standby_disk(claim)?;
+    disk.provide(claim.disk_bytes.unwrap_or_default()).and_then(|()| prune(&disk, recorded)).map_err(failed)?;
+    report(&output, &Report::Snapshots(complete(&disk)))?;
+    let mut command = Command::new("btrfs");
+    // With --chroot, no path in another node's stream leads out of the disk.
+    command.args(["--quiet", "receive", "--chroot"]).arg(&disk.top).stdin(Stdio::piped()).stdout(Stdio::null());
+    with_child(&mut command, |child| {
+        let mut stream = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        io::copy(&mut io::BufReader::with_capacity(FRAME_BYTES, &mut input), &mut stream).map(drop)
+    })?;
+    let mark = mark_of(&disk, number);
+    let received = disk.top.join(name_of(number));
+    received.metadata().map_err(file_error("find", &received)).and_then(|_| disk.sync()).map_err(failed)?;
+    let marked = std::fs::File::create_new(&mark).and_then(|mark| mark.sync_all());
+    marked.map_err(file_error("create", &mark)).map_err(failed)
+}
+
+/// Runs btrfs while `transfer` uses its pipe. The program's own error comes first, because it explains a broken pipe.
+fn with_child(command: &mut Command, transfer: impl FnOnce(&mut Child) -> io::Result<()>) -> Result<(), Status> {
+    let started = command.stderr(Stdio::piped()).spawn();
+    let mut child = started.map_err(|error| failed(disk::not_started("btrfs", &error)))?;
+    let transferred = transfer(&mut child);
+    if transferred.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::BrokenPipe) {
+        let _ = child.kill();
+    }
+    let output = child.wait_with_output().map_err(failed)?;
+    if !output.status.success() {
+        return Err(failed(disk::failure("btrfs", &output.stderr)));
+    }
+    transferred.map_err(failed)
+}
+
+/// Makes a received snapshot the claim's directory in `next_epoch`. Returns that directory.
+pub(super) fn promote(places: &Places, claim: &CopyName, number: u64, next_epoch: u64) -> Result<PathBuf, Status> {
+    let disk = places.standby_disk(claim)?;
+    if !complete(&disk).contains(&number) {
+        return Err(Status::not_found(format!("the standby copy of claim {} is not on this node", claim.name)));
+    }
+    let dir = places.directory(&claim.at(next_epoch))?;
+    let name = live_name(next_epoch);
+    let live = disk.snapshot(&disk.top.join(name_of(number)), &name, false).map_err(failed)?;
+    disk.limit(&live, claim.disk_bytes.unwrap_or_default()).and_then(|()| disk.link(&name, &dir)).map_err(failed)?;
+    Ok(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_recorded_and_the_newest_snapshot_stay() {
+        assert_eq!(kept(&[3, 5, 7, 9], 5), [5, 9]);
+        assert_eq!(kept(&[3, 5], 5), [5]);
+        assert_eq!(kept(&[3], 0), [3], "a copy that is not recorded yet");
+    }
+}

@@ -1,0 +1,52 @@
+//! Moves a plain directory: sends it in passes, and receives them.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+
+use minipod_podshim::file_error::file_error;
+use minipod_proto::claim_work::{CopyName, Order, Report};
+use minipod_tree_copy::{Pass, Sender, Totals};
+use tonic::Status;
+
+use super::link::{Link, failed, report};
+use super::places::{Places, rename_new};
+
+pub(super) fn send(places: &Places, claim: &CopyName, link: Link) -> Result<(), Status> {
+    let Link { input, output, mut orders, progress } = link;
+    let dir = places.existing(claim)?;
+    let mut sender = Sender::start(&dir, &places.scratch(), input, output.clone()).map_err(failed)?;
+    while let Order::Pass { is_last } = orders.next().map_err(failed)? {
+        let check_unused = || if is_last { places.check_unused(&dir) } else { Ok(()) };
+        check_unused()?;
+        let mut count = |totals: &Totals| progress.store(totals.bytes, Ordering::Relaxed);
+        let totals = sender.pass(if is_last { Pass::Last } else { Pass::Live }, &mut count).map_err(failed)?;
+        // A pod that was bound and deleted by force just before the hold may have reached this node only now.
+        check_unused()?;
+        report(&output, &Report::Passed { sent_bytes: totals.sent_bytes })?;
+        if is_last {
+            break;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn receive(places: &Places, claim: &CopyName, link: Link) -> Result<(), Status> {
+    let Link { input, output, mut orders, .. } = link;
+    let partial = places.partial(claim)?;
+    std::fs::create_dir_all(&partial).map_err(file_error("create", &partial)).map_err(failed)?;
+    let mut sealed = PathBuf::new();
+    let seal = || {
+        sealed = places.directory(&claim.at(orders.seal()?)).map_err(io::Error::other)?;
+        rename_new(&partial, &sealed).map_err(|error| error.source)
+    };
+    match minipod_tree_copy::receive(&partial, &places.scratch(), input, output.clone(), seal) {
+        Ok(()) => report(&output, &Report::Sealed { path: sealed.to_string_lossy().into_owned() }),
+        Err(error) if error.is_disk_full() => {
+            // The node's own pods need the room more than a second try does.
+            crate::volumes::claims::discard(&partial).map_err(failed)?;
+            Err(Status::resource_exhausted(crate::report::chain(&error)))
+        }
+        Err(error) => Err(failed(error)),
+    }
+}

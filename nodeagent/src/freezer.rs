@@ -1,0 +1,274 @@
+//! Freezes the processes of pods for a moment, so that their volumes can be copied as of one instant. A frozen process
+//! notices nothing but the time that has passed.
+//!
+//! With cgroup version 1, a pod has no cgroup in the hierarchy `freezer`, because that would slow every start. It gets
+//! one while it is frozen.
+
+use std::collections::{HashMap, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use minipod_podshim::cgroup::Cgroups;
+use minipod_podshim::file_error::{FileError, file_error};
+
+/// A process stops when it leaves the kernel. One that waits for a dead file server never does.
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A probe that ends soon after a thaw may have failed because of the freeze: for as long again, and at most for this.
+const PROBE_SLACK: Duration = Duration::from_secs(2);
+
+/// The pods that are frozen, or were a moment ago.
+#[derive(Debug)]
+pub struct Freezer {
+    cgroup_root: String,
+    /// By the pod's uid.
+    pods: Mutex<HashMap<String, PodFreeze>>,
+}
+
+#[derive(Debug)]
+struct PodFreeze {
+    /// The number of callers that need the pod frozen.
+    holders: usize,
+    began: Instant,
+    /// The end of the time in which probes do not count.
+    settled: Instant,
+}
+
+impl PodFreeze {
+    fn disturbs(&self) -> bool {
+        self.holders > 0 || Instant::now() < self.settled
+    }
+}
+
+/// Some frozen pods. They thaw when this is dropped.
+#[derive(Debug)]
+pub struct Frozen<'a> {
+    freezer: &'a Freezer,
+    hierarchy: Hierarchy,
+    uids: Vec<String>,
+}
+
+impl Freezer {
+    /// `cgroup_root` is the name of the cgroup of all pods.
+    #[must_use]
+    pub fn new(cgroup_root: &str) -> Self {
+        Self { cgroup_root: cgroup_root.to_owned(), pods: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, PodFreeze>> {
+        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Thaws the pods that an agent has left frozen when it died.
+    pub fn thaw_all(&self) {
+        let Ok(hierarchy) = Hierarchy::find(&self.cgroup_root) else { return };
+        let entries = std::fs::read_dir(&hierarchy.pods).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| entry.path().is_dir()) {
+            hierarchy.thaw(&entry.file_name().to_string_lossy());
+        }
+    }
+
+    /// Freezes pods. Blocks until all their processes have stopped.
+    ///
+    /// # Errors
+    /// When the machine has no freezer, or a process does not stop. All pods then run again.
+    pub fn freeze(&self, uids: &[String]) -> Result<Frozen<'_>, FileError> {
+        let hierarchy = Hierarchy::find(&self.cgroup_root)?;
+        let mut pods = self.lock();
+        pods.retain(|_, pod| pod.disturbs());
+        let begun = Instant::now();
+        for uid in uids {
+            pods.entry(uid.clone()).or_insert(PodFreeze { holders: 0, began: begun, settled: begun }).holders += 1;
+        }
+        drop(pods);
+        let frozen = Frozen { freezer: self, hierarchy, uids: uids.to_vec() };
+        loop {
+            for uid in uids {
+                frozen.hierarchy.freeze(uid).map_err(file_error("freeze", &frozen.hierarchy.pods.join(uid)))?;
+            }
+            if frozen.is_intact() {
+                return Ok(frozen);
+            }
+            if begun.elapsed() > FREEZE_TIMEOUT {
+                let stuck = io::Error::new(io::ErrorKind::TimedOut, "a process hangs in the kernel");
+                return Err(file_error("freeze the pods in", &frozen.hierarchy.pods)(stuck));
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// Whether a probe of this pod could fail now because of a freeze.
+    #[must_use]
+    pub fn has_disturbed(&self, uid: &str) -> bool {
+        self.lock().get(uid).is_some_and(PodFreeze::disturbs)
+    }
+}
+
+impl Frozen<'_> {
+    /// Whether every process of the pods is frozen. In version 1, one that an exec or a restart has added is not.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        self.uids.iter().all(|uid| self.hierarchy.is_frozen(uid))
+    }
+}
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        let mut pods = self.freezer.lock();
+        for uid in &self.uids {
+            let Some(pod) = pods.get_mut(uid) else { continue };
+            pod.holders -= 1;
+            pod.settled = Instant::now() + pod.began.elapsed().min(PROBE_SLACK);
+            if pod.holders == 0 {
+                self.hierarchy.thaw(uid);
+            }
+        }
+    }
+}
+
+/// The cgroups that can freeze.
+#[derive(Debug)]
+struct Hierarchy {
+    cgroups: Cgroups,
+    cgroup_root: String,
+    /// The mount point.
+    top: PathBuf,
+    /// The parent of the pods' cgroups.
+    pods: PathBuf,
+}
+
+impl Hierarchy {
+    fn find(cgroup_root: &str) -> Result<Self, FileError> {
+        let cgroups = Cgroups::detect()?;
+        let top = match &cgroups {
+            Cgroups::V2(top) => top.clone(),
+            Cgroups::V1(_) => PathBuf::from("/sys/fs/cgroup/freezer"),
+        };
+        let members = top.join("cgroup.procs");
+        members.metadata().map_err(file_error("find the cgroup controller freezer at", &members))?;
+        Ok(Self { cgroups, cgroup_root: cgroup_root.to_owned(), pods: top.join(cgroup_root), top })
+    }
+
+    fn processes(&self, uid: &str) -> Vec<u32> {
+        self.cgroups.pod(&self.cgroup_root, uid).processes()
+    }
+
+    /// Whether version 1 lacks the controller pids, so that each pod has a freezer for all its life.
+    fn is_lasting(&self) -> bool {
+        matches!(&self.cgroups, Cgroups::V1(all) if all.iter().any(|(name, _)| *name == "freezer"))
+    }
+
+    /// The pod's processes that are not in its freezer of version 1.
+    fn outsiders(&self, uid: &str) -> Vec<u32> {
+        if self.is_lasting() {
+            return Vec::new();
+        }
+        let members: HashSet<u32> = members(&self.pods.join(uid)).collect();
+        self.processes(uid).into_iter().filter(|pid| !members.contains(pid)).collect()
+    }
+
+    fn freeze(&self, uid: &str) -> io::Result<()> {
+        let dir = self.pods.join(uid);
+        if self.processes(uid).is_empty() {
+            return Ok(());
+        }
+        if matches!(self.cgroups, Cgroups::V2(_)) {
+            return std::fs::write(dir.join("cgroup.freeze"), "1");
+        }
+        std::fs::create_dir_all(&dir)?;
+        for pid in self.outsiders(uid) {
+            // An error means that the process has ended.
+            let _ = std::fs::write(dir.join("cgroup.procs"), pid.to_string());
+        }
+        std::fs::write(dir.join("freezer.state"), "FROZEN")
+    }
+
+    fn is_frozen(&self, uid: &str) -> bool {
+        let has_line = |file: &str, line: &str| {
+            std::fs::read_to_string(self.pods.join(uid).join(file)).is_ok_and(|text| text.lines().any(|it| it == line))
+        };
+        match self.cgroups {
+            _ if self.processes(uid).is_empty() => true,
+            Cgroups::V2(_) => has_line("cgroup.events", "frozen 1"),
+            Cgroups::V1(_) => has_line("freezer.state", "FROZEN") && self.outsiders(uid).is_empty(),
+        }
+    }
+
+    /// Ignores errors: they mean that the pod or the process has ended.
+    fn thaw(&self, uid: &str) {
+        let dir = self.pods.join(uid);
+        if matches!(self.cgroups, Cgroups::V2(_)) {
+            let _ = std::fs::write(dir.join("cgroup.freeze"), "0");
+            return;
+        }
+        if self.is_lasting() {
+            let _ = std::fs::write(dir.join("freezer.state"), "THAWED");
+            return;
+        }
+        // A process thaws when it leaves. Those that are still inside are frozen, so they cannot add children.
+        for pid in members(&dir) {
+            let _ = std::fs::write(self.top.join("cgroup.procs"), pid.to_string());
+        }
+        let _ = std::fs::write(dir.join("freezer.state"), "THAWED");
+        let _ = std::fs::remove_dir(&dir);
+        let _ = std::fs::remove_dir(&self.pods);
+    }
+}
+
+fn members(cgroup: &Path) -> impl Iterator<Item = u32> + use<> {
+    let text = std::fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
+    text.lines().filter_map(|line| line.parse().ok()).collect::<Vec<_>>().into_iter()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use minipod_podshim::protocol::Limits;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_writes_nothing_until_its_last_holder_or_the_next_agent_thaws_it() {
+        let root = format!("minipod-freezer-{}", std::process::id());
+        let cgroups = Cgroups::detect().expect("cgroups");
+        let container = cgroups.pod(&root, "pod").child("main.0");
+        container.create(&Limits::default()).expect("a cgroup (needs root)");
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let mut writer = Command::new("sh");
+        writer.args(["-c", "while echo; do :; done"]).stdout(file.reopen().expect("opened")).stdin(Stdio::null());
+        let mut writer = writer.spawn().expect("a shell");
+        for (_, dir) in container.directories() {
+            std::fs::write(dir.join("cgroup.procs"), writer.id().to_string()).expect("joined");
+        }
+        let size = || file.as_file().metadata().expect("a size").len();
+        let grows_within = |time: Duration| {
+            let before = size();
+            let begun = Instant::now();
+            while size() == before && begun.elapsed() < time {
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            size() != before
+        };
+        let [short, long] = [200, 30_000].map(Duration::from_millis);
+
+        let freezer = Freezer::new(&root);
+        let uids = ["pod".to_owned()];
+        let mut seen = vec![grows_within(long)];
+        let first = freezer.freeze(&uids).expect("frozen");
+        let second = freezer.freeze(&uids).expect("frozen twice");
+        drop(first);
+        seen.push(grows_within(short) || !second.is_intact() || !freezer.has_disturbed("pod"));
+        drop(second);
+        seen.push(grows_within(long));
+        std::mem::forget(freezer.freeze(&uids).expect("frozen by an agent that dies"));
+        seen.push(grows_within(short));
+        Freezer::new(&root).thaw_all();
+        seen.push(grows_within(long));
+
+        writer.kill().and_then(|()| writer.wait()).expect("ended");
+        cgroups.root(&root).remove_when_empty().expect("removed");
+        assert_eq!(seen, [true, false, true, false, true]);
+    }
+}

@@ -1,0 +1,35 @@
+//! The gateway's directory, which is also the root of its file system. Only root writes there.
+
+use std::fs::{self, DirBuilder, OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
+use std::path::Path;
+
+/// The rows, with the private keys.
+pub const TABLE: &str = "table";
+/// The ports that the API server allows.
+pub const PORTS: &str = "ports";
+/// The lock file of the [resident](crate::node::resident).
+pub const LOCK: &str = "lock";
+/// The unix socket for questions.
+pub const CONTROL: &str = "control";
+
+/// The id of the gateway's user and group. It lies in the range that Debian and systemd keep free, below `nobody`.
+pub const USER: u32 = 65_533;
+
+/// Makes the directory, if it is missing. Only root and the gateway may enter it.
+pub fn create(dir: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    chown(dir, None, Some(USER))?;
+    fs::set_permissions(dir, Permissions::from_mode(0o750))
+}
+
+/// Replaces a file in one step. The gateway can read it, whatever the agent's umask is.
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let draft = path.with_extension("new");
+    let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&draft)?;
+    file.write_all(bytes)?;
+    chown(&draft, None, Some(USER))?;
+    file.set_permissions(Permissions::from_mode(0o640))?;
+    fs::rename(draft, path)
+}

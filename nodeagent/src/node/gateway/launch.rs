@@ -1,0 +1,190 @@
+//! Gives the gateway an address in the pod network and a cgroup, starts it, and removes all that.
+
+use std::error::Error;
+use std::ffi::OsString;
+use std::fs;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use minipod_podshim::cgroup::{Cgroups, Group};
+use minipod_podshim::protocol::Limits;
+use minipod_proto::v1::NodeGateway;
+
+use super::ports::{self, Ports, Use};
+use super::table::Table;
+use super::{files, process};
+use crate::clock::boot_ms;
+use crate::net::{Netns, Network};
+use crate::node::lock;
+use crate::node::policies::{GATEWAY_UID, NodePolicies, gateway_pod};
+use crate::node::resident::{self, Resident};
+use crate::paths::Paths;
+use crate::report::chain;
+
+/// The memory of all the node's gateways together, with those that only serve their last connections.
+const MEMORY_LIMIT_BYTES: u64 = 1 << 30;
+const MAX_THREADS: u64 = 512;
+/// The pause after a start that has failed.
+const RETRY_MS: u64 = 5_000;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+/// Starts and ends the gateway.
+#[derive(Debug)]
+pub struct Launcher {
+    dir: PathBuf,
+    cgroup_root: String,
+    policies: Arc<NodePolicies>,
+    resident: Resident,
+    ports: Ports,
+    /// The version of the table that the files have.
+    saved: u64,
+    /// The time and the error of the last start, if it has failed.
+    failure: Option<(u64, String)>,
+}
+
+impl Launcher {
+    /// Starts nothing yet. `cgroup_root` is the name of the cgroup that contains all pods.
+    #[must_use]
+    pub fn new(paths: &Paths, cgroup_root: String, policies: Arc<NodePolicies>) -> Self {
+        let dir = paths.gateway();
+        let resident = Resident::new(dir.join(files::LOCK));
+        Self { dir, cgroup_root, policies, resident, ports: Ports::default(), saved: 0, failure: None }
+    }
+
+    /// Makes the gateway run with this table and with the agent's program. An error says why no gateway runs.
+    pub(super) fn run(&mut self, network: &Network, table: &Mutex<Table>) -> Result<NodeGateway, String> {
+        let mut problems: Vec<String> = self.save(table).err().into_iter().collect();
+        let held = self.held_ports().unwrap_or_default();
+        let mut wanted = lock(table).ports();
+        wanted.retain(|port| {
+            let now = if network.forwards_tcp(*port) {
+                Use::Other("a pod has it as its hostPort".to_owned())
+            } else if held.contains(port) {
+                Use::Own
+            } else {
+                ports::look_at(*port)
+            };
+            self.ports.decide(*port, now, boot_ms()).map_err(|why| problems.push(why)).is_ok()
+        });
+        if wanted.is_empty() && !lock(table).has_gateways() {
+            self.stop(Some(network), table)?;
+            problems.extend(problems.is_empty().then(|| "a Service has the ports 80 and 443".to_owned()));
+            return Err(problems.join("; "));
+        }
+        problems.extend(self.ensure(network, &wanted).err());
+        let problem = problems.join("; ");
+        let (Some(ports), Some(address)) = (self.held_ports(), network.address(GATEWAY_UID)) else {
+            return Err(problem);
+        };
+        Ok(NodeGateway { address: address.to_string(), ports: ports.into_iter().map(i32::from).collect(), problem })
+    }
+
+    /// Ends the gateway and frees its address. The table stays for a later start.
+    pub(super) fn stop(&mut self, network: Option<&Network>, table: &Mutex<Table>) -> Result<(), String> {
+        self.end(network).map_err(|error| format!("end the gateway: {}", chain(&*error)))?;
+        self.save(table)
+    }
+
+    /// Ends the gateway, and removes its files with the private keys.
+    pub(super) fn remove(&mut self, network: Option<&Network>) -> Result<(), String> {
+        self.end(network).map_err(|error| format!("end the gateway: {}", chain(&*error)))?;
+        match fs::remove_dir_all(&self.dir) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(format!("remove {}: {error}", self.dir.display()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn save(&mut self, table: &Mutex<Table>) -> Result<(), String> {
+        let Some(contents) = lock(table).newer_than(self.saved) else { return Ok(()) };
+        let failed = |error| format!("routes do not follow changes: write into {}: {error}", self.dir.display());
+        contents.save(&self.dir).map_err(failed)?;
+        self.saved = contents.version;
+        Ok(())
+    }
+
+    /// The ports of the running gateway; `None` if none runs.
+    fn held_ports(&self) -> Option<Vec<u16>> {
+        let running = resident::running(&self.dir.join(files::LOCK))?;
+        running.settings.split(' ').next().map(ports::parse)
+    }
+
+    fn ensure(&mut self, network: &Network, ports: &[u16]) -> Result<(), String> {
+        if let Some((_, problem)) = self.failure.as_ref().filter(|(at_ms, _)| boot_ms() < at_ms + RETRY_MS) {
+            return Err(problem.clone());
+        }
+        let started = self.start_unless_running(network, ports);
+        let started = started.map_err(|error| format!("start the gateway: {}", chain(&*error)));
+        self.failure = started.clone().err().map(|problem| (boot_ms(), problem));
+        started
+    }
+
+    fn start_unless_running(&mut self, network: &Network, ports: &[u16]) -> Outcome {
+        let address = match network.address(GATEWAY_UID) {
+            Some(address) => address,
+            None => network.reserve(GATEWAY_UID, &self.policies.listed_addresses(network))?,
+        };
+        let is_for_traces = |(name, _): &(OsString, OsString)| name.as_encoded_bytes().starts_with(b"OTEL_");
+        let variables: Vec<_> = std::env::vars_os().filter(is_for_traces).collect();
+        let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(&variables);
+        let settings = format!("{} {address} {digest:x}", ports::to_text(ports));
+        if self.resident.runs_with(&settings)? {
+            return Ok(());
+        }
+        let netns = self.connect(network, address)?;
+        let limits =
+            Limits { memory_limit_bytes: Some(MEMORY_LIMIT_BYTES), pids_limit: Some(MAX_THREADS), ..Limits::default() };
+        let cgroup = self.cgroup()?;
+        cgroup.create(&limits)?;
+        let mut command = Resident::command(process::FLAG);
+        command.envs(variables).arg(&self.dir).arg(ports::to_text(ports));
+        command.arg(format!("/proc/{}/fd/{}", std::process::id(), netns.as_fd().as_raw_fd()));
+        command.args(cgroup.directories().into_iter().map(|(_, dir)| dir));
+        self.resident.start(command, &settings)?;
+        tracing::info!(?ports, %address, "the gateway runs");
+        Ok(())
+    }
+
+    /// The gateway's network namespace. A new gateway shares that of the former one, whose connections go on.
+    fn connect(&self, network: &Network, address: Ipv4Addr) -> Outcome<Netns> {
+        let former = resident::running(&self.dir.join(files::LOCK)).and_then(|former| Netns::of_pid(former.pid).ok());
+        // The id of a process that has just ended may belong to another one. That has no such address.
+        let former = former.filter(|netns| network.addresses_in(netns).is_ok_and(|found| found == [address]));
+        let netns = former.map_or_else(Netns::create, Ok)?;
+        self.policies.admit(network, &gateway_pod(), address)?;
+        network.attach(GATEWAY_UID, &netns, &[])?;
+        Ok(netns)
+    }
+
+    fn end(&mut self, network: Option<&Network>) -> Outcome {
+        let lock: &Path = &self.dir.join(files::LOCK);
+        let attached = network.filter(|network| network.address(GATEWAY_UID).is_some());
+        if attached.is_none() && !lock.exists() {
+            return Ok(());
+        }
+        // The cgroup also has the former gateways that still serve connections.
+        let cgroup = self.cgroup()?;
+        cgroup.kill_until_empty()?;
+        self.resident.collect_exit_codes();
+        cgroup.remove_when_empty()?;
+        if let Some(network) = attached {
+            self.policies.release(GATEWAY_UID);
+            network.detach(GATEWAY_UID)?;
+        }
+        if lock.exists() {
+            fs::remove_file(lock)?;
+        }
+        self.failure = None;
+        Ok(())
+    }
+
+    fn cgroup(&self) -> Outcome<Group> {
+        Ok(Cgroups::detect()?.pod(&self.cgroup_root, GATEWAY_UID))
+    }
+}

@@ -1,0 +1,135 @@
+//! Runs the node's gateway while the cluster has routes. `docs/design/gateway.md` has the reasons.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `files.rs` | the directory of the gateway |
+//! | `table.rs` | keeps the rows that the API servers send, and their file |
+//! | `ports.rs` | decides at which of the node's ports the gateway listens |
+//! | `launch.rs` | gives the gateway an address and a cgroup, starts it, and removes all that |
+//! | `process.rs` | the main function of the gateway's process |
+
+mod files;
+mod launch;
+mod ports;
+pub mod process;
+mod table;
+
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use minipod_proto::v1::{self, GatewayChanges};
+use minipod_routing::control::Question;
+use tokio::sync::Notify;
+
+pub use self::launch::Launcher;
+use self::table::Table;
+use super::lock;
+use super::network::NodeNetwork;
+use super::resident;
+use crate::paths::Paths;
+
+/// How often the agent checks that the gateway runs, and whether a port has become free.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Time limit for each part of the gateway's answer to a question.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The agent does not trust the gateway, which runs without root.
+const MAX_ANSWER_BYTES: u64 = 64 << 20;
+
+/// The gateway of this node.
+#[derive(Debug)]
+pub struct NodeGateway {
+    network: Arc<NodeNetwork>,
+    table: Mutex<Table>,
+    launcher: Mutex<Launcher>,
+    changed: Notify,
+}
+
+impl NodeGateway {
+    /// Reads the table that an earlier agent has left, and changes nothing yet.
+    #[must_use]
+    pub fn load(network: Arc<NodeNetwork>, paths: &Paths, launcher: Launcher) -> Self {
+        let table = Mutex::new(Table::load(&paths.gateway()));
+        Self { network, table, launcher: Mutex::new(launcher), changed: Notify::new() }
+    }
+
+    /// Takes a message of the API server. [`NodeGateway::keep`] acts on it.
+    pub fn take(&self, message: GatewayChanges) {
+        if lock(&self.table).take(message) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Makes the gateway follow each change, and starts it again if it has ended. After each round, `report` gets its
+    /// state. Never returns.
+    pub async fn keep(self: &Arc<Self>, report: impl Fn(Option<v1::NodeGateway>)) {
+        loop {
+            let status = self.apply().await;
+            let is_needed = status.is_some();
+            report(status);
+            // Both arms are cancel safe: `Notify` keeps a wake-up.
+            tokio::select! {
+                () = self.changed.notified() => {}
+                () = tokio::time::sleep(CHECK_EVERY), if is_needed => {}
+            }
+        }
+    }
+
+    /// Makes the gateway follow the present table. Returns its state; `None` if the node needs no gateway.
+    pub async fn apply(self: &Arc<Self>) -> Option<v1::NodeGateway> {
+        let is_needed = !lock(&self.table).is_empty();
+        // This fails while the node changes its pod range. The gateway must then give up its address.
+        let network = if is_needed { Some(self.network.for_new_pod().await) } else { None };
+        let this = Arc::clone(self);
+        let follow = move || {
+            let mut launcher = lock(&this.launcher);
+            let outcome = match network {
+                Some(Ok(network)) => launcher.run(&network, &this.table),
+                Some(Err(problem)) => launcher.stop(this.network.now().as_deref(), &this.table).and(Err(problem)),
+                None => return launcher.remove(this.network.now().as_deref()).err().map(not_running),
+            };
+            Some(outcome.unwrap_or_else(not_running))
+        };
+        // An error means that the agent is ending.
+        tokio::task::spawn_blocking(follow).await.unwrap_or_default()
+    }
+}
+
+fn not_running(problem: String) -> v1::NodeGateway {
+    v1::NodeGateway { problem, ..v1::NodeGateway::default() }
+}
+
+/// Kills the gateway if it runs.
+///
+/// # Errors
+/// When it does not end.
+pub fn kill(paths: &Paths) -> io::Result<()> {
+    resident::stop(&lock_file(paths))
+}
+
+/// The file that the gateway has locked while it runs.
+pub(super) fn lock_file(paths: &Paths) -> std::path::PathBuf {
+    paths.gateway().join(files::LOCK)
+}
+
+/// Asks the gateway a [`Question`], which is given as JSON. This call blocks.
+///
+/// # Errors
+/// When no gateway runs, or it does not answer.
+pub fn ask(paths: &Paths, question: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = UnixStream::connect(paths.gateway().join(files::CONTROL))?;
+    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+    stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
+    stream.write_all(&[question, b"\n"].concat())?;
+    let mut answer = Vec::new();
+    stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer)?;
+    Ok(answer)
+}
+
+/// The gateway's metrics in the format of Prometheus; empty if no gateway answers. This call blocks.
+#[must_use]
+pub fn metrics(paths: &Paths) -> String {
+    let question = serde_json::to_vec(&Question::Metrics).unwrap_or_default();
+    ask(paths, &question).ok().and_then(|answer| String::from_utf8(answer).ok()).unwrap_or_default()
+}

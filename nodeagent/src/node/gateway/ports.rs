@@ -1,0 +1,113 @@
+//! Decides at which of the node's ports the gateway listens. It never takes a port from another program.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, TcpListener};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+
+use nix::errno::Errno;
+use nix::sys::socket::{self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, sockopt};
+
+/// The time for which a port must have been free after another program has had it. That program may only restart.
+const FREE_FOR_MS: u64 = 60_000;
+
+/// The state of a port on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Use {
+    /// The gateway listens there.
+    Own,
+    Free,
+    /// Says who has the port.
+    Other(String),
+}
+
+/// Remembers when others have had the ports.
+#[derive(Debug, Default)]
+pub(super) struct Ports {
+    last_taken_ms: BTreeMap<u16, u64>,
+}
+
+impl Ports {
+    /// Whether the gateway may listen at a port. An error says why not.
+    pub fn decide(&mut self, port: u16, now: Use, now_ms: u64) -> Result<(), String> {
+        match now {
+            Use::Other(holder) => {
+                self.last_taken_ms.insert(port, now_ms);
+                Err(format!("port {port}: {holder}"))
+            }
+            Use::Free if self.last_taken_ms.get(&port).is_some_and(|at_ms| now_ms < at_ms + FREE_FOR_MS) => {
+                Err(format!("port {port}: the gateway takes it when it has been free for a minute"))
+            }
+            Use::Free | Use::Own => Ok(()),
+        }
+    }
+}
+
+/// Tests whether a program listens at a port. The test's socket does not listen, so it gets no connection.
+pub(super) fn look_at(port: u16) -> Use {
+    match bind(port) {
+        Ok(_) => Use::Free,
+        Err(Errno::EADDRINUSE) => Use::Other("another program of the node listens there".to_owned()),
+        Err(error) => Use::Other(format!("the agent cannot open it: {}", error.desc())),
+    }
+}
+
+/// Listens at a port of all addresses, with IPv6 if the kernel has it.
+pub(super) fn listen(port: u16) -> io::Result<TcpListener> {
+    let socket = bind(port)?;
+    socket::listen(&socket, Backlog::MAXALLOWABLE)?;
+    Ok(socket.into())
+}
+
+fn bind(port: u16) -> nix::Result<OwnedFd> {
+    let open = |family| socket::socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None);
+    let (socket, address): (_, SocketAddr) = match open(AddressFamily::Inet6) {
+        Ok(socket) => {
+            socket::setsockopt(&socket, sockopt::Ipv6V6Only, &false)?;
+            (socket, SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, port, 0, 0).into())
+        }
+        Err(_) => (open(AddressFamily::Inet)?, SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port).into()),
+    };
+    socket::setsockopt(&socket, sockopt::ReuseAddr, &true)?;
+    socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(address))?;
+    Ok(socket)
+}
+
+/// The ports with commas between them.
+pub(super) fn to_text(ports: &[u16]) -> String {
+    ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",")
+}
+
+/// The opposite of [`to_text`].
+pub(super) fn parse(text: &str) -> Vec<u16> {
+    text.split(',').filter_map(|port| port.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_that_restarts_keeps_its_port() {
+        let other = || Use::Other("nginx".to_owned());
+        let mut ports = Ports::default();
+        let steps = [
+            (443, Use::Free, 0),
+            (80, other(), 0),
+            (80, Use::Free, 59_000),
+            (80, other(), 59_500),
+            (80, Use::Free, 61_000),
+            (80, Use::Free, 119_500),
+            (443, Use::Own, 119_500),
+        ];
+        let granted = steps.map(|(port, now, now_ms)| ports.decide(port, now, now_ms).is_ok());
+        assert_eq!(granted, [true, false, false, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_listener_at_one_address_has_its_port() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let port = listener.local_addr().expect("an address").port();
+        assert_eq!(look_at(port), Use::Other("another program of the node listens there".to_owned()));
+    }
+}

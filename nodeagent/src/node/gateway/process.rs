@@ -1,0 +1,151 @@
+//! The main function of the gateway's process. It starts as root in the node's network, and opens the ports. Then it
+//! moves into its own network namespace and directory, and gives up root. Only then does it read a request.
+
+use std::error::Error;
+use std::ffi::OsString;
+use std::fs;
+use std::net::{Ipv4Addr, TcpListener};
+use std::num::NonZero;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+use std::sync::Arc;
+
+use minipod_component_base::{open_file_limit, panics, telemetry, trace};
+use minipod_nodeagent_gateway::{Config, InnerSockets, Limits, Tracer};
+use minipod_routing::{HTTP_PORT, HTTPS_PORT, gateway_api::INNER_PORTS};
+use nix::sched::{CloneFlags, setns};
+use nix::sys::prctl;
+use nix::sys::socket::{getsockopt, sockopt};
+use nix::unistd::{self, Gid, Uid};
+use tokio::runtime::Runtime;
+
+use super::{files, ports};
+use crate::net::NAMESERVER;
+use crate::node::resident;
+use crate::report::chain;
+
+/// With this first argument, the agent's program runs as the gateway.
+pub const FLAG: &str = "--serve-gateway";
+/// More threads cost memory, and one thread serves tens of thousands of requests a second.
+const MAX_THREADS: usize = 8;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+/// Serves until the lock file is deleted or replaced, and then until its connections have ended. `arguments` are the
+/// arguments after [`FLAG`].
+///
+/// # Errors
+/// When the arguments are invalid, or the gateway cannot start.
+pub fn serve(arguments: &[OsString]) -> Result<(), String> {
+    let [dir, ports, netns, cgroups @ ..] = arguments else { return Err(format!("only the agent uses {FLAG}")) };
+    let served = run(dir.as_ref(), &ports::parse(&ports.to_string_lossy()), netns.as_ref(), cgroups);
+    served.map_err(|error| chain(&*error)).inspect_err(|problem| resident::announce(Some(problem)))
+}
+
+fn run(dir: &Path, ports: &[u16], netns: &Path, cgroups: &[OsString]) -> Outcome {
+    panics::end_process();
+    prctl::set_name(c"minipod-gateway")?;
+    prctl::set_no_new_privs()?;
+    open_file_limit::raise_open_files();
+    for cgroup in cgroups {
+        let file = Path::new(cgroup).join("cgroup.procs");
+        fs::write(&file, "0").map_err(|error| format!("join {}: {error}", file.display()))?;
+    }
+    let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_THREADS);
+    let open = |port| ports.contains(&port).then(|| take_listener(dir, port)).transpose();
+    let (http, https) = (open(HTTP_PORT)?, open(HTTPS_PORT)?);
+    let inner = InnerSockets { address: Ipv4Addr::UNSPECIFIED.into(), inherited: inner_listeners(dir, netns) };
+    let control = open_control(dir)?;
+    // This moves only the calling thread, so it must come before the first other thread.
+    setns(fs::File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
+    let _exporter = start_traces(dir)?;
+    give_up_root(dir)?;
+
+    let root = Path::new("/");
+    let tracer = trace::is_on().then(tracer);
+    let config = Config {
+        table: root.join(files::TABLE),
+        http,
+        https,
+        inner,
+        control,
+        threads,
+        limits: Limits::default(),
+        tracer,
+    };
+    let replaced = resident::until_replaced(&root.join(files::LOCK));
+    minipod_nodeagent_gateway::run(config, || resident::announce(None), replaced)?;
+    telemetry::flush();
+    Ok(())
+}
+
+fn take_listener(dir: &Path, port: u16) -> Result<TcpListener, String> {
+    let listens = |socket: &TcpListener| listening_port(socket) == Some(port);
+    let copy = |files: &mut dyn Iterator<Item = OwnedFd>| files.map(TcpListener::from).find(listens);
+    resident::take_sockets(&dir.join(files::LOCK), copy, || ports::listen(port))
+        .map_err(|error| format!("listen at port {port}: {error}"))
+}
+
+/// Copies the former gateway's sockets for the ports of Gateways, if they are in this network namespace.
+fn inner_listeners(dir: &Path, netns: &Path) -> Vec<TcpListener> {
+    let inode = |path: &Path| fs::metadata(path).ok().map(|file| file.ino());
+    let former = resident::running(&dir.join(files::LOCK));
+    let former = former.filter(|former| inode(format!("/proc/{}/ns/net", former.pid).as_ref()) == inode(netns));
+    let sockets = former.and_then(|former| resident::files_of(former.pid)).into_iter().flatten().map(TcpListener::from);
+    sockets.filter(|socket| listening_port(socket).is_some_and(|port| INNER_PORTS.contains(&port))).collect()
+}
+
+fn listening_port(socket: &TcpListener) -> Option<u16> {
+    let address = socket.local_addr().ok()?;
+    (getsockopt(socket, sockopt::AcceptConn) == Ok(true)).then_some(address.port())
+}
+
+/// Takes the name of the former gateway's socket in one step.
+fn open_control(dir: &Path) -> Outcome<UnixListener> {
+    let path = dir.join(files::CONTROL);
+    let draft = path.with_extension("new");
+    // The file exists only if a gateway was killed here.
+    let _ = fs::remove_file(&draft);
+    let listener = UnixListener::bind(&draft)?;
+    fs::set_permissions(&draft, fs::Permissions::from_mode(0o600))?;
+    fs::rename(draft, path)?;
+    Ok(listener)
+}
+
+/// Starts to send spans, if the agent has passed on the variables for that. The runtime carries the connection.
+fn start_traces(dir: &Path) -> Outcome<Option<Runtime>> {
+    if std::env::vars_os().next().is_none() {
+        return Ok(None);
+    }
+    let etc = dir.join("etc");
+    files::create(&etc)?;
+    files::replace(&etc.join("resolv.conf"), format!("nameserver {NAMESERVER}\n").as_bytes())?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    telemetry::set_program_name("minipod-gateway");
+    runtime.block_on(async { telemetry::init() })?;
+    // The first span opens /dev/urandom for all later ones. The gateway's directory has no such file.
+    drop(trace::Span::first("gateway start", ""));
+    Ok(Some(runtime))
+}
+
+fn tracer() -> Tracer {
+    Arc::new(|headers, ingress| {
+        let caller = headers.get(trace::HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let (span, traceparent) = trace::gateway_request(ingress, caller);
+        if let Some(value) = traceparent.and_then(|text| text.try_into().ok()) {
+            headers.insert(trace::HEADER, value);
+        }
+        span
+    })
+}
+
+/// The C library applies the new ids to all threads. The process loses all capabilities with them.
+fn give_up_root(dir: &Path) -> Outcome {
+    unistd::chroot(dir)?;
+    unistd::chdir("/")?;
+    unistd::setgroups(&[])?;
+    unistd::setgid(Gid::from_raw(files::USER))?;
+    Ok(unistd::setuid(Uid::from_raw(files::USER))?)
+}

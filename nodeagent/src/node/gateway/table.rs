@@ -1,0 +1,141 @@
+//! Keeps the rows that the API servers send. The agent does not read them, so it passes on what a newer server sends.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::mem;
+use std::path::Path;
+
+use minipod_proto::v1::GatewayChanges;
+use minipod_routing::{HTTP_PORT, HTTPS_PORT, table};
+use prost::bytes::Bytes;
+
+use super::{files, ports};
+
+/// The rows, and the ports that the API server allows.
+#[derive(Default)]
+pub(super) struct Table {
+    rows: BTreeMap<String, Bytes>,
+    ports: Vec<u16>,
+    /// The first messages of a change that has more.
+    waiting: Vec<GatewayChanges>,
+    /// The number of changes that this agent has taken.
+    version: u64,
+}
+
+/// The rows have private keys.
+impl std::fmt::Debug for Table {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Table").field("version", &self.version).finish_non_exhaustive()
+    }
+}
+
+/// One version of a table, for its files.
+pub(super) struct Contents {
+    pub version: u64,
+    rows: Vec<u8>,
+    ports: String,
+}
+
+impl Table {
+    /// Reads the files that [`Contents::save`] has written. The table is empty without them.
+    pub fn load(dir: &Path) -> Table {
+        let read = |name| fs::read_to_string(dir.join(name)).unwrap_or_default();
+        let file = read(files::TABLE);
+        let rows = table::rows_of(&file).map(|(key, json)| (key.to_owned(), Bytes::from(json.to_owned())));
+        Table { rows: rows.collect(), ports: ports::parse(&read(files::PORTS)), ..Table::default() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Whether a Gateway has a port. The gateway then has work even without a port of the node.
+    pub fn has_gateways(&self) -> bool {
+        let first = self.rows.range(table::PORT_PREFIX.to_owned()..).next();
+        first.is_some_and(|(key, _)| key.starts_with(table::PORT_PREFIX))
+    }
+
+    pub fn ports(&self) -> Vec<u16> {
+        self.ports.clone()
+    }
+
+    /// Takes a message. Returns whether a change is complete.
+    pub fn take(&mut self, message: GatewayChanges) -> bool {
+        // Each session begins with the whole table. The last one may have ended within a change.
+        if message.is_complete {
+            self.waiting.clear();
+        }
+        let has_more = message.has_more;
+        self.waiting.push(message);
+        if has_more {
+            return false;
+        }
+        for part in mem::take(&mut self.waiting) {
+            if part.is_complete {
+                self.rows.clear();
+            }
+            for key in &part.removed_rows {
+                self.rows.remove(key);
+            }
+            // A copy, because a decoded row keeps the buffer of its whole message.
+            self.rows.extend(part.rows.into_iter().map(|(key, json)| (key, Bytes::copy_from_slice(&json))));
+            let allowed = [part.has_http.then_some(HTTP_PORT), part.has_https.then_some(HTTPS_PORT)];
+            self.ports = allowed.into_iter().flatten().collect();
+        }
+        self.version += 1;
+        true
+    }
+
+    /// The contents of the files, unless they have this version already.
+    pub fn newer_than(&self, saved: u64) -> Option<Contents> {
+        let is_newer = self.version != saved;
+        is_newer.then(|| Contents {
+            version: self.version,
+            rows: table::to_file(&self.rows),
+            ports: ports::to_text(&self.ports),
+        })
+    }
+}
+
+impl Contents {
+    /// Writes the files into the gateway's directory.
+    pub fn save(&self, dir: &Path) -> io::Result<()> {
+        files::create(dir)?;
+        files::replace(&dir.join(files::PORTS), self.ports.as_bytes())?;
+        files::replace(&dir.join(files::TABLE), &self.rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows(keys: &[&str]) -> GatewayChanges {
+        let rows = keys.iter().map(|key| ((*key).to_owned(), Bytes::from("{}"))).collect();
+        GatewayChanges { rows, has_https: true, ..GatewayChanges::default() }
+    }
+
+    fn keys(table: &Table) -> Vec<&str> {
+        table.rows.keys().map(String::as_str).collect()
+    }
+
+    #[test]
+    fn a_change_counts_only_when_it_is_whole_and_the_next_agent_has_it() {
+        let mut table = Table::default();
+        assert!(table.take(GatewayChanges { is_complete: true, ..rows(&["a", "b"]) }));
+        assert!(!table.take(GatewayChanges { has_more: true, ..rows(&["of-a-broken-session"]) }));
+        assert!(!table.take(GatewayChanges { is_complete: true, has_more: true, ..rows(&["b", "c"]) }));
+        assert_eq!(keys(&table), ["a", "b"]);
+        assert!(table.take(rows(&["d"])));
+        assert!(table.take(GatewayChanges { removed_rows: vec!["c".into()], ..rows(&[]) }));
+        assert_eq!(keys(&table), ["b", "d"]);
+
+        let dir = tempfile::tempdir().expect("a directory");
+        let contents = table.newer_than(0).expect("a change");
+        contents.save(dir.path()).expect("this test needs root");
+        assert!(table.newer_than(contents.version).is_none());
+        let loaded = Table::load(dir.path());
+        assert_eq!((&loaded.rows, loaded.ports()), (&table.rows, vec![HTTPS_PORT]));
+    }
+}

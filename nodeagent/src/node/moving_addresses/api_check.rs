@@ -1,0 +1,47 @@
+//! Checks whether this machine has a ready API server that can answer at the API's moving address.
+
+use std::error::Error;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minipod_identity::tls::{self, Trust};
+use minipod_proto::v1::MovingAddresses;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio_rustls::TlsConnector;
+
+/// Only a server that listens at all addresses of the machine answers here.
+const ANY_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+const PAUSE: Duration = Duration::from_millis(500);
+/// A busy server keeps the address for this long. The end of a server shows at once.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Keeps `is_ready` up to date, while the plan has an address for the API. Never returns.
+pub(super) async fn keep(plan: &watch::Sender<MovingAddresses>, is_ready: &watch::Sender<bool>) {
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        let plan = plan.borrow().clone();
+        is_ready.send_replace(is_api_ready(&plan).await);
+    }
+}
+
+pub(super) async fn is_api_ready(plan: &MovingAddresses) -> bool {
+    matches!(tokio::time::timeout(TIMEOUT, ask(plan)).await, Ok(Ok(true)))
+}
+
+/// The server's certificate must be of this cluster, and have the moving address.
+async fn ask(plan: &MovingAddresses) -> Result<bool, Box<dyn Error>> {
+    let address: Ipv4Addr = plan.of_api.parse()?;
+    let stream = TcpStream::connect((ANY_ADDRESS, u16::try_from(plan.api_port)?)).await?;
+    let mut config = Arc::unwrap_or_clone(tls::client(&Trust::Authorities(plan.authority.clone()), None)?);
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let mut stream = TlsConnector::from(Arc::new(config)).connect(address.into(), stream).await?;
+    stream
+        .write_all(format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())
+        .await?;
+    let mut start = [0; 12];
+    stream.read_exact(&mut start).await?;
+    Ok(&start == b"HTTP/1.1 200")
+}

@@ -1,0 +1,139 @@
+//! Lets the node take part in the election of the holders of moving addresses. A [resident] does that,
+//! by a plan that the agent writes. `docs/design/gateway.md` has the reasons.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `plan.rs` | the file with the addresses that this node could serve |
+//! | `process.rs` | the main function of the resident |
+//! | `api_check.rs` | checks whether this machine has a ready API server |
+
+mod api_check;
+mod plan;
+pub mod process;
+
+use std::fs;
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use minipod_proto::v1::{MovingAddresses, NodeMovingAddresses};
+use tokio::sync::Notify;
+
+use super::lock;
+use super::resident::{self, Resident};
+use super::services::NodeServices;
+use crate::net::moving::Links;
+use crate::paths::Paths;
+
+/// How often the agent brings the plan up to date. A pod that ends serves for 2 s more.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// The lock file of the resident, in its directory.
+const LOCK: &str = "lock";
+
+/// This node's part in the moving addresses.
+pub struct NodeAddresses {
+    node: String,
+    paths: Paths,
+    services: Arc<NodeServices>,
+    /// `None` until an API server has sent the list. The resident goes on with its plan until then.
+    list: Mutex<Option<MovingAddresses>>,
+    resident: Mutex<Resident>,
+    has_withdrawn: AtomicBool,
+    changed: Notify,
+}
+
+/// The list has a key.
+impl std::fmt::Debug for NodeAddresses {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NodeAddresses").finish_non_exhaustive()
+    }
+}
+
+impl NodeAddresses {
+    /// Changes nothing yet.
+    #[must_use]
+    pub fn new(node: String, paths: Paths, services: Arc<NodeServices>) -> Self {
+        let resident = Mutex::new(Resident::new(paths.moving_addresses().join(LOCK)));
+        Self {
+            node,
+            paths,
+            services,
+            list: Mutex::default(),
+            resident,
+            has_withdrawn: AtomicBool::new(false),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Takes the list of an API server. With an empty list, the node gives up all addresses.
+    pub fn take(&self, list: MovingAddresses) {
+        *lock(&self.list) = Some(list);
+        self.changed.notify_one();
+    }
+
+    /// Gives up all addresses for good, because the machine shuts down.
+    pub fn withdraw(&self) {
+        self.has_withdrawn.store(true, Ordering::Relaxed);
+        self.take(MovingAddresses::default());
+    }
+
+    /// Keeps the plan up to date, and the resident running. `is_connected` says whether the agent has an API server.
+    /// After each round, `report` gets the node's state. Never returns.
+    pub async fn keep(self: &Arc<Self>, is_connected: impl Fn() -> bool, report: impl Fn(Option<NodeMovingAddresses>)) {
+        loop {
+            let (this, is_connected) = (Arc::clone(self), is_connected());
+            // An error means that the agent is ending.
+            let status = tokio::task::spawn_blocking(move || this.follow(is_connected)).await.unwrap_or_default();
+            let is_needed = status.is_some();
+            report(status);
+            // Both arms are cancel safe: `Notify` keeps a wake-up.
+            tokio::select! {
+                () = self.changed.notified() => {}
+                () = tokio::time::sleep(CHECK_EVERY), if is_needed => {}
+            }
+        }
+    }
+
+    fn follow(&self, is_connected: bool) -> Option<NodeMovingAddresses> {
+        let dir = self.paths.moving_addresses();
+        let known = lock(&self.list).clone();
+        let list = known.clone().or_else(|| plan::read(&dir))?;
+        if plan::all(&list).next().is_none() || self.has_withdrawn.load(Ordering::Relaxed) {
+            lock(&self.resident).collect_exit_codes();
+            // The resident gives up its addresses and ends when its files are gone.
+            let error = fs::remove_dir_all(&dir).err().filter(|error| error.kind() != io::ErrorKind::NotFound)?;
+            let problem = format!("remove {}: {error}", dir.display());
+            return Some(NodeMovingAddresses { problem, ..NodeMovingAddresses::default() });
+        }
+        let written = known.map_or(Ok(()), |mut plan| {
+            plan.of_services.retain(|key, address| self.services.serves(key, address, &self.node));
+            plan::write(&dir, &plan, is_connected)
+        });
+        let problem = written.and_then(|()| self.ensure()).err().map(|error| error.to_string()).unwrap_or_default();
+        let links = Links::read().unwrap_or_default();
+        let texts = |addresses: &mut dyn Iterator<Item = Ipv4Addr>| addresses.map(|it| it.to_string()).collect();
+        let outside = texts(&mut plan::all(&list).filter(|address| !links.reaches(*address)));
+        Some(NodeMovingAddresses { held: texts(&mut links.held()), outside, problem })
+    }
+
+    fn ensure(&self) -> io::Result<()> {
+        let mut resident = lock(&self.resident);
+        if resident.runs_with(&self.node)? {
+            return Ok(());
+        }
+        let mut command = Resident::command(process::FLAG);
+        command.arg(self.paths.moving_addresses()).arg(&self.node).arg(super::gateway::lock_file(&self.paths));
+        let started = resident.start(command, &self.node);
+        started.map_err(|error| io::Error::new(error.kind(), format!("start the process for addresses: {error}")))
+    }
+}
+
+/// Kills the resident if it runs. Its addresses run out within a few seconds.
+///
+/// # Errors
+/// When it does not end.
+pub fn kill(paths: &Paths) -> io::Result<()> {
+    resident::stop(&paths.moving_addresses().join(LOCK))
+}

@@ -1,0 +1,104 @@
+//! The *plan*: the API server's list, without the addresses of Services that this node cannot serve. The agent changes
+//! the time of the file while it has an API server. So the resident knows how old the node's knowledge is.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::time::SystemTime;
+
+use minipod_proto::v1::MovingAddresses;
+use prost::Message as _;
+
+use crate::net::moving::Standing;
+
+const FILE: &str = "plan";
+/// A longer time without a sign of the agent interrupts its contact with the API servers.
+const GAP_MS: u64 = 5_000;
+/// The time with or without contact after which a node is current or outdated. It is longer than the time that agents
+/// need to notice that an API server has gone or come.
+const SETTLE_MS: u64 = 30_000;
+
+/// All addresses of a list or a plan.
+pub(super) fn all(list: &MovingAddresses) -> impl Iterator<Item = Ipv4Addr> {
+    list.of_services.values().chain([&list.of_gateway, &list.of_api]).filter_map(|address| address.parse().ok())
+}
+
+pub(super) fn read(dir: &Path) -> Option<MovingAddresses> {
+    MovingAddresses::decode(fs::read(dir.join(FILE)).ok()?.as_slice()).ok()
+}
+
+/// Only root may enter the directory, because the plan has the key of the heartbeats.
+pub(super) fn write(dir: &Path, plan: &MovingAddresses, is_connected: bool) -> io::Result<()> {
+    let path = dir.join(FILE);
+    if read(dir).as_ref() == Some(plan) {
+        return if is_connected { File::open(path)?.set_modified(SystemTime::now()) } else { Ok(()) };
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let draft = path.with_extension("new");
+    fs::write(&draft, plan.encode_to_vec())?;
+    fs::rename(draft, path)
+}
+
+/// The time of the file. Only its changes count, so the wall clock may be wrong.
+pub(super) fn stamp(dir: &Path) -> Option<SystemTime> {
+    fs::metadata(dir.join(FILE)).and_then(|file| file.modified()).ok()
+}
+
+/// Follows the changes of the [`stamp`].
+pub(super) struct Contact {
+    stamp: Option<SystemTime>,
+    /// The first and the last sign of the agent's newest contact.
+    began_ms: u64,
+    seen_ms: u64,
+}
+
+impl Contact {
+    pub fn new(now_ms: u64) -> Contact {
+        Contact { stamp: None, began_ms: now_ms, seen_ms: now_ms }
+    }
+
+    pub fn standing(&mut self, stamp: Option<SystemTime>, now_ms: u64) -> Standing {
+        if std::mem::replace(&mut self.stamp, stamp) != stamp {
+            if now_ms > self.seen_ms + GAP_MS {
+                self.began_ms = now_ms;
+            }
+            self.seen_ms = now_ms;
+        }
+        if now_ms >= self.seen_ms + SETTLE_MS {
+            Standing::Outdated
+        } else if now_ms <= self.seen_ms + GAP_MS && self.seen_ms >= self.began_ms + SETTLE_MS {
+            Standing::Current
+        } else {
+            Standing::Unsettled
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_unsettled_between_current_and_outdated() {
+        let mut contact = Contact::new(0);
+        let mut stamp = None;
+        let mut changes = vec![(0, Standing::Unsettled)];
+        for second in 0..200 {
+            if !(50..100).contains(&second) {
+                // The clock runs backwards.
+                stamp = Some(SystemTime::UNIX_EPOCH + Duration::from_secs(1_000 - second));
+            }
+            let standing = contact.standing(stamp, second * 1_000);
+            if changes.last().is_some_and(|(_, last)| *last != standing) {
+                changes.push((second, standing));
+            }
+        }
+        use Standing::{Current, Outdated, Unsettled};
+        let want = [(0, Unsettled), (30, Current), (55, Unsettled), (79, Outdated), (100, Unsettled), (130, Current)];
+        assert_eq!(changes, want);
+    }
+}

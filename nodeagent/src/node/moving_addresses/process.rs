@@ -1,0 +1,95 @@
+//! The main function of the process that holds this node's moving addresses.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use minipod_proto::v1::MovingAddresses;
+use tokio::io::Interest;
+use tokio::net::UdpSocket;
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::plan::{self, Contact};
+use super::{LOCK, api_check};
+use crate::clock::boot_ms;
+use crate::net::moving::{BEAT_MS, PORT, Standing, Voter};
+use crate::node::resident;
+
+/// With this first argument, the agent's program runs as this process.
+pub const FLAG: &str = "--hold-addresses";
+/// The heartbeats must be on time also on a busy node.
+const NICE: i32 = -10;
+
+/// Runs until the lock file or the plan is deleted or replaced. `arguments` are the arguments after [`FLAG`].
+///
+/// # Errors
+/// When the arguments are invalid, or the process cannot start.
+pub fn serve(arguments: &[OsString]) -> Result<(), String> {
+    let [dir, node, gateway_lock] = arguments else { return Err(format!("only the agent uses {FLAG}")) };
+    // The process works without its name and its priority, so ignore errors.
+    let _ = nix::sys::prctl::set_name(c"minipod-address");
+    let _ = rustix::process::setpriority_process(None, NICE);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let served = runtime.and_then(|it| it.block_on(run(dir.as_ref(), &node.to_string_lossy(), gateway_lock.as_ref())));
+    served.map_err(|error| error.to_string()).inspect_err(|problem| resident::announce(Some(problem)))
+}
+
+async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
+    let first = plan::read(dir).ok_or_else(|| io::Error::other("it has no plan"))?;
+    let voter = Voter::open(node, &first.key);
+    let mut voter = voter.map_err(|error| io::Error::new(error.kind(), format!("open UDP port {PORT}: {error}")))?;
+    // The first round must know this. Otherwise it would give up the API's address of the former process.
+    let is_api_ready = watch::Sender::new(api_check::is_api_ready(&first).await);
+    let plan = watch::Sender::new(first);
+    let replaced = resident::until_replaced(&dir.join(LOCK));
+    let served = |plan: &MovingAddresses| {
+        let mut served = plan.clone();
+        if resident::running(gateway_lock).is_none() {
+            served.of_gateway.clear();
+        }
+        if !*is_api_ready.borrow() {
+            served.of_api.clear();
+        }
+        plan::all(&served).collect()
+    };
+    resident::announce(None);
+    tokio::select! {
+        // Never returns.
+        () = api_check::keep(&plan, &is_api_ready) => {}
+        ended = vote(&mut voter, dir, &plan, served) => ended?,
+        () = replaced => {}
+    }
+    // A successor goes on with the addresses.
+    if plan::read(dir).is_some() { Ok(()) } else { voter.act(&BTreeSet::new(), Standing::Outdated, boot_ms()) }
+}
+
+/// Returns when the plan is gone, or has the key of another cluster.
+async fn vote(
+    voter: &mut Voter,
+    dir: &Path,
+    plan: &watch::Sender<MovingAddresses>,
+    served: impl Fn(&MovingAddresses) -> BTreeSet<std::net::Ipv4Addr>,
+) -> io::Result<()> {
+    let socket = UdpSocket::from_std(voter.socket().try_clone()?)?;
+    let mut beats = interval(Duration::from_millis(BEAT_MS));
+    beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut contact = Contact::new(boot_ms());
+    loop {
+        // Both arms are cancel safe. The voter reads the packets, so the second arm only peeks.
+        let is_due = tokio::select! {
+            biased;
+            _ = beats.tick() => true,
+            _ = socket.async_io(Interest::READABLE, || voter.socket().peek(&mut [0])) => false,
+        };
+        let standing = contact.standing(plan::stamp(dir), boot_ms());
+        if voter.listen(standing, boot_ms()) || is_due {
+            let Some(newest) = plan::read(dir).filter(|newest| newest.key == plan.borrow().key) else { return Ok(()) };
+            // After an error the node sends no heartbeat, so another one takes its addresses.
+            let _ = voter.act(&served(&newest), standing, boot_ms());
+            plan.send_replace(newest);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Starts and replaces a *resident*: a process of the agent's own program that outlives the agent. The DNS server and
+//! the gateway are residents.
+//!
+//! A resident holds a lock on a file for as long as it lives. The file contains the process id, the inode number and
+//! modification time of the program, and a description of its settings. The resident ends when its file is gone.
+//!
+//! A new resident replaces a running one without a gap. It starts with a *draft* of the lock file, and copies the
+//! sockets of the running one. When it is ready, the agent renames the draft to the lock file. That ends the former
+//! one.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use minipod_podshim::process::Pidfd;
+use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
+
+/// The line that a resident prints when it listens.
+const READY: &str = "ready";
+/// The path of the agent's running program. It works even if an upgrade has replaced the program's file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
+
+/// The agent's side of a resident.
+#[derive(Debug)]
+pub(super) struct Resident {
+    lock: PathBuf,
+    /// The processes that this agent has started, until it has collected their exit codes.
+    children: Vec<Child>,
+}
+
+/// A resident that runs.
+pub(super) struct Running {
+    pub pid: u32,
+    /// The inode number and the modification time of its program.
+    program: String,
+    pub settings: String,
+}
+
+impl Resident {
+    pub fn new(lock: PathBuf) -> Self {
+        Self { lock, children: Vec::new() }
+    }
+
+    /// The command that runs the agent's program with this first argument.
+    pub fn command(flag: &str) -> Command {
+        let mut command = Command::new(OWN_PROGRAM);
+        command.arg0("minipod-nodeagent").arg(flag).env_clear().process_group(0);
+        command
+    }
+
+    /// Whether the resident runs with the agent's program and these settings.
+    pub fn runs_with(&mut self, settings: &str) -> io::Result<bool> {
+        self.collect_exit_codes();
+        let program = own_program()?;
+        Ok(running(&self.lock).is_some_and(|it| it.program == program && it.settings == settings))
+    }
+
+    pub fn collect_exit_codes(&mut self) {
+        self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+    }
+
+    /// Starts a resident, and waits until it is ready. After an error, a former one goes on.
+    pub fn start(&mut self, mut command: Command, settings: &str) -> io::Result<()> {
+        let draft = draft_of(&self.lock);
+        // A process with the draft runs only if an agent was killed before its rename.
+        let held = kill_holder(&draft)?;
+        let mut child = command.stdin(held).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let pid = child.id();
+        let output = child.stdout.take();
+        self.children.push(child);
+        fs::write(&draft, format!("{pid} {} {settings}", own_program()?))?;
+        let mut line = String::new();
+        if let Some(output) = output {
+            BufReader::new(output).read_line(&mut line)?;
+        }
+        if line.trim() != READY {
+            return Err(io::Error::other(format!("it has ended: {}", line.trim())));
+        }
+        fs::rename(draft, &self.lock)
+    }
+}
+
+fn own_program() -> io::Result<String> {
+    fs::metadata(OWN_PROGRAM).map(|program| format!("{} {}", program.ino(), program.mtime()))
+}
+
+fn draft_of(lock: &Path) -> PathBuf {
+    lock.with_extension("draft")
+}
+
+/// The resident that holds a lock file.
+pub(super) fn running(lock: &Path) -> Option<Running> {
+    File::open(lock).ok()?.try_lock().err()?;
+    let text = fs::read_to_string(lock).ok()?;
+    let [pid, inode, time, settings] = text.splitn(4, ' ').collect::<Vec<_>>()[..] else { return None };
+    Some(Running { pid: pid.parse().ok()?, program: format!("{inode} {time}"), settings: settings.to_owned() })
+}
+
+/// Kills a resident if it runs, and also one that was about to replace it.
+///
+/// # Errors
+/// When a lock file cannot be opened, or stays locked.
+pub fn stop(lock: &Path) -> io::Result<()> {
+    let draft = draft_of(lock);
+    if draft.exists() {
+        kill_holder(&draft)?;
+        fs::remove_file(draft)?;
+    }
+    if lock.exists() {
+        kill_holder(lock)?;
+    }
+    Ok(())
+}
+
+/// Kills the resident that holds a lock file. Returns the file, which the caller then holds locked. It is open only for
+/// reading, so that a resident without root cannot write another process id into it.
+fn kill_holder(lock: &Path) -> io::Result<File> {
+    if let Some(holder) = running(lock) {
+        // An error means that the process has ended already.
+        let _ = Pidfd::open(holder.pid).and_then(|process| process.signal(libc::SIGKILL));
+    }
+    OpenOptions::new().create(true).truncate(false).write(true).open(lock)?;
+    let file = File::open(lock)?;
+    for _ in 0..500 {
+        if file.try_lock().is_ok() {
+            return Ok(file);
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    // A resident whose process id is not known exits by itself when its lock file is deleted.
+    fs::remove_file(lock)?;
+    Err(io::Error::other("the former process does not end"))
+}
+
+/// The sockets of a new resident: the result of `copy` for the files of the former one, or else that of `bind`.
+pub(super) fn take_sockets<T>(
+    lock: &Path,
+    copy: impl FnOnce(&mut dyn Iterator<Item = OwnedFd>) -> Option<T>,
+    bind: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
+    let Some(former) = running(lock) else { return bind() };
+    if let Some(sockets) = files_of(former.pid).and_then(|mut files| copy(&mut files)) {
+        return Ok(sockets);
+    }
+    // The former one has another address, or the machine forbids the copy (Yama's ptrace_scope 3).
+    if let Ok(sockets) = bind() {
+        return Ok(sockets);
+    }
+    kill_holder(lock)?;
+    // The kernel may close the sockets of an ending process after its lock file.
+    for _ in 0..100 {
+        if let Ok(sockets) = bind() {
+            return Ok(sockets);
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    bind()
+}
+
+/// Copies of the open files of a process (pidfd_getfd(2)). The process need not help, so this also works for the DNS
+/// server of version 0.1.1.
+pub(super) fn files_of(pid: u32) -> Option<impl Iterator<Item = OwnedFd>> {
+    let process = Pidfd::open(pid).ok()?;
+    let entries = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+    let numbers = entries.filter_map(|entry| entry.file_name().to_string_lossy().parse().ok());
+    Some(numbers.filter_map(move |number| pidfd_getfd(&process, number, PidfdGetfdFlags::empty()).ok()))
+}
+
+/// Tells the agent that this resident is ready, or why it ends.
+pub(super) fn announce(problem: Option<&str>) {
+    // Ignore an error: the agent, which reads this line, may have ended meanwhile.
+    let _ = writeln!(io::stdout(), "{}", problem.unwrap_or(READY));
+}
+
+/// A future that ends when this resident's lock file is deleted or replaced. Call it before [`announce`].
+pub(super) fn until_replaced(lock: &Path) -> impl Future<Output = ()> + use<> {
+    let (lock, draft) = (lock.to_owned(), draft_of(lock));
+    let inode = |file: &Path| fs::metadata(file).ok().map(|file| file.ino());
+    let own = inode(&draft);
+    async move {
+        // In this order, a rename between the two checks does no harm.
+        while own.is_some() && (inode(&draft) == own || inode(&lock) == own) {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}

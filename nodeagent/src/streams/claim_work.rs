@@ -1,0 +1,64 @@
+//! Connects the tunnel of a work on claims' data with the thread that does the work.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use minipod_proto::claim_work::{self, Order, Report, Work};
+use minipod_proto::v1::TunnelFrame;
+use minipod_proto::v1::tunnel_frame::Frame;
+use prost::bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+use tonic::{Status, Streaming};
+
+use super::tunnel::{Tunnel, frame};
+use crate::claim_data::ClaimData;
+use crate::claim_data::link::{self, Feed};
+
+/// Pause between two reports of the progress.
+const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+
+pub(super) async fn serve(tunnel: &mut Tunnel, data: &Arc<ClaimData>, work: &[u8]) -> Result<(), Status> {
+    let work: Work = claim_work::decode(work)?;
+    let (feed, link) = link::pair(tunnel.sender.clone());
+    let progress = feed.progress.clone();
+    let (done, outcome) = oneshot::channel();
+    let data = data.clone();
+    // A copy may take hours. The runtime would wait for a thread of its pool when the agent ends.
+    let thread = std::thread::Builder::new().name("claim-work".to_owned());
+    let started = thread.spawn(move || drop(done.send(data.perform(work, link))));
+    started.map_err(|error| Status::unavailable(format!("start a thread: {error}")))?;
+    // Whichever arm ends, the others are not needed any more. Without the feed, the thread's next read fails.
+    tokio::select! {
+        outcome = outcome => outcome.unwrap_or_else(|_| Err(Status::internal("the work's thread has ended early"))),
+        ended = pass_on(&mut tunnel.incoming, feed) => ended,
+        ended = report_progress(&tunnel.sender, &progress) => ended,
+    }
+}
+
+/// Ends only with an error. Frames for a thread that has ended are dropped, because its own result says more.
+async fn pass_on(incoming: &mut Streaming<TunnelFrame>, feed: Feed) -> Result<(), Status> {
+    while let Ok(Some(TunnelFrame { frame })) = incoming.message().await {
+        match frame {
+            Some(Frame::Data(piece)) if !piece.is_empty() => drop(feed.data.send(piece).await),
+            Some(Frame::ClaimWork(order)) => match claim_work::decode(&order)? {
+                Order::EndOfData => drop(feed.data.send(Bytes::new()).await),
+                order => drop(feed.orders.send(order).await),
+            },
+            _ => {}
+        }
+    }
+    Err(Status::cancelled("the API server has ended the work"))
+}
+
+async fn report_progress(sender: &mpsc::Sender<TunnelFrame>, progress: &AtomicU64) -> Result<(), Status> {
+    let mut reported = 0;
+    loop {
+        tokio::time::sleep(PROGRESS_EVERY).await;
+        let bytes = progress.load(Ordering::Relaxed);
+        if std::mem::replace(&mut reported, bytes) != bytes {
+            let report = frame(Frame::ClaimWork(claim_work::encode(&Report::Progress { bytes })));
+            sender.send(report).await.map_err(|_| Status::cancelled("the API server has ended the work"))?;
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! The *disk* of a claim with a standby copy: btrfs in a file. It limits the claim's size, makes snapshots without a
+//! pause, and knows the difference between two of them, on any file system of the node.
+//!
+//! ```text
+//! claims/.disks/ID.img       the file, with all its blocks reserved
+//! claims/.disks/ID/live…     the subvolume that pods get; the claim's directory is a symbolic link to it
+//! claims/.disks/ID/snap-N    a read-only snapshot; it is complete if snap-N.done exists
+//! ```
+//!
+//! While a disk is not mounted, the link leads nowhere, and the claim's pods wait.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use minipod_podshim::file_error::{FileError, file_error};
+use minipod_proto::claim_work::disk_file_bytes;
+use nix::mount::{MntFlags, umount2};
+
+use super::is_mount_point;
+
+/// The name of the directory of all disks, within that of the claims.
+pub const DISKS: &str = ".disks";
+/// Discards would give the file's reserved blocks back to the node.
+const MOUNT_OPTIONS: &str = "loop,noatime,nodiscard";
+
+/// A disk, which need not exist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Disk {
+    /// The mount point.
+    pub top: PathBuf,
+}
+
+/// Why this node cannot have disks.
+#[must_use]
+pub fn lack() -> Option<String> {
+    if run(Command::new("btrfs").arg("version")).is_err() {
+        Some("it lacks the program btrfs: install the package btrfs-progs".to_owned())
+    } else if !Path::new("/dev/loop-control").exists() {
+        Some("it has no loop devices: run modprobe loop".to_owned())
+    } else {
+        None
+    }
+}
+
+/// Mounts the disks below `claims` after a boot. A disk that cannot be mounted makes its claim `Lost`.
+pub fn mount_all(claims: &Path) {
+    for disk in Disk::all(claims) {
+        if let Err(error) = disk.mount() {
+            tracing::error!(error = crate::report::chain(&error), "the disk of a claim cannot be mounted");
+        }
+    }
+}
+
+/// Runs a program. The error has its output.
+///
+/// # Errors
+/// When the program is missing or fails.
+pub fn run(command: &mut Command) -> io::Result<String> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let output = command.stdin(Stdio::null()).output().map_err(|error| not_started(&program, &error))?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    Err(failure(&program, &output.stderr))
+}
+
+/// The error of a program that cannot be started.
+#[must_use]
+pub fn not_started(program: &str, error: &io::Error) -> io::Error {
+    io::Error::other(format!("start {program}: {error}; a claim with a standby copy needs the package btrfs-progs"))
+}
+
+/// The error of a program that has failed with this output.
+#[must_use]
+pub fn failure(program: &str, stderr: &[u8]) -> io::Error {
+    let words: Vec<_> = String::from_utf8_lossy(stderr).split_whitespace().take(100).map(str::to_owned).collect();
+    io::Error::other(format!("{program}: {}", words.join(" ")))
+}
+
+fn btrfs(words: &str, paths: &[&Path]) -> io::Result<String> {
+    run(Command::new("btrfs").args(words.split(' ')).args(paths))
+}
+
+impl Disk {
+    /// The disk with this id.
+    #[must_use]
+    pub fn at(claims: &Path, id: &str) -> Disk {
+        Disk { top: claims.join(DISKS).join(id) }
+    }
+
+    /// The disk that a claim's directory leads to; `None` for a plain directory.
+    #[must_use]
+    pub fn of_directory(dir: &Path) -> Option<Disk> {
+        let target = dir.read_link().ok()?;
+        let id = target.strip_prefix(DISKS).ok()?.iter().next()?;
+        Some(Disk::at(dir.parent()?, id.to_str()?))
+    }
+
+    /// The disks that exist.
+    #[must_use]
+    pub fn all(claims: &Path) -> Vec<Disk> {
+        let entries = std::fs::read_dir(claims.join(DISKS)).into_iter().flatten().flatten();
+        let disk = |name: &OsStr| Some(Disk::at(claims, name.to_str()?.strip_suffix(".img")?));
+        entries.filter_map(|entry| disk(&entry.file_name())).collect()
+    }
+
+    /// The disk's id.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        self.top.file_name().and_then(OsStr::to_str).unwrap_or_default()
+    }
+
+    fn file(&self) -> PathBuf {
+        self.top.with_added_extension("img")
+    }
+
+    /// The size of the disk's file; 0 if there is none.
+    #[must_use]
+    pub fn file_bytes(&self) -> u64 {
+        self.file().metadata().map_or(0, |meta| meta.len())
+    }
+
+    /// Creates the disk or lets it grow, so that it fits a claim of this size, and mounts it.
+    ///
+    /// # Errors
+    /// When the node lacks the room or the programs.
+    pub fn provide(&self, claim_bytes: u64) -> Result<(), FileError> {
+        let file = self.file();
+        let wanted_bytes = disk_file_bytes(claim_bytes);
+        if !file.exists() {
+            let draft = self.top.with_added_extension("new");
+            let made = format(&draft, wanted_bytes).and_then(|()| std::fs::rename(&draft, &file));
+            // A failed reservation keeps the blocks that it has got.
+            let _ = std::fs::remove_file(&draft);
+            made.and_then(|()| sync_parent(&file)).map_err(file_error("create the disk", &file))?;
+        }
+        self.mount()?;
+        self.grow(wanted_bytes).map_err(file_error("enlarge the disk", &file))
+    }
+
+    fn grow(&self, wanted_bytes: u64) -> io::Result<()> {
+        let size = nix::sys::statvfs::statvfs(&self.top)?;
+        // btrfs rounds its size down to whole sectors.
+        if size.blocks() * size.fragment_size() + (1 << 20) >= wanted_bytes {
+            return Ok(());
+        }
+        reserve(&File::options().write(true).open(self.file())?, wanted_bytes)?;
+        let device = run(Command::new("findmnt").args(["--noheadings", "--output=SOURCE"]).arg(&self.top))?;
+        run(Command::new("losetup").args(["--set-capacity", device.trim()]))?;
+        btrfs("filesystem resize max", &[&self.top]).map(drop)
+    }
+
+    fn mount(&self) -> Result<(), FileError> {
+        std::fs::create_dir_all(&self.top).map_err(file_error("create", &self.top))?;
+        if is_mount_point(&self.top)? {
+            return Ok(());
+        }
+        let mut mount = Command::new("mount");
+        mount.args(["-t", "btrfs", "-o", MOUNT_OPTIONS]).arg(self.file()).arg(&self.top);
+        run(&mut mount).map(drop).map_err(file_error("mount the disk", &self.file()))
+    }
+
+    fn unmount(&self) -> Result<(), FileError> {
+        if self.top.exists() && is_mount_point(&self.top)? {
+            umount2(&self.top, MntFlags::MNT_DETACH).map_err(|errno| file_error("unmount", &self.top)(errno.into()))?;
+        }
+        let _ = std::fs::remove_dir(&self.top);
+        Ok(())
+    }
+
+    /// Gives the disk another id.
+    ///
+    /// # Errors
+    /// When a file operation fails.
+    pub fn rename(&self, to: &Disk) -> Result<(), FileError> {
+        self.unmount()?;
+        let renamed = std::fs::rename(self.file(), to.file()).and_then(|()| sync_parent(&to.file()));
+        renamed.map_err(file_error("rename", &self.file()))?;
+        to.mount()
+    }
+
+    /// Deletes the disk with all its data, if it exists.
+    ///
+    /// # Errors
+    /// When a file operation fails.
+    pub fn delete(&self) -> Result<(), FileError> {
+        self.unmount()?;
+        match std::fs::remove_file(self.file()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error("delete", &self.file())(error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Creates an empty subvolume, unless it exists. Returns its path.
+    ///
+    /// # Errors
+    /// When btrfs fails.
+    pub fn create_subvolume(&self, name: &str) -> Result<PathBuf, FileError> {
+        let path = self.top.join(name);
+        if !path.exists() {
+            btrfs("subvolume create", &[&path]).map_err(file_error("create", &path))?;
+        }
+        Ok(path)
+    }
+
+    /// Makes a snapshot of the subvolume `from`. Returns its path.
+    ///
+    /// # Errors
+    /// When btrfs fails.
+    pub fn snapshot(&self, from: &Path, name: &str, is_read_only: bool) -> Result<PathBuf, FileError> {
+        let path = self.top.join(name);
+        if is_read_only {
+            // btrfs flushes before a snapshot, but can leave out a page that a process is writing just then. The
+            // snapshot would lack all earlier writes to that page since its last flush.
+            self.sync()?;
+        }
+        let words = if is_read_only { "subvolume snapshot -r" } else { "subvolume snapshot" };
+        btrfs(words, &[from, &path]).map_err(file_error("make the snapshot", &path))?;
+        Ok(path)
+    }
+
+    /// Deletes a subvolume or a snapshot, if it exists.
+    ///
+    /// # Errors
+    /// When btrfs fails.
+    pub fn delete_subvolume(&self, name: &str) -> Result<(), FileError> {
+        let path = self.top.join(name);
+        if path.exists() {
+            btrfs("subvolume delete", &[&path]).map_err(file_error("delete", &path))?;
+            // Before Linux 6.11 each deleted subvolume leaves a quota group. Older programs lack this command.
+            let _ = btrfs("qgroup clear-stale", &[&self.top]);
+        }
+        Ok(())
+    }
+
+    /// The names of the subvolumes that begin with `prefix`.
+    #[must_use]
+    pub fn subvolumes(&self, prefix: &str) -> Vec<String> {
+        let entries = std::fs::read_dir(&self.top).into_iter().flatten().flatten().filter(|it| it.path().is_dir());
+        entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(|it| it.starts_with(prefix)).collect()
+    }
+
+    /// Lets a subvolume hold at most this many bytes.
+    ///
+    /// # Errors
+    /// When btrfs fails.
+    pub fn limit(&self, subvolume: &Path, claim_bytes: u64) -> Result<(), FileError> {
+        let note = self.top.join("limit");
+        let path = subvolume.canonicalize().map_err(file_error("resolve", subvolume))?;
+        let wanted = format!("{} {claim_bytes}", path.file_name().unwrap_or_default().display());
+        if std::fs::read_to_string(&note).is_ok_and(|present| present == wanted) {
+            return Ok(());
+        }
+        let set = btrfs("quota enable", &[&self.top])
+            .and_then(|_| btrfs(&format!("qgroup limit {claim_bytes}"), &[subvolume]))
+            .and_then(|_| std::fs::write(&note, wanted));
+        set.map_err(file_error("limit the size of", subvolume))
+    }
+
+    /// Makes `dir` the claim's directory for a subvolume, after everything in the disk is safe from a power cut.
+    ///
+    /// # Errors
+    /// When `dir` exists.
+    pub fn link(&self, subvolume: &str, dir: &Path) -> Result<(), FileError> {
+        self.sync()?;
+        let target = Path::new(DISKS).join(self.id()).join(subvolume);
+        symlink(target, dir).and_then(|()| sync_parent(dir)).map_err(file_error("link", dir))
+    }
+
+    /// Writes everything to the node's disk.
+    ///
+    /// # Errors
+    /// When that fails.
+    pub fn sync(&self) -> Result<(), FileError> {
+        File::open(&self.top).and_then(|top| Ok(nix::unistd::syncfs(top)?)).map_err(file_error("sync", &self.top))
+    }
+}
+
+/// Makes a new or renamed directory entry safe from a power cut.
+///
+/// # Errors
+/// When that fails.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+/// A file system in a sparse file would break when the node's disk becomes full.
+fn reserve(file: &File, bytes: u64) -> io::Result<()> {
+    let free = nix::sys::statvfs::fstatvfs(file)?;
+    let free_bytes = free.blocks_available().saturating_mul(free.fragment_size());
+    let missing_bytes = bytes.saturating_sub(file.metadata()?.len());
+    if free_bytes < missing_bytes {
+        let text = format!("it needs {} MiB, and the node has {} MiB free", missing_bytes >> 20, free_bytes >> 20);
+        return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+    }
+    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes)?)
+}
+
+fn format(file: &Path, bytes: u64) -> io::Result<()> {
+    std::fs::create_dir_all(file.parent().unwrap_or(file))?;
+    reserve(&File::create(file)?, bytes)?;
+    run(Command::new("mkfs.btrfs").args(["--quiet", "--nodiscard", "--metadata=single", "--data=single"]).arg(file))?;
+    File::open(file)?.sync_all()
+}

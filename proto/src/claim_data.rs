@@ -1,0 +1,334 @@
+//! The record of a claim's data: its copies on nodes, its last backup, and the settings of its class. Only the API
+//! server writes it. It is JSON in an annotation, because API servers of earlier releases would drop a status field.
+//!
+//! Each change of the node or of the content (a move, a promotion, a restore) gives the claim a higher *epoch*. The
+//! epoch is a part of the directory's name. So a node can have the next copy ready, or keep an old one, and no pod
+//! gets it: the claim names exactly one directory on one node.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Resource, claims,
+    problem::Problem,
+    v1::{MicroTime, PersistentVolumeClaim, Time},
+};
+
+/// The annotation with the [`DataRecord`].
+pub const ANNOTATION: &str = "minipod.dev/data";
+/// A new claim with this annotation gets no empty directory. Its pods wait for a VolumeRestore.
+pub const AWAIT_RESTORE: &str = "minipod.dev/await-restore";
+/// The reason in the condition `DisruptionTarget` of a pod that ends so that its data can move or be restored.
+pub const EVICTION_REASON: &str = "ClaimDataChange";
+/// A node keeps a replaced or partial copy for this long.
+pub const KEEP_SECONDS: i64 = 24 * 3600;
+
+/// The record.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DataRecord {
+    /// The claim's uid. A record that was copied from another claim has no effect.
+    pub uid: String,
+    /// The epoch of the claim's directory.
+    pub epoch: u64,
+    /// The highest epoch that any attempt has used.
+    pub last_epoch: u64,
+    /// The settings of the class when the claim was created; `None` for a claim of an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<Policy>,
+    /// Whether the claim waits for its first content, see [`AWAIT_RESTORE`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_restore: bool,
+    /// While this is set, no pod with the claim is bound or started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
+    /// The uid of the VolumeMove or VolumeRestore that has made the present epoch.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub changed_by: String,
+    /// The messages about the writes that promotions have lost. Each stays until the store has its event.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub untold_losses: Vec<String>,
+    /// The newest complete standby copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Standby>,
+    /// Why the last attempt to renew the standby copy has failed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub standby_problem: String,
+    /// Why the standby copy is not promoted automatically, although the class asks for that.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub no_failover: String,
+    /// All further copies that nodes may have.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub spares: Vec<Spare>,
+    /// The newest complete backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<LastBackup>,
+}
+
+/// The parameters of a StorageClass with the provisioner [`claims::PROVISIONER`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Policy {
+    /// Whether the claim follows its waiting pod away from a cordoned node.
+    pub move_on_drain: bool,
+    /// `Some` if the claim has a standby copy and an enforced size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyPolicy>,
+}
+
+/// The parameters of a class with a standby copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StandbyPolicy {
+    /// The wanted maximum age of the copy.
+    pub max_age_seconds: u32,
+    /// Whether the API server promotes the copy when the claim's node is lost.
+    pub is_automatic: bool,
+    /// It does so only if the copy was at most this old at the node's last heartbeat.
+    pub max_loss_seconds: u32,
+}
+
+/// The last step of a move, a promotion or a restore, during which no pod runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Hold {
+    /// The uid of the VolumeMove or VolumeRestore.
+    pub by: String,
+    /// Its kind and name, such as `volumemove/data`.
+    pub object: String,
+    /// The node that gets the data.
+    pub node: String,
+    /// The claim's next epoch.
+    pub epoch: u64,
+}
+
+/// A complete copy on a second node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Standby {
+    /// The node.
+    pub node: String,
+    /// The number of the snapshot. Claims with equal numbers are from one instant.
+    pub snapshot: u64,
+    /// The copy has every write before this time.
+    pub time: MicroTime,
+}
+
+impl Standby {
+    /// The copy's time in milliseconds since 1970.
+    pub fn time_ms(&self) -> i64 {
+        Time::from_unix(self.time.seconds, self.time.nanos).unix_ms()
+    }
+}
+
+/// A copy that no pod gets.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Spare {
+    /// The node.
+    pub node: String,
+    /// The copy's epoch.
+    pub epoch: u64,
+    /// The origin of the copy.
+    pub role: Role,
+    /// The node deletes the copy after this time. `None`: only with the claim, or when a user asks for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<Time>,
+    /// The path to which the node has renamed a copy that was the claim's directory; empty before that.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
+}
+
+/// The origin of a [`Spare`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Role {
+    /// A move or a restore has begun it. A second try continues it.
+    #[default]
+    Partial,
+    /// It was to become the claim's directory, but the change was not committed.
+    Unused,
+    /// It was the claim's directory before a move or a restore.
+    Replaced,
+    /// It was the claim's directory before a promotion, and may have writes that the claim lacks.
+    SetAside,
+    /// It is a standby copy that is not complete yet, or is not renewed any more.
+    Standby,
+}
+
+/// A backup of the claim.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct LastBackup {
+    /// The backup's name.
+    pub name: String,
+    /// The BackupDestination.
+    pub destination: String,
+    /// The backup has every write before this time.
+    pub time: Time,
+}
+
+impl Policy {
+    /// The names of all parameters.
+    pub const PARAMETERS: [&str; 5] = ["failover", "maxAgeSeconds", "maxLossSeconds", "moveOnDrain", "standby"];
+
+    /// Reads the parameters of a class. Ignores those that it does not know.
+    ///
+    /// # Errors
+    /// The first parameter with a wrong value.
+    pub fn of_parameters(parameters: &BTreeMap<String, String>) -> Result<Policy, Problem> {
+        let path = |name: &str| format!("parameters[{name}]");
+        let is_chosen = |name: &str, words: [&str; 2]| match parameters.get(name) {
+            Some(value) if !words.contains(&value.as_str()) => Err(Problem::not_supported(path(name), value, &words)),
+            value => Ok(value.is_some_and(|value| value == words[1])),
+        };
+        let seconds = |name: &str, default: u32| match parameters.get(name) {
+            None => Ok(default),
+            Some(value) => {
+                let number = value.parse().ok().filter(|number| (2..=86_400).contains(number));
+                number
+                    .ok_or_else(|| Problem::invalid(path(name), value, "want seconds from 2 to 86400, such as \"10\""))
+            }
+        };
+        let move_on_drain = is_chosen("moveOnDrain", ["false", "true"])?;
+        if !is_chosen("standby", ["false", "true"])? {
+            let stray =
+                ["failover", "maxAgeSeconds", "maxLossSeconds"].into_iter().find(|it| parameters.contains_key(*it));
+            return match stray {
+                Some(name) => Err(Problem::new(path(name), "want standby: \"true\" beside it")),
+                None => Ok(Policy { move_on_drain, standby: None }),
+            };
+        }
+        let max_age_seconds = seconds("maxAgeSeconds", 10)?;
+        let max_loss_seconds = seconds("maxLossSeconds", 60)?;
+        let is_automatic = is_chosen("failover", ["Manual", "Automatic"])?;
+        if is_automatic && max_loss_seconds < max_age_seconds {
+            let advice = format!("want at least maxAgeSeconds ({max_age_seconds}), or a healthy copy could be too old");
+            return Err(Problem::invalid(path("maxLossSeconds"), max_loss_seconds.to_string(), advice));
+        }
+        Ok(Policy { move_on_drain, standby: Some(StandbyPolicy { max_age_seconds, is_automatic, max_loss_seconds }) })
+    }
+}
+
+impl DataRecord {
+    /// The settings of the standby copy, if the claim has one.
+    pub fn standby_policy(&self) -> Option<StandbyPolicy> {
+        self.policy?.standby
+    }
+
+    /// Whether the claim's pods run with a lease, so that the standby copy can be promoted without a user.
+    pub fn fails_over(&self) -> bool {
+        self.standby_policy().is_some_and(|policy| policy.is_automatic)
+    }
+
+    /// Why no pod with the claim `name` may be bound or started now.
+    pub fn why_held(&self, name: &str) -> Option<String> {
+        match &self.hold {
+            Some(Hold { object, node, .. }) => {
+                Some(format!("{object} is bringing the data of persistentvolumeclaim {name:?} to node {node}"))
+            }
+            None if self.awaits_restore => Some(format!("persistentvolumeclaim {name:?} waits for its restore")),
+            None => None,
+        }
+    }
+
+    /// Adds a spare copy, in place of an earlier entry for the same copy.
+    pub fn add_spare(&mut self, spare: Spare) {
+        self.spares.retain(|other| !other.is_same_copy(&spare));
+        self.spares.push(spare);
+    }
+}
+
+impl Spare {
+    /// Whether both entries stand for the same files. A node has only one partial copy of a claim.
+    pub fn is_same_copy(&self, other: &Spare) -> bool {
+        self.node == other.node && self.role == other.role && (self.epoch == other.epoch || self.role == Role::Partial)
+    }
+}
+
+/// The end of the name of a claim's directory. In epoch 0 it is the claim's uid, as in earlier releases.
+pub fn copy_id(uid: &str, epoch: u64) -> String {
+    if epoch == 0 { uid.to_owned() } else { format!("{epoch}.{uid}") }
+}
+
+/// The uid and the epoch in a [`copy_id`].
+pub fn split_copy_id(id: &str) -> (&str, u64) {
+    id.split_once('.').and_then(|(epoch, uid)| Some((uid, epoch.parse().ok()?))).unwrap_or((id, 0))
+}
+
+impl PersistentVolumeClaim {
+    /// The claim's record; an empty one if it has none.
+    pub fn data(&self) -> DataRecord {
+        self.data_of_any_uid().filter(|record| record.uid == self.uid()).unwrap_or_default()
+    }
+
+    fn data_of_any_uid(&self) -> Option<DataRecord> {
+        serde_json::from_str(self.meta().annotations.get(ANNOTATION)?).ok()
+    }
+
+    /// Changes the claim's record.
+    pub fn change_data(&mut self, change: impl FnOnce(&mut DataRecord)) {
+        let mut record = self.data();
+        change(&mut record);
+        self.set_data(record);
+    }
+
+    fn set_data(&mut self, record: DataRecord) {
+        let record = DataRecord { uid: self.uid().to_owned(), ..record };
+        let text = serde_json::to_string(&record).unwrap_or_default();
+        self.meta_mut().annotations.insert(ANNOTATION.to_owned(), text);
+    }
+
+    /// Gives the record that admission has written into a new claim the claim's final uid.
+    pub fn adopt_data(&mut self) {
+        if let Some(record) = self.data_of_any_uid() {
+            self.set_data(record);
+        }
+    }
+
+    /// The [`copy_id`] of the claim's directory.
+    pub fn copy_id(&self) -> String {
+        copy_id(self.uid(), self.data().epoch)
+    }
+
+    /// The requested size in bytes; 0 if it is invalid.
+    pub fn size_bytes(&self) -> u64 {
+        let size = claims::size(self).and_then(|size| size.parse::<crate::quantity::Quantity>().ok());
+        size.and_then(|size| u64::try_from(size.value_ceil()).ok()).unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parameters_of_a_class_are_checked() {
+        let read = |text: &str| {
+            let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
+            Policy::of_parameters(&pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+        };
+        assert_eq!(read("").ok(), Some(Policy::default()));
+        let automatic = StandbyPolicy { max_age_seconds: 10, is_automatic: true, max_loss_seconds: 60 };
+        assert_eq!(read("standby=true failover=Automatic").ok().and_then(|it| it.standby), Some(automatic));
+        for (text, wrong) in [
+            ("standby=yes", "standby"),
+            ("failover=Automatic", "failover"),
+            ("standby=true failover=auto", "failover"),
+            ("standby=true maxAgeSeconds=10s", "maxAgeSeconds"),
+            ("standby=true failover=Automatic maxAgeSeconds=61", "maxLossSeconds"),
+        ] {
+            assert_eq!(read(text).expect_err(text).path, format!("parameters[{wrong}]"));
+        }
+    }
+
+    #[test]
+    fn a_record_counts_only_in_its_own_claim() {
+        let mut claim = PersistentVolumeClaim::default();
+        claim.meta_mut().uid = "one".into();
+        claim.change_data(|data| data.epoch = 3);
+        assert_eq!(split_copy_id(&claim.copy_id()), ("one", 3));
+        claim.meta_mut().uid = "two".into();
+        assert_eq!(claim.copy_id(), "two");
+    }
+}

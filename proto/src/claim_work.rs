@@ -1,0 +1,186 @@
+//! The work on claims' data that the API server gives to an agent, and the agent's reports. Each [`Work`] has a tunnel
+//! of its own. Its [`Order`]s and [`Report`]s are JSON in `claimWork` frames, and its bytes are `data` frames, which
+//! the API server passes from one node to the other.
+#![allow(missing_docs, reason = "the variants describe their fields")]
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    Resource,
+    claim_data::{Role, copy_id},
+    v1::PersistentVolumeClaim,
+};
+
+/// Maximum size of a `data` frame of this work. Large frames cost less processor time.
+pub const FRAME_BYTES: usize = 256 << 10;
+
+/// One copy of a claim's data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopyName {
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+    pub epoch: u64,
+    /// The enforced size of a claim with a standby copy; `None` for a plain directory.
+    pub disk_bytes: Option<u64>,
+}
+
+impl CopyName {
+    /// The claim's present directory.
+    pub fn of(claim: &PersistentVolumeClaim) -> CopyName {
+        let data = claim.data();
+        CopyName {
+            namespace: claim.namespace().to_owned(),
+            name: claim.name().to_owned(),
+            uid: claim.uid().to_owned(),
+            epoch: data.epoch,
+            disk_bytes: data.standby_policy().map(|_| claim.size_bytes()),
+        }
+    }
+
+    /// The same claim in another epoch.
+    #[must_use]
+    pub fn at(&self, epoch: u64) -> CopyName {
+        CopyName { epoch, ..self.clone() }
+    }
+
+    pub fn id(&self) -> String {
+        copy_id(&self.uid, self.epoch)
+    }
+}
+
+/// A password. Logs do not show it.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Password(pub String);
+
+impl std::fmt::Debug for Password {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Password")
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Work {
+    /// Reports [`Report::Inspected`]. The agent measures each claim for at most `measure_ms`; 0 measures nothing.
+    Inspect { claims: Vec<CopyName>, measure_ms: u64 },
+    /// Sends a directory, in one pass for each [`Order::Pass`]. Each ends with [`Report::Passed`].
+    Send { claim: CopyName },
+    /// Receives the passes into the node's partial copy. [`Order::Seal`] comes before the last pass.
+    Receive { claim: CopyName },
+    /// Makes snapshots of disks at one instant, and reports [`Report::Snapshots`] with their number. Of the earlier
+    /// snapshots only the `recorded` one and the newest stay.
+    Snapshot { claims: Vec<CopyName>, recorded: u64 },
+    /// Sends a snapshot, as the difference to the newest of `bases` that the node has too.
+    SendSnapshot { claim: CopyName, snapshot: u64, bases: Vec<u64> },
+    /// Reports [`Report::Snapshots`] with those that the node has, and receives one more until [`Order::EndOfData`].
+    /// Of the earlier snapshots only the `recorded` one and the newest stay.
+    ReceiveSnapshot { claim: CopyName, snapshot: u64, recorded: u64 },
+    /// Makes a snapshot of the standby copy the directory of the epoch `next_epoch`. Reports [`Report::Sealed`].
+    Promote { claim: CopyName, snapshot: u64, next_epoch: u64 },
+    /// Saves claims from one instant in the repository at the other end of the tunnel. Reports [`Report::Saved`].
+    Backup { claims: Vec<BackupSource>, backup: String, password: Password, max_pause_ms: u64 },
+    /// Restores the claim `source` of a snapshot into the node's partial copy. Reports [`Report::Passed`], and waits
+    /// for [`Order::Seal`].
+    Restore { claim: CopyName, snapshot: String, source: String, password: Password },
+    /// Reports [`Report::Passed`] if a directory exists, and then serves its files as a place for backups.
+    ServeDirectory { path: String },
+    /// Renames a directory that is no longer the claim's, and reports its new path in [`Report::Sealed`].
+    Retire { claim: CopyName },
+    /// Deletes a spare copy. `present_epoch` is the claim's; `None` if the claim is deleted.
+    Remove { claim: CopyName, role: Role, present_epoch: Option<u64> },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupSource {
+    pub claim: CopyName,
+    /// The claim's snapshot in an earlier backup, whose unchanged files need not be read.
+    pub parent: Option<String>,
+}
+
+/// A message from the API server during a work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// Before the last pass the agent checks that no pod uses the claim.
+    Pass {
+        is_last: bool,
+    },
+    /// The complete copy becomes the directory of this epoch. The agent then reports [`Report::Sealed`].
+    Seal {
+        epoch: u64,
+    },
+    EndOfData,
+}
+
+/// A message from the agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Report {
+    Inspected(Inspection),
+    /// The bytes of the present pass that are done.
+    Progress {
+        bytes: u64,
+    },
+    Passed {
+        sent_bytes: u64,
+    },
+    Sealed {
+        path: String,
+    },
+    Snapshots(Vec<u64>),
+    /// The backup has every write before `time_ms`. The snapshots have the order of the work's claims.
+    Saved {
+        time_ms: i64,
+        snapshots: Vec<SavedClaim>,
+    },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inspection {
+    /// The free bytes of the disk with the claims.
+    pub free_bytes: u64,
+    /// Why the node cannot have claims with a standby copy.
+    pub why_no_disks: Option<String>,
+    /// In the order of the work's claims.
+    pub claims: Vec<InspectedClaim>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InspectedClaim {
+    pub exists: bool,
+    /// Whether a pod that has not ended has the directory.
+    pub is_used: bool,
+    /// The amount of data. Without the directory, that of the node's partial copy or standby disk.
+    pub bytes: u64,
+    pub files: u64,
+    /// Whether the measurement has seen all files.
+    pub is_complete: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SavedClaim {
+    pub snapshot: String,
+    pub bytes: u64,
+    pub files: u64,
+}
+
+/// The size of the file that holds a claim with a standby copy. A snapshot can keep as much again as the claim has, and
+/// btrfs needs room for its own tables.
+pub fn disk_file_bytes(claim_bytes: u64) -> u64 {
+    claim_bytes.saturating_mul(2).saturating_add(256 << 20)
+}
+
+pub fn encode(message: &impl Serialize) -> Bytes {
+    serde_json::to_vec(message).unwrap_or_default().into()
+}
+
+/// # Errors
+/// When the other side is of a later release.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, tonic::Status> {
+    let unknown = |_| tonic::Status::unimplemented("unknown message about a claim's data: upgrade servers and agents");
+    serde_json::from_slice(bytes).map_err(unknown)
+}

@@ -1,0 +1,77 @@
+//! The speed of a move and of a backup. minipod and its peer take turns, and each figure is the median of the turns.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use minipod_proto::claims;
+
+use super::Failure;
+use super::site::{Files, MB, Site, timed};
+use super::ssh::Ssh;
+use crate::{figure, percentile};
+
+const TURNS: usize = 3;
+
+/// A move counts from the start of `minictl volume move` until the pod runs again.
+pub async fn moves(divisor: u64) -> Result<(), Failure> {
+    let files = Files { count: 200 / divisor, file_bytes: 10 * MB };
+    let site = Site::with_claim(claims::CLASS).await?;
+    files.create(&site.place().await.dir)?;
+    let mut own = Vec::new();
+    let mut peer = Vec::new();
+    for _ in 0..TURNS {
+        let place = site.place().await;
+        let ssh = Ssh::start(&site, &place)?;
+        let target = site.new_dir("rsync")?;
+        files.prepare(&place.dir)?;
+        peer.push(timed(&mut ssh.rsync(&place.dir, &target))?);
+        fs::remove_dir_all(target)?;
+        files.prepare(&place.dir)?;
+        own.push(site.move_claim(&place)?);
+        site.discard(&place).await?;
+    }
+    speed("move_mb_s", files, &own);
+    speed("rsync_mb_s", files, &peer);
+    site.stop()
+}
+
+/// Each turn has new repositories, whose creation does not count. minipod's data goes through the API server to the
+/// other node, and restic writes to the same disk directly.
+pub async fn backups(divisor: u64) -> Result<(), Failure> {
+    let files = Files { count: 100 / divisor, file_bytes: 10 * MB };
+    let site = Site::with_claim(claims::CLASS).await?;
+    let place = site.place().await;
+    let destinations: Vec<String> = (0..TURNS).map(|turn| format!("turn-{turn}")).collect();
+    for destination in &destinations {
+        site.add_destination(destination, &place)?;
+        site.back_up(destination)?;
+    }
+    files.create(&place.dir)?;
+    let mut own = Vec::new();
+    let mut peer = Vec::new();
+    for destination in &destinations {
+        let dir = site.new_dir("restic")?;
+        let restic = |command: &str| {
+            let mut restic = Command::new("restic");
+            restic.env("RESTIC_REPOSITORY", dir.join("repository")).env("RESTIC_CACHE_DIR", dir.join("cache"));
+            restic.env("RESTIC_PASSWORD", "benchmark").args([command, "--quiet"]);
+            restic
+        };
+        timed(&mut restic("init"))?;
+        files.prepare(&place.dir)?;
+        peer.push(timed(restic("backup").arg(&place.dir))?);
+        fs::remove_dir_all(dir)?;
+        files.prepare(&place.dir)?;
+        own.push(site.back_up(destination)?);
+    }
+    speed("backup_mb_s", files, &own);
+    speed("restic_mb_s", files, &peer);
+    site.stop()
+}
+
+fn speed(key: &str, files: Files, times: &[Duration]) {
+    let mut speeds: Vec<f64> = times.iter().map(|time| files.megabytes() / time.as_secs_f64()).collect();
+    eprintln!("{key} in each turn: {speeds:.0?}");
+    figure(key, percentile(&mut speeds, 50));
+}

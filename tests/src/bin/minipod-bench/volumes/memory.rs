@@ -1,0 +1,80 @@
+//! The highest anonymous memory of the daemons during a move and a backup. The pages of files do not count, because the
+//! kernel can drop them. The kernel keeps no such maximum, so a thread samples the memory.
+
+use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use minipod_proto::claims;
+use minipod_tests::kernel;
+
+use super::Failure;
+use super::site::{Files, MB, NODES, Place, Site, sync};
+use crate::figure;
+
+const SAMPLE_PERIOD: Duration = Duration::from_millis(20);
+const SIZES_MB: [u64; 2] = [200, 2_000];
+
+pub async fn by_size(divisor: u64) -> Result<(), Failure> {
+    for size_mb in SIZES_MB.map(|size_mb| size_mb / divisor) {
+        let site = Site::with_claim(claims::CLASS).await?;
+        Files { count: size_mb / 10, file_bytes: 10 * MB }.create(&site.place().await.dir)?;
+        measure(site, &format!("{size_mb}_mb")).await?;
+    }
+    Ok(())
+}
+
+/// A thousand directories with a thousand files each. Every file takes a block, so each copy takes 4 GB of the disk.
+pub async fn million_files(divisor: u64) -> Result<(), Failure> {
+    let site = Site::with_claim(claims::CLASS).await?;
+    let top = site.place().await.dir;
+    let dirs = 1_000 / divisor;
+    for index in 0..dirs {
+        let dir = top.join(index.to_string());
+        fs::create_dir(&dir)?;
+        Files { count: 1_000, file_bytes: 64 }.create(&dir)?;
+    }
+    measure(site, &format!("{}_files", dirs * 1_000)).await
+}
+
+/// The move comes first, because a daemon may keep some memory of the backup, which needs more.
+async fn measure(mut site: Site, case: &str) -> Result<(), Failure> {
+    let place = site.place().await;
+    sync(&place.dir)?;
+    peaks(&mut site, &place, &format!("move_{case}"), |site| site.move_claim(&place))?;
+    let place = site.place().await;
+    site.add_destination("backups", &place)?;
+    peaks(&mut site, &place, &format!("backup_{case}"), |site| site.back_up("backups"))?;
+    site.stop()
+}
+
+/// Prints the peak of each daemon during `work`, and the time of the work.
+fn peaks(
+    site: &mut Site,
+    place: &Place,
+    prefix: &str,
+    work: impl FnOnce(&Site) -> Result<Duration, Failure>,
+) -> Result<(), Failure> {
+    let daemons = [NODES[place.node], "apiserver", NODES[place.other]];
+    let pids = daemons.map(|name| site.cluster.local.daemon(name).expect("the daemon runs").pid());
+    let mut peaks_kb = [0; 3];
+    let is_done = AtomicBool::new(false);
+    let took = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                for (peak_kb, pid) in peaks_kb.iter_mut().zip(pids) {
+                    *peak_kb = kernel::anonymous_kb(pid).unwrap_or(0).max(*peak_kb);
+                }
+                std::thread::sleep(SAMPLE_PERIOD);
+            }
+        });
+        let took = work(site);
+        is_done.store(true, Ordering::Relaxed);
+        took
+    })?;
+    for (role, peak_kb) in ["sender", "apiserver", "receiver"].into_iter().zip(peaks_kb) {
+        figure(&format!("{prefix}_{role}_peak_mb"), peak_kb as f64 / 1024.0);
+    }
+    figure(&format!("{prefix}_s"), took.as_secs_f64());
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! The benchmark `volumes`: moves and backups beside rsync and restic, and the costs of a standby copy. Each part has a
+//! cluster of its own, with default settings. All data is random, so nothing compresses or deduplicates it.
+
+mod copies;
+mod memory;
+mod pauses;
+mod site;
+mod ssh;
+mod standby;
+
+use std::process::Command;
+use std::time::Instant;
+
+use clap::{Args, ValueEnum};
+
+/// The error of a part.
+type Failure = Box<dyn std::error::Error>;
+
+#[derive(Debug, Args)]
+pub struct Flags {
+    /// The parts to run; all by default.
+    parts: Vec<Part>,
+    /// A tenth of the data.
+    #[arg(long)]
+    quick: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// The speed of a move, beside rsync over ssh.
+    Move,
+    /// The pause of a pod that changes five of 200 files.
+    Pause,
+    /// The pause of a pod that changes one large file.
+    LargeFile,
+    /// The speed of a backup, beside restic.
+    Backup,
+    /// pgbench on a claim with a standby copy, and the age of that copy.
+    Standby,
+    /// From the loss of a node until its pod writes to the standby copy.
+    Failover,
+    /// The daemons' memory during moves and backups of few and of many bytes.
+    Memory,
+    /// The same for a million files.
+    ManyFiles,
+}
+
+/// Runs each part in a process of its own, so that a part that panics does not end the others.
+pub async fn run(flags: &Flags) -> Result<(), String> {
+    let parts = flags.parts.as_slice();
+    if let [part] = parts {
+        return measure(*part, if flags.quick { 10 } else { 1 }).await.map_err(|error| error.to_string());
+    }
+    let program = std::env::current_exe().map_err(|error| format!("find this program: {error}"))?;
+    let mut failed = Vec::new();
+    for part in if parts.is_empty() { Part::value_variants() } else { parts } {
+        let name = part.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
+        let began = Instant::now();
+        let mut command = Command::new(&program);
+        command.args(["volumes", &name]).args(flags.quick.then_some("--quick"));
+        if !command.status().is_ok_and(|status| status.success()) {
+            failed.push(name.clone());
+        }
+        eprintln!("the part {name} took {:.0} s", began.elapsed().as_secs_f64());
+    }
+    if failed.is_empty() { Ok(()) } else { Err(format!("these parts have failed: {}", failed.join(", "))) }
+}
+
+async fn measure(part: Part, divisor: u64) -> Result<(), Failure> {
+    match part {
+        Part::Move => copies::moves(divisor).await,
+        Part::Pause => pauses::many_files(divisor).await,
+        Part::LargeFile => pauses::large_file(divisor).await,
+        Part::Backup => copies::backups(divisor).await,
+        Part::Standby => standby::pgbench().await,
+        Part::Failover => standby::failover().await,
+        Part::Memory => memory::by_size(divisor).await,
+        Part::ManyFiles => memory::million_files(divisor).await,
+    }
+}

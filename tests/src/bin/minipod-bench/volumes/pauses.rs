@@ -1,0 +1,49 @@
+//! The pause of a move as the pod sees it: from its last beat on one node to its first beat on the other.
+
+use minipod_proto::claims;
+
+use super::Failure;
+use super::site::{Files, MB, NODES, Site};
+use crate::{figure, percentile};
+
+const MOVES: usize = 3;
+/// The largest size has its copy on the same disk, and both must fit into 10 GB.
+const LARGE_FILE_MB: [u64; 3] = [100, 1_000, 4_000];
+
+pub async fn many_files(divisor: u64) -> Result<(), Failure> {
+    let files = Files { count: 200 / divisor, file_bytes: 10 * MB };
+    let site = Site::with_claim(claims::CLASS).await?;
+    files.create(&site.place().await.dir)?;
+    site.keep_changing(&["0", "1", "2", "3", "4"])?;
+    let mut pauses_ms = Vec::new();
+    for _ in 0..MOVES {
+        let place = site.place().await;
+        pauses_ms.push(pause_ms(&site, files).await?);
+        site.discard(&place).await?;
+    }
+    figure("move_pause_ms", percentile(&mut pauses_ms, 50));
+    figure("move_pause_max_ms", percentile(&mut pauses_ms, 100));
+    site.stop()
+}
+
+pub async fn large_file(divisor: u64) -> Result<(), Failure> {
+    for size_mb in LARGE_FILE_MB.map(|size_mb| size_mb / divisor) {
+        let files = Files { count: 1, file_bytes: size_mb * MB };
+        let site = Site::with_claim(claims::CLASS).await?;
+        files.create(&site.place().await.dir)?;
+        site.keep_changing(&["0"])?;
+        figure(&format!("move_pause_file_{size_mb}_mb_ms"), pause_ms(&site, files).await?);
+        site.stop()?;
+    }
+    Ok(())
+}
+
+async fn pause_ms(site: &Site, files: Files) -> Result<f64, Failure> {
+    let place = site.place().await;
+    files.prepare(&place.dir)?;
+    site.move_claim(&place)?;
+    site.until_beat_on(NODES[place.other]).await;
+    let beats = site.beats();
+    let last = beats.iter().rposition(|beat| beat.node == NODES[place.node]).ok_or("the pod has written no beat")?;
+    Ok(beats[last + 1].uptime_ms - beats[last].uptime_ms)
+}

@@ -1,0 +1,100 @@
+//! The costs of a standby copy for a database, the age of the copy, and the time of a failover.
+
+use std::time::{Duration, Instant};
+
+use minipod_proto::claims;
+use minipod_tests::databases::{Databases, Engine, Options, now_ms};
+use minipod_tests::wait;
+
+use super::Failure;
+use super::site::{AUTOMATIC, CLAIM, NODES, STANDBY, Site};
+use crate::{figure, millis, percentile};
+
+const TURNS: u32 = 2;
+/// A turn spans three renewals of the copy.
+const TURN_SECONDS: u32 = 15;
+const CLIENTS: u32 = 4;
+/// The time between two looks at the age of the copy.
+const AGE_PERIOD: Duration = Duration::from_millis(100);
+/// The time between two heartbeats of an agent.
+const HEARTBEAT: Duration = Duration::from_secs(5);
+const LOSSES: u32 = 2;
+
+/// pgbench runs at full speed, in turns on a plain directory and on a claim with a standby copy. The age counts only
+/// during the turns of that claim.
+pub async fn pgbench() -> Result<(), Failure> {
+    let site = Site::start().await;
+    let start = async |name, class| {
+        let options = Options {
+            size: "1Gi".to_owned(),
+            engines: vec![Engine::Postgres],
+            transactions_per_second: 0,
+            ..Options::new(name, class)
+        };
+        Databases::start(&site.cluster, options).await
+    };
+    let plain = start("plain", claims::CLASS).await;
+    let standby = start("standby", STANDBY).await;
+    let claim = standby.claim(Engine::Postgres);
+    until_new_copy(&site, &claim).await;
+    let mut plain_tps = 0.0;
+    let mut standby_tps = 0.0;
+    let mut ages_s = Vec::new();
+    for _ in 0..TURNS {
+        tokio::select! {
+            tps = standby.pgbench(&site.cluster, CLIENTS, TURN_SECONDS) => standby_tps += tps? / f64::from(TURNS),
+            failure = record_ages(&site, &claim, &mut ages_s) => return Err(failure),
+        }
+        // The copy of the last changes must not slow down the plain directory's turn.
+        until_new_copy(&site, &claim).await;
+        plain_tps += plain.pgbench(&site.cluster, CLIENTS, TURN_SECONDS).await? / f64::from(TURNS);
+    }
+    figure("standby_age_p99_s", percentile(&mut ages_s, 99));
+    figure("standby_pgbench_tps", standby_tps);
+    figure("plain_pgbench_tps", plain_tps);
+    figure("standby_pgbench_ratio", standby_tps / plain_tps);
+    site.stop()
+}
+
+/// Returns only if the claim has lost its copy.
+async fn record_ages(site: &Site, claim: &str, ages_s: &mut Vec<f64>) -> Failure {
+    loop {
+        let data = site.claim(claim).await.data();
+        let Some(copy) = &data.standby else { return format!("the claim {claim} has no copy: {data:?}").into() };
+        ages_s.push((now_ms() as i64 - copy.time_ms()) as f64 / 1000.0);
+        tokio::time::sleep(AGE_PERIOD).await;
+    }
+}
+
+async fn until_new_copy(site: &Site, claim: &str) {
+    let began_ms = now_ms() as i64;
+    wait::until("a new standby copy", || async {
+        let data = site.claim(claim).await.data();
+        if data.standby.as_ref().is_some_and(|copy| copy.time_ms() > began_ms) {
+            Ok(())
+        } else {
+            Err(format!("{data:?}"))
+        }
+    })
+    .await;
+}
+
+/// The time from a cut link until the pod runs on the other node. It depends on the time since the last heartbeat, so
+/// each loss comes at another point between two heartbeats, and the figure is the longest.
+pub async fn failover() -> Result<(), Failure> {
+    let site = Site::with_claim(AUTOMATIC).await?;
+    let mut longest_ms: f64 = 0.0;
+    for loss in 0..LOSSES {
+        let place = site.place().await;
+        until_new_copy(&site, CLAIM).await;
+        tokio::time::sleep(HEARTBEAT * loss / LOSSES).await;
+        let began = Instant::now();
+        site.cluster.cut_link(NODES[place.node], true);
+        site.until_beat_on(NODES[place.other]).await;
+        longest_ms = longest_ms.max(millis(began.elapsed()));
+        site.cluster.cut_link(NODES[place.node], false);
+        site.cluster.until_heard(NODES[place.node]).await;
+    }
+    figure("failover_ms", longest_ms);
+    site.stop()
+}

@@ -1,0 +1,71 @@
+//! Looks for the copies of a claim on the nodes' disks, without an agent in between.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use fastrand::Rng;
+
+use super::witness::Write;
+
+/// The files are larger than a frame of a copy, so a copy that breaks off can leave one of them incomplete.
+const BALLAST_FILES: usize = 3;
+const BALLAST_FILE_BYTES: usize = 300_000;
+/// The levels of directories between the top of a standby disk and its snapshots.
+const SNAPSHOT_DEPTH: usize = 2;
+
+/// The files that each claim gets at its first start, and that never change.
+pub struct Ballast(Vec<Vec<u8>>);
+
+impl Ballast {
+    /// Writes the originals into `dir/ballast`.
+    pub fn create(dir: &Path, rng: &mut Rng) -> Ballast {
+        fs::create_dir(dir.join("ballast")).expect("created");
+        let file = |index| {
+            let mut content = vec![0; BALLAST_FILE_BYTES];
+            rng.fill(&mut content);
+            fs::write(dir.join(format!("ballast/{index}")), &content).expect("written");
+            content
+        };
+        Ballast((0..BALLAST_FILES).map(file).collect())
+    }
+
+    /// Whether `dir` is a complete copy that has all lines up to `write`.
+    pub fn is_copy_with(&self, dir: &Path, write: &Write) -> bool {
+        let log = fs::read_to_string(dir.join("log")).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().take(write.number as usize).map(str::trim_end).collect();
+        let is_numbered = lines.iter().zip(1..).all(|(line, number)| line.starts_with(&format!("{number} ")));
+        let has_file = |(index, content): (usize, &Vec<u8>)| {
+            fs::read(dir.join(format!("ballast/{index}"))).is_ok_and(|found| found == *content)
+        };
+        is_numbered
+            && lines.last().copied() == Some(&format!("{} {}", write.number, write.run))
+            && self.0.iter().enumerate().all(has_file)
+    }
+
+    /// Whether `path`, which is one of the [`places`] of a claim, has a complete copy with `write`. Nobody can look
+    /// into the file of a standby disk that is not mounted, so that counts as a copy.
+    pub fn is_kept_in(&self, path: &Path, write: &Write) -> bool {
+        if path.extension().is_some_and(|extension| extension == "img") {
+            let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
+            return device(&path.with_extension("")).is_none_or(|mounted| Some(mounted) == device(path));
+        }
+        self.is_below(path, write, SNAPSHOT_DEPTH)
+    }
+
+    fn is_below(&self, dir: &Path, write: &Write, depth: usize) -> bool {
+        self.is_copy_with(dir, write) || (depth > 0 && entries(dir).any(|sub| self.is_below(&sub, write, depth - 1)))
+    }
+}
+
+/// The directories and disks of the claim with this uid, in the data directories of all nodes.
+pub fn places(node_dirs: &[PathBuf], uid: &str) -> Vec<PathBuf> {
+    let tops = node_dirs.iter().flat_map(|dir| ["claims", "claims/.disks"].map(|top| dir.join(top)));
+    tops.flat_map(|top| entries(&top)).filter(|path| path.to_string_lossy().contains(uid)).collect()
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    // The directory is closed at once, because an open one keeps an agent from unmounting its disk.
+    let paths: Vec<PathBuf> = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.into_iter()
+}

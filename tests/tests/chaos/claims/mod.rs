@@ -1,0 +1,49 @@
+//! Faults in the middle of moves, backups and promotions. In each round, a claim waits at every step of the operation.
+//! One strike then hits all of them.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `moves.rs`, `backups.rs`, `promotions.rs` | the rounds; `backups.rs` checks the invariant L |
+//! | `victims.rs` | the strikes, with `disk.rs` |
+//! | `operations.rs`, `steps.rs` | begin operations, and stop them at a step |
+//! | `writers.rs` | the claims and their pods, which run `writer.sh` |
+//! | `witness.rs` | judges the pods' own record: N and F |
+//! | `copies.rs` | looks for copies on the nodes' disks: K |
+
+pub mod backups;
+mod copies;
+mod disk;
+pub mod moves;
+mod operations;
+pub mod promotions;
+mod steps;
+mod victims;
+mod witness;
+mod writers;
+
+use self::disk::SmallDisk;
+use self::victims::Victim;
+use crate::run::{Run, Setup};
+use crate::strikes::Strike;
+
+/// For the tests that strike no API server.
+pub const ONE_SERVER: Setup = Setup { servers: 1, ..TWO_NODES };
+/// With two nodes, the standby copy is always on the other one.
+pub const TWO_NODES: Setup = Setup { nodes: 2, ..THREE_NODES };
+pub const THREE_NODES: Setup = Setup { schedulers: 1, has_failpoints: true, is_for_claims: true, ..Setup::USUAL };
+
+/// Each node's whole data directory is on a disk of its own, which is full during an operation.
+pub async fn full_disks(run: &mut Run) {
+    for node in run.nodes.clone() {
+        run.strike(&Strike::PowerOff(node.clone()));
+        SmallDisk::mount(&run.slot().node_data_dir(run.machine(&node)));
+    }
+    run.heal();
+    let mut disks = vec![Victim::ReceiverDisk, Victim::SenderDisk];
+    disks.truncate(victims::rounds_wanted(1));
+    moves::rounds(run, &disks).await;
+    if disks.len() > 1 {
+        backups::rounds(run, &disks).await;
+        promotions::rounds(run, &[Victim::ReceiverDisk]).await;
+    }
+}

@@ -1,0 +1,126 @@
+//! Faults in the middle of promotions. The sender is the node that is lost.
+
+use minipod_client::Query;
+use minipod_proto::data_kinds::{MoveSpec, Phase};
+use minipod_proto::v1::{Event, Time};
+use minipod_tests::wait;
+
+use super::moves;
+use super::operations::{begin_move, end_of_move};
+use super::steps::{self, Stops};
+use super::victims::{self, Route, Victim, until_silent};
+use super::witness::Loss;
+use super::writers::{Claim, Class, Writers, now_ms};
+use crate::run::Run;
+
+/// In the round without a victim, the lost node returns while the promotions wait.
+pub async fn strike_at_each_step(run: &mut Run) {
+    let victims = victims::choose(run, [&Victim::OTHERS[..], &[Victim::Nobody]].concat(), 1);
+    rounds(run, &victims).await;
+}
+
+/// Only the part of a round in which a user asks for a promotion too early.
+pub async fn without_proof(run: &mut Run) {
+    let route = Route::from_node(run, 0);
+    let writers = Writers::start(run, Claim::for_each(&["refused"], &[Class::Standby]), &route.sender).await;
+    lose_sender(run, &writers, &route).await;
+    refuse(run, &writers, &writers.claims[0], &route).await;
+    run.cluster.cut_link(&route.sender, false);
+    writers.remove(run).await;
+}
+
+/// Each round cuts off the node with the claims. One claim has no automatic failover, and must stay there.
+pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
+    let automatic = Claim::for_each(&steps::OF_MOVE[1..], &[Class::Automatic]);
+    let manual = Claim::for_each(&["refused"], &[Class::Standby]);
+    let first_node = run.nodes[0].clone();
+    let writers = Writers::start(run, [&automatic[..], &manual].concat(), &first_node).await;
+    for (round, &victim) in victims.iter().enumerate() {
+        let route = Route::from_node(run, round);
+        let mut stops = Stops::default();
+        automatic.iter().for_each(|claim| stops.add(run, claim.step, &claim.name));
+        lose_sender(run, &writers, &route).await;
+        refuse(run, &writers, &manual[0], &route).await;
+        stops.until_reached(run).await;
+        if victim == Victim::Nobody {
+            let_return(run, &route.sender).await;
+        }
+        // A promotion need not fail on a full disk, because the standby copy has its room already.
+        route.strike(run, victim, stops, async |_| ()).await;
+        if victim != Victim::Nobody {
+            let since_ms = now_ms();
+            for claim in &automatic {
+                writers.until_writes(run, claim, &route.receiver, since_ms).await;
+            }
+            let_return(run, &route.sender).await;
+        }
+        moves::bring(run, &writers.claims, &route.receiver).await;
+        writers.until_all_write(run, &route.receiver).await;
+        for claim in &writers.claims {
+            let has_lost = writers.witness(claim, |witness| witness.announced_ms.take().is_none());
+            if let Some(loss) = writers.witness(claim, |witness| witness.losses.last().cloned()).filter(|_| has_lost) {
+                until_reported(run, claim, &loss).await;
+            }
+        }
+    }
+    writers.remove(run).await;
+}
+
+/// Cuts the sender off when all claims have a standby copy. Its pods go on writing. The time of each copy in its claim
+/// says which writes a promotion may lose.
+async fn lose_sender(run: &Run, writers: &Writers, route: &Route) {
+    let began_ms = now_ms();
+    let time_of_copy = async |claim: &Claim| {
+        wait::until(&format!("a new standby copy of {}", claim.name), || async {
+            let data = claim.read(run).await.data();
+            let copy = data.standby.as_ref().filter(|copy| copy.node == route.receiver && copy.time_ms() > began_ms);
+            copy.map(|copy| copy.time_ms()).ok_or_else(|| format!("{data:?}"))
+        })
+        .await
+    };
+    for claim in &writers.claims {
+        time_of_copy(claim).await;
+    }
+    run.journal.note(format_args!("STRIKE {} is cut off", route.sender));
+    run.cluster.cut_link(&route.sender, true);
+    until_silent(run, &route.sender).await;
+    for claim in &writers.claims {
+        let time_ms = time_of_copy(claim).await;
+        writers.witness(claim, |witness| witness.announced_ms = Some(time_ms));
+    }
+}
+
+async fn let_return(run: &Run, node: &str) {
+    run.journal.note(format_args!("{node} returns"));
+    run.cluster.cut_link(node, false);
+    run.cluster.until_heard(node).await;
+}
+
+/// The claim's pod has no lease and still runs, so the API server must refuse the promotion.
+async fn refuse(run: &mut Run, writers: &Writers, claim: &Claim, route: &Route) {
+    let name = begin_move(run, &MoveSpec { claim: claim.name.clone(), promote: true, ..MoveSpec::default() }).await;
+    let end = end_of_move(run, &name).await;
+    // After a promotion the pods' record shows the harm, which says more than the phase.
+    for _ in 0..3 {
+        writers.until_writes(run, claim, &route.sender, now_ms()).await;
+    }
+    assert!(end.phase == Phase::Failed && end.message.contains("delete the node"), "{end:?}");
+}
+
+/// F: an event says since when the claim lacks writes, and that time is not after the first write that it lacks.
+async fn until_reported(run: &Run, claim: &Claim, loss: &Loss) {
+    let is_right = |time: Time| (0..=60_000).contains(&(loss.first.time_ms - time.unix_ms()));
+    let has_time = |message: &&str| {
+        let words = message.split(' ').map(|word| word.trim_matches(|letter: char| !letter.is_alphanumeric()));
+        words.filter_map(|word| word.parse().ok()).any(is_right)
+    };
+    let is_of_claim = |event: &&Event| event.involved_object.as_ref().is_some_and(|it| it.name == claim.name);
+    let first = Time::from_unix_ms(loss.first.time_ms);
+    wait::until(&format!("F: an event about the writes that {} lacks since {first}", claim.name), || async {
+        let events = run.client().list::<Event>(&Query::all()).await.map_err(|error| error.to_string())?.items;
+        let promoted = events.iter().filter(is_of_claim).filter(|event| event.reason == "Promoted");
+        let messages: Vec<&str> = promoted.map(|event| event.message.as_str()).collect();
+        if messages.iter().any(has_time) { Ok(()) } else { Err(format!("{messages:?}")) }
+    })
+    .await;
+}

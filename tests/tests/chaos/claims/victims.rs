@@ -1,0 +1,131 @@
+//! The strikes against operations that wait at their steps.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use minipod_proto::v1::Node;
+use minipod_tests::wait;
+
+use super::disk::SmallDisk;
+use super::steps::Stops;
+use crate::case::number_in;
+use crate::run::Run;
+use crate::strikes::Strike;
+
+/// How long the operations run into a fault before the healing.
+const FAULT_TIME: Duration = Duration::from_secs(3);
+/// Another API server takes the lead 10 s after the last sign of the leader.
+const TAKEOVER_TIME: Duration = Duration::from_secs(10);
+
+/// The part of the cluster that a strike hits. The *leader* is the API server that performs the operations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Victim {
+    Nobody,
+    SenderAgent,
+    ReceiverAgent,
+    SenderPower,
+    ReceiverPower,
+    SenderLink,
+    ReceiverLink,
+    SenderDisk,
+    ReceiverDisk,
+    AllServers,
+    Leader,
+    /// The leader reaches the nodes, but no other API server.
+    LeaderLink,
+}
+
+impl Victim {
+    /// The disks are in neither list, because they need a cluster with a [`SmallDisk`] for each node.
+    pub const OF_SENDER: [Victim; 3] = [Victim::SenderAgent, Victim::SenderPower, Victim::SenderLink];
+    pub const OTHERS: [Victim; 6] = [
+        Victim::ReceiverAgent,
+        Victim::ReceiverPower,
+        Victim::ReceiverLink,
+        Victim::AllServers,
+        Victim::Leader,
+        Victim::LeaderLink,
+    ];
+
+    /// Whether an operation may end as Failed. After all other strikes it must go on by itself.
+    pub fn is_disk(self) -> bool {
+        matches!(self, Victim::SenderDisk | Victim::ReceiverDisk)
+    }
+}
+
+/// The number of rounds of a test. `cargo xtask chaos` asks for all of them, and CI has time for `in_ci`.
+pub fn rounds_wanted(in_ci: u64) -> usize {
+    number_in("MINIPOD_CHAOS_ROUNDS", in_ci) as usize
+}
+
+/// The victims of a test's rounds, in the order of the seed.
+pub fn choose(run: &mut Run, mut victims: Vec<Victim>, in_ci: u64) -> Vec<Victim> {
+    run.rng.shuffle(&mut victims);
+    victims.truncate(rounds_wanted(in_ci));
+    victims
+}
+
+/// The nodes of a round.
+pub struct Route {
+    pub sender: String,
+    pub receiver: String,
+    /// The directory that gets the data.
+    pub receiver_dir: PathBuf,
+}
+
+impl Route {
+    /// The way from the node with this index to the next one.
+    pub fn from_node(run: &Run, index: usize) -> Route {
+        let [from, to] = [index, index + 1].map(|index| index % run.nodes.len());
+        let [sender, receiver] = [from, to].map(|index| run.nodes[index].clone());
+        Route { sender, receiver, receiver_dir: run.slot().node_data_dir(to) }
+    }
+
+    /// Strikes the victim, lets the operations run into the fault, and heals the cluster. The receiver's disk stays
+    /// full until `failure` has seen an operation fail.
+    pub async fn strike(&self, run: &mut Run, victim: Victim, stops: Stops, failure: impl AsyncFnOnce(&Run)) {
+        let disk = match victim {
+            Victim::SenderDisk => Some(SmallDisk::at(&run.slot().node_data_dir(run.machine(&self.sender)))),
+            Victim::ReceiverDisk => Some(SmallDisk::at(&self.receiver_dir)),
+            _ => None,
+        };
+        run.journal.note(format_args!("the victim is {victim:?}, between {} and {}", self.sender, self.receiver));
+        disk.iter().for_each(SmallDisk::fill);
+        self.strikes(run, victim, &stops).iter().for_each(|strike| run.strike(strike));
+        stops.release(run);
+        match victim {
+            Victim::SenderLink => until_silent(run, &self.sender).await,
+            Victim::ReceiverLink => until_silent(run, &self.receiver).await,
+            Victim::Leader | Victim::LeaderLink => tokio::time::sleep(TAKEOVER_TIME).await,
+            Victim::ReceiverDisk => failure(run).await,
+            _ => {}
+        }
+        tokio::time::sleep(FAULT_TIME).await;
+        disk.iter().for_each(SmallDisk::free);
+        run.heal();
+    }
+
+    fn strikes(&self, run: &mut Run, victim: Victim, stops: &Stops) -> Vec<Strike> {
+        let strike = match victim {
+            Victim::Nobody | Victim::SenderDisk | Victim::ReceiverDisk => return Vec::new(),
+            Victim::AllServers => return run.servers.iter().cloned().map(Strike::Kill).collect(),
+            Victim::SenderAgent => Strike::Kill(self.sender.clone()),
+            Victim::ReceiverAgent => Strike::Kill(self.receiver.clone()),
+            Victim::SenderPower => Strike::PowerOff(self.sender.clone()),
+            Victim::ReceiverPower => Strike::PowerOff(self.receiver.clone()),
+            Victim::SenderLink => Strike::Cut(self.sender.clone()),
+            Victim::ReceiverLink => Strike::Cut(self.receiver.clone()),
+            Victim::Leader => Strike::Kill(stops.leader(run)),
+            Victim::LeaderLink => Strike::CutFromStore(stops.leader(run)),
+        };
+        vec![strike]
+    }
+}
+
+pub async fn until_silent(run: &Run, name: &str) {
+    wait::until(&format!("{name} to be silent"), || async {
+        let node = run.client().get::<Node>("", name).await.map_err(|error| error.to_string())?;
+        if node.is_ready() { Err("it is ready".to_owned()) } else { Ok(()) }
+    })
+    .await;
+}

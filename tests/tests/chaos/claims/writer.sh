@@ -1,0 +1,29 @@
+# Appends numbered lines to the claim's file `log`. The file /witness/$CLAIM, which all nodes share, records the state
+# of the claim at each start, and each line after it is written.
+trap 'is_ending=yes' TERM
+witness=/witness/$CLAIM
+read -r uptime _ < /proc/uptime
+run=$NODE@$uptime
+cd /data
+if [ ! -e "$witness" ]; then
+  cp -r /witness/ballast . && : > log
+fi
+
+state=partial
+diff -rq /witness/ballast ballast && awk '$1 != NR { exit 1 }' log && state=whole
+set -- $(tail -n 1 log)
+number=${1:-0}
+echo "start $run $state $number ${2:-nobody}" >> "$witness"
+
+# The last line comes after TERM, so a copy from before the pod's end always lacks it.
+while :; do
+  is_last=$is_ending
+  # A line of 64 bytes never crosses a page, so a full disk takes all of it or nothing.
+  if printf '%-63s\n' "$((number + 1)) $run" >> log; then
+    number=$((number + 1))
+    read -r uptime _ < /proc/uptime
+    echo "wrote $run $number $uptime" >> "$witness"
+  fi
+  [ "$is_last" ] && exit
+  [ "$is_ending" ] || { sleep 0.5 & wait; }
+done

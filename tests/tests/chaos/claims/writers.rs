@@ -1,0 +1,249 @@
+//! Claims with a pod that writes all the time, and the task that judges them. A claim's pod is either a bare one, which
+//! the API server must make again, or that of a StatefulSet.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use minipod_client::DeleteOptions;
+use minipod_proto::v1::{PersistentVolumeClaim, Time};
+use minipod_proto::{Kind, Resource, claims};
+use minipod_tests::wait;
+
+use super::copies::{self, Ballast};
+use super::operations;
+use super::witness::{Witness, Write};
+use crate::journal::{Journal, lock};
+use crate::run::Run;
+
+/// The pause between two looks at the records and the disks.
+const PAUSE: Duration = Duration::from_millis(300);
+/// A search can miss a directory that an agent renames meanwhile, so a copy is gone only if this many searches fail.
+const SEARCHES: usize = 5;
+
+/// The StorageClass of a claim.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    Plain,
+    Standby,
+    /// A standby copy with automatic failover.
+    Automatic,
+}
+
+impl Class {
+    /// The name of the class. The names of its claims end with it.
+    fn name(self) -> &'static str {
+        match self {
+            Class::Plain => "plain",
+            Class::Standby => "standby",
+            Class::Automatic => "automatic",
+        }
+    }
+
+    fn manifest(self) -> String {
+        let parameters = match self {
+            Class::Plain => "",
+            Class::Standby => "standby: 'true'",
+            Class::Automatic => "standby: 'true', failover: Automatic",
+        };
+        format!(
+            "{{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {{name: {}}}, provisioner: {}, \
+             volumeBindingMode: WaitForFirstConsumer, parameters: {{{parameters}}}}}",
+            self.name(),
+            claims::PROVISIONER
+        )
+    }
+}
+
+/// A claim, and the step at which its operations wait.
+#[derive(Debug, Clone)]
+pub struct Claim {
+    pub name: String,
+    pub step: &'static str,
+    pub class: Class,
+}
+
+impl Claim {
+    /// One claim of each class for each step.
+    pub fn for_each(steps: &[&'static str], classes: &[Class]) -> Vec<Claim> {
+        let claim = |step, class: Class| Claim { name: format!("{step}-{}", class.name()), step, class };
+        steps.iter().flat_map(|step| classes.iter().map(move |class| claim(*step, *class))).collect()
+    }
+
+    pub async fn read(&self, run: &Run) -> PersistentVolumeClaim {
+        wait::until(&format!("the claim {}", self.name), || run.client().get("default", &self.name)).await
+    }
+
+    fn manifest(&self, node: &str, dir: &Path, is_bare: bool) -> String {
+        let (name, class, dir) = (&self.name, self.class.name(), dir.display());
+        let on_node = format!("{{key: kubernetes.io/hostname, operator: In, values: [{node}]}}");
+        let spec = format!(
+            "{{terminationGracePeriodSeconds: 10, \
+             affinity: {{nodeAffinity: {{preferredDuringSchedulingIgnoredDuringExecution: \
+               [{{weight: 100, preference: {{matchExpressions: [{on_node}]}}}}]}}}}, \
+             volumes: [{{name: data, persistentVolumeClaim: {{claimName: {name}}}}}, \
+               {{name: witness, hostPath: {{path: {dir}}}}}], \
+             containers: [{{name: app, image: minipod.local/busybox, imagePullPolicy: Never, \
+               command: [sh, /witness/writer.sh], \
+               env: [{{name: CLAIM, value: {name}}}, \
+                 {{name: NODE, valueFrom: {{fieldRef: {{fieldPath: spec.nodeName}}}}}}], \
+               volumeMounts: [{{name: data, mountPath: /data}}, {{name: witness, mountPath: /witness}}]}}]}}"
+        );
+        let pod = if is_bare {
+            format!("{{apiVersion: v1, kind: Pod, metadata: {{name: {name}-0}}, spec: {spec}}}")
+        } else {
+            format!(
+                "{{apiVersion: apps/v1, kind: StatefulSet, metadata: {{name: {name}}}, spec: {{\
+                 selector: {{matchLabels: {{app: {name}}}}}, \
+                 template: {{metadata: {{labels: {{app: {name}}}}}, spec: {spec}}}}}}}"
+            )
+        };
+        format!(
+            "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {name}}}, spec: {{storageClassName: \
+             {class}, accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 32Mi}}}}}}}}\n---\n{pod}"
+        )
+    }
+}
+
+/// The evidence about all claims.
+struct Evidence {
+    journal: Arc<Journal>,
+    dir: PathBuf,
+    node_dirs: Vec<PathBuf>,
+    ballast: Ballast,
+    /// The uid of each claim, by its name.
+    uids: BTreeMap<String, String>,
+    witnesses: Mutex<BTreeMap<String, Witness>>,
+}
+
+impl Evidence {
+    /// Checks N, F and K.
+    fn judge(&self) {
+        let mut broken = Vec::new();
+        for (claim, witness) in lock(&self.witnesses).iter_mut() {
+            let record = fs::read_to_string(self.dir.join(claim)).unwrap_or_default();
+            let verdicts = [witness.read(&record), self.is_kept(claim, witness)];
+            broken.extend(verdicts.into_iter().filter_map(Result::err).map(|what| format!("{what} (claim {claim})")));
+        }
+        if !broken.is_empty() {
+            self.journal.violated(broken.join("\n"));
+        }
+    }
+
+    /// K: some disk has a complete copy with the last write. So it has for the writes that the claim has lost.
+    fn is_kept(&self, claim: &str, witness: &Witness) -> Result<(), String> {
+        let places = || copies::places(&self.node_dirs, &self.uids[claim]);
+        let is_found = |write| (0..SEARCHES).any(|_| places().iter().any(|path| self.ballast.is_kept_in(path, write)));
+        let mut wanted = witness.losses.iter().map(|loss| &loss.last).chain(witness.last_write());
+        let Some(Write { number, run, .. }) = wanted.find(|write| !is_found(*write)) else { return Ok(()) };
+        Err(format!("K: no complete copy with line {number} of {run} is left in {:?}", places()))
+    }
+}
+
+/// The claims of a test, with their pods.
+pub struct Writers {
+    pub claims: Vec<Claim>,
+    evidence: Arc<Evidence>,
+}
+
+impl Writers {
+    /// Creates the claims on `node`, and waits until their pods write.
+    pub async fn start(run: &mut Run, claims: Vec<Claim>, node: &str) -> Writers {
+        let dir = run.slot().data().join("witness");
+        fs::create_dir(&dir).expect("created");
+        fs::write(dir.join("writer.sh"), include_str!("writer.sh")).expect("written");
+        let ballast = Ballast::create(&dir, &mut run.rng);
+        let classes = [Class::Plain, Class::Standby, Class::Automatic].map(Class::manifest);
+        let objects = claims.iter().map(|claim| claim.manifest(node, &dir, run.rng.bool()));
+        let file = dir.join("objects.yaml");
+        fs::write(&file, classes.into_iter().chain(objects).collect::<Vec<_>>().join("\n---\n")).expect("written");
+        run.minictl(&["apply", "-f", &file.to_string_lossy()]).await;
+
+        let mut uids = BTreeMap::new();
+        for claim in &claims {
+            uids.insert(claim.name.clone(), claim.read(run).await.uid().to_owned());
+        }
+        let boot_ms = boot_ms();
+        let witnesses = Mutex::new(uids.keys().map(|name| (name.clone(), Witness::new(boot_ms))).collect());
+        let node_dirs = (0..run.nodes.len()).map(|index| run.slot().node_data_dir(index)).collect();
+        let journal = Arc::clone(&run.journal);
+        let evidence = Arc::new(Evidence { journal, dir, node_dirs, ballast, uids, witnesses });
+        let judged = Arc::downgrade(&evidence);
+        run.load.spawn(async move {
+            while let Some(evidence) = judged.upgrade() {
+                evidence.judge();
+                drop(evidence);
+                tokio::time::sleep(PAUSE).await;
+            }
+        });
+        let writers = Writers { claims, evidence };
+        writers.until_all_write(run, node).await;
+        writers
+    }
+
+    /// Reads or changes the record of a claim.
+    pub fn witness<T>(&self, claim: &Claim, look: impl FnOnce(&mut Witness) -> T) -> T {
+        look(lock(&self.evidence.witnesses).get_mut(&claim.name).expect("a claim of this test"))
+    }
+
+    pub fn ballast(&self) -> &Ballast {
+        &self.evidence.ballast
+    }
+
+    /// Waits until the pod of each claim writes on `node`.
+    pub async fn until_all_write(&self, run: &Run, node: &str) {
+        let since_ms = now_ms();
+        for claim in &self.claims {
+            self.until_writes(run, claim, node, since_ms).await;
+        }
+        run.journal.note(format_args!("all pods write on {node}"));
+    }
+
+    /// Waits until the pod of a claim has written on `node` after a time.
+    pub async fn until_writes(&self, run: &Run, claim: &Claim, node: &str, since_ms: i64) {
+        let last = || self.witness(claim, |witness| witness.last_write().cloned());
+        let has_written = || last().is_some_and(|write| write.node() == node && write.time_ms > since_ms);
+        let waited = tokio::time::timeout(operations::PATIENCE, wait::until_true("a write", has_written)).await;
+        if waited.is_err() {
+            let state = operations::state(run);
+            panic!("C: {} is not written on {node}; the last write is {:?}\n{state}", claim.name, last());
+        }
+    }
+
+    /// Deletes the pods and the claims. O: no copy stays on any node.
+    pub async fn remove(self, run: &Run) {
+        self.evidence.judge();
+        lock(&self.evidence.witnesses).clear();
+        let options = DeleteOptions::default();
+        for Claim { name, .. } in &self.claims {
+            let pod = format!("{name}-0");
+            for (kind, name) in [(Kind::StatefulSet, name), (Kind::Pod, &pod), (Kind::PersistentVolumeClaim, name)] {
+                wait::until(&format!("the deletion of {name}"), || async {
+                    let deleted = run.client().delete_object(kind, "default", name, &options).await;
+                    deleted.map(drop).or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
+                })
+                .await;
+            }
+        }
+        let Evidence { dir, node_dirs, uids, .. } = &*self.evidence;
+        wait::until("O: the copies of deleted claims to be gone", || async {
+            let left: Vec<PathBuf> = uids.values().flat_map(|uid| copies::places(node_dirs, uid)).collect();
+            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+        })
+        .await;
+        fs::remove_dir_all(dir).expect("removed");
+        run.journal.note("the claims are gone");
+    }
+}
+
+pub fn now_ms() -> i64 {
+    Time::from(SystemTime::now()).unix_ms()
+}
+
+/// When this machine has booted, since 1970. The pods tell the time by `/proc/uptime`, which needs no process.
+fn boot_ms() -> i64 {
+    let uptime = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).expect("the clock");
+    now_ms() - Duration::from(uptime).as_millis() as i64
+}

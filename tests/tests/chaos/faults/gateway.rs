@@ -1,0 +1,85 @@
+//! Faults behind the gateway, while clients call each node. An Ingress and a Gateway have moving addresses too.
+
+use std::time::{Duration, Instant};
+
+use minipod_client::Query;
+use minipod_proto::Resource;
+use minipod_proto::v1::Node;
+use minipod_tests::web::client::until_answer;
+use minipod_tests::web::load::{HOST, Load};
+use minipod_tests::{cluster, wait, web};
+use tokio::task::block_in_place;
+
+use crate::run::Run;
+use crate::strikes::Strike;
+
+/// Without a pause the clients would take the processor from the agents.
+const PAUSE: Duration = Duration::from_millis(20);
+
+async fn apply(run: &Run, manifest: &str) {
+    let file = run.slot().data().join("site.yaml");
+    std::fs::write(&file, manifest).expect("written");
+    run.minictl(&["apply", "-f", &file.to_string_lossy()]).await;
+}
+
+pub async fn strikes_under_requests(run: &mut Run) {
+    let [of_ingress, of_gateway] = [210, 201].map(|last| web::free_address(&run.cluster, last));
+    let addresses = [of_ingress, of_gateway];
+    let all_answer = |start: &str| block_in_place(|| addresses.map(|address| until_answer(address, HOST, "/", start)));
+    run.minictl(&["image", "load", &cluster::image("nginx").to_string_lossy()]).await;
+    run.minictl(&["address", "set", "--pool", &of_gateway.to_string(), "--gateway", &of_ingress.to_string()]).await;
+    apply(run, &[web::definitions(), web::WEB.to_owned(), web::ingress("web", HOST)].join("---\n")).await;
+    apply(run, &web::gateway("main", of_gateway)).await;
+    run.minictl(&["rollout", "status", "deployment/web"]).await;
+    all_answer("200 version 1");
+    // These clients call the nodes, because each election for a moving address may end connections.
+    let nodes: Vec<_> = (0..run.nodes.len()).map(|index| web::node_ip(&run.cluster, index)).collect();
+    for node in &nodes {
+        block_in_place(|| until_answer(*node, HOST, "/", "200"));
+    }
+    let load = Load::start(&nodes, PAUSE);
+
+    apply(run, &web::WEB.replace("value: \"1\"", "value: \"2\"")).await;
+    apply(run, &web::ingress("second", "second.localhost")).await;
+    let leader = run.leader().await;
+    run.strike(&Strike::Kill(leader));
+    block_in_place(|| load.goes_on("the end of the leader during a rolling update"));
+    run.heal();
+    run.until_writes().await;
+    run.minictl(&["rollout", "status", "deployment/web"]).await;
+    block_in_place(|| until_answer(nodes[0], "second.localhost", "/", "200 version 2"));
+    block_in_place(|| load.goes_on("a rolling update, a new route and a new certificate"));
+
+    run.allow_lost_leases();
+    for daemon in [run.servers.clone(), run.nodes.clone()].concat() {
+        run.strike(&Strike::Kill(daemon));
+    }
+    block_in_place(|| load.goes_on("the end of all API servers and agents"));
+    all_answer("200 version 2");
+    run.heal();
+    run.until_writes().await;
+    block_in_place(|| load.goes_on("their return"));
+    block_in_place(|| load.stop());
+
+    let holder = block_in_place(|| web::until_holder(&run.cluster, of_gateway, &[]));
+    let node = run.nodes[holder].clone();
+    run.journal.note(format_args!("STRIKE {node}, which holds the Gateway's address, is cut off"));
+    let cut = Instant::now();
+    run.cluster.cut_link(&node, true);
+    all_answer("200 version 2");
+    run.journal.note(format_args!("new connections work after {} ms", cut.elapsed().as_millis()));
+    run.cluster.cut_link(&node, false);
+    run.cluster.until_heard(&node).await;
+    block_in_place(|| addresses.map(|address| web::until_holder(&run.cluster, address, &[])));
+    all_answer("200 version 2");
+
+    run.minictl(&["delete", "ingress/web", "ingress/second", "deployment/web"]).await;
+    run.minictl(&["delete", "gateway", "main"]).await;
+    run.minictl(&["address", "set", "--pool", "none", "--gateway", "none"]).await;
+    wait::until("the end of all gateways", || async {
+        let nodes = run.client().list::<Node>(&Query::all()).await.map_err(|error| error.to_string())?.items;
+        let running = nodes.iter().find(|node| node.status().gateway.is_some());
+        running.map_or(Ok(()), |node| Err(node.name().to_owned()))
+    })
+    .await;
+}

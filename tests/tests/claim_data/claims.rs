@@ -1,0 +1,152 @@
+//! Clusters, classes, and small pods that keep a file on a claim.
+
+use minictl::local::{NodeOptions, Options};
+use minipod_client::Query;
+use minipod_proto::Resource;
+use minipod_proto::v1::{PersistentVolumeClaim, Pod};
+use minipod_tests::cluster::{Cluster, bin_dir};
+use minipod_tests::wait;
+
+use super::user::User;
+
+pub fn options(nodes: &[&str]) -> Options {
+    Options::new(bin_dir(), nodes.iter().map(|name| NodeOptions::with_memory(name, "1Gi")).collect())
+}
+
+/// A cluster with the nodes `node-a` and `node-b`.
+pub async fn two_nodes(apiserver_flags: &[&str]) -> Cluster {
+    let apiserver_flags = apiserver_flags.iter().map(|&flag| flag.to_owned()).collect();
+    Cluster::start_with(Options { apiserver_flags, ..options(&["node-a", "node-b"]) }).await
+}
+
+/// The other one of [`two_nodes`].
+pub fn other_node(node: &str) -> &'static str {
+    if node == "node-a" { "node-b" } else { "node-a" }
+}
+
+/// The class `standby`, whose copies are renewed every two seconds.
+pub fn standby_class(failover: &str) -> String {
+    format!(
+        "apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {{name: standby}}
+provisioner: minipod.dev/local-path
+volumeBindingMode: WaitForFirstConsumer
+allowVolumeExpansion: true
+parameters: {{standby: 'true', maxAgeSeconds: '4', failover: {failover}}}
+"
+    )
+}
+
+pub fn claim_manifest(name: &str, class: &str) -> String {
+    format!(
+        "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {name}}}, spec: {{storageClassName: {class}, \
+         accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 16Mi}}}}}}}}"
+    )
+}
+
+/// A pod that has the claim of the same name at `/data`, and does nothing.
+pub struct Keeper {
+    user: User,
+    name: String,
+}
+
+impl Keeper {
+    /// Starts a pod without a controller, on a claim that exists.
+    pub async fn pod(cluster: &Cluster, user: &User, name: &str) -> Keeper {
+        let spec = pod_spec(name);
+        user.apply(&format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {{app: {name}}}}}, spec: {spec}}}"
+        ));
+        Keeper::of(cluster, user, name).await
+    }
+
+    /// Creates a claim of the built-in class, and a Deployment.
+    pub async fn deployment(cluster: &Cluster, user: &User, name: &str) -> Keeper {
+        let claim = claim_manifest(name, "local-path");
+        let spec = pod_spec(name);
+        user.apply(&format!(
+            "{claim}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{name: {name}}}
+spec:
+  selector: {{matchLabels: {{app: {name}}}}}
+  template: {{metadata: {{labels: {{app: {name}}}}}, spec: {spec}}}"
+        ));
+        Keeper::of(cluster, user, name).await
+    }
+
+    /// Waits for a pod that somebody else starts.
+    pub async fn of(cluster: &Cluster, user: &User, name: &str) -> Keeper {
+        let keeper = Keeper { user: user.clone(), name: name.to_owned() };
+        keeper.running(cluster).await;
+        keeper
+    }
+
+    /// Waits until exactly one pod exists and is ready.
+    pub async fn running(&self, cluster: &Cluster) -> Pod {
+        let query = Query::namespace(&self.user.namespace).with_labels(format!("app={}", self.name));
+        wait::until(&format!("one pod of {} to run", self.name), || async {
+            let pods = cluster.client().list::<Pod>(&query).await.map_err(|error| error.to_string())?.items;
+            match &pods[..] {
+                [pod] if pod.condition_true("Ready") && !pod.is_terminating() => Ok(pod.clone()),
+                _ => Err(format!("{:?}\n{}", pods.iter().map(Pod::status).collect::<Vec<_>>(), self.user.logs())),
+            }
+        })
+        .await
+    }
+
+    /// Runs a script in the pod, and returns its output.
+    pub async fn shell(&self, cluster: &Cluster, script: &str) -> String {
+        let pod = self.running(cluster).await;
+        self.user.ok(&format!("exec {} -- sh -ec '{script}'", pod.name())).trim_end().to_owned()
+    }
+
+    pub async fn write(&self, cluster: &Cluster, note: &str) {
+        self.shell(cluster, &format!("echo {note} >/data/note")).await;
+    }
+
+    pub async fn read(&self, cluster: &Cluster) -> String {
+        self.shell(cluster, "cat /data/note").await
+    }
+}
+
+fn pod_spec(claim: &str) -> String {
+    format!(
+        "{{containers: [{{name: app, image: minipod.local/busybox, imagePullPolicy: Never, \
+         command: [sh, -c, 'trap exit TERM; sleep infinity & wait'], \
+         volumeMounts: [{{name: data, mountPath: /data}}]}}], \
+         volumes: [{{name: data, persistentVolumeClaim: {{claimName: {claim}}}}}]}}"
+    )
+}
+
+/// A claim of the namespace `default`.
+pub async fn claim(cluster: &Cluster, name: &str) -> PersistentVolumeClaim {
+    cluster.client().get("default", name).await.unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// Waits until `find` finds something in a claim of the namespace `default`.
+pub async fn until_claim<T>(
+    cluster: &Cluster,
+    name: &str,
+    what: &str,
+    find: impl Fn(&PersistentVolumeClaim) -> Option<T>,
+) -> T {
+    wait::until(&format!("{what} of claim {name}"), || async {
+        let claim = claim(cluster, name).await;
+        find(&claim).ok_or_else(|| format!("{:?}\n{}", claim.meta().annotations, User::admin(cluster).logs()))
+    })
+    .await
+}
+
+pub async fn node_of(cluster: &Cluster, name: &str) -> String {
+    until_claim(cluster, name, "the node", |claim| claim.node().map(str::to_owned)).await
+}
+
+/// Waits until the claim's standby copy has every write before `time_ms`.
+pub async fn until_standby_has(cluster: &Cluster, name: &str, time_ms: u64) {
+    let is_new = |claim: &PersistentVolumeClaim| claim.data().standby.filter(|copy| copy.time_ms() >= time_ms as i64);
+    until_claim(cluster, name, "a new standby copy", is_new).await;
+}

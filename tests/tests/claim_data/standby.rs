@@ -1,0 +1,111 @@
+//! Claims of a class with a standby copy: their size, their reports, and the automatic failover.
+
+use std::path::Path;
+
+use minipod_proto::Resource;
+use minipod_proto::claim_data::Role;
+use minipod_proto::v1::PersistentVolumeClaim;
+use minipod_tests::databases::{Databases, Engine, Options, now_ms};
+use minipod_tests::wait;
+
+use super::claims::{
+    Keeper, claim, claim_manifest, node_of, other_node, standby_class, two_nodes, until_claim, until_standby_has,
+};
+use super::repository::Destination;
+use super::user::{User, assert_has};
+
+/// Writes 24 MiB, which is more than the claim's first size.
+const FILL: &str = "exec files -- dd if=/dev/urandom of=/data/large bs=1M count=24 conv=fsync";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_claim_has_a_size_and_tells_its_state() {
+    let cluster = two_nodes(&[]).await;
+    let admin = User::admin(&cluster);
+    admin.apply(&standby_class("Manual"));
+    admin.apply(&claim_manifest("files", "standby"));
+    let files = Keeper::pod(&cluster, &admin, "files").await;
+    let pod = files.running(&cluster).await;
+
+    admin.refused(FILL, "quota exceeded");
+    admin.until_says("events --for pvc/files", &["NearlyFull"]).await;
+    admin.ok("patch pvc files -p '{spec: {resources: {requests: {storage: 128Mi}}}}'");
+    wait::blocking("the claim to grow", || {
+        let filled = admin.run(FILL);
+        if filled.status.success() { Ok(()) } else { Err(format!("{filled:?}")) }
+    });
+    assert_eq!(files.running(&cluster).await.uid(), pod.uid());
+
+    files.write(&cluster, "saved").await;
+    let _destination = Destination::create(&admin, "node-a");
+    let backup = admin.ok("backup create -o name").trim().to_owned();
+    until_standby_has(&cluster, "files", now_ms()).await;
+    let node = node_of(&cluster, "files").await;
+    let standby = format!("on node {}, ", other_node(&node));
+    let saved = format!("{backup} in destination default, ");
+    for line in ["describe pvc files", "why files"] {
+        let said = admin.until_says(line, &[&node, "24", " in 2 files", &standby, &saved]).await;
+        for fact in [&standby, &saved] {
+            assert!(said.lines().any(|line| line.contains(fact) && line.ends_with("s old")), "{said}");
+        }
+    }
+    assert_has(&admin.ok("volume list"), &[&node, other_node(&node), "24", "128Mi"]);
+
+    files.write(&cluster, "later").await;
+    admin.ok(&format!("backup restore {backup} --overwrite"));
+    assert_eq!(files.read(&cluster).await, "saved");
+    until_standby_has(&cluster, "files", now_ms()).await;
+
+    admin.ok("delete pod/files pvc/files");
+    cluster.leaves_nothing(&pod).await;
+    let names = cluster.local.names().expect("the cluster is up");
+    for index in 0..2 {
+        let disks = names.node_data_dir(index).join("claims/.disks");
+        wait::blocking("the deleted claim's disks to go", || {
+            let left: Vec<_> = std::fs::read_dir(&disks).into_iter().flatten().flatten().collect();
+            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+        });
+    }
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_fails_over_when_its_node_is_cut_off() {
+    let cluster = two_nodes(&["--node-grace=5s"]).await;
+    let admin = User::admin(&cluster);
+    admin.apply(&standby_class("Automatic"));
+    let options = Options { engines: vec![Engine::Sqlite], ..Options::new("db", "standby") };
+    let databases = Databases::start(&cluster, options).await;
+    let old = cluster.until_phase("db", "Running").await;
+    let lost = node_of(&cluster, "db-sqlite").await;
+    until_standby_has(&cluster, "db-sqlite", now_ms()).await;
+    let stated_ms = claim(&cluster, "db-sqlite").await.data().standby.expect("a copy").time_ms() as u64;
+
+    cluster.cut_link(&lost, true);
+    cluster.until_moved(&old).await;
+    databases.until_running(&cluster).await;
+    databases.check_integrity(&cluster).await.expect("the database is sound");
+    let missing = databases.missing(&cluster, &databases.acknowledged()).await.expect("the database answers");
+    // The old pod has written on until its lease ended.
+    assert!(!missing.is_empty() && missing.iter().all(|one| one.time_ms >= stated_ms), "{stated_ms}: {missing:?}");
+    admin.until_says("events", &["Promoted", "missing"]).await;
+    admin.until_says("get volumemoves -l minipod.dev/cause=failover", &["Succeeded"]).await;
+
+    cluster.cut_link(&lost, false);
+    cluster.until_heard(&lost).await;
+    let set_aside = |claim: &PersistentVolumeClaim| {
+        claim.data().spares.into_iter().find(|spare| spare.role == Role::SetAside && !spare.path.is_empty())
+    };
+    let spare = until_claim(&cluster, "db-sqlite", "the old data", set_aside).await;
+    assert_eq!((&spare.node, spare.until), (&lost, None));
+    let old_file = Path::new(&spare.path).join("db");
+    assert!(old_file.exists(), "{spare:?}");
+    until_standby_has(&cluster, "db-sqlite", now_ms()).await;
+    assert!(old_file.exists(), "the new standby copy has replaced the old data");
+    let still_missing = databases.missing(&cluster, &databases.acknowledged()).await.expect("the database answers");
+    assert_eq!(still_missing, missing, "the old data is never merged");
+
+    admin.ok("volume discard db-sqlite");
+    wait::until_true("the old data to go", || !old_file.exists()).await;
+    assert_eq!(node_of(&cluster, "db-sqlite").await, other_node(&lost));
+    cluster.local.stop().expect("taken down");
+}

@@ -1,0 +1,13 @@
+//! The gateway on real clusters. `nodeagent/gateway/tests` has the tests of HTTP itself.
+
+// Helpers.
+pub use minipod_tests::web::client;
+pub mod site;
+
+// Tests.
+mod acme;
+mod commands;
+mod continuity;
+mod gateway_api;
+mod moving_addresses;
+mod on_the_node;
