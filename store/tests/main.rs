@@ -20,6 +20,7 @@ mod etcdctl_binary;
 mod linearizable;
 mod memory;
 mod model;
+mod probes;
 mod replicas;
 mod simulation;
 mod snapshot;

@@ -76,6 +76,8 @@ pub struct Core<M, W> {
     pub(super) ticks: u64,
     /// The tick of the last message from each other member.
     pub(super) heard_at: BTreeMap<u64, u64>,
+    /// The tick of the last probe that each follower has got for an answer to a heartbeat.
+    pub(super) probed_at: BTreeMap<u64, u64>,
     /// The last tick at which this member was not the leader.
     pub(super) followed_at: u64,
     /// The tick of the last write of entries or votes.
@@ -220,8 +222,25 @@ impl<M: Machine, W> Core<M, W> {
                 return;
             }
         }
+        let (from, kind, queued) = (message.from, message.get_msg_type(), self.node.raft.msgs.len());
         if let Err(error) = self.node.step(message) {
             tracing::debug!(%error, "raft dropped a message");
+        }
+        if kind == MessageType::MsgHeartbeatResponse {
+            self.drop_repeated_probe(from, queued);
+        }
+    }
+
+    /// Lets a follower have one probe in each tick. `position` is the place of raft's reaction among its messages.
+    ///
+    /// While the leader searches the end of a follower's log, raft sends the same entries, up to 1 MiB, after each
+    /// answer to a heartbeat. A follower that was busy, as after its start, answers hundreds of heartbeats at once.
+    fn drop_repeated_probe(&mut self, follower: u64, position: usize) {
+        let raft = &mut self.node.raft;
+        let is_probing = raft.prs().get(follower).is_some_and(|progress| progress.state == ProgressState::Probe);
+        let is_append = raft.msgs.get(position).is_some_and(|sent| sent.get_msg_type() == MessageType::MsgAppend);
+        if is_probing && is_append && self.probed_at.insert(follower, self.ticks) == Some(self.ticks) {
+            raft.msgs.remove(position);
         }
     }
 

@@ -124,6 +124,7 @@ impl<M: Machine, W> Core<M, W> {
             leader_seen: (0, 0),
             ticks: 0,
             heard_at: BTreeMap::new(),
+            probed_at: BTreeMap::new(),
             followed_at: 0,
             written_at: 0,
             members_changed: true,

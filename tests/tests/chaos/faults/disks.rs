@@ -73,14 +73,14 @@ pub async fn store_is_full(run: &mut Run) {
     run.settle().await;
     let filler = fill(run, &dir);
     // The store reserves room for its log in advance, so it notices the full disk only after many writes.
+    let map = ballast(run, "ballast");
     for round in 0.. {
         if run.daemon(&server).ended().is_some() {
             break;
         }
         assert!(round < 1_000, "{server} has written 400 MB to a full disk");
-        let map = ballast(run, "ballast");
         // Requests fail while the server ends, and while the store waits for its next compaction.
-        if run.client().create(map).await.is_err() {
+        if run.client().create(map.clone()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         let _ = run.client().delete::<ConfigMap>("default", "ballast", &DeleteOptions::default()).await;
