@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::ptr;
 
 use nix::errno::Errno;
-use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
+use nix::unistd::{Gid, SysconfVar, Uid, setfsgid, setfsuid, sysconf};
 
 pub use minipod_podshim::mounts::{Tree, attach, new_mount, open_tree, set_attributes, set_idmap};
 
@@ -77,10 +77,12 @@ unsafe extern "C" {
     static etext: u8;
 }
 
-const PAGE_BYTES: usize = 4096;
-
+/// Releases the whole pages between two addresses. The kernel rounds a length up to whole pages, so a wrong page size
+/// would erase memory behind `to`. ARM machines have pages of 4, 16 or 64 KiB.
 fn release_pages(from: usize, to: usize) {
-    let (from, to) = (from.next_multiple_of(PAGE_BYTES), to / PAGE_BYTES * PAGE_BYTES);
+    let Ok(Some(page_bytes)) = sysconf(SysconfVar::PAGE_SIZE) else { return };
+    let Ok(page_bytes) = usize::try_from(page_bytes) else { return };
+    let (from, to) = (from.next_multiple_of(page_bytes), to / page_bytes * page_bytes);
     if from < to {
         // SAFETY: each caller explains why the content of these pages is not needed.
         unsafe { libc::madvise(std::ptr::with_exposed_provenance_mut(from), to - from, libc::MADV_DONTNEED) };

@@ -110,9 +110,9 @@ pub struct Table {
     pub calls: BTreeMap<u32, Vec<Rule>>,
     /// The action if no rule applies.
     pub otherwise: Action,
-    /// The highest system call number that this build knows.
+    /// The highest number of a regular system call that this build knows.
     pub newest: u32,
-    /// The action for system call numbers above `newest`.
+    /// The action for system call numbers above `newest` that have no rules.
     pub unknown: Action,
 }
 
@@ -208,11 +208,16 @@ impl Code {
         let otherwise = [Rule { conditions: Vec::new(), action: table.otherwise }];
         let unknown = [Rule { conditions: Vec::new(), action: table.unknown }];
         let mut ranges: Vec<Range<'_>> = vec![Range { first: 0, rules: &otherwise }];
-        for (&number, rules) in &table.calls {
+        for (&number, rules) in table.calls.range(..=table.newest) {
             begin_range(&mut ranges, number, rules);
             begin_range(&mut ranges, number + 1, &otherwise);
         }
         begin_range(&mut ranges, table.newest + 1, &unknown);
+        // 32-bit ARM has some calls far above its regular table.
+        for (&number, rules) in table.calls.range(table.newest + 1..) {
+            begin_range(&mut ranges, number, rules);
+            begin_range(&mut ranges, number + 1, &unknown);
+        }
         let root = self.tree(&ranges, table.otherwise);
         // The `LOAD` below runs first and falls through to the instruction that was written last. If that is not the
         // tree's root, a jump has to lead there.

@@ -6,6 +6,7 @@
 //!
 //! If a container's filter cannot be built, the container does not start. It never runs without its filter.
 
+mod architectures;
 mod bpf;
 mod default;
 mod profile;
@@ -143,7 +144,7 @@ impl Profiles {
 
     fn compile(&self, name: &str, profile: &Profile, capabilities: u64) -> Result<Vec<u8>, SeccompError> {
         let name = || name.to_owned();
-        let facts = Facts { capabilities, kernel: self.kernel };
+        let facts = Facts { capabilities, kernel: self.kernel, processor: architectures::NODE };
         let tables = profile.tables(facts).map_err(|source| SeccompError::Profile { name: name(), source })?;
         // The profile has no rules for other architectures, so it allows none of their system calls.
         bpf::compile(&tables, Action::KillProcess).map_err(|source| SeccompError::TooLong { name: name(), source })

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer};
 
+use super::architectures::{Processor, is_system_call};
 use super::bpf::{Action, Comparison, Condition, Rule, Table};
 use crate::privileges::capability_bit;
 
@@ -110,6 +111,8 @@ pub struct Facts {
     pub capabilities: u64,
     /// Major and minor version of the kernel.
     pub kernel: (u32, u32),
+    /// The node's processor.
+    pub processor: &'static Processor,
 }
 
 /// A profile cannot be used. A container with this profile does not start.
@@ -129,42 +132,6 @@ pub enum ProfileError {
         wanted: &'static str,
     },
 }
-
-/// An architecture whose system calls this build knows.
-struct Architecture {
-    name: &'static str,
-    audit: u32,
-    number: fn(&str) -> Option<u32>,
-    newest: u32,
-}
-
-macro_rules! known {
-    ($name:literal, $audit:literal, $module:ident) => {
-        Architecture {
-            name: $name,
-            audit: $audit,
-            number: |name| {
-                let call = name.parse::<syscalls::$module::Sysno>().ok()?;
-                u32::try_from(call.id()).ok()
-            },
-            newest: syscalls::$module::Sysno::last().id().cast_unsigned(),
-        }
-    };
-}
-
-/// The node's own architecture comes first. The numbers are from linux/audit.h.
-#[cfg(target_arch = "x86_64")]
-const KNOWN: [Architecture; 2] =
-    [known!("SCMP_ARCH_X86_64", 0xc000_003e, x86_64), known!("SCMP_ARCH_X86", 0x4000_0003, x86)];
-#[cfg(target_arch = "aarch64")]
-const KNOWN: [Architecture; 2] =
-    [known!("SCMP_ARCH_AARCH64", 0xc000_00b7, aarch64), known!("SCMP_ARCH_ARM", 0x4000_0028, arm)];
-
-/// The node's architecture, with Go's name.
-#[cfg(target_arch = "x86_64")]
-const NODE: &str = "amd64";
-#[cfg(target_arch = "aarch64")]
-const NODE: &str = "arm64";
 
 const EPERM: u16 = 1;
 const ENOSYS: u16 = 38;
@@ -193,7 +160,7 @@ impl Profile {
         must_have_number("defaultErrno", &self.default_errno, self.default_errno_ret)?;
         let otherwise = action("defaultAction", &self.default_action, self.default_errno_ret)?;
         let mut tables = Vec::new();
-        for known in KNOWN.iter().filter(|known| self.is_for(known.name)) {
+        for known in facts.processor.architectures.iter().filter(|known| self.is_for(facts.processor, known.name)) {
             // A system call that is newer than this build fails with ENOSYS. Programs then fall back to an older call,
             // which they would not do after EPERM.
             let unknown = if let Action::Errno(_) = otherwise { Action::Errno(ENOSYS) } else { otherwise };
@@ -206,11 +173,11 @@ impl Profile {
                 let is_restriction = !matches!(rule.action, Action::Allow | Action::Log);
                 let must_know_names = otherwise == Action::Allow || (otherwise == Action::Log && is_restriction);
                 for name in entry.names.iter().chain(Some(&entry.name).filter(|name| !name.is_empty())) {
-                    match (known.number)(name) {
+                    match known.number(name) {
                         Some(number) => calls.entry(number).or_default().push(rule.clone()),
                         // If the default refuses system calls, an unknown name does no harm. If the default allows
                         // them, a mistake in a name would allow a call that the profile wants to restrict.
-                        None if must_know_names && KNOWN.iter().all(|known| (known.number)(name).is_none()) => {
+                        None if must_know_names && !is_system_call(name) => {
                             let wanted = "the name of a system call, the default lets all others through";
                             return Err(ProfileError::InvalidValue {
                                 field: "syscalls.names",
@@ -227,13 +194,14 @@ impl Profile {
         Ok(tables)
     }
 
-    fn is_for(&self, architecture: &str) -> bool {
+    fn is_for(&self, processor: &Processor, architecture: &str) -> bool {
+        let own_name = processor.architectures[0].name;
         // The node's own architecture always counts, because no program could run without it.
-        if architecture == KNOWN[0].name {
+        if architecture == own_name {
             return true;
         }
         if !self.arch_map.is_empty() {
-            let own = self.arch_map.iter().find(|family| family.architecture == KNOWN[0].name);
+            let own = self.arch_map.iter().find(|family| family.architecture == own_name);
             return own.is_some_and(|family| family.sub_architectures.iter().any(|sub| sub == architecture));
         }
         self.architectures.is_empty() || self.architectures.iter().any(|name| name == architecture)
@@ -270,7 +238,7 @@ impl Entry {
                 return Ok(false);
             }
         }
-        let has_node_arch = |names: &[String]| names.iter().any(|name| name == NODE);
+        let has_node_arch = |names: &[String]| names.iter().any(|name| name == facts.processor.name);
         let right_kernel = includes.min_kernel.as_ref().map_or(Ok(true), new_enough)?;
         let wrong_kernel = excludes.min_kernel.as_ref().map_or(Ok(false), new_enough)?;
         Ok(right_kernel
@@ -337,9 +305,10 @@ fn action(field: &'static str, word: &str, number: Option<u16>) -> Result<Action
 
 #[cfg(test)]
 mod tests {
+    use super::super::architectures::AMD64;
     use super::*;
 
-    const NONE: Facts = Facts { capabilities: 0, kernel: (6, 1) };
+    const NONE: Facts = Facts { capabilities: 0, kernel: (6, 1), processor: &AMD64 };
 
     fn first(text: &str, facts: Facts) -> Result<Table, ProfileError> {
         let tables = Profile::parse(text.as_bytes())?.tables(facts)?;
@@ -347,7 +316,7 @@ mod tests {
     }
 
     fn rules(table: &Table, name: &str) -> Vec<Action> {
-        let number = (KNOWN[0].number)(name).expect("a system call");
+        let number = AMD64.architectures[0].number(name).expect("a system call");
         table.calls.get(&number).into_iter().flatten().map(|rule| rule.action).collect()
     }
 
@@ -374,7 +343,7 @@ mod tests {
         assert_eq!((of("chroot"), of("ptrace")), (vec![Action::Errno(38)], vec![Action::Allow]));
         assert_eq!((of("bpf"), of("mount")), (vec![], vec![]));
         assert_eq!((table.otherwise, table.unknown), (Action::Errno(1), Action::Errno(38)));
-        let able = Facts { capabilities: capability_bit("SYS_CHROOT").expect("known"), kernel: (4, 7) };
+        let able = Facts { capabilities: capability_bit("SYS_CHROOT").expect("known"), kernel: (4, 7), ..NONE };
         let table = first(text, able).expect("a profile");
         assert_eq!((rules(&table, "chroot"), rules(&table, "ptrace")), (vec![Action::Allow], vec![]));
         assert_eq!(Profile::parse(text.as_bytes()).expect("read").tables(NONE).expect("tables").len(), 2);
@@ -384,7 +353,7 @@ mod tests {
     fn the_architecture_of_the_node_has_a_table_even_if_the_profile_omits_it() {
         let text = r#"{"defaultAction": "SCMP_ACT_ALLOW", "archMap": [{"architecture": "SCMP_ARCH_S390X"}]}"#;
         let table = first(text, NONE).expect("a table");
-        assert_eq!(table.architecture, KNOWN[0].audit);
+        assert_eq!(table.architecture, AMD64.architectures[0].audit);
     }
 
     #[test]
