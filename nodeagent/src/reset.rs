@@ -78,7 +78,11 @@ fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
             let _ = Pidfd::open(pid).and_then(|supervisor| supervisor.signal(libc::SIGKILL));
         }
     }
-    let all_pods = Cgroups::detect()?.root(cgroup_root);
+    let all_pods = match Cgroups::detect() {
+        // No pod can have started on such a machine.
+        Err(error) if error.source.kind() == std::io::ErrorKind::Unsupported => return Ok(()),
+        found => found?.root(cgroup_root),
+    };
     all_pods.kill_until_empty()?;
     Ok(all_pods.remove_when_empty()?)
 }

@@ -11,9 +11,9 @@ use super::join::{MachineArgs, join_as_node, node_login, own_server};
 use super::store;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
-use crate::services::Service;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
+use crate::services::{Service, clock};
 
 /// Lifetime of the join token with which this machine's own node joins, in seconds.
 const TOKEN_SECONDS: i64 = 600;
@@ -46,6 +46,7 @@ pub struct InitArgs {
 /// at a new address.
 pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     Service::ApiServer.require()?;
+    clock::require_set()?;
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
     let login = StoreDir::of(&server_options).admin_login();
     let address_before = own_server(&login).ok().map(|client| client.servers());

@@ -18,7 +18,7 @@ use crate::error::CliError;
 use crate::members;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
-use crate::services::{DATA_DIR, Service};
+use crate::services::{DATA_DIR, Service, clock};
 
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
@@ -51,6 +51,7 @@ fn machine_name(text: &str) -> Result<String, String> {
 /// Asks the cluster what the token is for, and starts that service.
 pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     let JoinArgs { token, machine, data_dir } = options;
+    clock::require_set()?;
     let examined = daemon::examine(token).await?;
     match (examined.daemon.as_str(), data_dir) {
         ("node", None) if Service::Agent.is_installed() => join_as_node(token, machine).await,

@@ -40,10 +40,7 @@ fn judge_kernel(version: &str, mounted: Result<(), Errno>, has_overlay: bool) ->
 /// # Errors
 /// Why it cannot.
 pub fn check_cgroups(root: &str) -> Result<(), String> {
-    let cgroups = Cgroups::detect().map_err(|_| {
-        "no cgroup hierarchy with the controllers memory and pids is mounted; the kernel's command line may need \
-         cgroup_enable=memory"
-    })?;
+    let cgroups = Cgroups::detect().map_err(|error| error.source.to_string())?;
     let group = cgroups.root(root);
     if group.directories().is_empty() {
         group.create(&Limits::default()).map_err(|error| chain(&error))?;

@@ -43,16 +43,16 @@ impl Cgroups {
     /// Reads the mounted hierarchies.
     ///
     /// # Errors
-    /// If no usable hierarchy is mounted.
+    /// If no usable hierarchy is mounted. The error's source then has the kind `Unsupported`, and says what to do.
     pub fn detect() -> Result<Self, FileError> {
         let path = Path::new("/proc/self/mountinfo");
         let mounts = fs::read_to_string(path).map_err(file_error("read", path))?;
-        let none = || io::Error::new(io::ErrorKind::NotFound, "no cgroup hierarchy is mounted");
+        let unusable = |lack: String| io::Error::new(io::ErrorKind::Unsupported, lack);
         let controllers = |mount: &Path| fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default();
-        Self::from_mounts(&mounts, controllers).ok_or_else(none).map_err(file_error("find cgroups in", path))
+        Self::from_mounts(&mounts, controllers).map_err(unusable).map_err(file_error("find cgroups in", path))
     }
 
-    fn from_mounts(mounts: &str, v2_controllers: impl Fn(&Path) -> String) -> Option<Self> {
+    fn from_mounts(mounts: &str, v2_controllers: impl Fn(&Path) -> String) -> Result<Self, String> {
         let mut v1: Vec<(&'static str, PathBuf)> = Vec::new();
         let mut v2 = None;
         for line in mounts.lines() {
@@ -73,19 +73,14 @@ impl Cgroups {
                 _ => {}
             }
         }
-        let has = |text: &str, name: &str| text.split_ascii_whitespace().any(|word| word == name);
         if v1.iter().any(|(name, _)| *name == "pids") {
             v1.retain(|(name, _)| *name != "freezer");
         }
-        let usable_v2 = v2.filter(|point| {
-            let text = v2_controllers(point);
-            has(&text, "memory") && has(&text, "pids")
-        });
-        match usable_v2 {
-            Some(point) => Some(Self::V2(point)),
-            None if v1.is_empty() => None,
-            None => Some(Self::V1(v1)),
-        }
+        let v2 = match v2 {
+            Some(point) => check_controllers(&point, &v2_controllers(&point)).map(|()| Self::V2(point)),
+            None => Err("no cgroup hierarchy is mounted: mount -t cgroup2 none /sys/fs/cgroup".to_owned()),
+        };
+        if v2.is_err() && !v1.is_empty() { Ok(Self::V1(v1)) } else { v2 }
     }
 
     /// The cgroup of a pod below the cgroup `root`.
@@ -103,6 +98,17 @@ impl Cgroups {
             Self::V2(point) => Group { v2: true, dirs: vec![("", dir_in(point))] },
         }
     }
+}
+
+/// Checks that the version 2 hierarchy at `point` has the controllers that every pod needs.
+fn check_controllers(point: &Path, controllers: &str) -> Result<(), String> {
+    let is_missing = |name: &&str| !controllers.split_ascii_whitespace().any(|word| word == *name);
+    let Some(name) = ["memory", "pids"].into_iter().find(is_missing) else { return Ok(()) };
+    Err(format!(
+        "{} lacks the cgroup controller {name}: add cgroup_enable={name} to the kernel's command line (on a Raspberry \
+         Pi: to the line in /boot/firmware/cmdline.txt) and reboot; a container needs the controller from its host",
+        point.display()
+    ))
 }
 
 /// The mount point of the version 2 hierarchy, if the root of that mount is outside this process's cgroup namespace.
@@ -140,17 +146,29 @@ mod tests {
         let mut v1 = vec![("cpu", shared.clone()), ("cpuacct", shared), ("memory", at("memory"))];
         v1.extend([("cpuset", at("cpuset")), ("freezer", at("freezer"))]);
         let found = Cgroups::from_mounts(V1, |_| "hugetlb".to_owned());
-        assert_eq!(found, Some(Cgroups::V1(v1)));
+        assert_eq!(found, Ok(Cgroups::V1(v1)));
         let pids = format!("{V1}38 30 0:33 / /sys/fs/cgroup/pids rw - cgroup cgroup rw,pids\n");
-        let Some(Cgroups::V1(found)) = Cgroups::from_mounts(&pids, |_| String::new()) else { panic!("version 1") };
+        let Ok(Cgroups::V1(found)) = Cgroups::from_mounts(&pids, |_| String::new()) else { panic!("version 1") };
         assert_eq!(
             found.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
             ["cpu", "cpuacct", "memory", "cpuset", "pids"]
         );
         let found = Cgroups::from_mounts(V1, |_| "cpuset cpu io memory pids\n".to_owned());
-        assert_eq!(found, Some(Cgroups::V2(at("unified"))));
-        assert_eq!(Cgroups::from_mounts("1 1 0:1 / / rw - ext4 /dev/sda rw\n", |_| String::new()), None);
-        assert_eq!(Cgroups::from_mounts("nonsense\n\n", |_| String::new()), None);
+        assert_eq!(found, Ok(Cgroups::V2(at("unified"))));
+    }
+
+    #[test]
+    fn a_machine_is_told_which_cgroups_it_lacks() {
+        let v2 = "31 30 0:27 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n";
+        for (mounts, controllers, lack) in [
+            ("1 1 0:1 / / rw - ext4 /dev/sda rw\n", "", "no cgroup hierarchy is mounted"),
+            ("nonsense\n\n", "", "no cgroup hierarchy is mounted"),
+            (v2, "cpuset cpu io pids\n", "/sys/fs/cgroup lacks the cgroup controller memory: add cgroup_enable=memory"),
+            (v2, "cpu memory\n", "lacks the cgroup controller pids"),
+        ] {
+            let problem = Cgroups::from_mounts(mounts, |_| controllers.to_owned()).expect_err(lack);
+            assert!(problem.contains(lack), "{problem}");
+        }
     }
 
     #[test]

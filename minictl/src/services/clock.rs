@@ -1,0 +1,49 @@
+//! Finds a clock that nobody has set. A board without a battery starts in the past, and a certificate that it issues
+//! then expires as soon as the clock is set.
+
+use std::time::{Duration, SystemTime};
+
+use crate::error::CliError;
+
+const DAY: Duration = Duration::from_secs(86_400);
+/// Certificates allow for clocks that differ by this time.
+const ALLOWED_LAG: Duration = Duration::from_secs(2 * 86_400);
+
+/// Fails if the clock shows a time long before this program was built. Packages and archives keep that time as the
+/// date of the program's file.
+pub fn require_set() -> Result<(), CliError> {
+    match std::env::current_exe().and_then(|program| program.metadata()?.modified()) {
+        Ok(built) => check(SystemTime::now(), built),
+        // Without the date, nothing shows that the clock is wrong.
+        Err(_) => Ok(()),
+    }
+}
+
+fn check(now: SystemTime, built: SystemTime) -> Result<(), CliError> {
+    let lag = built.duration_since(now).unwrap_or_default();
+    if lag <= ALLOWED_LAG {
+        return Ok(());
+    }
+    let days = lag.as_secs() / DAY.as_secs();
+    Err(CliError::failed(
+        format!("this machine's clock is {days} days behind the date of minipod's program file"),
+        "certificates need the right time: run `timedatectl set-ntp true` and wait until `date` is right, or set it \
+         with `date --set`",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_clock_long_before_the_build_is_refused() {
+        let day = |number: u32| SystemTime::UNIX_EPOCH + DAY * number;
+        assert_eq!(
+            [0, 997, 998, 1_000, 5_000].map(|now| check(day(now), day(1_000)).is_ok()),
+            [false, false, true, true, true]
+        );
+        let error = check(day(0), day(1_000)).expect_err("a clock of 1970").to_string();
+        assert!(error.contains("1000 days behind"), "{error}");
+    }
+}
