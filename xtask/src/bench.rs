@@ -1,6 +1,7 @@
 //! `cargo xtask bench NAME`: runs a release binary that prints lines of `key value`, and makes a table and a JSON file
 //! of them.
 
+use crate::platform::Platform;
 use crate::{dist, images, judge, run, setup};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -70,7 +71,7 @@ pub fn run(name: &str, rest: &[&str]) -> Result<(), String> {
 
 /// Builds minipod's programs and the benchmark's, and returns the command for the benchmark.
 fn prepare(bench: &Bench) -> Result<Command, String> {
-    dist::build_release(&[bench.binary])?;
+    dist::build_release(Platform::Native, &[bench.binary])?;
     images::build_base()?;
     // The benchmarks measure the programs as users have them: stripped, and all daemons in one file.
     let programs = dist::install_programs(&run::target().join("bench/installed"))?;

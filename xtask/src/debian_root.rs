@@ -23,17 +23,32 @@ pub fn build() -> Result<(), String> {
     run::step("make a clean Debian with debootstrap");
     let _ = fs::remove_dir_all(&draft);
     images::make_dir(&draft)?;
+    debootstrap(&["--include=systemd,systemd-sysv"], &draft)?;
+    apt(&draft, &["clean"])?;
+    apt(&draft, &["update"])?;
+    apt(&draft, &["satisfy", "--yes", "--download-only", "--no-install-recommends", &dependencies()?])?;
+    fs::rename(&draft, &root).map_err(|e| format!("move {}: {e}", draft.display()))
+}
+
+/// Puts Debian's required packages into `root`. `options` are those of debootstrap.
+///
+/// # Errors
+/// When this machine's package archive cannot be reached.
+pub fn debootstrap(options: &[&str], root: &Path) -> Result<(), String> {
     // debootstrap mounts /proc and /sys in the new root. It runs in its own mount namespace, so these mounts disappear
     // even if it is killed.
     let mut bootstrap = Command::new("unshare");
-    bootstrap.args(["--mount", "debootstrap", "--variant=minbase", "--include=systemd,systemd-sysv", SUITE]);
-    run::output(bootstrap.arg(&draft).arg(setup::debian_archive()?))?;
+    bootstrap.args(["--mount", "debootstrap", "--variant=minbase"]).args(options).arg(SUITE);
+    run::output(bootstrap.arg(root).arg(setup::debian_archive()?)).map(drop)
+}
+
+/// The field `Depends` of minipod's package.
+///
+/// # Errors
+/// When the package's control file cannot be read.
+pub fn dependencies() -> Result<String, String> {
     let control = run::read(&run::root().join("deploy/package/control"))?;
-    let depends = control.lines().find_map(|line| line.strip_prefix("Depends: ")).unwrap_or_default();
-    apt(&draft, &["clean"])?;
-    apt(&draft, &["update"])?;
-    apt(&draft, &["satisfy", "--yes", "--download-only", "--no-install-recommends", depends])?;
-    fs::rename(&draft, &root).map_err(|e| format!("move {}: {e}", draft.display()))
+    Ok(control.lines().find_map(|line| line.strip_prefix("Depends: ")).unwrap_or_default().to_owned())
 }
 
 fn apt(root: &Path, arguments: &[&str]) -> Result<(), String> {

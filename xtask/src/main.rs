@@ -14,6 +14,7 @@ mod install_test;
 mod jobs;
 mod judge;
 mod lanes;
+mod platform;
 mod programs;
 mod run;
 mod setup;
@@ -32,11 +33,12 @@ usage: cargo xtask COMMAND
   test FILTER             only the tests whose names contain FILTER
   vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: CI's selection;
                          --power: one whose power is cut; --nfs: two nodes with an NFS share)
+  arm-test [--release DIR]   install the release for arm64 in a virtual machine, and run pods there
   chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
   chaos --all             every fault with all its seeds; goes on where it was stopped
   upgrade-test            build versions 0.1.0 and 0.1.1, and upgrade their clusters while pods run
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
-                         (--programs DIR: pack these programs instead, for tests)
+                         (--arch arm64: for ARM machines; --programs DIR: pack these programs instead, for tests)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
   judge                   run kubectl 1.33, helm and Kubernetes' controllers against a cluster, and compare with a real API server
   conformance --programs DIR [--focus REGEX] [--procs N] [--bin-dir DIR]
@@ -57,6 +59,7 @@ fn main() -> ExitCode {
         ["demo", flags @ ..] => demo(flags),
         ["test", arguments @ ..] => suite::test(arguments),
         ["vm-test", filters @ ..] => vm::test(filters),
+        ["arm-test", arguments @ ..] => vm::arm::test(arguments),
         ["chaos", arguments @ ..] => chaos::run(arguments),
         ["upgrade-test"] => upgrade::test(),
         ["dist", arguments @ ..] => dist::run(arguments),

@@ -1,12 +1,13 @@
 //! Builds the workspace's test programs and lists them, so that xtask can run them without `cargo test`.
 //!
-//! Every build is of the whole workspace: with `--package`, cargo would choose other features for the dependencies and
+//! Every build for this machine is of the whole workspace: with `--package`, cargo would choose other features for the dependencies and
 //! build them again.
 
+use crate::platform::Platform;
 use crate::run;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 /// The name of the program whose modules are a crate's integration tests.
@@ -101,8 +102,21 @@ pub fn build_one(name: &str) -> Result<Program, String> {
 /// Builds the binaries and the chosen tests in one run. The tests turn on features such as `failpoints`, so two runs
 /// would compile many crates twice.
 fn build_with_binaries(choice: &[&str]) -> Result<Vec<Program>, String> {
-    let mut build = run::cargo_command();
-    build.args(["build", "--workspace", "--bins", "--message-format", "json-render-diagnostics"]).args(choice);
+    build_tests(Platform::Native.cargo_build().args(["--workspace", "--bins"]).args(choice))
+}
+
+/// Builds the integration tests of one package, and returns the path of their program.
+///
+/// # Errors
+/// When they do not compile.
+pub fn build_integration(platform: Platform, package: &str) -> Result<PathBuf, String> {
+    let mut built = build_tests(platform.cargo_build().args(["--package", package, "--test", INTEGRATION]))?;
+    Ok(built.swap_remove(0).executable)
+}
+
+/// Runs `cargo build`, and returns its test programs. There is at least one.
+fn build_tests(build: &mut Command) -> Result<Vec<Program>, String> {
+    build.args(["--message-format", "json-render-diagnostics"]);
     let built = build.stdin(Stdio::null()).stderr(Stdio::inherit()).output();
     let built = built.map_err(|e| format!("start cargo build: {e}"))?;
     if !built.status.success() {

@@ -120,6 +120,20 @@ pub const MACHINE: &[Need] = &[
     need("apparmor", "apparmor_parser", "loads the nodes' profiles: its kernel has AppArmor"),
 ];
 
+/// Packages that a build for arm64 needs on another architecture.
+pub const CROSS_ARM64: &[Need] = &[
+    need("gcc-aarch64-linux-gnu", "aarch64-linux-gnu-gcc", "compiles C and links for arm64"),
+    need("libc6-dev-arm64-cross", "/usr/aarch64-linux-gnu/include/stdio.h", "the headers for that"),
+    need("qemu-user", "qemu-aarch64", "runs the programs that write the manual pages"),
+];
+
+/// Packages that a build for arm64 needs too if rustup lacks that target.
+pub const DEBIAN_RUST: &[Need] =
+    &[need("rustc-web", "/usr/share/doc/rustc-web", "a compiler whose standard library Debian has for arm64")];
+
+/// Packages that `cargo xtask arm-test` needs in addition to [`MACHINE`].
+pub const ARM_MACHINE: &[Need] = &[need("qemu-system-arm", "qemu-system-aarch64", "the machine")];
+
 /// Packages that the programs of NFS need in the virtual machine.
 pub const NFS_LIBRARIES: &[Need] = &[
     need("libtirpc3", "/lib/x86_64-linux-gnu/libtirpc.so.3", "remote calls"),
@@ -191,7 +205,15 @@ pub fn unpack(packages: &[&str], into: &Path, root: &Path) -> Result<(), String>
         std::fs::create_dir_all(dir).map_err(|e| format!("make {}: {e}", dir.display()))?;
     }
     fetch(packages, into)?;
-    for package in run::entries(into)? {
+    extract(into, root)
+}
+
+/// Unpacks the packages of the directory `packages` below `root`.
+///
+/// # Errors
+/// When a file is no package.
+pub fn extract(packages: &Path, root: &Path) -> Result<(), String> {
+    for package in run::entries(packages)? {
         run::output(Command::new("dpkg-deb").arg("--extract").arg(&package).arg(root))?;
     }
     Ok(())
@@ -209,7 +231,7 @@ fn fetch(packages: &[&str], into: &Path) -> Result<(), String> {
 /// # Errors
 /// When no package archive can be reached.
 pub fn java_package() -> Result<String, String> {
-    dependency(JAVA, ("openjdk-", "-jre-headless"))
+    with_lists(|| dependency(Command::new("apt-cache"), JAVA, ("openjdk-", "-jre-headless")))
 }
 
 /// The name of the package with this Debian version's kernel for virtual machines.
@@ -217,7 +239,7 @@ pub fn java_package() -> Result<String, String> {
 /// # Errors
 /// When no package archive can be reached.
 pub fn kernel_package() -> Result<String, String> {
-    dependency(KERNEL, ("linux-image-", "-cloud-amd64"))
+    with_lists(|| dependency(Command::new("apt-cache"), KERNEL, ("linux-image-", "-cloud-amd64")))
 }
 
 /// The URL of the archive from which this machine gets Debian's packages.
@@ -232,14 +254,15 @@ pub fn debian_archive() -> Result<String, String> {
     })
 }
 
-/// Finds the dependency of `package` whose name starts with `begin` and ends with `end`.
-fn dependency(package: &str, (begin, end): (&str, &str)) -> Result<String, String> {
-    with_lists(|| {
-        let listed = run::output(Command::new("apt-cache").args(["depends", "--important", package]))?;
-        let wanted = |word: &&str| *word != package && word.starts_with(begin) && word.ends_with(end);
-        let found = listed.split_whitespace().find(wanted).map(str::to_owned);
-        found.ok_or_else(|| format!("{package} depends on no {begin}*{end}:\n{listed}"))
-    })
+/// Asks `apt_cache` for the dependency of `package` whose name starts with `begin` and ends with `end`.
+///
+/// # Errors
+/// When there is no such dependency.
+pub fn dependency(mut apt_cache: Command, package: &str, (begin, end): (&str, &str)) -> Result<String, String> {
+    let listed = run::output(apt_cache.args(["depends", "--important", package]))?;
+    let wanted = |word: &&str| *word != package && word.starts_with(begin) && word.ends_with(end);
+    let found = listed.split_whitespace().find(wanted).map(str::to_owned);
+    found.ok_or_else(|| format!("{package} depends on no {begin}*{end}:\n{listed}"))
 }
 
 /// Does `work`, which needs apt's package lists. If it fails, updates the lists and tries once more: a new machine has

@@ -11,6 +11,7 @@ mod suite;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::platform::Platform;
 use crate::{dist, images, run, setup};
 use cluster::Cluster;
 use options::Options;
@@ -32,7 +33,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     }
     setup::install(setup::BASE)?;
     if options.bin_dir.is_none() {
-        dist::build_release(&[])?;
+        dist::build_release(Platform::Native, &[])?;
         dist::install_programs(&installation())?;
     }
     let own = std::env::current_exe().map_err(|e| format!("find xtask: {e}"))?;

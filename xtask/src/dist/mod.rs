@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: makes the files of a release from one build, for this machine's architecture.
+//! `cargo xtask dist`: makes the files of a release from one build, for one architecture.
 //!
 //! [`tree`] lays out the installed files, which the archive and the Debian package share. [`sbom`] lists the software
 //! in these files. `deploy/package` has the installation scripts.
@@ -6,7 +6,8 @@
 mod sbom;
 mod tree;
 
-use crate::{images, run, setup};
+use crate::platform::Platform;
+use crate::{images, run};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,6 +24,7 @@ struct Request {
     programs: Option<PathBuf>,
     to: Option<PathBuf>,
     version: Option<String>,
+    platform: Platform,
 }
 
 fn parse(arguments: &[&str]) -> Result<Request, String> {
@@ -30,9 +32,15 @@ fn parse(arguments: &[&str]) -> Result<Request, String> {
     for pair in arguments.chunks(2) {
         match pair {
             ["--programs", dir] => request.programs = Some(dir.into()),
+            ["--arch", arch] => request.platform = Platform::parse(arch)?,
             ["--to", dir] => request.to = Some(dir.into()),
             ["--version", version] if is_version(version) => request.version = Some((*version).to_owned()),
-            _ => return Err(format!("dist {}: want [--to DIR] [--version 1.2.3] [--programs DIR]", pair.join(" "))),
+            _ => {
+                return Err(format!(
+                    "dist {}: want [--arch arm64] [--to DIR] [--version 1.2.3] [--programs DIR]",
+                    pair.join(" ")
+                ));
+            }
         }
     }
     Ok(request)
@@ -49,17 +57,19 @@ fn is_version(text: &str) -> bool {
 /// When a program is missing, the build fails, or the result is too large.
 pub fn run(arguments: &[&str]) -> Result<(), String> {
     let request = parse(arguments)?;
-    setup::install(setup::BASE)?;
+    let platform = request.platform;
+    platform.prepare()?;
     if request.programs.is_none() {
-        build_release(&[])?;
+        build_release(platform, &[])?;
     }
-    images::build_base()?;
+    images::build_small(platform)?;
     let to = request.to.unwrap_or_else(|| run::target().join("dist"));
     let to = std::path::absolute(&to).map_err(|e| format!("--to {}: {e}", to.display()))?;
     let work = to.join("work");
     let version = request.version.map_or_else(version_of_commit, Ok)?;
     let is_quick = request.programs.is_some();
-    let release = Release { programs: request.programs.unwrap_or_else(run::release_dir), version, to, work, is_quick };
+    let programs = request.programs.unwrap_or_else(|| platform.release_dir());
+    let release = Release { platform, programs, version, to, work, is_quick };
     // An earlier run may have left the directory.
     let _ = fs::remove_dir_all(&release.work);
     let packed = release.pack();
@@ -71,11 +81,11 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
 ///
 /// # Errors
 /// When the build fails.
-pub fn build_release(more: &[&str]) -> Result<(), String> {
+pub fn build_release(platform: Platform, more: &[&str]) -> Result<(), String> {
     run::step("build for release");
     // With fewer packages than the workspace, cargo would choose other features for the dependencies.
     let programs = PROGRAMS.iter().chain(more).flat_map(|name| ["--bin", name]);
-    run::command(run::cargo_command().args(["build", "--release", "--locked", "--workspace"]).args(programs))
+    run::command(platform.cargo_build().args(["--release", "--locked", "--workspace"]).args(programs))
 }
 
 /// Installs the programs of a release build below `prefix`, with their symbolic links and the examples. Returns the
@@ -85,8 +95,8 @@ pub fn build_release(more: &[&str]) -> Result<(), String> {
 /// When a file cannot be written.
 pub fn install_programs(prefix: &Path) -> Result<PathBuf, String> {
     let _ = fs::remove_dir_all(prefix);
-    tree::programs(&run::release_dir(), prefix, None)?;
-    tree::examples(prefix)?;
+    tree::programs(Platform::Native, &run::release_dir(), prefix, None)?;
+    tree::examples(Platform::Native, prefix)?;
     Ok(prefix.join("bin"))
 }
 
@@ -102,6 +112,7 @@ fn version_of_commit() -> Result<String, String> {
 }
 
 struct Release {
+    platform: Platform,
     /// The directory with the built programs.
     programs: PathBuf,
     version: String,
@@ -115,46 +126,56 @@ struct Release {
 
 impl Release {
     fn pack(&self) -> Result<(), String> {
-        let name = format!("minipod_{}_{}", self.version, images::oci_arch());
+        let name = format!("minipod_{}_{}", self.version, self.platform.arch());
         run::step(&format!("pack {name}"));
         let (prefix, symbols) = (self.work.join(&name), self.work.join(format!("{name}_debug")));
-        tree::programs(&self.programs, &prefix, (!self.is_quick).then_some(&symbols))?;
-        tree::examples(&prefix)?;
-        tree::manuals(&prefix)?;
-        let sbom = sbom::cyclone_dx(&self.version)?;
-        tree::documents(&prefix, &sbom)?;
+        tree::programs(self.platform, &self.programs, &prefix, (!self.is_quick).then_some(&symbols))?;
+        tree::examples(self.platform, &prefix)?;
+        tree::manuals(self.platform, &prefix)?;
+        let sbom = sbom::cyclone_dx(self.platform, &self.version)?;
+        tree::documents(self.platform, &prefix, &sbom)?;
         let bytes = tree::bytes(&prefix)?;
         if bytes > MAX_INSTALLED_BYTES && !self.is_quick {
             return Err(format!("an installation would have {bytes} bytes, and the limit is {MAX_INSTALLED_BYTES}"));
         }
-        let mut files = vec![self.debian_package(&prefix, &name, bytes)?];
+        self.debian_package(&prefix, &name, bytes)?;
         tree::for_archive(&prefix)?;
-        files.push(self.archive(&prefix)?);
+        self.archive(&prefix)?;
         if !self.is_quick {
-            files.push(self.archive(&symbols)?);
+            self.archive(&symbols)?;
         }
-        files.extend([format!("{name}.cdx.json"), "install.sh".to_owned()]);
         images::write(&self.to.join(format!("{name}.cdx.json")), &sbom)?;
         images::copy(&run::root().join("deploy/package/install.sh"), &self.to.join("install.sh"))?;
-        let sums = run::output(Command::new("sha256sum").args(&files).current_dir(&self.to))?;
+        let sums = run::output(Command::new("sha256sum").args(self.files()?).current_dir(&self.to))?;
         images::write(&self.to.join("SHA256SUMS"), &sums)?;
         println!("{sums}{} has these files; an installation takes {:.1} MB", self.to.display(), bytes as f64 / 1e6);
         Ok(())
     }
 
-    /// Packs `dir` into a `.tar.gz` whose top-level directory has the name of `dir`. Returns the name of the file.
-    fn archive(&self, dir: &Path) -> Result<String, String> {
+    /// The names of this version's files, of all architectures. So one folder serves a cluster with both kinds of
+    /// machines.
+    fn files(&self) -> Result<Vec<String>, String> {
+        let start = format!("minipod_{}_", self.version);
+        let entries = run::entries(&self.to)?;
+        let names = entries.iter().filter_map(|file| file.file_name()?.to_str());
+        let mut names: Vec<String> = names.filter(|name| name.starts_with(&start)).map(str::to_owned).collect();
+        names.sort();
+        names.push("install.sh".to_owned());
+        Ok(names)
+    }
+
+    /// Packs `dir` into a `.tar.gz` whose top-level directory has the name of `dir`.
+    fn archive(&self, dir: &Path) -> Result<(), String> {
         let top = dir.file_name().unwrap_or_default().to_string_lossy();
         let (file, level) = (format!("{top}.tar.gz"), if self.is_quick { 1 } else { 6 });
         let mut tar = Command::new("tar");
         tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+w,go-w,a+rX"]);
         tar.arg(format!("--use-compress-program=gzip -n -{level}")).arg("--file").arg(self.to.join(&file));
-        run::output(tar.arg("--directory").arg(&self.work).arg(&*top))?;
-        Ok(file)
+        run::output(tar.arg("--directory").arg(&self.work).arg(&*top)).map(drop)
     }
 
-    /// Builds the Debian package from the files below `prefix`, whose size is `bytes`. Returns the name of the file.
-    fn debian_package(&self, prefix: &Path, name: &str, bytes: u64) -> Result<String, String> {
+    /// Builds the Debian package from the files below `prefix`, whose size is `bytes`.
+    fn debian_package(&self, prefix: &Path, name: &str, bytes: u64) -> Result<(), String> {
         let (root, scripts) = (self.work.join("package"), run::root().join("deploy/package"));
         for script in ["postinst", "prerm", "postrm"] {
             images::copy(&scripts.join(script), &root.join("DEBIAN").join(script))?;
@@ -163,13 +184,13 @@ impl Release {
         tree::units(&root.join("usr"), "/usr/bin")?;
         let control = run::read(&scripts.join("control"))?.replace("@VERSION@", &self.version);
         let control =
-            control.replace("@ARCHITECTURE@", images::oci_arch()).replace("@KIB@", &(bytes >> 10).to_string());
+            control.replace("@ARCHITECTURE@", self.platform.arch()).replace("@KIB@", &(bytes >> 10).to_string());
         images::write(&root.join("DEBIAN/control"), &control)?;
         // The modes must not depend on the umask of this process.
         run::output(Command::new("chmod").args(["-R", "u+w,go-w,a+rX"]).arg(&root))?;
         let (file, compression) = (format!("{name}.deb"), if self.is_quick { "-Znone" } else { "-Zxz" });
         let mut build = Command::new("dpkg-deb");
         run::output(build.args(["--root-owner-group", compression, "--build"]).arg(&root).arg(self.to.join(&file)))?;
-        Ok(file)
+        Ok(())
     }
 }

@@ -1,26 +1,22 @@
 //! Lists the software in a release, as a bill of materials (SBOM) in the format CycloneDX 1.5.
 
+use crate::platform::Platform;
 use crate::run;
 use std::collections::BTreeSet;
-use std::process::Command;
-
-/// The Debian packages whose files are in a release: glibc in the programs, and the content of the images.
-pub const DEBIAN_PACKAGES: [&str; 5] = ["libc6", "busybox-static", "netcat-openbsd", "libbsd0", "libmd0"];
 
 /// Returns the bill of materials as JSON text.
-pub fn cyclone_dx(version: &str) -> Result<String, String> {
+pub fn cyclone_dx(platform: Platform, version: &str) -> Result<String, String> {
     let mut tree = run::cargo_command();
     tree.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{l}|"]);
+    tree.args(platform.target().into_iter().flat_map(|target| ["--target", target]));
     let crates = run::output(tree.args(["--package=minipod-multicall", "--package=minipod-podshim"]))?;
     let lock = run::read(&run::root().join("Cargo.lock"))?;
     let mut components: BTreeSet<String> = crates.lines().filter_map(|line| of_crate(line, &lock)).collect();
 
-    let mut query = Command::new("dpkg-query");
-    query.args(["--show", "--showformat=${Package} ${Version}\n"]).args(DEBIAN_PACKAGES);
-    for (name, version) in run::output(&mut query)?.lines().filter_map(|line| line.split_once(' ')) {
-        components.insert(component(name, version, "deb/debian", ""));
+    for (name, version) in platform.package_versions()? {
+        components.insert(component(&name, &version, "deb/debian", ""));
     }
-    let compiler = run::output(Command::new("rustc").arg("--version"))?;
+    let compiler = run::output(platform.rustc().arg("--version"))?;
     components.insert(component("rust-std", compiler.split(' ').nth(1).unwrap_or_default(), "generic", ""));
 
     let components = components.into_iter().collect::<Vec<_>>().join(",\n    ");

@@ -1,6 +1,7 @@
 //! Lays out the files of an installation below a prefix, which becomes `/usr` or `/usr/local`.
 
 use super::PROGRAMS;
+use crate::platform::{self, Platform};
 use crate::{images, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,15 +20,15 @@ const LEFT_OUT: &str = "tomcat-war.yaml";
 
 /// Copies the programs without their debug symbols, and makes the symbolic links. If `symbols` is given, the debug
 /// symbols are saved in that directory.
-pub fn programs(built: &Path, prefix: &Path, symbols: Option<&Path>) -> Result<(), String> {
+pub fn programs(platform: Platform, built: &Path, prefix: &Path, symbols: Option<&Path>) -> Result<(), String> {
     let bin = prefix.join("bin");
     images::make_dir(&bin)?;
     for name in PROGRAMS {
-        let mut strip = Command::new("objcopy");
+        let mut strip = platform.binutil("objcopy");
         if let Some(dir) = symbols {
             let file = dir.join(format!("{name}.debug"));
             images::make_dir(dir)?;
-            run::output(Command::new("objcopy").arg("--only-keep-debug").arg(built.join(name)).arg(&file))?;
+            run::output(platform.binutil("objcopy").arg("--only-keep-debug").arg(built.join(name)).arg(&file))?;
             // gdb then finds the file beside the program.
             strip.arg("--add-gnu-debuglink").arg(file);
         }
@@ -40,8 +41,8 @@ pub fn programs(built: &Path, prefix: &Path, symbols: Option<&Path>) -> Result<(
 }
 
 /// Copies the images and manifests of `minictl up` and `minictl demo`, and the manifests that the docs use.
-pub fn examples(prefix: &Path) -> Result<(), String> {
-    let archives = ["busybox.oci.tar", "toolbox.oci.tar"].map(|name| images::dir().join(name));
+pub fn examples(platform: Platform, prefix: &Path) -> Result<(), String> {
+    let archives = ["busybox.oci.tar", "toolbox.oci.tar"].map(|name| platform.images_dir().join(name));
     copy_into(archives, &prefix.join("share/minipod/images"))?;
     copy_into(run::entries(&run::root().join("deploy/extensions"))?, &prefix.join("share/minipod/extensions"))?;
     let manifests = run::entries(&run::root().join("deploy/examples"))?;
@@ -49,21 +50,21 @@ pub fn examples(prefix: &Path) -> Result<(), String> {
 }
 
 /// Lets the programs write their manual pages and completion scripts.
-pub fn manuals(prefix: &Path) -> Result<(), String> {
+pub fn manuals(platform: Platform, prefix: &Path) -> Result<(), String> {
     let (program, pages) = (prefix.join("bin/minipod"), prefix.join("share/man/man1"));
     images::make_dir(&pages)?;
-    run::output(Command::new(&program).arg("manual-pages").arg(&pages))?;
+    run::output(platform.command(&program).arg("manual-pages").arg(&pages))?;
     run::output(Command::new("gzip").args(["-9", "--no-name"]).args(run::entries(&pages)?))?;
     for (shell, place) in COMPLETIONS {
         let file = prefix.join("share").join(place);
         images::make_dir(file.parent().unwrap_or(prefix))?;
-        images::write(&file, &run::output(Command::new(&program).args(["completion", shell]))?)?;
+        images::write(&file, &run::output(platform.command(&program).args(["completion", shell]))?)?;
     }
     Ok(())
 }
 
 /// Copies the manual, the licences, the list of changes and the list of the software.
-pub fn documents(prefix: &Path, sbom: &str) -> Result<(), String> {
+pub fn documents(platform: Platform, prefix: &Path, sbom: &str) -> Result<(), String> {
     let dir = prefix.join("share/doc/minipod");
     images::copy(&run::root().join("LICENSE"), &dir.join("copyright"))?;
     images::copy(&run::root().join("CHANGELOG.md"), &dir.join("CHANGELOG.md"))?;
@@ -72,9 +73,9 @@ pub fn documents(prefix: &Path, sbom: &str) -> Result<(), String> {
         let pages = run::entries(&run::root().join(folder))?.into_iter().filter(|file| file.is_file());
         copy_into(pages, &dir.join(folder))?;
     }
-    for package in super::sbom::DEBIAN_PACKAGES {
+    for package in platform::PACKAGES {
         images::copy(
-            &Path::new("/usr/share/doc").join(package).join("copyright"),
+            &platform.file("/usr/share/doc").join(package).join("copyright"),
             &dir.join(format!("copyright.{package}")),
         )?;
     }

@@ -11,6 +11,7 @@
 mod nginx;
 mod tomcat;
 
+use crate::platform::Platform;
 use crate::{run, setup};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -19,7 +20,7 @@ use std::process::Command;
 
 /// The directory of the images' archives.
 pub fn dir() -> PathBuf {
-    run::target().join("images")
+    Platform::Native.images_dir()
 }
 
 /// Builds all images that are missing or out of date. Also unpacks kubectl, and makes the Debian root directory for the
@@ -35,49 +36,65 @@ pub fn build_all() -> Result<(), String> {
     tomcat::build()
 }
 
-/// Builds the images of the demo: nginx, busybox and toolbox. Keeps the last two if they are newer than xtask and the
-/// programs in them.
+/// Builds the images of the demo: nginx, busybox and toolbox.
 ///
 /// # Errors
 /// When a program or package is missing, or a file cannot be written.
 pub fn build_base() -> Result<(), String> {
     nginx::build()?;
-    let busybox = program("busybox")?;
-    let nc = program("nc.openbsd")?;
-    let archives = [dir().join("busybox.oci.tar"), dir().join("toolbox.oci.tar")];
+    build_small(Platform::Native)
+}
+
+/// Builds the images of a release: busybox and toolbox. Keeps those of this machine if they are newer than xtask and
+/// the programs in them.
+///
+/// # Errors
+/// When a program or package is missing, or a file cannot be written.
+pub fn build_small(platform: Platform) -> Result<(), String> {
+    let busybox = platform.program("busybox")?;
+    let nc = platform.program("nc.openbsd")?;
+    let archives = ["busybox.oci.tar", "toolbox.oci.tar"].map(|name| platform.images_dir().join(name));
     let this = std::env::current_exe().map_err(|e| format!("find xtask: {e}"))?;
-    if archives.iter().all(|a| newer(a, &[&busybox, &nc, &this])) {
+    if platform == Platform::Native && archives.iter().all(|a| newer(a, &[&busybox, &nc, &this])) {
         return Ok(());
     }
     run::step("build the images minipod.local/busybox and minipod.local/toolbox");
-    let work = dir().join(format!("work-{}", std::process::id()));
-    let built = build_in(&work, &busybox, &nc, &archives);
+    let work = platform.images_dir().join(format!("work-{}", std::process::id()));
+    let built = build_in(platform, &work, &nc, &archives);
     let cleaned = fs::remove_dir_all(&work).map_err(|e| format!("remove {}: {e}", work.display()));
     built.and(cleaned)
 }
 
-fn build_in(work: &Path, busybox: &Path, nc: &Path, archives: &[PathBuf; 2]) -> Result<(), String> {
+fn build_in(platform: Platform, work: &Path, nc: &Path, archives: &[PathBuf; 2]) -> Result<(), String> {
     let base = work.join("busybox");
-    busybox_rootfs(&base, busybox)?;
+    busybox_rootfs(platform, &base)?;
     let tools = work.join("toolbox");
-    copy_with_libraries(nc, &tools, "bin/nc")?;
+    copy_with_libraries(platform, nc, &tools, "bin/nc")?;
     let base = Layer::pack(&base, &work.join("busybox.tar"))?;
     let tools = Layer::pack(&tools, &work.join("toolbox.tar"))?;
-    archive("minipod.local/busybox:latest", &[&base], SHELL, &work.join("busybox-layout"), &archives[0])?;
-    archive("minipod.local/toolbox:latest", &[&base, &tools], SHELL, &work.join("toolbox-layout"), &archives[1])
+    archive(platform, "minipod.local/busybox:latest", &[&base], SHELL, &work.join("busybox-layout"), &archives[0])?;
+    archive(
+        platform,
+        "minipod.local/toolbox:latest",
+        &[&base, &tools],
+        SHELL,
+        &work.join("toolbox-layout"),
+        &archives[1],
+    )
 }
 
 /// The config's `Cmd` for images that specify no other program.
 const SHELL: &str = r#""Cmd":["sh"]"#;
 
-fn busybox_rootfs(root: &Path, busybox: &Path) -> Result<(), String> {
+fn busybox_rootfs(platform: Platform, root: &Path) -> Result<(), String> {
+    let busybox = &platform.program("busybox")?;
     for dir in ["bin", "dev", "etc", "proc", "root", "run", "sys", "tmp", "usr", "var"] {
         make_dir(&root.join(dir))?;
     }
     fs::set_permissions(root.join("tmp"), fs::Permissions::from_mode(0o1777))
         .map_err(|e| format!("chmod /tmp: {e}"))?;
     copy(busybox, &root.join("bin/busybox"))?;
-    for applet in run::output(Command::new(busybox).arg("--list"))?.lines().filter(|a| *a != "busybox") {
+    for applet in run::output(platform.command(busybox).arg("--list"))?.lines().filter(|a| *a != "busybox") {
         link("busybox", &root.join("bin").join(applet))?;
     }
     for (place, target) in [("sbin", "bin"), ("usr/bin", "../bin"), ("usr/sbin", "../bin")] {
@@ -89,12 +106,12 @@ fn busybox_rootfs(root: &Path, busybox: &Path) -> Result<(), String> {
 }
 
 /// Copies a program to the path `to` below `root`, and its shared libraries to their usual paths there.
-fn copy_with_libraries(program: &Path, root: &Path, to: &str) -> Result<(), String> {
+fn copy_with_libraries(platform: Platform, program: &Path, root: &Path, to: &str) -> Result<(), String> {
     copy(program, &root.join(to))?;
-    let libraries = shared_libraries(program)?;
+    let libraries = platform.shared_libraries(program)?;
     for library in &libraries {
         let place = library.strip_prefix("/").unwrap_or(library);
-        copy(library, &root.join(place))?;
+        copy(&platform.file(library), &root.join(place))?;
     }
     Ok(())
 }
@@ -138,7 +155,14 @@ impl Layer {
 
 /// Writes an image's archive to `to`. `process` holds the config's JSON fields about the program to run, such as `Cmd`.
 /// `layout` is a temporary directory for the archive's files.
-fn archive(name: &str, layers: &[&Layer], process: &str, layout: &Path, to: &Path) -> Result<(), String> {
+fn archive(
+    platform: Platform,
+    name: &str,
+    layers: &[&Layer],
+    process: &str,
+    layout: &Path,
+    to: &Path,
+) -> Result<(), String> {
     let blobs = layout.join("blobs/sha256");
     make_dir(&blobs)?;
     for layer in layers {
@@ -147,7 +171,7 @@ fn archive(name: &str, layers: &[&Layer], process: &str, layout: &Path, to: &Pat
     let diff_ids: Vec<String> = layers.iter().map(|l| format!("\"sha256:{}\"", l.digest)).collect();
     let config = format!(
         r#"{{"architecture":"{}","os":"linux","config":{{"Env":["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],{process}}},"rootfs":{{"type":"layers","diff_ids":[{}]}}}}"#,
-        oci_arch(),
+        platform.arch(),
         diff_ids.join(",")
     );
     let (config_digest, config_size) = blob(&blobs, layout, &config)?;
@@ -190,20 +214,6 @@ fn sha256(file: &Path) -> Result<String, String> {
         .next()
         .map(str::to_owned)
         .ok_or_else(|| format!("sha256sum of {} said nothing", file.display()))
-}
-
-/// OCI's and Debian's name of this machine's architecture.
-#[must_use]
-pub fn oci_arch() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
-}
-
-fn program(name: &str) -> Result<PathBuf, String> {
-    run::find(name).ok_or_else(|| format!("{name} is not installed: run `cargo xtask setup`"))
 }
 
 fn newer(file: &Path, than: &[&Path]) -> bool {

@@ -1,6 +1,7 @@
 //! Builds the image `minipod.local/nginx`: busybox, and Debian's nginx without a configuration.
 
-use super::{Layer, archive, busybox_rootfs, copy_with_libraries, dir, make_dir, program, write};
+use super::{Layer, archive, busybox_rootfs, copy_with_libraries, dir, make_dir, write};
+use crate::platform::Platform::Native;
 use crate::{run, setup};
 use std::fs;
 use std::path::Path;
@@ -36,10 +37,10 @@ fn build_in(work: &Path, to: &Path) -> Result<(), String> {
     let nginx = unpacked.join("usr/sbin/nginx");
     // The image gets this machine's libraries. If one is missing, this command fails and names it.
     run::output(Command::new(&nginx).arg("-v"))?;
-    copy_with_libraries(&nginx, &root, "bin/nginx")?;
+    copy_with_libraries(Native, &nginx, &root, "bin/nginx")?;
     DIRECTORIES.iter().try_for_each(|place| make_dir(&root.join(place)))?;
-    busybox_rootfs(&base, &program("busybox")?)?;
+    busybox_rootfs(Native, &base)?;
     let base = Layer::pack(&base, &work.join("busybox.tar"))?;
     let top = Layer::pack(&root, &work.join("nginx.tar"))?;
-    archive("minipod.local/nginx:latest", &[&base, &top], PROCESS, &work.join("nginx-layout"), to)
+    archive(Native, "minipod.local/nginx:latest", &[&base, &top], PROCESS, &work.join("nginx-layout"), to)
 }

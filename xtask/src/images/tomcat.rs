@@ -7,7 +7,8 @@
 //! The first build downloads about 51 MB and keeps 190 MB in `target/images`. Later builds reuse the images until a
 //! constant in this file changes.
 
-use super::{Layer, SHELL, archive, busybox_rootfs, copy, dir, link, make_dir, program, shared_libraries, write};
+use super::{Layer, SHELL, archive, busybox_rootfs, copy, dir, link, make_dir, shared_libraries, write};
+use crate::platform::Platform::Native;
 use crate::{run, setup};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -98,7 +99,7 @@ fn tomcat(work: &Path, to: &Path) -> Result<(), String> {
             .map_err(|e| format!("chmod {}: {e}", place.display()))?;
     }
     let layer = Layer::pack(&root, &work.join("tomcat.tar"))?;
-    archive("minipod.local/tomcat:latest", &[&layer], PROCESS, &work.join("tomcat-layout"), to)
+    archive(Native, "minipod.local/tomcat:latest", &[&layer], PROCESS, &work.join("tomcat-layout"), to)
 }
 
 /// Adds the C libraries that Java needs and the symbolic link `/usr/bin/java`, and removes the files of
@@ -123,7 +124,7 @@ fn java_rootfs(root: &Path) -> Result<(), String> {
 
 fn sample(work: &Path, to: &Path) -> Result<(), String> {
     let base = work.join("busybox");
-    busybox_rootfs(&base, &program("busybox")?)?;
+    busybox_rootfs(Native, &base)?;
     let (content, root) = (work.join("war"), work.join("sample"));
     make_dir(&content.join("WEB-INF"))?;
     make_dir(&root)?;
@@ -139,7 +140,7 @@ fn sample(work: &Path, to: &Path) -> Result<(), String> {
     run::output(&mut zip)?;
     let base = Layer::pack(&base, &work.join("busybox.tar"))?;
     let war = Layer::pack(&root, &work.join("sample.tar"))?;
-    archive("minipod.local/sample:latest", &[&base, &war], SHELL, &work.join("sample-layout"), to)
+    archive(Native, "minipod.local/sample:latest", &[&base, &war], SHELL, &work.join("sample-layout"), to)
 }
 
 /// Removes a file or a whole directory, if it exists.

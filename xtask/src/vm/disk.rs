@@ -2,6 +2,7 @@
 //! tests at the same paths as on this machine.
 
 use super::copy_into;
+use crate::platform::{Platform, packages};
 use crate::{images, run, setup};
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -10,8 +11,8 @@ use std::process::Command;
 
 /// Size of the root file system. The image file is sparse.
 const DISK: &str = "3G";
-/// Kernel modules that the machine needs to read its disk.
-const BOOT_MODULES: [&str; 2] = ["virtio_pci", "virtio_blk"];
+/// Kernel modules that the machine needs to read its disk. The cloud kernel has the last two built in.
+const BOOT_MODULES: [&str; 4] = ["virtio_pci", "virtio_blk", "crc32c_generic", "ext4"];
 /// Directories of kernel modules. The kernel loads a module from them when a program first uses its file system, link
 /// type or packet rule.
 const MODULES: [&str; 6] = ["arch", "crypto", "fs", "lib", "net", "drivers/net"];
@@ -24,33 +25,40 @@ const XTABLES: &str = "/usr/lib/x86_64-linux-gnu/xtables";
 pub struct Kernel {
     pub image: PathBuf,
     modules: PathBuf,
+    platform: Platform,
 }
 
 impl Kernel {
-    /// Returns the kernel that an earlier run fetched, or else fetches Debian's newest cloud kernel. It is unpacked
-    /// below `target/` and not installed, because an installed kernel could become this machine's own at the next boot.
+    /// Returns the kernel that an earlier run fetched, or else fetches Debian's newest one. It is unpacked below
+    /// `target/` and not installed, because an installed kernel could become this machine's own at the next boot.
     ///
     /// # Errors
     /// When no package archive can be reached, or the package lacks a file.
-    pub fn fetched() -> Result<Self, String> {
-        let place = run::target().join("vm-kernel");
-        if let Some(kernel) = Self::in_dir(&place)? {
+    pub fn fetched(platform: Platform) -> Result<Self, String> {
+        let place = platform.dir().join("vm-kernel");
+        if let Some(kernel) = Self::in_dir(platform, &place)? {
             return Ok(kernel);
         }
-        let package = setup::kernel_package()?;
-        run::step(&format!("fetch {package} for the machine"));
+        run::step("fetch a kernel for the machine");
         // A rename at the end completes the directory in one step, so an interrupted run leaves no partial kernel.
         let work = place.with_extension(std::process::id().to_string());
-        let made = Self::unpack(&package, &work)
+        let made = Self::unpack(platform, &work)
             .and_then(|()| fs::rename(work.join("root"), &place).map_err(|e| format!("make {}: {e}", place.display())));
         let cleaned = fs::remove_dir_all(&work).map_err(|e| format!("remove {}: {e}", work.display()));
         made.and(cleaned)?;
-        Self::in_dir(&place)?.ok_or_else(|| format!("{package} has no kernel with modules"))
+        Self::in_dir(platform, &place)?.ok_or_else(|| format!("{} has no kernel with modules", place.display()))
     }
 
-    fn unpack(package: &str, work: &Path) -> Result<(), String> {
-        let root = work.join("root");
-        setup::unpack(&[package], &work.join("packages"), &root)?;
+    fn unpack(platform: Platform, work: &Path) -> Result<(), String> {
+        let (into, root) = (work.join("packages"), work.join("root"));
+        if platform == Platform::Native {
+            setup::unpack(&[&setup::kernel_package()?], &into, &root)?;
+        } else {
+            // Boards run this kernel, and not the cloud kernel.
+            let foreign = packages::Foreign::open(platform.arch())?;
+            let name = setup::dependency(foreign.apt("apt-cache"), "linux-image-arm64", ("linux-image-", "-arm64"))?;
+            foreign.unpack(&[&name], &into, &root)?;
+        }
         // Write the list of module dependencies, `modules.dep`, as Debian's package scripts would during installation.
         for version in run::entries(&root.join("lib/modules"))? {
             let version = version.file_name().unwrap_or_default().to_owned();
@@ -59,14 +67,14 @@ impl Kernel {
         Ok(())
     }
 
-    fn in_dir(dir: &Path) -> Result<Option<Self>, String> {
+    fn in_dir(platform: Platform, dir: &Path) -> Result<Option<Self>, String> {
         let modules = dir.join("lib/modules");
         if !modules.is_dir() {
             return Ok(None);
         }
         let found = run::entries(&modules)?.into_iter().find_map(|modules| {
             let name = format!("vmlinuz-{}", modules.file_name()?.to_str()?);
-            Some(Self { image: dir.join("boot").join(name), modules })
+            Some(Self { image: dir.join("boot").join(name), modules, platform })
         });
         Ok(found.filter(|kernel| kernel.image.is_file() && kernel.modules.join("modules.dep").is_file()))
     }
@@ -106,7 +114,7 @@ pub fn initramfs(kernel: &Kernel, work: &Path) -> Result<PathBuf, String> {
     for dir in ["bin", "proc", "dev", "root"] {
         archive.put(dir, 0o040_755, b"");
     }
-    archive.put("bin/busybox", 0o100_755, &read(&program("busybox")?)?);
+    archive.put("bin/busybox", 0o100_755, &read(&kernel.platform.program("busybox")?)?);
     archive.put("init", 0o100_755, include_bytes!("init.sh"));
     let mut names = Vec::new();
     for (number, module) in order.iter().enumerate() {
@@ -187,13 +195,19 @@ pub fn root(kernel: &Kernel, files: &[PathBuf], script: &str, journal: bool, wor
     modules(kernel, &root)?;
     write(&root.join("sbin/vm-init"), &format!("{}{script}", include_str!("vm-init.sh")))?;
     let image = work.join("disk");
-    // A disk that lives for one run without power cuts needs no journal.
-    let features = if journal { "has_journal" } else { "^has_journal" };
-    let mut command = Command::new("mke2fs");
-    command.args(["-q", "-t", "ext4", "-O", features, "-d"]).arg(&root).arg(&image).arg(DISK);
-    run::output(&mut command)?;
+    format(&root, &image, DISK, journal)?;
     fs::remove_dir_all(&root).map_err(|e| format!("remove {}: {e}", root.display()))?;
     Ok(image)
+}
+
+/// Makes an image of `size` with an ext4 that holds the files of `tree`. A disk without power cuts needs no `journal`.
+///
+/// # Errors
+/// When the files do not fit, or the image cannot be written.
+pub fn format(tree: &Path, image: &Path, size: &str, journal: bool) -> Result<(), String> {
+    let features = if journal { "has_journal" } else { "^has_journal" };
+    let mut command = Command::new("mke2fs");
+    run::output(command.args(["-q", "-F", "-t", "ext4", "-O", features, "-d"]).arg(tree).arg(image).arg(size)).map(drop)
 }
 
 /// Makes a qcow2 image on top of another image. The new image stores all writes, so `image` stays unchanged.
@@ -209,7 +223,7 @@ pub fn overlay(image: &Path, work: &Path) -> Result<PathBuf, String> {
 
 /// Copies busybox, links for its applets, and [`PROGRAMS`] with their libraries.
 fn programs(root: &Path) -> Result<(), String> {
-    let busybox = program("busybox")?;
+    let busybox = Platform::Native.program("busybox")?;
     let place = root.join("bin/busybox");
     fs::copy(&busybox, &place).map_err(|e| format!("copy {} to {}: {e}", busybox.display(), place.display()))?;
     for applet in run::output(Command::new(&busybox).arg("--list"))?.lines() {
@@ -220,7 +234,7 @@ fn programs(root: &Path) -> Result<(), String> {
     // The kernel runs `/sbin/modprobe` to load a module.
     link("../bin/busybox", &root.join("sbin/modprobe"))?;
     for name in PROGRAMS {
-        let path = program(name)?;
+        let path = Platform::Native.program(name)?;
         let path = fs::canonicalize(&path).map_err(|e| format!("find {}: {e}", path.display()))?;
         for library in images::shared_libraries(&path)? {
             copy_into(root, &library)?;
@@ -251,7 +265,10 @@ fn copy_test_data(root: &Path) -> Result<(), String> {
 }
 
 /// Copies the kernel's modules to `/lib/modules`.
-fn modules(kernel: &Kernel, root: &Path) -> Result<(), String> {
+///
+/// # Errors
+/// When a file cannot be copied.
+pub fn modules(kernel: &Kernel, root: &Path) -> Result<(), String> {
     let place = root.join("lib/modules").join(kernel.modules.file_name().unwrap_or_default());
     for dir in MODULES {
         let (from, to) = (kernel.modules.join("kernel").join(dir), place.join("kernel").join(dir));
@@ -273,10 +290,6 @@ fn copy(from: &Path, to: &Path) -> Result<(), String> {
     run::output(Command::new("cp").arg("-a").arg(from).arg(to)).map(|_| ())
 }
 
-fn program(name: &str) -> Result<PathBuf, String> {
-    run::find(name).ok_or_else(|| format!("{name} is missing: run `cargo xtask setup`"))
-}
-
 fn read(path: &Path) -> Result<Vec<u8>, String> {
     fs::read(path).map_err(|e| format!("read {}: {e}", path.display()))
 }
@@ -289,7 +302,11 @@ pub fn make_dir(path: &Path) -> Result<(), String> {
     fs::create_dir_all(path).map_err(|e| format!("create {}: {e}", path.display()))
 }
 
-fn write(path: &Path, text: &str) -> Result<(), String> {
+/// Writes a file that everybody may run.
+///
+/// # Errors
+/// When the file cannot be written.
+pub fn write(path: &Path, text: &str) -> Result<(), String> {
     fs::write(path, text).map_err(|e| format!("write {}: {e}", path.display()))?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).map_err(|e| format!("chmod {}: {e}", path.display()))
 }

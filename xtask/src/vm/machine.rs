@@ -35,6 +35,7 @@ const LINES: usize = 1024;
 
 /// The parts and limits of a virtual machine.
 pub struct Machine<'a> {
+    pub guest: Guest<'a>,
     pub kernel: &'a Path,
     pub initramfs: &'a Path,
     /// The root file system. The machine writes to it.
@@ -42,6 +43,17 @@ pub struct Machine<'a> {
     /// The time limit of each boot.
     pub time_limit: Duration,
     pub time: Time,
+}
+
+/// The machine's architecture.
+#[derive(Clone, Copy)]
+pub enum Guest<'a> {
+    Amd64,
+    /// The processor of the Raspberry Pi 4. The machine only reads its second disk.
+    Arm64 {
+        second_disk: Option<&'a Path>,
+        kernel_arguments: &'a str,
+    },
 }
 
 /// The source of the machine's time.
@@ -102,7 +114,7 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
     run::step(&format!("boot a machine (at most {} s, {MEMORY_MB} MB)", machine.time_limit.as_secs()));
     let mut qemu = command(machine);
     let child = qemu.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-    let mut running = Running(child.map_err(|e| format!("start qemu-system-x86_64: {e}"))?);
+    let mut running = Running(child.map_err(|e| format!("start {}: {e}", qemu.get_program().display()))?);
     let console = running.0.stdout.take().ok_or("qemu has no console")?;
     let mut input = running.0.stdin.take().ok_or("qemu has no input")?;
     let (sender, lines) = mpsc::sync_channel(LINES);
@@ -185,15 +197,9 @@ fn print_state(input: &mut ChildStdin, lines: &mpsc::Receiver<String>) {
 }
 
 fn command(machine: &Machine) -> Command {
-    let mut qemu = Command::new("qemu-system-x86_64");
+    let (mut qemu, kernel_arguments) = emulator(machine.guest);
     qemu.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-nic", "none"]);
     qemu.args(["-serial", "mon:stdio"]);
-    // Always emulate: nested KVM fails in ways that have nothing to do with our tests.
-    //
-    // One thread must emulate all processors. Linux patches its own code when a static key changes, as with the first
-    // CPU limit of a cgroup, and puts a breakpoint there meanwhile. With `thread=multi`, qemu 7.2 can keep its
-    // translation of that breakpoint after Linux has removed it. The processors then trap there for ever, in silence.
-    qemu.args(["-accel", "tcg,thread=single", "-cpu", "max"]);
     match machine.time {
         Time::Real => qemu.args(["-smp", &PROCESSORS.to_string()]),
         // Processors share the counted time, so a second one would add no speed.
@@ -209,10 +215,34 @@ fn command(machine: &Machine) -> Command {
         Disk::Lossy(image) => format!("file={},if=virtio,format=qcow2,cache=writeback", image.display()),
     };
     qemu.arg("-drive").arg(drive);
+    if let Guest::Arm64 { second_disk: Some(image), .. } = machine.guest {
+        qemu.arg("-drive").arg(format!("file={},if=virtio,format=raw,readonly=on", image.display()));
+    }
     // `nokaslr` and `mitigations=off` save time. A machine that only runs our tests needs no such protection.
-    qemu.arg("-append");
-    qemu.arg("console=ttyS0 quiet loglevel=4 panic=-1 nokaslr mitigations=off cgroup_no_v1=all sysrq_always_enabled");
+    let common = "quiet loglevel=4 panic=-1 nokaslr mitigations=off cgroup_no_v1=all sysrq_always_enabled";
+    qemu.arg("-append").arg(format!("{kernel_arguments} {common}"));
     qemu
+}
+
+/// qemu with the guest's processor, and the kernel's arguments for that guest. qemu always emulates, because nested KVM
+/// fails in ways that have nothing to do with our tests.
+fn emulator(guest: Guest<'_>) -> (Command, String) {
+    match guest {
+        Guest::Amd64 => {
+            // One thread must emulate all processors. Linux patches its own code when a static key changes, as with the
+            // first CPU limit of a cgroup, and puts a breakpoint there meanwhile. With `thread=multi`, qemu 7.2 can
+            // keep its translation of that breakpoint after Linux has removed it. The processors then trap there for
+            // ever, in silence.
+            let mut qemu = Command::new("qemu-system-x86_64");
+            qemu.args(["-accel", "tcg,thread=single", "-cpu", "max"]);
+            (qemu, "console=ttyS0".to_owned())
+        }
+        Guest::Arm64 { kernel_arguments, .. } => {
+            let mut qemu = Command::new("qemu-system-aarch64");
+            qemu.args(["-accel", "tcg,thread=multi", "-machine", "virt", "-cpu", "cortex-a72"]);
+            (qemu, format!("console=ttyAMA0 {kernel_arguments}"))
+        }
+    }
 }
 
 #[cfg(test)]

@@ -4,12 +4,14 @@
 //! image holds the test programs that cargo built, at the same paths as on this machine. The tests report on the serial
 //! console. The machine's only network is its loopback.
 
+pub mod arm;
 mod disk;
 mod machine;
 mod nfs;
 
 use crate::{
     chaos, images,
+    platform::Platform,
     programs::{self, Program},
     run, setup,
 };
@@ -127,7 +129,7 @@ pub fn quick() -> Result<(), String> {
 /// When no package archive can be reached.
 pub fn install() -> Result<(), String> {
     setup::install(setup::MACHINE)?;
-    disk::Kernel::fetched().map(drop)
+    disk::Kernel::fetched(Platform::Native).map(drop)
 }
 
 /// Runs the chaos test that sets the clock.
@@ -199,12 +201,19 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     if chosen.iter().any(|(suite, ..)| suite.program == NFS.program) {
         nfs::add(&disk::tree(&work.0))?;
     }
-    let kernel = disk::Kernel::fetched()?;
+    let kernel = disk::Kernel::fetched(Platform::Native)?;
     let initramfs = disk::initramfs(&kernel, &work.0)?;
     let image = disk::root(&kernel, &files, &script, has_power_cuts, &work.0)?;
     let overlay = if has_power_cuts { Some(disk::overlay(&image, &work.0)?) } else { None };
     let disk = overlay.as_deref().map_or(machine::Disk::Plain(&image), machine::Disk::Lossy);
-    machine::run(&machine::Machine { kernel: &kernel.image, initramfs: &initramfs, disk, time_limit, time })
+    machine::run(&machine::Machine {
+        guest: machine::Guest::Amd64,
+        kernel: &kernel.image,
+        initramfs: &initramfs,
+        disk,
+        time_limit,
+        time,
+    })
 }
 
 /// The test program of a suite.

@@ -1,0 +1,59 @@
+//! Debian's packages for another architecture. apt uses this machine's sources, but keeps its lists below `target/`.
+
+use crate::{images, run};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// apt for one foreign architecture.
+pub struct Foreign {
+    arch: &'static str,
+    /// The directory of apt's lists.
+    dir: PathBuf,
+}
+
+impl Foreign {
+    /// Fetches the present lists of the packages for `arch`.
+    ///
+    /// # Errors
+    /// When no package archive can be reached.
+    pub fn open(arch: &'static str) -> Result<Self, String> {
+        let foreign = Self { arch, dir: run::target().join("apt").join(arch) };
+        images::make_dir(&foreign.dir.join("lists/partial"))?;
+        images::write(&foreign.dir.join("status"), "")?;
+        run::output(foreign.apt("apt-get").args(["-qq", "update"]))?;
+        Ok(foreign)
+    }
+
+    /// `apt-get` or `apt-cache`, for this architecture.
+    pub fn apt(&self, program: &str) -> Command {
+        let (arch, dir) = (self.arch, self.dir.display());
+        let mut apt = Command::new(program);
+        for option in [
+            format!("APT::Architecture={arch}"),
+            format!("APT::Architectures={arch}"),
+            format!("Dir::State={dir}"),
+            format!("Dir::State::status={dir}/status"),
+            format!("Dir::Cache={dir}"),
+            "Acquire::Languages=none".to_owned(),
+            // apt's own user may not write below `target/`.
+            "APT::Sandbox::User=root".to_owned(),
+        ] {
+            apt.args(["-o", &option]);
+        }
+        apt
+    }
+
+    /// Downloads packages to `into`, and unpacks them below `root`. Both directories lose their former content.
+    ///
+    /// # Errors
+    /// When a package does not exist, or no package archive can be reached.
+    pub fn unpack(&self, packages: &[&str], into: &Path, root: &Path) -> Result<(), String> {
+        for dir in [into, root] {
+            // The directory may not exist yet.
+            let _ = std::fs::remove_dir_all(dir);
+            images::make_dir(dir)?;
+        }
+        run::output(self.apt("apt-get").args(["-qq", "download"]).args(packages).current_dir(into))?;
+        crate::setup::extract(into, root)
+    }
+}
