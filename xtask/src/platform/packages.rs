@@ -1,6 +1,6 @@
 //! Debian's packages for another architecture. apt uses this machine's sources, but keeps its lists below `target/`.
 
-use crate::{images, run};
+use crate::{images, run, setup};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -43,17 +43,28 @@ impl Foreign {
         apt
     }
 
-    /// Downloads packages to `into`, and unpacks them below `root`. Both directories lose their former content.
+    /// Downloads packages to `into`, and unpacks them below `root`. Both directories lose their former content,
+    /// unless they have these packages in their present versions.
     ///
     /// # Errors
     /// When a package does not exist, or no package archive can be reached.
     pub fn unpack(&self, packages: &[&str], into: &Path, root: &Path) -> Result<(), String> {
+        // Each line names a package's file, with its version and checksum.
+        let wanted =
+            run::output(self.apt("apt-get").args(["download", "--print-uris"]).args(packages).current_dir(&self.dir))?;
+        let stamp = into.with_extension("list");
+        if root.is_dir() && run::read(&stamp).is_ok_and(|unpacked| unpacked == wanted) {
+            return Ok(());
+        }
+        // An interrupted run must not leave the stamp of an earlier one.
+        let _ = std::fs::remove_file(&stamp);
         for dir in [into, root] {
             // The directory may not exist yet.
             let _ = std::fs::remove_dir_all(dir);
             images::make_dir(dir)?;
         }
         run::output(self.apt("apt-get").args(["-qq", "download"]).args(packages).current_dir(into))?;
-        crate::setup::extract(into, root)
+        setup::extract(into, root)?;
+        images::write(&stamp, &wanted)
     }
 }
