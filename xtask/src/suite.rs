@@ -2,7 +2,7 @@
 //! output ends with the time of each step and with all failures.
 //!
 //! Work that mostly waits overlaps with work that needs the processor: the downloads with the build, and the lints with
-//! the tests. The lints then get only idle processor time. The virtual machine and the chaos tests run alone.
+//! the tests. The lints then get only idle processor time. The chaos tests run alone.
 
 use crate::lanes::{self, Summary};
 use crate::programs::{self, Program};
@@ -131,8 +131,9 @@ impl Suite {
             self.step(Step::Compose, || compose::run("test", compose::Store::Embedded));
             self.step(Step::ComposeOnEtcd, || compose::run("test", compose::Store::Etcd));
             self.tests(programs, &[Step::Crates, Step::Node, Step::Clusters, Step::ClustersOnEtcd]);
+            // qemu uses one core, and leaves the other to the lints.
+            self.step(Step::Vm, vm::quick);
         });
-        self.step(Step::Vm, vm::quick);
         self.tests(programs, &[Step::Chaos]);
     }
 
