@@ -1,7 +1,7 @@
 //! Builds the workspace's test programs and lists them, so that xtask can run them without `cargo test`.
 //!
-//! Every build for this machine is of the whole workspace: with `--package`, cargo would choose other features for the dependencies and
-//! build them again.
+//! Every build for this machine is of the whole workspace: with `--package`, cargo would choose other features for the
+//! dependencies and build them again.
 
 use crate::platform::Platform;
 use crate::run;

@@ -12,7 +12,7 @@ fail() {
 
 # has TEXT: checks that the variable `output` contains the text.
 has() {
-    echo "$output"
+    printf '%s\n' "$output"
     case $output in *"$1"*) ;; *) fail "the output lacks \"$1\"" ;; esac
 }
 

@@ -8,6 +8,5 @@ while echo "minipod-vm: alive"; do sleep 10; done &
 status=$?
 [ $status = 0 ] || tail -n 30 /debootstrap/debootstrap.log
 sync
-mount -o remount,ro /dev/vda /
 echo "minipod-vm: exit $status"
 sleep 60
