@@ -1,10 +1,6 @@
 //! Tests of the write chain's built-in steps, and of the writes that the cluster itself makes.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
-use minipod_client::{Client, Options};
-use minipod_identity::user::MASTERS;
 use minipod_proto::v1::{Pod, PreemptRequest, preempt_request::Victim};
 use serde_json::json;
 
@@ -72,9 +68,7 @@ async fn an_apply_with_a_uid_creates_nothing() {
 async fn all_patches_of_one_object_succeed() {
     let secure = Secure::start().await;
     secure.add(support::pod("a", "1m", "1Mi").into()).await;
-    // The last patch waits for all others, which on a busy machine takes longer than the usual time limit.
-    let options = Options { request_timeout: Duration::from_secs(120), ..secure.options("admin", MASTERS) };
-    let client = Client::new(&options).expect("a client");
+    let client = secure.admin();
     let patch = async |number: u32| {
         let label = json!({"metadata": {"labels": {format!("n{number}"): ""}}}).to_string();
         client.patch::<Pod>("default", "a", &label).await.expect("no conflict").metadata.expect("metadata").labels.len()

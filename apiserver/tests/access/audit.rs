@@ -57,7 +57,7 @@ async fn every_caller_is_there_with_the_outcome() {
     secure.admin().create_many(vec![map("a"), map("b")], false).await;
     let impersonation = Some(Impersonation { user: "bob".into(), groups: Vec::new() });
     let as_bob = Client::new(&Options { impersonation, ..secure.options("admin", MASTERS) }).expect("a client");
-    let plain = Client::new(&Options::servers(&secure.cluster.server.address.to_string())).expect("a client");
+    let plain = Client::new(&super::patient(&secure.cluster.server.address.to_string())).expect("a client");
     for client in [secure.client("eve", ""), as_bob, secure.bearer("x"), plain, secure.admin()] {
         let _ = client.delete_object(Kind::ConfigMap, "default", "a", &DeleteOptions::default()).await;
     }

@@ -275,7 +275,7 @@ async fn a_client_refuses_a_server_with_another_name() {
     let secure = Secure::start().await;
     let credentials =
         Some(Credentials { server_name: Some("other.invalid".into()), ..Credentials::none(secure.trust()) });
-    let client = Client::new(&Options { credentials, ..Options::servers(&secure.url()) }).expect("a client");
+    let client = Client::new(&Options { credentials, ..super::patient(&secure.url()) }).expect("a client");
     refused(client.who_am_i().await, "--tls-san=NAME");
 }
 
@@ -290,7 +290,7 @@ async fn a_daemon_outlives_its_first_certificate() {
     std::fs::write(&path, file.to_yaml()).expect("written");
     let open = async || {
         let login = DaemonLogin::open(&path, None, "a").await.expect("a good file").expect("a login");
-        let options = Options { credentials: Some(login.credentials.clone()), ..Options::servers(&secure.url()) };
+        let options = Options { credentials: Some(login.credentials.clone()), ..super::patient(&secure.url()) };
         let client = Client::new(&options).expect("a client");
         client.who_am_i().await.expect("a connection with the file's certificate");
         (login, client)

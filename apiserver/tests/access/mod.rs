@@ -39,15 +39,19 @@ use minipod_proto::{
 
 use crate::identity::Secure;
 
+/// The options of a client that waits long. The server shares the test's only thread, and on a busy machine its work
+/// can block that thread for longer than a client usually waits.
+fn patient(servers: &str) -> Options {
+    let patience = std::time::Duration::from_secs(120);
+    Options { connect_timeout: patience, request_timeout: patience, keep_alive: patience, ..Options::servers(servers) }
+}
+
 impl Secure {
     fn options(&self, name: &str, group: &str) -> Options {
         let subject = Subject { name: name.into(), group: group.into(), hosts: Vec::new(), lifetime: MONTH };
         let own = self.authority.issue(&subject, std::time::SystemTime::now()).expect("a certificate");
         let own = Some(OwnCertificate::new(&own).expect("a good certificate"));
-        Options {
-            credentials: Some(Credentials { own, ..Credentials::none(self.trust()) }),
-            ..Options::servers(&self.url())
-        }
+        Options { credentials: Some(Credentials { own, ..Credentials::none(self.trust()) }), ..patient(&self.url()) }
     }
 
     fn client(&self, name: &str, group: &str) -> Client {
