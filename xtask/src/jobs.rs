@@ -19,6 +19,22 @@ const ALSO_ON_ETCD: &[&str] = &[
     "secrets::a_server_without_the_key",
 ];
 
+/// The chaos tests of the step `more-chaos`, each by the beginning of its name. Each takes about a minute or more.
+const MORE_CHAOS: &[&str] = &[
+    "faults::f17",
+    "faults::f18",
+    "faults::f19",
+    "faults::f23",
+    "faults::f29",
+    "faults::f30",
+    "faults::f31",
+    "faults::f32",
+    "faults::f34",
+    "faults::f35",
+    "faults::f36",
+    "workloads::mix",
+];
+
 /// The only programs whose failed tests run a second time, each as its package's directory and its name. They check no
 /// invariant, and they depend on the timing of a terminal, of a foreign program or of a measurement.
 const MAY_REPEAT: &[(&str, &str)] = &[
@@ -45,7 +61,12 @@ pub fn lanes<'a>(programs: &'a [Program], steps: &[Step]) -> Result<[Vec<Job<'a>
             _ if step == Step::Crates => &mut lanes[2],
             _ => &mut lanes[0],
         };
-        if steps.contains(&step) {
+        if step == Step::Chaos {
+            // One program runs the tests of both steps, so that the number of clusters stays the same.
+            let mut tests = program.tests(&[])?;
+            tests.retain(|test| steps.contains(&step_of_chaos_test(test)));
+            lane.extend(job(program, tests, None));
+        } else if steps.contains(&step) {
             lane.extend(job(program, program.tests(&[])?, None));
         }
         if step == Step::Clusters && steps.contains(&Step::ClustersOnEtcd) {
@@ -74,6 +95,10 @@ fn step_of(package: &str, name: &str, has_unit_tests: bool) -> Step {
         (Some("nodeagent"), _) => Step::Node,
         _ => Step::Crates,
     }
+}
+
+fn step_of_chaos_test(name: &str) -> Step {
+    if MORE_CHAOS.iter().any(|start| name.starts_with(start)) { Step::MoreChaos } else { Step::Chaos }
 }
 
 /// Describes one run of these tests, if there are any. Their clusters use `store`, or the default store for `None`.

@@ -28,8 +28,8 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   demo [--keep] [--fast]  set up, build, start a cluster on this machine, run the examples, take it down (--keep: leave it up)
-  test [STEP...]          everything CI runs, or these steps of it: format lints fuzz-targets rustdoc unit demo compose
-                         compose-etcd crates node clusters clusters-etcd vm chaos
+  test [STEP...]          everything CI runs, or these steps of it: format lints fuzz-targets unit demo compose
+                         compose-etcd crates node clusters clusters-etcd vm chaos. Only by name: rustdoc more-chaos
   test FILTER             only the tests whose names contain FILTER
   vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: CI's selection;
                          --power: one whose power is cut; --nfs: two nodes with an NFS share)

@@ -28,10 +28,11 @@ pub enum Step {
     ClustersOnEtcd,
     Vm,
     Chaos,
+    MoreChaos,
 }
 
 /// All steps, with their names on the command line.
-const STEPS: [(&str, Step); 14] = [
+const STEPS: [(&str, Step); 15] = [
     ("format", Step::Format),
     ("lints", Step::Lints),
     ("fuzz-targets", Step::FuzzTargets),
@@ -46,7 +47,11 @@ const STEPS: [(&str, Step); 14] = [
     ("clusters-etcd", Step::ClustersOnEtcd),
     ("vm", Step::Vm),
     ("chaos", Step::Chaos),
+    ("more-chaos", Step::MoreChaos),
 ];
+
+/// The steps that run only when an argument names them. With them, a slow machine comes near CI's time limit.
+const NOT_IN_CI: [Step; 2] = [Step::Rustdoc, Step::MoreChaos];
 
 /// The steps that need no compiled program.
 const WITHOUT_PROGRAMS: [Step; 4] = [Step::Format, Step::Lints, Step::FuzzTargets, Step::Rustdoc];
@@ -74,9 +79,10 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
-/// The steps that the arguments name, or all steps without arguments. `None` means that the arguments are a filter.
+/// The steps that the arguments name, or CI's steps without arguments. `None` means that the arguments are a filter.
 fn parse(arguments: &[&str]) -> Result<Option<Vec<Step>>, String> {
-    let chosen = STEPS.iter().filter(|(name, _)| arguments.is_empty() || arguments.contains(name));
+    let is_default = |step: &Step| arguments.is_empty() && !NOT_IN_CI.contains(step);
+    let chosen = STEPS.iter().filter(|(name, step)| is_default(step) || arguments.contains(name));
     let steps: Vec<Step> = chosen.map(|(_, step)| *step).collect();
     let names = STEPS.map(|(name, _)| name);
     match arguments.iter().find(|argument| !names.contains(argument)) {
@@ -134,7 +140,7 @@ impl Suite {
             // qemu uses one core, and leaves the other to the lints.
             self.step(Step::Vm, vm::quick);
         });
-        self.tests(programs, &[Step::Chaos]);
+        self.tests(programs, &[Step::Chaos, Step::MoreChaos]);
     }
 
     /// Installs the packages of the chosen steps, and builds the images.
@@ -209,7 +215,10 @@ mod tests {
 
     #[test]
     fn arguments_are_steps_or_a_filter() {
-        assert_eq!(parse(&[]), Ok(Some(STEPS.map(|(_, step)| step).to_vec())));
+        let mut of_ci = STEPS.map(|(_, step)| step).to_vec();
+        of_ci.retain(|step| ![Step::Rustdoc, Step::MoreChaos].contains(step));
+        assert_eq!(parse(&[]), Ok(Some(of_ci)));
+        assert_eq!(parse(&["more-chaos"]), Ok(Some(vec![Step::MoreChaos])));
         assert_eq!(parse(&["vm", "unit"]), Ok(Some(vec![Step::Unit, Step::Vm])));
         assert_eq!(parse(&["recovery::", "--nocapture"]), Ok(None));
         assert!(parse(&["unit", "lint"]).is_err_and(|error| error.contains("no step \"lint\"")));
