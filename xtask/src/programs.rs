@@ -4,7 +4,7 @@
 //! dependencies and build them again.
 
 use crate::platform::Platform;
-use crate::run;
+use crate::{dist, run};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -105,13 +105,16 @@ fn build_with_binaries(choice: &[&str]) -> Result<Vec<Program>, String> {
     build_tests(Platform::Native.cargo_build().args(["--workspace", "--bins"]).args(choice))
 }
 
-/// Builds the integration tests of one package, and returns the path of their program.
+/// Builds only the programs of a release and the node's integration tests. Returns the path of these tests' program.
 ///
 /// # Errors
 /// When they do not compile.
-pub fn build_integration(platform: Platform, package: &str) -> Result<PathBuf, String> {
-    let mut built = build_tests(platform.cargo_build().args(["--package", package, "--test", INTEGRATION]))?;
-    Ok(built.swap_remove(0).executable)
+pub fn build_node_tests(platform: Platform) -> Result<PathBuf, String> {
+    let mut build = platform.cargo_build();
+    build.args(["multicall", "nodeagent", "podshim", "pause"].map(|name| format!("--package=minipod-{name}")));
+    build.args(dist::PROGRAMS.map(|name| format!("--bin={name}"))).args(["--test", INTEGRATION]);
+    let found = build_tests(&mut build)?.into_iter().find(|program| program.package() == "nodeagent");
+    found.map(|program| program.executable).ok_or_else(|| "cargo build names no tests of the node".to_owned())
 }
 
 /// Runs `cargo build`, and returns its test programs. There is at least one.

@@ -10,7 +10,7 @@ use super::machine::{self, Disk, Guest, Machine, Time};
 use super::{FULL_TIME_LIMIT, Work, quoted};
 use crate::platform::{Platform, packages};
 use crate::{dist, images, programs, run, setup};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 const PLATFORM: Platform = Platform::CrossArm64;
@@ -21,20 +21,14 @@ const FILES_DISK: &str = "1G";
 const BOOTS: [(&str, &str); 2] =
     [(include_str!("board.sh"), "cgroup_disable=memory"), (include_str!("cluster.sh"), "")];
 
-/// Builds the release, unless `--release DIR` names one, and tests it.
+/// Tests the release of `--release DIR`, or else a package with the programs of a debug build.
 ///
 /// # Errors
 /// When something cannot be fetched or built, or a script fails.
 pub fn test(arguments: &[&str]) -> Result<(), String> {
     let release = match arguments {
-        [] => {
-            let dir = PLATFORM.dir().join("dist");
-            // An earlier run has left a release of another version.
-            let _ = std::fs::remove_dir_all(&dir);
-            dist::run(&["--arch", PLATFORM.arch(), "--to", &dir.to_string_lossy()])?;
-            dir
-        }
-        ["--release", dir] => PathBuf::from(dir),
+        [] => None,
+        ["--release", dir] => Some(Path::new(dir)),
         _ => return Err(format!("arm-test {}: want no argument, or --release DIR", arguments.join(" "))),
     };
     PLATFORM.prepare()?;
@@ -55,7 +49,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     };
     let debian = debian::disk(&kernel, &work.0, |draft| boot(Disk::Plain(draft), None, ""))?;
     let files = work.0.join("files");
-    let settings = gather(&release, &files, &work.0)?;
+    let settings = gather(release, &files, &work.0)?;
     for (script, kernel_arguments) in BOOTS {
         images::write(&files.join("test.sh"), &[&settings, include_str!("common.sh"), script].concat())?;
         let second_disk = work.0.join("files.img");
@@ -67,17 +61,31 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
 }
 
 /// Puts the content of the second disk into `files`. Returns the assignments of the scripts' variables.
-fn gather(release: &Path, files: &Path, work: &Path) -> Result<String, String> {
+fn gather(release: Option<&Path>, files: &Path, work: &Path) -> Result<String, String> {
     images::make_dir(files)?;
-    run::output(Command::new("cp").args(["--archive", "--dereference"]).arg(release).arg(files.join("release")))?;
     let armhf = work.join("armhf");
     packages::Foreign::open("armhf")?.unpack(&["busybox-static"], &work.join("armhf-packages"), &armhf)?;
     images::copy(&armhf.join("bin/busybox"), &files.join("armhf/busybox"))?;
-    run::step("build the node's tests for arm64");
-    let tests = programs::build_integration(PLATFORM, "minipod-nodeagent")?;
+    run::step("build the programs and the node's tests for arm64");
+    let tests = programs::build_node_tests(PLATFORM)?;
     run::output(PLATFORM.binutil("strip").arg("-o").arg(files.join("node-tests")).arg(&tests))?;
-    // The tests start the agent at the path where cargo has built it, beside the directory `deps`.
-    let agent = tests.ancestors().nth(2).unwrap_or(&tests).join("minipod-nodeagent");
+    // Cargo's programs are beside the directory `deps`, which has the tests.
+    let built = tests.ancestors().nth(2).unwrap_or(&tests);
+    let to = files.join("release");
+    match release {
+        Some(dir) => {
+            run::output(Command::new("cp").args(["--archive", "--dereference"]).arg(dir).arg(&to)).map(drop)?
+        }
+        None => dist::run(&[
+            "--arch",
+            PLATFORM.arch(),
+            "--programs",
+            &built.to_string_lossy(),
+            "--to",
+            &to.to_string_lossy(),
+        ])?,
+    }
+    let agent = built.join("minipod-nodeagent");
     let now = run::output(Command::new("date").arg("+%s"))?;
     Ok(format!("agent_of_tests={}\nnow={now}", quoted(&agent.to_string_lossy())))
 }
