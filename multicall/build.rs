@@ -9,6 +9,7 @@ const COMMIT: &str = "MINIPOD_COMMIT";
 
 /// Passes the commit to the program in the compile-time variable `BUILT_FROM`, and sets the linker's options.
 pub fn main() {
+    choose_linker();
     println!("cargo:rerun-if-env-changed={COMMIT}");
     println!("cargo:rustc-env=BUILT_FROM={}", std::env::var(COMMIT).ok().or_else(commit).unwrap_or_default());
     // `--icf=all` makes the linker merge identical functions. A fifth of all functions are duplicates, and their pages
@@ -49,4 +50,13 @@ fn commit() -> Option<String> {
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+}
+
+/// A debug build for arm64 has more entries in its global offset table than the static glibc can address. GNU ld then
+/// fails with "relocation truncated to fit", and gold does not.
+fn choose_linker() {
+    let is = |variable: &str, value: &str| std::env::var(variable).is_ok_and(|it| it == value);
+    if is("CARGO_CFG_TARGET_ARCH", "aarch64") && is("PROFILE", "debug") {
+        println!("cargo:rustc-link-arg-bins=-fuse-ld=gold");
+    }
 }

@@ -27,7 +27,7 @@ spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
 END
 prints "" minictl wait pod/helloworld pod/web --for=condition=Ready --timeout=3m
 soon "hello from api" sh -c "minictl logs helloworld -c log | grep 'compute: .* = [0-9]'"
-soon "hello from a Service" minictl exec helloworld -c main -- wget -q -T 5 -O - http://web
+soon "hello from a Service" minictl exec helloworld -c main -- timeout 5 wget -q -O - http://web
 prints aarch64 minictl exec web -- uname -m
 
 # The default profile of seccomp allows `stat` and 32-bit programs, and refuses new namespaces.
