@@ -1,5 +1,5 @@
-//! Freezes the processes of pods for a moment, so that their volumes can be copied as of one instant. A frozen process
-//! notices nothing but the time that has passed.
+//! Freezes the processes of pods: while they sleep, and for a moment so that their volumes can be copied as of one
+//! instant. A frozen process notices nothing but the time that has passed.
 //!
 //! With cgroup version 1, a pod has no cgroup in the hierarchy `freezer`, because that would slow every start. It gets
 //! one while it is frozen.
@@ -7,23 +7,25 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use minipod_podshim::cgroup::Cgroups;
+use minipod_podshim::cgroup::{Cgroups, thaw::V1_FREEZER};
 use minipod_podshim::file_error::{FileError, file_error};
 
 /// A process stops when it leaves the kernel. One that waits for a dead file server never does.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A pod that forks all the time must not keep its thaw from ending. Its empty cgroup then stays until the next freeze.
+const MOST_ROUNDS_OF_MOVES: usize = 100;
 /// A probe that ends soon after a thaw may have failed because of the freeze: for as long again, and at most for this.
 const PROBE_SLACK: Duration = Duration::from_secs(2);
 
-/// The pods that are frozen, or were a moment ago.
-#[derive(Debug)]
+/// The pods that are frozen, or were a moment ago. Clones share them.
+#[derive(Debug, Clone)]
 pub struct Freezer {
     cgroup_root: String,
     /// By the pod's uid.
-    pods: Mutex<HashMap<String, PodFreeze>>,
+    pods: Arc<Mutex<HashMap<String, PodFreeze>>>,
 }
 
 #[derive(Debug)]
@@ -43,8 +45,8 @@ impl PodFreeze {
 
 /// Some frozen pods. They thaw when this is dropped.
 #[derive(Debug)]
-pub struct Frozen<'a> {
-    freezer: &'a Freezer,
+pub struct Frozen {
+    freezer: Freezer,
     hierarchy: Hierarchy,
     uids: Vec<String>,
 }
@@ -53,7 +55,7 @@ impl Freezer {
     /// `cgroup_root` is the name of the cgroup of all pods.
     #[must_use]
     pub fn new(cgroup_root: &str) -> Self {
-        Self { cgroup_root: cgroup_root.to_owned(), pods: Mutex::default() }
+        Self { cgroup_root: cgroup_root.to_owned(), pods: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, PodFreeze>> {
@@ -73,7 +75,7 @@ impl Freezer {
     ///
     /// # Errors
     /// When the machine has no freezer, or a process does not stop. All pods then run again.
-    pub fn freeze(&self, uids: &[String]) -> Result<Frozen<'_>, FileError> {
+    pub fn freeze(&self, uids: &[String]) -> Result<Frozen, FileError> {
         let hierarchy = Hierarchy::find(&self.cgroup_root)?;
         let mut pods = self.lock();
         pods.retain(|_, pod| pod.disturbs());
@@ -82,7 +84,7 @@ impl Freezer {
             pods.entry(uid.clone()).or_insert(PodFreeze { holders: 0, began: begun, settled: begun }).holders += 1;
         }
         drop(pods);
-        let frozen = Frozen { freezer: self, hierarchy, uids: uids.to_vec() };
+        let frozen = Frozen { freezer: self.clone(), hierarchy, uids: uids.to_vec() };
         loop {
             for uid in uids {
                 frozen.hierarchy.freeze(uid).map_err(file_error("freeze", &frozen.hierarchy.pods.join(uid)))?;
@@ -105,7 +107,7 @@ impl Freezer {
     }
 }
 
-impl Frozen<'_> {
+impl Frozen {
     /// Whether every process of the pods is frozen. In version 1, one that an exec or a restart has added is not.
     #[must_use]
     pub fn is_intact(&self) -> bool {
@@ -113,7 +115,7 @@ impl Frozen<'_> {
     }
 }
 
-impl Drop for Frozen<'_> {
+impl Drop for Frozen {
     fn drop(&mut self) {
         let mut pods = self.freezer.lock();
         for uid in &self.uids {
@@ -143,7 +145,7 @@ impl Hierarchy {
         let cgroups = Cgroups::detect()?;
         let top = match &cgroups {
             Cgroups::V2(top) => top.clone(),
-            Cgroups::V1(_) => PathBuf::from("/sys/fs/cgroup/freezer"),
+            Cgroups::V1(_) => PathBuf::from(V1_FREEZER),
         };
         let members = top.join("cgroup.procs");
         members.metadata().map_err(file_error("find the cgroup controller freezer at", &members))?;
@@ -197,20 +199,18 @@ impl Hierarchy {
 
     /// Ignores errors: they mean that the pod or the process has ended.
     fn thaw(&self, uid: &str) {
+        self.cgroups.thaw_pod(&self.cgroup_root, uid);
+        if matches!(self.cgroups, Cgroups::V2(_)) || self.is_lasting() {
+            return;
+        }
+        // The processes leave only now, because a move takes milliseconds. They may add children meanwhile.
         let dir = self.pods.join(uid);
-        if matches!(self.cgroups, Cgroups::V2(_)) {
-            let _ = std::fs::write(dir.join("cgroup.freeze"), "0");
-            return;
+        for _ in 0..MOST_ROUNDS_OF_MOVES {
+            let moves = members(&dir).map(|pid| std::fs::write(self.top.join("cgroup.procs"), pid.to_string()));
+            if moves.count() == 0 {
+                break;
+            }
         }
-        if self.is_lasting() {
-            let _ = std::fs::write(dir.join("freezer.state"), "THAWED");
-            return;
-        }
-        // A process thaws when it leaves. Those that are still inside are frozen, so they cannot add children.
-        for pid in members(&dir) {
-            let _ = std::fs::write(self.top.join("cgroup.procs"), pid.to_string());
-        }
-        let _ = std::fs::write(dir.join("freezer.state"), "THAWED");
         let _ = std::fs::remove_dir(&dir);
         let _ = std::fs::remove_dir(&self.pods);
     }

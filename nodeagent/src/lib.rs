@@ -43,7 +43,7 @@
 //!  api                      the session, reports, ConfigMaps and Secrets
 //!  kubelet_dirs             /var/lib/kubelet and /var/log, as this node's pods see them
 //!  paths                    the agent's files
-//!  freezer                  stops the processes of pods for a moment
+//!  freezer                  stops the processes of pods
 //!  manifest, metrics
 //! ```
 #![deny(unsafe_code)]

@@ -145,6 +145,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.gateway.keep(|gateway| agent.node.set_gateway(gateway)) => {}
         // Never returns.
         () = agent.keep_addresses() => {}
+        // Never returns.
+        () = agent.keep_sleep() => {}
         () = until_end => {}
     }
     let pods = agent.drain(DRAIN_TIMEOUT).await;

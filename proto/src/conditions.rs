@@ -2,7 +2,7 @@
 //! binds or evicts the pod, or a resize has to wait) and the clients that set readiness gates. No writer changes the
 //! conditions of another writer.
 
-use crate::{disruption::DISRUPTION_TARGET, resize, v1::PodCondition};
+use crate::{disruption::DISRUPTION_TARGET, resize, sleep, v1::PodCondition};
 
 /// Condition of a pod while its containers are killed in order to start all of them again (KEP-5532).
 pub const ALL_RESTARTING: &str = "AllContainersRestarting";
@@ -24,8 +24,15 @@ pub fn of_other_cluster(node: &str) -> String {
 }
 
 /// Conditions of a pod that only its node writes. If a report lacks one of them, the condition no longer holds.
-const NODE_OWNED: [&str; 6] =
-    ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", ALL_RESTARTING, resize::IN_PROGRESS];
+const NODE_OWNED: [&str; 7] = [
+    "PodReadyToStartContainers",
+    "Initialized",
+    "Ready",
+    "ContainersReady",
+    ALL_RESTARTING,
+    resize::IN_PROGRESS,
+    sleep::POD_CONDITION,
+];
 
 /// Whether a node may report a condition of this type. The node shares the condition DisruptionTarget with the API
 /// server, because both can evict pods.

@@ -20,6 +20,7 @@
 //! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`helpers`] the containers that pods get from them.
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
+//! - [`sleep`] has the annotations and conditions of workloads that sleep.
 #![forbid(unsafe_code)]
 
 pub mod accounts;
@@ -37,6 +38,7 @@ pub mod default_tolerations;
 pub mod defaults;
 pub mod disruption;
 mod documents;
+pub mod duration;
 pub mod features;
 pub mod helpers;
 mod json;
@@ -62,6 +64,7 @@ pub mod scheduling;
 pub mod schema;
 pub mod selector;
 pub mod sidecars;
+pub mod sleep;
 pub mod token_volume;
 pub mod unsupported;
 pub mod validate;

@@ -31,6 +31,7 @@ pub mod port;
 pub mod registry;
 pub mod rest;
 pub mod scale;
+pub mod sleeper;
 pub mod storage;
 pub mod target;
 pub mod wait;

@@ -28,6 +28,7 @@ mod secrets;
 mod secure_etcd;
 mod shutdown;
 mod sidecars;
+mod sleep;
 mod storage;
 mod store;
 mod top;

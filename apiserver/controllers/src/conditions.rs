@@ -67,6 +67,14 @@ impl Conditions {
         }
     }
 
+    /// Sets a condition whose `lastTransitionTime` the caller keeps.
+    pub(crate) fn set_since(&mut self, kind: &str, status: &str, reason: &str, message: &str, since: Time) {
+        self.set(kind, status, reason, message);
+        if let Some(condition) = self.list.iter_mut().find(|one| one["type"] == kind) {
+            condition["lastTransitionTime"] = json!(since);
+        }
+    }
+
     /// Removes a condition.
     pub fn remove(&mut self, kind: &str) {
         self.list.retain(|one| one["type"] != kind);

@@ -16,6 +16,7 @@
 //! | [`exposure`] | which Service has asked first for a port of the nodes or at an external IP |
 //! | [`autoscaler`] | the number of replicas |
 //! | [`sidecar`] | the helpers of pods, and their releases |
+//! | [`sleep`] | when a workload sleeps, and which connection wakes it |
 //! | [`volumes`] | which PersistentVolume a claim has |
 //! | [`brake`] | which writes wait because they have had no effect |
 //! | [`collector`] | which objects are deleted because their owners are gone |
@@ -49,6 +50,7 @@ pub mod quota;
 mod replica_set;
 mod revisions;
 pub mod sidecar;
+pub mod sleep;
 mod spec_change;
 mod stateful_set;
 mod sums;

@@ -1,7 +1,7 @@
 //! Puts a Service into the form that nodes need: addresses and ports instead of selectors and names.
 
 use minipod_proto::{
-    Kind,
+    Kind, sleep,
     v1::{ServiceRoute, service_route},
 };
 
@@ -34,6 +34,7 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn View) -> Option<Serv
     let service = Service::from_json(&stored.json);
     let spec = &service.spec;
     let mut endpoints = Vec::new();
+    let wake_timeout_s = slices.iter().filter_map(|slice| sleep::wake_timeout_of(slice.meta())).max();
     for slice in slices.iter().cloned().filter_map(Owner::of) {
         let slice: EndpointSlice = lenient::read(&slice.json);
         if slice.address_type != AddressType::IPv4 {
@@ -42,7 +43,10 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn View) -> Option<Serv
         let target = |port: &ServicePort| slice.ports.iter().find(|its| its.name == port.name);
         let targets: Vec<u32> = spec.ports.iter().map(|port| target(port).map_or(0, |its| number(its.port))).collect();
         for one in slice.endpoints {
-            if one.is_ready() || (one.conditions.serving == Some(true) && one.is_terminating()) {
+            // A connection that can wait for the next pod needs no ending one.
+            let is_last_resort =
+                one.conditions.serving == Some(true) && one.is_terminating() && wake_timeout_s.is_none();
+            if one.is_ready() || is_last_resort {
                 endpoints.push(service_route::Endpoint {
                     ip: one.address().to_owned(),
                     is_ending: !one.is_ready(),
@@ -69,6 +73,7 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn View) -> Option<Serv
         is_external_local: spec.external_traffic_policy == TrafficPolicy::Local,
         ports: spec.ports.iter().map(port).collect(),
         endpoints,
+        wake_timeout_seconds: wake_timeout_s.unwrap_or(0),
         ..ServiceRoute::default()
     };
     let exposure = Exposure::with_spec(&stored.object, spec);

@@ -52,6 +52,8 @@ pub enum Change {
     UnblockOwners,
     /// Removes a finalizer.
     RemoveFinalizer(&'static str),
+    /// Sets or removes an annotation.
+    Annotate(&'static str, Option<String>),
 }
 
 impl Change {
@@ -67,6 +69,8 @@ impl Change {
                 meta.owner_references.iter_mut().for_each(|owner| owner.block_owner_deletion = Some(false));
             }
             Change::RemoveFinalizer(name) => meta.finalizers.retain(|other| other != name),
+            Change::Annotate(name, Some(value)) => drop(meta.annotations.insert((*name).to_owned(), value.clone())),
+            Change::Annotate(name, None) => drop(meta.annotations.remove(*name)),
         }
     }
 }

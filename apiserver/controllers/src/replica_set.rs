@@ -11,6 +11,7 @@ use crate::{
     kinds::{replica_set::ReplicaSet, template::Template},
     owner::{at_most, count, created_ms},
     pods::{self, BURST, is_active, is_available, is_ready},
+    sleep::Order,
 };
 
 /// Number of ended pods that stay, so that the user can see why they have failed.
@@ -20,7 +21,9 @@ pub(crate) fn plan(set: &ReplicaSet, context: &Context, plan: &mut Plan) {
     let Some(owned) = set.claim((context.view, Kind::Pod), |_| true, plan) else { return };
     let mut active: Vec<_> = pods::pods(&owned).filter(|(_, pod)| is_active(pod)).collect();
     let present = count(&active);
-    let wanted = if set.is_deleted() { present } else { set.spec.replicas };
+    let order = Order::of_replica_set(set, context.view);
+    let replicas = if order.is_stopped { 0 } else { set.spec.replicas };
+    let wanted = if set.is_deleted() { present } else { replicas };
 
     let mut conditions = Conditions::of(set.status(), context.now, None);
     match context.refusal {
@@ -41,11 +44,21 @@ pub(crate) fn plan(set: &ReplicaSet, context: &Context, plan: &mut Plan) {
     if set.kind == Kind::ReplicaSet {
         status["terminatingReplicas"] = count(pods::pods(&owned).filter(|(_, pod)| pods::is_stopping(pod))).into();
     }
+    if order.is_stopped {
+        for field in ["replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas"] {
+            status[field] = set.spec.replicas.into();
+        }
+    }
     set.set_status(status, plan);
 
-    let why = format!("{wanted} are wanted, and there were {present}");
+    order.mark_all(&owned, plan);
+    let why = if order.is_stopped {
+        "the deployment sleeps".to_owned()
+    } else {
+        format!("{wanted} are wanted, and there were {present}")
+    };
     if present < wanted && !pods::waits_after_failures(&owned, context, plan) {
-        let pod = pods::from_template(set, set.template(), plan).map(Object::from);
+        let pod = pods::from_template(set, set.template(), plan).map(|pod| Object::from(order.mark(pod)));
         plan.create_pods(pod.into_iter().cycle().take(at_most(wanted - present).min(BURST)), &why);
     } else if present > wanted {
         pods::sort_for_deletion(&mut active);

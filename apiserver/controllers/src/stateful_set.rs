@@ -6,19 +6,22 @@ use std::{collections::BTreeMap, ops::Range};
 
 use minipod_proto::{
     Kind, Phase, Resource, manifest,
+    sleep::State,
     v1::{Container, ContainerStatus, Object, ObjectMeta, PersistentVolumeClaimVolumeSource, Pod, Volume},
 };
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Change, Context, ObjectRef, Plan, Propagation, Write,
+    Change, Context, ObjectRef, Plan, Propagation, SharedObject, Write,
+    conditions::Conditions,
     kinds::{
-        stateful_set::{PodManagementPolicy, Retention, RetentionPolicy, StatefulSet},
+        stateful_set::{POD_INDEX, POD_NAME, PodManagementPolicy, Retention, RetentionPolicy, StatefulSet},
         template::Template,
     },
     owner::{count, reference_to},
     pods::{self, BURST, is_active, is_available, is_ready},
     revisions::{LABEL, Revisions},
+    sleep::{self, Order, Rollout},
     workload::UpdateStrategyType,
 };
 
@@ -34,6 +37,8 @@ struct Set<'a> {
     current: &'a str,
     /// Pods below this number keep the current revision.
     partition: i64,
+    /// The effect of the set's sleep. It leaves `wanted` alone, because that decides which claims are deleted.
+    order: Order,
 }
 
 pub(crate) fn plan(owner: &StatefulSet, context: &Context, plan: &mut Plan) {
@@ -54,8 +59,9 @@ pub(crate) fn plan(owner: &StatefulSet, context: &Context, plan: &mut Plan) {
         revisions: &revisions,
         current: if revisions.template(current).is_some() { current } else { revisions.newest() },
         partition: start + spec.update_strategy.rolling_update.partition,
+        order: Order::of(owner, context.view),
     };
-    set.write_status(plan);
+    set.write_status(&owned, plan);
     if owner.is_deleted() {
         return;
     }
@@ -63,8 +69,11 @@ pub(crate) fn plan(owner: &StatefulSet, context: &Context, plan: &mut Plan) {
     // A claim must have the right owner before its pod is deleted.
     if set.own_claims(plan) {
         pods::delete_ended(&owned, context, plan);
+        set.order.mark_all(&owned, plan);
         set.restore_claims(plan);
-        if !set.delete_abandoned(plan) && set.grow(plan) && set.shrink(plan) {
+        if set.order.is_stopped {
+            set.delete_in_order(set.pods.values().rev().copied().collect(), "the set sleeps", plan);
+        } else if !set.delete_abandoned(plan) && set.grow(plan) && set.shrink(plan) {
             set.update(plan);
         }
     }
@@ -83,7 +92,7 @@ impl Set<'_> {
         is_active(pod) && is_available(pod, self.owner.spec.min_ready_seconds, self.context, plan)
     }
 
-    fn write_status(&self, plan: &mut Plan) {
+    fn write_status(&self, owned: &[SharedObject], plan: &mut Plan) {
         let all = || self.pods.values().map(|(_, pod)| *pod);
         let with = |revision: &str| count(all().filter(|pod| !pod.is_terminating() && revision_of(pod) == revision));
         let (newest, replicas) = (self.revisions.newest(), self.wanted.end - self.wanted.start);
@@ -91,7 +100,7 @@ impl Set<'_> {
         let min_ready_s = self.owner.spec.min_ready_seconds;
         let is_done = self.is_rolling() && [count(all()), ready, with(newest)].iter().all(|count| *count == replicas);
         let current = if is_done { newest } else { self.current };
-        let status = json!({
+        let mut status = json!({
             "observedGeneration": self.owner.meta().generation,
             "replicas": count(all()),
             "readyReplicas": ready,
@@ -102,6 +111,27 @@ impl Set<'_> {
             "updateRevision": newest,
             "collisionCount": 0,
         });
+        let is_old = |(_, (_, pod)): (_, &(_, &Pod))| revision_of(pod) != newest;
+        let rollout = Rollout {
+            replicas,
+            is_outdated: self.owner.status.update_revision != newest || self.pods.range(self.partition..).any(is_old),
+            is_complete: count(all()) == replicas && status["availableReplicas"] == replicas,
+        };
+        let sleeping = sleep::next_condition(self.owner, rollout, || owned.to_vec(), self.context, plan);
+        if sleeping.as_ref().is_some_and(|it| it.state == State::Stopped) {
+            let updated = (self.wanted.end - self.partition).clamp(0, replicas);
+            let kept = if current == newest { replicas } else { replicas - updated };
+            for field in ["replicas", "readyReplicas", "availableReplicas"] {
+                status[field] = replicas.into();
+            }
+            status["updatedReplicas"] = if current == newest { replicas } else { updated }.into();
+            status["currentReplicas"] = kept.into();
+        }
+        if sleeping.is_some() {
+            let mut conditions = Conditions::of(self.owner.status(), self.context.now, None);
+            sleep::set_condition(&mut conditions, sleeping.as_ref());
+            status["conditions"] = conditions.into_json();
+        }
         self.owner.set_status(status, plan);
     }
 
@@ -238,11 +268,7 @@ impl Set<'_> {
         let revision = if number < self.partition { self.current } else { self.revisions.newest() };
         let mut pod = pods::from_template(self.owner, &self.revisions.template(revision)?, plan)?;
         let name = format!("{}-{number}", self.owner.name());
-        let labels = [
-            (LABEL, revision.to_owned()),
-            ("statefulset.kubernetes.io/pod-name", name.clone()),
-            ("apps.kubernetes.io/pod-index", number.to_string()),
-        ];
+        let labels = [(LABEL, revision.to_owned()), (POD_NAME, name.clone()), (POD_INDEX, number.to_string())];
         pod.meta_mut().labels.extend(labels.map(|(label, value)| (label.to_owned(), value)));
         pod.meta_mut().name.clone_from(&name);
         let spec = pod.spec_mut();
@@ -254,14 +280,17 @@ impl Set<'_> {
             spec.volumes.retain(|volume| volume.name != name);
             spec.volumes.push(Volume { name, persistent_volume_claim: Some(source), ..Volume::default() });
         }
-        Some(pod.into())
+        Some(self.order.mark(pod).into())
     }
 
     /// Deletes the pods with unwanted numbers, the highest first. Returns whether the next step may follow.
     fn shrink(&self, plan: &mut Plan) -> bool {
         let surplus = self.pods.iter().rev().filter(|(number, _)| !self.wanted.contains(number));
-        let surplus: Vec<(&Object, &Pod)> = surplus.map(|(_, pod)| *pod).collect();
-        let why = "the set has become smaller";
+        self.delete_in_order(surplus.map(|(_, pod)| *pod).collect(), "the set has become smaller", plan)
+    }
+
+    /// Deletes pods one after the other, or all at once if the set has no order. Returns whether the next step may follow.
+    fn delete_in_order(&self, surplus: Vec<(&Object, &Pod)>, why: &str, plan: &mut Plan) -> bool {
         if !self.is_ordered() {
             plan.delete_pods(surplus.iter().map(|(object, _)| *object), why);
             return true;

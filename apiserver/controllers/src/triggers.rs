@@ -15,7 +15,7 @@ use crate::{
     collector::{self, FOREGROUND, ORPHAN},
     endpoints,
     job::TRACKING,
-    quota, sidecar,
+    quota, sidecar, sleep,
 };
 
 /// The kinds that have a controller.
@@ -106,6 +106,7 @@ impl Triggers {
             tasks.extend(all(Kind::ResourceQuota, &object.meta().namespace));
         }
         tasks.extend(endpoints::triggers::after(view, kind, before, after));
+        tasks.extend(sleep::triggers::after(view, kind, before, after));
         collect(view, kind, (before, after), &mut tasks);
         tasks
     }
@@ -137,8 +138,10 @@ impl Triggers {
         };
         let controller = meta.controller();
         if let Some((owner_kind, key)) = controller.and_then(task_of) {
-            // A Deployment with the strategy Recreate waits for the end of its old pods.
-            if owner_kind == Kind::ReplicaSet && meta.deletion_timestamp.is_some() {
+            // A Deployment with the strategy Recreate waits for the end of its old pods. One that can sleep follows
+            // the reports of its pods.
+            let can_sleep = meta.annotations.contains_key(minipod_proto::sleep::OF_POD);
+            if owner_kind == Kind::ReplicaSet && (meta.deletion_timestamp.is_some() || can_sleep) {
                 let deployment = view.get(owner_kind, &key).and_then(|set| task_of(set.meta().controller()?));
                 tasks.extend(deployment.map(|(kind, key)| Task::Control(kind, key)));
             }

@@ -20,6 +20,12 @@ impl Deref for SharedObject {
     }
 }
 
+impl From<Object> for SharedObject {
+    fn from(object: Object) -> SharedObject {
+        SharedObject(Arc::new(Box::new(object)))
+    }
+}
+
 /// The objects of the cluster. Each call may see a later state than the previous call, but never an earlier state.
 ///
 /// Pods in lists may lack the statuses and the resources of their containers. [`View::get`] returns a complete pod.

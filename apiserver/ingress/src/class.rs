@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_routing::CONTROLLER;
 use serde::Deserialize;
 
-use crate::objects::{self, WithSpec};
+use crate::objects::{self, IngressSpec, WithSpec};
 
 /// The annotation that makes an IngressClass a default class.
 pub const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
@@ -56,4 +56,12 @@ impl Classes {
     pub fn serves(&self, class: Option<&str>) -> bool {
         class.map_or(self.has_own_default && !self.has_other_default, |class| self.ours.contains(class))
     }
+}
+
+/// The names of the Services that an Ingress leads to, whichever controller serves it. `content` is its JSON.
+#[must_use]
+pub fn services_of_ingress(content: &str) -> Vec<String> {
+    let spec = objects::read::<WithSpec<IngressSpec>>(content).unwrap_or_default().spec;
+    let of_rules = spec.rules.into_iter().flat_map(|rule| rule.http.paths).map(|path| path.backend);
+    of_rules.chain(spec.default_backend).filter_map(|backend| Some(backend.service?.name)).collect()
 }

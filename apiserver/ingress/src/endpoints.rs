@@ -9,7 +9,10 @@ use std::{
 };
 
 use ipnet::Ipv4Net;
-use minipod_routing::{NAMESPACE, SETTINGS, table::Backend};
+use minipod_routing::{
+    NAMESPACE, SETTINGS,
+    table::{Backend, Wake},
+};
 
 use crate::{
     note::{Note, Stage},
@@ -128,13 +131,26 @@ pub type FindHolder<'a> = &'a mut dyn FnMut(Ipv4Addr, Option<&str>) -> Holder;
 
 impl Source<'_> {
     /// The row of a backend, and the note for the Ingresses that use it. The row has the ready endpoints. Without any,
-    /// it has those that are terminating and still serve.
+    /// it has those that are terminating and still serve, unless requests can wait for a new pod.
     pub fn resolve(&self, backend: &BackendRef, holder: FindHolder<'_>) -> (Backend, Option<Note>) {
-        let (endpoints, note) = match port_of(self.service, backend) {
-            Ok(port) => self.endpoints(backend, &port.name, holder),
-            Err(note) => (Vec::new(), Some(note)),
+        let mut row = Backend { name: backend.name.clone(), ..Backend::default() };
+        let mut note = match port_of(self.service, backend) {
+            Ok(port) => {
+                let (endpoints, note) = self.endpoints(backend, &port.name, holder);
+                row.wake = self.wake(port.port).filter(|_| endpoints.is_empty());
+                row.endpoints = endpoints;
+                note
+            }
+            Err(note) => Some(note),
         };
-        (Backend { name: backend.name.clone(), endpoints }, note.map(|note| note.at_backend(&backend.name)))
+        note.take_if(|note| note.reason == NO_ENDPOINTS && row.wake.is_some());
+        (row, note.map(|note| note.at_backend(&backend.name)))
+    }
+
+    /// `None` unless a connection to the Service wakes its workload.
+    fn wake(&self, port: u16) -> Option<Wake> {
+        let timeout_s = self.slices.iter().filter_map(|slice| slice.wake_timeout_s).max()?;
+        Some(Wake { address: SocketAddr::new(self.service?.spec.cluster_ip.parse().ok()?, port), timeout_s })
     }
 
     fn endpoints(&self, backend: &BackendRef, port: &str, holder: FindHolder<'_>) -> (Vec<SocketAddr>, Option<Note>) {
@@ -149,7 +165,7 @@ impl Source<'_> {
                 let conditions = &endpoint.conditions;
                 let list = match (conditions.ready, conditions.serving, conditions.terminating) {
                     (None | Some(true), _, _) => &mut ready,
-                    (_, Some(true), Some(true)) => &mut ending,
+                    (_, Some(true), Some(true)) if slice.wake_timeout_s.is_none() => &mut ending,
                     _ => continue,
                 };
                 // Kubernetes gives the further addresses no meaning.

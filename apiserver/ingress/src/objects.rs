@@ -162,6 +162,8 @@ pub struct Service {
 #[serde(default)]
 pub struct ServiceSpec {
     pub r#type: String,
+    #[serde(rename = "clusterIP")]
+    pub cluster_ip: String,
     pub ports: Vec<Port>,
 }
 
@@ -201,6 +203,9 @@ impl Port {
 pub struct EndpointSlice {
     pub ports: Vec<Port>,
     pub endpoints: Vec<Endpoint>,
+    /// From the annotation that the slices of a workload with the sleep depth `Stop` have.
+    #[serde(skip)]
+    pub wake_timeout_s: Option<u32>,
 }
 
 #[derive(Debug, Default, Deserialize)]

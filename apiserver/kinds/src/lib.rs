@@ -26,6 +26,7 @@ mod priority_class;
 mod rbac;
 mod service;
 mod sidecar;
+mod sleep;
 mod stateful_set;
 mod storage;
 mod strategy;
@@ -69,6 +70,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::PriorityClass => &priority_class::PriorityClassStrategy,
         Kind::PodDisruptionBudget => &disruption_budget::BudgetStrategy,
         Kind::Service => &service::ServiceStrategy,
+        Kind::Deployment => &sleep::DeploymentStrategy,
         Kind::StatefulSet => &stateful_set::StatefulSetStrategy,
         Kind::Job => &job::JobStrategy,
         Kind::CronJob => &job::CronJobStrategy,

@@ -1,9 +1,9 @@
 //! The strategy of StatefulSets.
 
-use minipod_proto::v1::Document;
+use minipod_proto::{problem::Problem, v1::Document};
 use serde_json::Value as Json;
 
-use crate::{WriteContext, document, strategy::Strategy};
+use crate::{WriteContext, document, sleep, strategy::Strategy};
 
 pub struct StatefulSetStrategy;
 
@@ -26,5 +26,17 @@ impl Strategy for StatefulSetStrategy {
                 claim.insert("kind".into(), "PersistentVolumeClaim".into());
             }
         });
+    }
+
+    fn prepare_create(&self, new: &mut Document, context: &WriteContext) {
+        sleep::enforce(new, context);
+    }
+
+    fn prepare_update(&self, _: &Document, new: &mut Document, context: &WriteContext) {
+        sleep::enforce(new, context);
+    }
+
+    fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
+        sleep::problems(old, new)
     }
 }

@@ -80,3 +80,30 @@ fn a_stored_cron_job_with_a_wrong_schedule_can_be_suspended() {
     updated(&stored, cron_job("schedule: never, suspend: true"), None).expect("the schedule stays");
     updated(&stored, cron_job("schedule: sometimes"), None).expect_err("another wrong schedule");
 }
+
+#[test]
+fn the_annotations_for_sleep_are_checked_and_take_effect_with_a_write_of_a_client() {
+    use minipod_kube_schema::dormant::is_enforced;
+    use minipod_proto::sleep::AFTER;
+
+    for kind in [Kind::Deployment, Kind::StatefulSet] {
+        let workload = |after: &str, of_template: &str| {
+            let template = format!(
+                "{{metadata: {{labels: {{a: b}}, annotations: {{{of_template}}}}}, spec: {{containers: [{{name: c, image: i}}]}}}}"
+            );
+            let mut workload =
+                object(kind, &format!("spec: {{selector: {{matchLabels: {{a: b}}}}, template: {template}}}"));
+            workload.meta_mut().expect("metadata").annotations.insert(AFTER.to_owned(), after.to_owned());
+            workload
+        };
+        let stored = workload("10m", "");
+        assert!(!is_enforced(updated(&stored, stored.clone(), None).expect("valid").meta()));
+        assert!(is_enforced(updated(&stored, stored.clone(), Some(&User::default())).expect("valid").meta()));
+        let in_template = format!("{AFTER}: 1m");
+        for (wrong, want) in [(workload("soon", ""), "want a duration"), (workload("10m", &in_template), "move it")] {
+            let error = updated(&stored, wrong.clone(), None).expect_err(want).to_string();
+            assert!(error.contains(AFTER) && error.contains(want), "{error}");
+            updated(&wrong, wrong.clone(), None).expect("an earlier release has stored it");
+        }
+    }
+}

@@ -15,6 +15,7 @@
 //! | `network` | the table of Services and NetworkPolicies, and the messages that send it to the agents |
 //! | [`gateway`] | the table of the gateway, and the messages that send it to the agents |
 //! | [`moving_addresses`] | sends the addresses for which the nodes elect a holder |
+//! | `wakes` | wakes the stopped workloads for which a node holds connections |
 //! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
 //! | [`outage`] | records events about silent nodes |
 //! | [`shutdown`] | records the shutdown of a machine, and moves its pods |
@@ -48,5 +49,6 @@ pub mod session;
 mod shutdown;
 pub mod sources;
 pub mod volumes;
+mod wakes;
 
 pub use self::routes::RouteTable;

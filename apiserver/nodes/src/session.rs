@@ -7,6 +7,7 @@
 //! - `send_tables` sends routes, Services, the table of the gateway and the addresses of API servers.
 //! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
+//! - [`wakes::run`] wakes stopped workloads.
 
 use std::{
     collections::HashMap,
@@ -37,7 +38,7 @@ use minipod_proto::{
     node_loss::{is_marked_silent, is_stopped_by_shutdown},
     v1::{
         AgentHello, ApiServers, Heartbeat, Node, NodeStatus, Object, Pod, PodGone, PodStatus, PodStatusAck,
-        ServerMessage, agent_message, server_message, watch_event::Type,
+        ServerMessage, WakeRequest, agent_message, server_message, watch_event::Type,
     },
 };
 use tokio::sync::{Notify, mpsc, watch};
@@ -59,6 +60,7 @@ use crate::{
     routes::AgentRoutes,
     shutdown,
     sources::Sources,
+    wakes,
 };
 
 /// The messages to the agent.
@@ -172,6 +174,7 @@ async fn run(
     let control = slot.sender.clone();
     let mut ended = slot.end.clone();
     let overtaken = Notify::new();
+    let (wakes, wake_requests) = wakes::channel();
     let old_agent = (!hello.selects_pods).then(|| OldAgent::new(Arc::clone(&shared.registry.cache), node.clone()));
     let tables = AgentTables {
         routes: AgentRoutes::new(hello.routes_version),
@@ -185,6 +188,7 @@ async fn run(
         reports: &reports,
         resizes: &resizes,
         renewals: Renewals::new(hello.boot_id),
+        wakes,
         control,
         guard: &guard,
         overtaken: &overtaken,
@@ -215,6 +219,7 @@ async fn run(
     parts.push(Box::pin(session.store()));
     parts.push(Box::pin(session.grant()));
     parts.push(Box::pin(session.renewals.run(&shared.registry, (&node, &guard), shared.grace, &session.control)));
+    parts.push(Box::pin(wakes::run(&shared.registry, &node, wake_requests, &session.control)));
     parts.push(Box::pin(must_end));
     parts.push(Box::pin(overtaken_by));
     let end = parts.next().await.flatten();
@@ -256,6 +261,7 @@ struct Session<'a> {
     reports: &'a Reports,
     resizes: &'a WaitingResizes,
     renewals: Renewals,
+    wakes: mpsc::Sender<WakeRequest>,
     control: mpsc::Sender<Box<ServerMessage>>,
     /// Holds until another session of the node begins on any API server. Reports are written only while it holds, so
     /// that they cannot overwrite reports of the next session.
@@ -309,6 +315,7 @@ impl Session<'_> {
         match message {
             agent_message::Message::Heartbeat(Heartbeat { sequence }) => self.echo(sequence),
             agent_message::Message::LeaseRequest(request) => self.renewals.submit(request),
+            agent_message::Message::WakeRequest(request) => drop(self.wakes.try_send(request)),
             agent_message::Message::PodStatus(report) => self.reports.pod(report.into())?,
             agent_message::Message::NodeStatus(status) => self.reports.node(status),
             agent_message::Message::Event(event) => match keys::object_key(Kind::Pod, &event.namespace, &event.pod) {

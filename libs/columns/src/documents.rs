@@ -3,6 +3,7 @@
 use minipod_proto::{
     Kind,
     selector::LabelSelector,
+    sleep::Sleeping,
     v1::{Document, Time},
 };
 use serde_json::{Value as Json, json};
@@ -10,7 +11,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     age,
     jsonpath::{self, Path},
-    or_none,
+    or_none, sleep,
 };
 
 /// Says how a cell is made from an object. The strings in the variants are JSONPaths.
@@ -24,6 +25,8 @@ enum Cell {
     Count(&'static str),
     /// Two numbers: `2/3`.
     Share(&'static str, &'static str),
+    /// The ready and the wanted replicas, such as `2/3`, and the sleep of the workload.
+    ReadyReplicas,
     /// The time since a timestamp, such as `3m20s`, or `<none>`.
     Since(&'static str),
     /// A label selector, or a map of labels.
@@ -42,7 +45,7 @@ const CONTAINERS: Column = ("CONTAINERS", Text(".spec..containers[*].name"));
 const IMAGES: Column = ("IMAGES", Text(".spec..containers[*].image"));
 const SELECTOR: Column = ("SELECTOR", Selector(".spec.selector"));
 const TEMPLATE: &[Column] = &[CONTAINERS, IMAGES, SELECTOR];
-const READY: Column = ("READY", Share(".status.readyReplicas", ".spec.replicas"));
+const READY: Column = ("READY", Cell::ReadyReplicas);
 
 /// [`columns`] for the kinds that move, back up and restore data.
 fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
@@ -401,6 +404,11 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         Any(path) => or_none(&text(path)),
         Count(path) => count(path).to_string(),
         Share(part, all) => format!("{}/{}", count(part), count(all)),
+        Cell::ReadyReplicas => {
+            let sleep = Sleeping::of(&object["status"]).and_then(|it| sleep::in_brief(&it, now));
+            let sleep = sleep.map(|text| format!(" ({text})")).unwrap_or_default();
+            format!("{}/{}{sleep}", count(".status.readyReplicas"), count(".spec.replicas"))
+        }
         Since(path) if text(path).is_empty() => or_none(""),
         Since(path) => age::since(text(path).parse().ok(), now),
         Selector(path) => or_none(&labels(path)),

@@ -6,6 +6,7 @@ pub mod age;
 mod documents;
 pub mod jsonpath;
 pub mod pod_status;
+pub mod sleep;
 #[cfg(test)]
 mod tests;
 

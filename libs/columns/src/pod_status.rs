@@ -1,6 +1,7 @@
 //! The columns READY, STATUS and RESTARTS of a pod, computed as in kubectl (kubernetes/kubernetes,
 //! pkg/printers/internalversion, printPod).
 
+use minipod_proto::sleep::Depth;
 use minipod_proto::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodHelper, Time};
 
 use super::age;
@@ -59,6 +60,9 @@ pub fn summary(pod: &Pod) -> Summary {
     let initializing = init_containers(pod, &mut summary);
     if !initializing || pod.condition_true("Initialized") {
         app_containers(pod, &mut summary);
+    }
+    if Depth::Freeze.is_reached_by(pod) {
+        summary.status = "Sleeping".to_owned();
     }
     // The states of the containers are those of the node's last report. Unlike kubectl, the columns do not trust them.
     let is_on_silent_node = pod.condition("Ready").is_some_and(|ready| ready.reason == NODE_NOT_READY);

@@ -113,8 +113,21 @@ pub struct Site {
 pub struct Backend {
     /// `NAMESPACE/SERVICE:PORT`, with the port's number or name.
     pub name: String,
-    /// The addresses that get new requests, in order. Without any, a request gets 503.
+    /// The addresses that get new requests, in order. Without any and without `wake`, a request gets 503.
     pub endpoints: Vec<SocketAddr>,
+    /// Set while the Service has no endpoints because its workload may sleep.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wake: Option<Wake>,
+}
+
+/// The way to wake the workload of a backend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Wake {
+    /// The Service's cluster IP and port. A connection to it wakes the workload.
+    pub address: SocketAddr,
+    /// The longest time for which a request waits for an endpoint.
+    pub timeout_s: u32,
 }
 
 /// A certificate with its key.

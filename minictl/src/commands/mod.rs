@@ -62,3 +62,4 @@ mod why_claims;
 mod why_nodes;
 mod why_placement;
 mod why_route;
+mod why_sleep;

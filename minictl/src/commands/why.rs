@@ -103,6 +103,7 @@ async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<
     let events = events::readable(connection, &object).await?;
     let mut lines = why_workload::lines(kind, &json, &pods, &events);
     why_held::add_to(&mut lines, kind, &json, &pods, &events);
+    super::why_sleep::add_to(&mut lines, connection, kind, &json, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
     print_lines(&lines)

@@ -18,6 +18,7 @@ pub mod usage;
 pub mod why;
 pub mod why_held;
 pub mod why_placement;
+pub mod why_sleep;
 pub mod why_workload;
 
 pub use minipod_columns::{age, pod_status};

@@ -2,11 +2,12 @@
 
 use std::fmt::Write as _;
 
+use minipod_proto::sleep::POD_CONDITION;
 use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodHelper, Time};
 use minipod_proto::{Phase, Resource};
 
 use super::pod_status::summary;
-use super::{age, columns, helpers, text};
+use super::{age, columns, helpers, text, why_sleep};
 
 /// Maximum number of events that are shown, the newest first.
 const EVENTS: usize = 10;
@@ -25,6 +26,9 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
     scheduling(&mut out, pod, reasons, now);
     containers(&mut out, pod);
     conditions(&mut out, pod, now);
+    if let Some(sleep) = why_sleep::of_pod(pod, now) {
+        line(&mut out, 0, &sleep);
+    }
     if !pod.status().message.is_empty() {
         line(&mut out, 0, &format!("status: {}", pod.status().message));
     }
@@ -217,7 +221,7 @@ fn container_problem(container: &ContainerStatus) -> Option<String> {
 /// Adds the conditions that are not True and have a reason or a message.
 fn conditions(out: &mut String, pod: &Pod, now: Time) {
     // For a pod without a node, the function `scheduling` has already described the condition PodScheduled.
-    let is_described = |kind: &str| kind == "PodScheduled" && pod.node_name().is_none();
+    let is_described = |kind: &str| kind == POD_CONDITION || (kind == "PodScheduled" && pod.node_name().is_none());
     for condition in pod
         .status()
         .conditions

@@ -12,7 +12,7 @@
 //! | `request` | the steps of one request |
 //! | `lookup` | the route for a request, and the listener for a TLS connection |
 //! | `guards` | rate limits, basic and external authentication |
-//! | `back` | the choice of an endpoint, kept connections, both bodies |
+//! | `back` | the choice of an endpoint, kept connections, both bodies, the wait for a sleeping backend |
 //! | `message` | pure functions on hosts, paths and headers |
 //! | `answer` | the body of an answer, and the gateway's own answers |
 //! | `worker` | the state of one thread, and the state that all threads share |
@@ -45,4 +45,5 @@ mod worker;
 pub use accept::InnerSockets;
 pub use limits::Limits;
 pub use threads::{Config, run};
+pub use tls::Connectors;
 pub use worker::Tracer;

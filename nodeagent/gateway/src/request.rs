@@ -22,6 +22,7 @@ use crate::{
         choice,
         exchange::{Exchange, LONGEST_MS, Times},
         upload::Upload,
+        wake,
     },
     client::{Client, OpenRequest},
     guards::{self, external},
@@ -187,7 +188,8 @@ impl<'a> Visit<'a> {
         }
         let mut new_cookies = Vec::new();
         if let Some(auth) = &route.guards.external {
-            let backend = self.table.backend(&auth.backend);
+            let woken = wake::table_after(&shared.table, self.table, &auth.backend).await?;
+            let backend = woken.as_deref().unwrap_or(self.table).backend(&auth.backend);
             let question = external::Question { auth, backend, target: self.target, is_https, stats: self.stats };
             new_cookies = Box::pin(question.ask(&self.worker.pools, head)).await?;
         }
@@ -254,6 +256,7 @@ impl<'a> Visit<'a> {
             backend = &canary.backend;
             self.stats = found.counted.canary_stats.as_ref().unwrap_or(self.stats);
         }
+        let woken = wake::table_after(&self.worker.shared.table, self.table, backend).await?;
         let times = Times::new(&self.worker.shared.limits, Some(forward), hops::is_grpc(&head.headers));
         let protocol = match forward.protocol {
             // Only HTTP/1.1 has upgrades. Servers with both gRPC and WebSocket speak both versions at one port.
@@ -263,7 +266,7 @@ impl<'a> Visit<'a> {
         };
         let mut exchange = Exchange {
             pools: &self.worker.pools,
-            backend: self.table.backend(backend),
+            backend: woken.as_deref().unwrap_or(self.table).backend(backend),
             protocol,
             token,
             times,

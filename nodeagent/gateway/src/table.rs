@@ -28,6 +28,8 @@ use crate::report::stats::{Registry, Stats};
 pub struct CurrentTable {
     table: RwLock<Arc<Table>>,
     changed: Notify,
+    /// Wakes all callers of [`CurrentTable::until`].
+    replaced: Notify,
 }
 
 impl CurrentTable {
@@ -40,6 +42,21 @@ impl CurrentTable {
     pub fn set(&self, table: Table) {
         *self.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
         self.changed.notify_one();
+        self.replaced.notify_waiters();
+    }
+
+    /// Waits for a table that `is_wanted` accepts.
+    pub async fn until(&self, is_wanted: impl Fn(&Table) -> bool) -> Arc<Table> {
+        loop {
+            // Made before the look, so that it sees each later change.
+            let replaced = self.replaced.notified();
+            let table = self.get();
+            if is_wanted(&table) {
+                return table;
+            }
+            drop(table);
+            replaced.await;
+        }
     }
 
     /// Waits for a new table. Only one task may call it.
@@ -103,6 +120,8 @@ pub struct Backend {
     pub endpoints: Vec<Endpoint>,
     /// Counts the requests for the round robin. All versions of the row share it.
     pub turn: Arc<AtomicUsize>,
+    /// Set while its workload sleeps.
+    pub wake: Option<rows::Wake>,
 }
 
 /// One endpoint.
@@ -240,7 +259,7 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, Problem> {
         Endpoint { address: *address, token }
     };
     let turn = old.map(|old| Arc::clone(&old.turn)).unwrap_or_default();
-    Ok(Backend { endpoints: backend.endpoints.iter().map(endpoint).collect(), turn })
+    Ok(Backend { endpoints: backend.endpoints.iter().map(endpoint).collect(), turn, wake: backend.wake })
 }
 
 fn certificate(row: Row) -> Result<Certificate, Problem> {
@@ -284,7 +303,8 @@ mod tests {
         let registry = Arc::default();
         let file = |port: u16| {
             let site = Row::Site(rows::Site { host: "a".into(), ..rows::Site::default() });
-            let backend = Row::Backend(rows::Backend { name: "b".into(), endpoints: vec![([10; 4], port).into()] });
+            let backend =
+                Row::Backend(rows::Backend { name: "b".into(), endpoints: vec![([10; 4], port).into()], wake: None });
             String::from_utf8(rows::to_file([site, backend].map(|row| (row.key(), row.to_json())))).expect("JSON")
         };
         let old = Table::default().next(&file(1), &registry);

@@ -83,6 +83,9 @@ pub struct Connectors {
 
 impl Connectors {
     /// Connectors that accept every certificate, as [`minipod_routing::route::Protocol`] says.
+    ///
+    /// # Errors
+    /// When the TLS library lacks a safe version of the protocol.
     pub fn new() -> Result<Connectors, Error> {
         let connector = |protocol: &[u8]| {
             let builder = ClientConfig::builder_with_provider(default_provider().into());

@@ -9,7 +9,7 @@ use http::Request;
 use minipod_nodeagent_gateway::Limits;
 use minipod_routing::{
     route::{Forward, Protocol},
-    table::Row,
+    table::{Row, Wake},
 };
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 
@@ -143,4 +143,28 @@ async fn many_open_streams_get_more_connections() {
         }
     }
     assert_eq!(count(&backend.counts.connections), 3);
+}
+
+#[tokio::test]
+async fn a_request_for_a_sleeping_backend_knocks_and_waits_for_a_checked_endpoint() {
+    let [service, woken] = ["service", "woken"].map(Backend::start);
+    let asleep = |timeout_s| {
+        let mut rows = shop([route("/", web())], &[]);
+        for row in &mut rows {
+            if let Row::Backend(backend) = row {
+                backend.wake = Some(Wake { address: service.address, timeout_s });
+            }
+        }
+        rows
+    };
+    let gateway = Gateway::start(&asleep(120)).await;
+    let wake = async {
+        until(async || count(&service.counts.connections) > 0).await;
+        gateway.write(&shop([route("/", web())], &[woken.address]), "");
+    };
+    let (reply, ()) = tokio::join!(gateway.ask(get("/")), wake);
+    assert_eq!(reply.header("backend"), "woken");
+
+    gateway.change(&asleep(1), "").await;
+    assert_eq!(gateway.ask(get("/")).await.status, 503);
 }

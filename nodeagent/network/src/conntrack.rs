@@ -5,24 +5,21 @@
 //! nothing. An SCTP connection has an end, but its programs often use a fixed port on both sides. So the kernel would
 //! mistake a new connection for the old one, and send its packets to the old pod.
 //!
+//! It also finds the pods that have open connections, which must not sleep.
+//!
 //! The constants are those of linux/netfilter/nfnetlink_conntrack.h.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST};
-use netlink_sys::protocols::NETLINK_NETFILTER;
-use netlink_sys::{Socket, SocketAddr};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
+
+use crate::nfnetlink::{self, attribute, message, receive};
 
 /// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE` of `NFNL_SUBSYS_CTNETLINK`.
 const GET: u16 = 1 << 8 | 1;
 const DELETE: u16 = 1 << 8 | 2;
-/// Bytes of `nlmsghdr` and `nfgenmsg`.
-const HEADERS: usize = 16 + 4;
-const AF_INET: u8 = 2;
-const NLMSG_ERROR: u16 = 2;
-const NLMSG_DONE: u16 = 3;
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_TUPLE_IP: u16 = 1;
@@ -32,12 +29,16 @@ const CTA_TUPLE_PROTO: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
 const CTA_PROTO_SRC_PORT: u16 = 2;
 const CTA_PROTO_DST_PORT: u16 = 3;
+const CTA_PROTOINFO: u16 = 4;
+const CTA_PROTOINFO_TCP: u16 = 1;
+const CTA_PROTOINFO_TCP_STATE: u16 = 1;
+const CTA_MARK: u16 = 8;
+/// `TCP_CONNTRACK_SYN_RECV` to `TCP_CONNTRACK_CLOSE_WAIT`: at least one side can still send.
+const OPEN_STATES: std::ops::RangeInclusive<u8> = 2..=5;
 /// IPPROTO_UDP.
 pub(super) const UDP: u8 = 17;
 /// IPPROTO_SCTP.
 pub(super) const SCTP: u8 = 132;
-/// Size of the receive buffer. The kernel puts at most 32 KiB into one answer of a dump.
-const ANSWER_BYTES: usize = 64 << 10;
 
 /// A UDP or SCTP connection, described by its first packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,11 +80,28 @@ pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()
     })
 }
 
+/// Those of the addresses that have accepted a TCP connection which is still open, and lacks the bits `ignored_mark`.
+///
+/// # Errors
+/// An error of netlink.
+pub(super) fn with_open_connections(among: &BTreeSet<Ipv4Addr>, ignored_mark: u32) -> io::Result<BTreeSet<Ipv4Addr>> {
+    let receiver = |entry: &[u8]| {
+        let tcp = attribute(attribute(entry, CTA_PROTOINFO)?.0, CTA_PROTOINFO_TCP)?.0;
+        let state = attribute(tcp, CTA_PROTOINFO_TCP_STATE)?.0.first()?;
+        let mark = attribute(entry, CTA_MARK).and_then(|(mark, _)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
+        let reply = Tuple::parse(attribute(entry, CTA_TUPLE_REPLY)?.0)?;
+        (OPEN_STATES.contains(state) && mark & ignored_mark == 0).then_some(*reply.from.ip())
+    };
+    let socket = nfnetlink::open()?;
+    let mut found = BTreeSet::new();
+    socket.send(&message(GET, NLM_F_DUMP, &[]), 0)?;
+    receive(&socket, |entry| found.extend(receiver(entry).filter(|address| among.contains(address))))?;
+    Ok(found)
+}
+
 /// Deletes each entry for which `stale_tuple` returns the attribute that identifies it.
 fn delete_where(stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
-    let mut socket = Socket::new(NETLINK_NETFILTER)?;
-    socket.bind_auto()?;
-    socket.connect(&SocketAddr::new(0, 0))?;
+    let socket = nfnetlink::open()?;
     let mut stale = Vec::new();
     socket.send(&message(GET, NLM_F_DUMP, &[]), 0)?;
     receive(&socket, |body| stale.extend(stale_tuple(body).map(<[u8]>::to_vec)))?;
@@ -96,53 +114,6 @@ fn delete_where(stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> 
         }
     }
     Ok(())
-}
-
-fn message(kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(HEADERS + attributes.len());
-    let length = u32::try_from(HEADERS + attributes.len()).unwrap_or(u32::MAX);
-    bytes.extend(length.to_ne_bytes());
-    bytes.extend(kind.to_ne_bytes());
-    bytes.extend((NLM_F_REQUEST | flags).to_ne_bytes());
-    // Sequence number and port, both 0: the agent sends one request at a time.
-    bytes.extend([0; 8]);
-    bytes.extend([AF_INET, 0, 0, 0]);
-    bytes.extend(attributes);
-    bytes
-}
-
-/// Reads one answer completely: all parts of a dump, or the acknowledgement.
-fn receive(socket: &Socket, mut on_message: impl FnMut(&[u8])) -> io::Result<()> {
-    let mut answer = Vec::with_capacity(ANSWER_BYTES);
-    loop {
-        answer.clear();
-        socket.recv(&mut answer, 0)?;
-        let mut rest = &answer[..];
-        while let Some((kind, body, next)) = next_message(rest) {
-            match kind {
-                NLMSG_DONE => return Ok(()),
-                NLMSG_ERROR => {
-                    return match read_i32(body) {
-                        0 => Ok(()),
-                        code => Err(io::Error::from_raw_os_error(-code)),
-                    };
-                }
-                _ => on_message(body.get(4..).unwrap_or_default()),
-            }
-            rest = next;
-        }
-    }
-}
-
-fn next_message(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
-    let length = usize::try_from(read_i32(bytes)).ok()?;
-    let kind = u16::from_ne_bytes(bytes.get(4..6)?.try_into().ok()?);
-    let next = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
-    Some((kind, bytes.get(16..length)?, next))
-}
-
-fn read_i32(bytes: &[u8]) -> i32 {
-    bytes.first_chunk().map_or(0, |bytes| i32::from_ne_bytes(*bytes))
 }
 
 /// Reads the entry of a connection. Also returns the attribute that identifies the connection in a request. `None` for
@@ -185,34 +156,10 @@ impl Tuple {
     }
 }
 
-/// The value of the first attribute of the kind `wanted`, and the whole attribute with its header.
-fn attribute(bytes: &[u8], wanted: u16) -> Option<(&[u8], &[u8])> {
-    attributes(bytes).find(|(kind, ..)| *kind == wanted).map(|(_, value, with_header)| (value, with_header))
-}
-
-/// Splits a message into its attributes. For each: kind, value, and the whole attribute with its header.
-fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
-    std::iter::from_fn(move || {
-        let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));
-        // The two upper bits are flags (nested, byte order).
-        let kind = u16::from_ne_bytes(bytes.get(2..4)?.try_into().ok()?) & 0x3fff;
-        let with_header = bytes.get(..length).filter(|with_header| with_header.len() >= 4)?;
-        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some((kind, &with_header[4..], with_header))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn made(kind: u16, value: &[u8]) -> Vec<u8> {
-        let length = u16::try_from(4 + value.len()).expect("a short one");
-        let mut bytes = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
-        bytes.extend(value);
-        bytes.resize(bytes.len().next_multiple_of(4), 0);
-        bytes
-    }
+    use crate::nfnetlink::encode as made;
 
     #[test]
     fn connections_without_an_end_are_known_by_who_opened_them_and_to_which_port() {

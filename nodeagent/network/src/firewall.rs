@@ -29,9 +29,10 @@ pub const NAMESERVER: Ipv4Addr = Ipv4Addr::new(169, 254, 76, 53);
 /// The port of the node's DNS server, at the bridge's address. The port is not 53, because another program of the
 /// machine may listen on port 53 there.
 pub const DNS_PORT: u16 = 7653;
-/// The suffixes of the names of the nftables tables for Services and NetworkPolicies.
+/// The suffixes of the names of the nftables tables for Services, NetworkPolicies and sleep.
 pub(super) const SERVICES: &str = "_services";
 pub(super) const POLICIES: &str = "_policies";
+pub(super) const SLEEP: &str = "_sleep";
 
 /// A forwarding rule: pods call the API at a fixed address, and the node passes these connections to one API server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,7 +140,7 @@ fn route_localnet(bridge: &str, is_needed: bool) {
 /// Removes the agent's rules.
 pub(super) fn disable(bridge: &str) {
     let name = table_name(bridge);
-    let tables = ["", SERVICES, POLICIES].map(|end| delete_table(&format!("{name}{end}")));
+    let tables = ["", SERVICES, POLICIES, SLEEP].map(|end| delete_table(&format!("{name}{end}")));
     let removed = nft(&(tables.concat() + &delete_ipv6_table(&name, Path::new(IPV6).exists())));
     if let Err(error) = removed.and(machine_rules::remove(bridge, DNS_PORT)) {
         tracing::debug!(%error, "packet rules are not removed");
@@ -313,7 +314,7 @@ pub(super) fn nft(rules: &str) -> io::Result<()> {
     run_nft(&["-f", "-"], rules).map(drop)
 }
 
-fn run_nft(arguments: &[&str], input: &str) -> io::Result<String> {
+pub(super) fn run_nft(arguments: &[&str], input: &str) -> io::Result<String> {
     run(&find_program("nft").unwrap_or_else(|| "nft".to_owned()), arguments, input)
 }
 

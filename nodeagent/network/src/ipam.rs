@@ -48,6 +48,11 @@ impl Ipam {
         self.by_uid.get(uid).copied()
     }
 
+    /// The uid of the pod that has this address.
+    pub(super) fn holder(&self, ip: Ipv4Addr) -> Option<&str> {
+        self.by_uid.iter().find(|(_, own)| **own == ip).map(|(uid, _)| uid.as_str())
+    }
+
     /// Whether no pod has an address.
     pub(super) fn is_empty(&self) -> bool {
         self.by_uid.is_empty()

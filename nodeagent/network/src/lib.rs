@@ -6,6 +6,7 @@
 //! - [`Network`] sets up the node's side and connects pods to it.
 //! - [`ServiceRules`] makes the packet rules for Services.
 //! - [`PolicyRules`] makes those for NetworkPolicies, from [`KnownPolicies`].
+//! - [`sleep`] sees the use of pods, and holds packets while a workload wakes.
 //! - [`Changes`] reports that somebody has changed the node's links, addresses or routes.
 //! - [`moving`] elects the holders of the addresses that move between the nodes.
 //! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
@@ -39,6 +40,7 @@ pub mod moving;
 mod netlink;
 mod netns;
 mod network;
+mod nfnetlink;
 mod policies;
 mod ports;
 mod programs;
@@ -46,6 +48,7 @@ mod reachability;
 mod requests;
 mod routes;
 mod services;
+pub mod sleep;
 mod sysctls;
 
 pub use changes::Changes;
@@ -59,7 +62,7 @@ pub use policies::{Isolation, KnownPolicies, PolicyPlan, PolicyRules};
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};
-pub use services::{Reserved, ServiceChanges, ServiceRules};
+pub use services::{Reserved, ServiceChanges, ServiceRules, WaitingPort, WaitingPorts};
 
 #[cfg(test)]
 mod tests;

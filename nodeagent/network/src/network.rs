@@ -275,6 +275,12 @@ impl Network {
         self.shared.lock().ipam.get(uid)
     }
 
+    /// The uid of the pod that has this address.
+    #[must_use]
+    pub fn holder(&self, address: Ipv4Addr) -> Option<String> {
+        self.shared.lock().ipam.holder(address).map(str::to_owned)
+    }
+
     /// Frees the pod's address and ports. Call it when the pod's network namespace is deleted or about to be deleted:
     /// the kernel removes the veth together with the namespace. A background thread removes a veth that still exists
     /// half a second later.

@@ -2,8 +2,10 @@
 //! the deaths of all kinds of processes.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
 
-use minipod_podshim::cgroup::Cgroups;
+use minipod_podshim::cgroup::{Cgroups, thaw::V1_FREEZER};
 use minipod_podshim::cleanup::{self, Presence};
 use minipod_podshim::deadline::Deadline;
 use minipod_podshim::protocol::{Empty, EventKind, Fault, RequestKind, ResponseKind, SandboxPhase, SandboxSpec};
@@ -67,6 +69,34 @@ fn nothing_starts_after_the_deadline() {
     let refused = pod.try_start(pod.spec("late", "true")).expect_err("it is too late");
     assert!(refused.detail.contains("deadline"), "{refused:?}");
     pod.stop();
+}
+
+#[test]
+fn a_frozen_pod_ends_at_its_deadline_without_an_agent() {
+    let mut pod = Pod::spawn();
+    let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).expect("the time");
+    let term_at_ms = u64::try_from(std::time::Duration::from(now).as_millis()).expect("a time") + 5_000;
+    Deadline { term_at_ms, kill_at_ms: 1 << 40 }.save(pod.dir.path()).expect("saved");
+    pod.create_sandbox(SandboxSpec { attempt: 1, hostname: "x".into(), has_deadline: true, ..SandboxSpec::default() });
+    let started = pod.start(pod.spec("a", "trap 'exit 7' TERM; sleep 1000 & wait"));
+    let cgroups = Cgroups::detect().expect("cgroups");
+    let processes = || cgroups.pod(&pod.root, &pod.uid).processes();
+    until("the shell's child", || processes().len(), |count| *count == 3);
+    let of_version_1 = Path::new(V1_FREEZER).join(&pod.root).join(&pod.uid);
+    if let Cgroups::V2(top) = &cgroups {
+        fs::write(top.join(&pod.root).join(&pod.uid).join("cgroup.freeze"), "1").expect("frozen");
+    } else {
+        fs::create_dir_all(&of_version_1).expect("a cgroup");
+        fs::write(of_version_1.join("cgroup.procs"), started.pid.to_string()).expect("moved");
+        fs::write(of_version_1.join("freezer.state"), "FROZEN").expect("frozen");
+    }
+    let ended = pod.agent.ended("a");
+    assert_eq!((ended.exit_code, ended.by_deadline), (7, true));
+    pod.stop();
+    for dir in of_version_1.ancestors().take(2) {
+        // Version 2 has no such directory.
+        let _ = fs::remove_dir(dir);
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod devices;
 mod session;
 mod shutdown;
+mod sleep;
 mod tokens;
 
 use std::net::Ipv4Addr;
@@ -52,6 +53,7 @@ use crate::node::policies::NodePolicies;
 use crate::node::problems::Part;
 use crate::node::requirements;
 use crate::node::services::NodeServices;
+use crate::node::sleep::NodeSleep;
 use crate::pages::Pages;
 use crate::paths::Paths;
 use crate::pod::execute::make_mount_points;
@@ -170,7 +172,9 @@ impl Agent {
         let network = Arc::new(NodeNetwork::new(net_config(config, &settings, &known), paths.pod_cidr()));
         let (rules, dns) =
             (ServiceRules::new(&config.bridge, &name), DnsProcess::new(paths.clone(), config.resolv_conf.clone()));
-        let services = Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns));
+        let freezer = recover_claims(&paths, config);
+        let sleep = Arc::new(NodeSleep::new(&config.bridge, freezer.clone()));
+        let services = Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns, sleep.clone()));
         let policy_rules = PolicyRules::new(&config.bridge);
         let policies = Arc::new(NodePolicies::load(network.clone(), &paths, policy_rules, saved_pods(&paths)));
         let launcher = Launcher::new(&paths, config.cgroup_root.clone(), policies.clone());
@@ -201,7 +205,8 @@ impl Agent {
         let mounter = crate::volumes::external::mounter(&node, &paths, kubelet_dirs.clone(), &tokens)?;
         let security = Arc::new(security(config, users));
         let host = Arc::new(PodHost {
-            freezer: recover_claims(&paths, config),
+            freezer,
+            sleep: sleep.clone(),
             settings: pod_settings(config),
             devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
             kubelet_dirs,
@@ -229,6 +234,7 @@ impl Agent {
             Arc::new_cyclic(|pods| Pods::new(Box::new(WorkerSpawner { host: host.clone(), pods: pods.clone() })));
         let streams = Arc::new(Streams {
             limits: StreamLimits::default(),
+            sleep,
             pages: Arc::new(Pages::new(host.clone(), config.cgroup_root.clone(), config.login_path())),
             node: node.name.clone(),
             dialer: dialer.clone(),
@@ -357,10 +363,13 @@ impl Agent {
         self.host.supervisors.keep_spare(&self.host.paths.pods_run(), &self.host.steps).await;
     }
 
-    /// Allows no new steps, and waits until the running steps have ended, for at most `patience`. Returns the number of
-    /// pods that stay on the node.
+    /// Allows no new steps, and waits until the running steps have ended, for at most `patience`. Thaws the pods that
+    /// sleep. Returns the number of pods that stay on the node.
     pub async fn drain(&self, patience: Duration) -> usize {
         self.host.steps.drain(patience).await;
+        let sleep = self.host.sleep.clone();
+        // An error means that the runtime has ended. The next agent then thaws the pods.
+        let _ = tokio::task::spawn_blocking(move || sleep.end()).await;
         self.pods.count()
     }
 
@@ -382,7 +391,7 @@ impl Agent {
     }
 }
 
-/// Mounts the disks of claims, and thaws the pods that an earlier agent has frozen for a backup.
+/// Mounts the disks of claims, and thaws the pods that an earlier agent has frozen.
 fn recover_claims(paths: &Paths, config: &Config) -> Arc<Freezer> {
     let freezer = Freezer::new(&config.cgroup_root);
     freezer.thaw_all();

@@ -106,6 +106,7 @@ impl SessionHandler for Agent {
             Some(Message::ApiServers(servers)) => self.use_servers(server, &servers).await,
             Some(Message::Gateway(changes)) => self.gateway.take(changes),
             Some(Message::MovingAddresses(list)) => self.addresses.take(list),
+            Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),
             Some(Message::Heartbeat(_)) | None => {}
         }
     }

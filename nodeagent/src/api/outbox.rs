@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use minipod_proto::v1::{EventReport, NodeStatus, PodStatusAck, PodStatusReport, agent_message};
+use minipod_proto::v1::{EventReport, NodeStatus, PodStatusAck, PodStatusReport, WakeRequest, agent_message};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -24,6 +24,8 @@ pub const MAX_EVENTS: usize = 512;
 const EVENTS_DELAY: Duration = Duration::from_millis(100);
 /// When this many events wait, the agent sends them at once.
 const MANY_EVENTS: usize = 64;
+/// Maximum number of waiting requests to wake a workload. The node repeats a dropped one after a second.
+const MAX_WAKES: usize = 1_024;
 
 /// The waiting messages. All pod workers add to them; the session sends them.
 #[derive(Debug, Default)]
@@ -43,6 +45,7 @@ struct Inner {
     events_due: Option<Instant>,
     dropped_events: u64,
     node: Option<NodeStatus>,
+    wakes: VecDeque<WakeRequest>,
 }
 
 #[derive(Debug)]
@@ -94,6 +97,16 @@ impl Outbox {
         self.changed.notify_one();
     }
 
+    /// Adds a request to wake a workload.
+    pub fn wake(&self, request: WakeRequest) {
+        let mut inner = self.lock();
+        if inner.wakes.len() < MAX_WAKES {
+            inner.wakes.push_back(request);
+        }
+        drop(inner);
+        self.changed.notify_one();
+    }
+
     /// Replaces the node's waiting status.
     pub fn node_status(&self, status: NodeStatus) {
         self.lock().node = Some(status);
@@ -115,18 +128,23 @@ impl Outbox {
         }
     }
 
-    /// Marks all statuses as not sent, so that a new session sends the unacknowledged statuses again.
+    /// Marks all statuses as not sent, so that a new session sends the unacknowledged statuses again. The
+    /// clients of old requests to wake may have given up.
     pub fn rewind(&self) {
+        self.lock().wakes.clear();
         for entry in self.lock().statuses.values_mut() {
             entry.sent = false;
         }
         self.changed.notify_one();
     }
 
-    /// Takes the next message to send: pod statuses first, then the node's status, then events that are due. An event
-    /// or the node's status is removed from the outbox. A pod's status stays until the API server has acknowledged it.
+    /// Takes the next message to send: requests to wake first, then pod statuses, the node's status, and events that
+    /// are due. A pod's status stays until the API server has acknowledged it. All else leaves the outbox.
     pub fn next(&self) -> Option<agent_message::Message> {
         let mut inner = self.lock();
+        if let Some(request) = inner.wakes.pop_front() {
+            return Some(agent_message::Message::WakeRequest(request));
+        }
         if let Some(entry) =
             inner.statuses.values_mut().filter(|entry| !entry.sent).min_by_key(|entry| entry.report.sequence)
         {

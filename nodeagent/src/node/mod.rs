@@ -16,6 +16,7 @@ pub mod requirements;
 pub mod resident;
 mod server_addresses;
 pub mod services;
+pub mod sleep;
 pub mod status;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

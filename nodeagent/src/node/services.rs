@@ -18,6 +18,7 @@ use super::lock;
 use super::network::NodeNetwork;
 use super::problems::Part;
 use super::server_addresses::ServerAddresses;
+use super::sleep::NodeSleep;
 use crate::net::{NAMESERVER, Network, Reserved, ServiceChanges, ServiceRules};
 use crate::report::chain;
 
@@ -78,6 +79,7 @@ struct Followers {
 #[derive(Debug)]
 pub struct NodeServices {
     network: Arc<NodeNetwork>,
+    sleep: Arc<NodeSleep>,
     file: PathBuf,
     /// `None`: no API server has sent Services, as none of version 0.1.0 does.
     known: Mutex<Option<Known>>,
@@ -96,7 +98,13 @@ pub struct NodeServices {
 impl NodeServices {
     /// Reads the copy in `file`, and changes nothing yet.
     #[must_use]
-    pub fn load(network: Arc<NodeNetwork>, file: PathBuf, rules: ServiceRules, dns: DnsProcess) -> Self {
+    pub fn load(
+        network: Arc<NodeNetwork>,
+        file: PathBuf,
+        rules: ServiceRules,
+        dns: DnsProcess,
+        sleep: Arc<NodeSleep>,
+    ) -> Self {
         let copy = RulesReader::new(file.clone()).news();
         let followers = Followers {
             rules,
@@ -108,6 +116,7 @@ impl NodeServices {
         };
         let services = Self {
             network,
+            sleep,
             file,
             known: Mutex::default(),
             own_servers: Mutex::default(),
@@ -238,7 +247,9 @@ impl NodeServices {
         servers.extend(self.network.api().map(|api| api.server));
         let of_nodes = reserved.of_nodes.iter().filter_map(|ip| ip.parse().ok()).collect();
         let reserved = Reserved { services: reserved.service_cidr.parse().ok(), servers, of_nodes };
+        self.sleep.begin_change();
         followers.rules.apply(network, changes, &reserved).map_err(|error| chain(&error))?;
+        self.sleep.end_change(followers.rules.waiting_ports());
         *lock(&self.refused) = followers.rules.refused();
         self.has_requests.store(followers.rules.has_requests(), Ordering::Relaxed);
         checked

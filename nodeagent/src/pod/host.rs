@@ -27,6 +27,7 @@ use crate::node::local::LocalNode;
 use crate::node::network::NodeNetwork;
 use crate::node::policies::NodePolicies;
 use crate::node::services::NodeServices;
+use crate::node::sleep::NodeSleep;
 use crate::paths::Paths;
 use crate::pod_facts::PodFacts;
 use crate::security::Security;
@@ -51,8 +52,10 @@ pub struct PodSettings {
 /// The parts of the agent that the workers of pods and their steps use.
 #[derive(Debug)]
 pub struct PodHost {
-    /// Knows the pods that are frozen for a backup.
+    /// Knows the pods that are frozen.
     pub freezer: Arc<Freezer>,
+    /// Lets unused pods rest.
+    pub sleep: Arc<NodeSleep>,
     /// The settings for pods.
     pub settings: PodSettings,
     /// The paths of the agent's files.
@@ -211,16 +214,19 @@ pub(super) mod tests {
         };
         let rules = crate::net::ServiceRules::new("mptest0", "node");
         let dns = crate::node::dns::DnsProcess::new(paths.clone(), PathBuf::new());
+        let freezer = Arc::new(Freezer::new("minipod"));
+        let sleep = Arc::new(NodeSleep::new("mptest0", freezer.clone()));
         let helper = PathBuf::from("/bin/true");
         Arc::new(PodHost {
             tokens: Arc::new(Tokens::new(1_000)),
             kubelet_dirs: KubeletDirs::choose(crate::kubelet_dirs::View::Own, &paths),
             mounter: mounter(&node, &paths, Default::default(), &Tokens::new(1_000)).expect("no records"),
             refreshing: Mutex::default(),
-            freezer: Arc::new(Freezer::new("minipod")),
+            freezer,
+            sleep: sleep.clone(),
             settings: PodSettings { max_restart_backoff_ms: 300_000, ..PodSettings::default() },
             node,
-            services: Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns)),
+            services: Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns, sleep)),
             policies: Arc::new(NodePolicies::load(network.clone(), &paths, PolicyRules::new("mptest0"), Vec::new())),
             network,
             sources: Arc::new(crate::api::sources::Sources::load(paths.sources())),

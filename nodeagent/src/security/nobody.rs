@@ -7,7 +7,10 @@
 use std::io;
 use std::net::IpAddr;
 
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
+
+use crate::net::sleep::PROBE_MARK;
 
 /// The id of the user nobody and of its group.
 const NOBODY: u32 = 65_534;
@@ -23,7 +26,7 @@ pub fn socket(to: IpAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Connects as the user `nobody`. Tries the host's addresses in order until one accepts the connection.
+/// Connects as the user `nobody`, for a probe or a hook. The connection does not keep a pod awake. Tries the host's addresses in order until one accepts the connection.
 ///
 /// # Errors
 /// When the host cannot be resolved, or no address accepts the connection. In the second case, this is the error of the
@@ -31,7 +34,13 @@ pub fn socket(to: IpAddr) -> io::Result<TcpSocket> {
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let mut outcome = Err(io::Error::other("the host has no address"));
     for address in lookup_host((host, port)).await? {
-        outcome = async { socket(address.ip())?.connect(address).await }.await;
+        let connect = async {
+            let socket = socket(address.ip())?;
+            // Without the right to set a mark, the probe still works.
+            let _ = setsockopt(&socket, sockopt::Mark, &PROBE_MARK);
+            socket.connect(address).await
+        };
+        outcome = connect.await;
         if outcome.is_ok() {
             break;
         }

@@ -27,6 +27,7 @@ use crate::api::dialer::Dialer;
 use crate::claim_data::ClaimData;
 use crate::manifest::{Uid, any_container};
 use crate::node::network::NodeNetwork;
+use crate::node::sleep::NodeSleep;
 use crate::pages::Pages;
 use crate::paths::Paths;
 use crate::pod::images::Images;
@@ -75,6 +76,8 @@ pub struct Streams {
     pub pages: Arc<Pages>,
     /// Moves, saves and restores the data of claims.
     pub claim_data: Arc<ClaimData>,
+    /// Wakes a pod for the requests that need its processes.
+    pub sleep: Arc<NodeSleep>,
 }
 
 /// A container of a pod on this node.
@@ -89,6 +92,17 @@ struct RunningContainer {
     shim: Shim,
     name: String,
     attempt: u32,
+}
+
+/// The name of a request that counts as use of its pod.
+fn visitor(request: &Request) -> Option<&'static str> {
+    match request {
+        Request::Exec(_) => Some("exec"),
+        Request::Attach(_) => Some("attach"),
+        Request::Copy(_) => Some("cp"),
+        Request::Port(_) => Some("port-forward"),
+        _ => None,
+    }
 }
 
 impl Streams {
@@ -131,6 +145,7 @@ impl Streams {
 
     /// Handles a request. `uid` is the pod's uid, if the request is about a pod.
     async fn handle(&self, tunnel: &mut Tunnel, uid: &str, request: Option<Request>) -> Result<(), Status> {
+        let _visit = request.as_ref().and_then(visitor).map(|visitor| self.sleep.visit(uid, visitor));
         match request {
             Some(Request::Logs(request)) => {
                 let container = self.find(uid, &request.container).await?;

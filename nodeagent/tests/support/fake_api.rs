@@ -280,6 +280,7 @@ impl FakeApi {
                 state.reports.push(report);
                 Some(ToAgent::PodStatusAck(ack))
             }
+            FromAgent::WakeRequest(_) => None,
             FromAgent::Event(event) => {
                 state.events.push(event);
                 None

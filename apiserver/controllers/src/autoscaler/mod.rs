@@ -90,7 +90,10 @@ fn scale_of(scaler: &Autoscaler, inputs: &Inputs, view: &dyn View) -> Result<Sca
 pub fn needs(key: &str, inputs: &Inputs, view: &dyn View) -> Needs {
     let mut needs = Needs::default();
     let Some(scaler) = read(key, view, &mut Plan::default()) else { return needs };
-    let Ok(Scale { selector: Ok(selector), replicas: 1.., .. }) = scale_of(&scaler, inputs, view) else { return needs };
+    let Ok(Scale { selector: Ok(selector), replicas: 1.., is_asleep: false, .. }) = scale_of(&scaler, inputs, view)
+    else {
+        return needs;
+    };
     for metric in &scaler.spec.metrics {
         match metric.source() {
             Source::Resource(_) => needs.measured_pods = Some(selector.to_string()),
@@ -209,6 +212,10 @@ impl<'a> Decision<'a> {
         let view = self.context.view;
         if scale.replicas == 0 {
             self.conditions.set("ScalingActive", "False", "ScalingDisabled", "the workload has 0 replicas");
+            return None;
+        }
+        if scale.is_asleep {
+            self.conditions.set("ScalingActive", "False", "TargetSleeping", "the workload sleeps");
             return None;
         }
         let selector = match &scale.selector {

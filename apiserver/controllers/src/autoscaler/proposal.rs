@@ -28,6 +28,8 @@ pub struct Scale {
     pub(super) status_replicas: i64,
     /// The selector of the workload's pods, or the reason why there is none.
     pub(super) selector: Result<LabelSelector, String>,
+    /// Whether the workload sleeps. Its pods then have no load, or do not exist.
+    pub(super) is_asleep: bool,
 }
 
 impl Scale {
@@ -42,7 +44,7 @@ impl Scale {
             parsed => parsed.map_err(|error| format!("the selector of the workload's scale: {error}")),
         };
         let workload = ObjectRef::unchanged(workload);
-        Scale { workload, replicas: count("spec"), status_replicas: count("status"), selector }
+        Scale { workload, replicas: count("spec"), status_replicas: count("status"), selector, is_asleep: false }
     }
 
     pub(super) fn of_built_in(workload: &Scalable) -> Scale {
@@ -51,6 +53,7 @@ impl Scale {
             replicas: workload.spec.replicas,
             status_replicas: workload.status.replicas,
             selector: pod_selector(workload.kind, workload.spec()),
+            is_asleep: crate::sleep::rests(workload),
         }
     }
 }

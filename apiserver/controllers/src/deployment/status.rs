@@ -12,6 +12,7 @@ use crate::{
         replica_set::ReplicaSet,
     },
     owner::{document, is_same},
+    sleep::{self, Rollout},
 };
 
 const FAILURE: &str = "ReplicaFailure";
@@ -58,7 +59,13 @@ pub(super) fn write(
     });
 
     let mut conditions = Conditions::of(deployment.status(), context.now, Some("lastUpdateTime"));
-    if available >= limits.min_available() {
+    let mut old = sets.iter().enumerate().filter(|(index, _)| new.is_none_or(|(new, _)| new != *index));
+    let is_outdated = new.is_none() || old.any(|(_, set)| set.spec.replicas > 0 || set.status.replicas > 0);
+    let rollout = Rollout { replicas: limits.replicas, is_outdated, is_complete };
+    let pods = || sets.iter().flat_map(|set| set.children(context.view, Kind::Pod)).collect();
+    let sleeping = sleep::next_condition(deployment, rollout, pods, context, plan);
+    let mut is_waking = || sleeping.as_ref().is_some_and(|it| sleep::is_waking(deployment, it, context, plan));
+    if available >= limits.min_available() || (conditions.is_true("Available") && is_waking()) {
         conditions.set("Available", "True", "MinimumReplicasAvailable", "enough pods are available");
     } else {
         conditions.set("Available", "False", "MinimumReplicasUnavailable", "too few pods are available");
@@ -88,6 +95,7 @@ pub(super) fn write(
         Some(message) => conditions.set(TEMPLATE_CHANGED, "True", TEMPLATE_CHANGED, message),
         None => conditions.remove(TEMPLATE_CHANGED),
     }
+    sleep::set_condition(&mut conditions, sleeping.as_ref());
     status["conditions"] = conditions.into_json();
     if has_new_revision || !is_same(deployment.status(), &status) {
         let content = json!({"spec": deployment.spec(), "status": status});

@@ -26,6 +26,7 @@ use crate::{
     },
     owner::Owner,
     pods,
+    sleep::Stopping,
     workload::Workload,
 };
 
@@ -70,15 +71,17 @@ pub(crate) fn plan(key: &str, context: &Context) -> Plan {
     match selector.filter(|selector| !selector.is_everything() && has_endpoints) {
         Some(selector) => {
             let mut groups = Groups::new();
+            let stopping = Stopping::behind(&service, context.view);
             let selected = context.view.select(Kind::Pod, &service.meta().namespace, &selector);
             for (_, pod) in
                 pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && !pod.status().pod_ip.is_empty())
             {
                 let ports = service.spec.ports.iter().filter_map(|port| resolve(port, pod)).collect();
-                group_for(&mut groups, ports).endpoints.push(endpoint(&service, pod));
+                group_for(&mut groups, ports).endpoints.push(endpoint(&service, pod, &stopping));
             }
             legacy::write(&service, stored.as_ref(), &groups, &mut plan);
-            slices::write(&service, &service, groups, context, &mut plan);
+            let wake_timeout_s = stopping.iter().map(|it| it.settings.wake_timeout_s).max();
+            slices::write(&service, &service, groups, wake_timeout_s, context, &mut plan);
             if let Some(stored) = &stored {
                 slices::delete(stored, context, &mut plan);
             }
@@ -87,7 +90,7 @@ pub(crate) fn plan(key: &str, context: &Context) -> Plan {
             slices::delete(&service, context, &mut plan);
             let Some(stored) = stored.filter(|stored| !stored.is_deleted()) else { return plan };
             match legacy::read(&stored).filter(|_| has_endpoints) {
-                Some(groups) => slices::write(&service, &stored, groups, context, &mut plan),
+                Some(groups) => slices::write(&service, &stored, groups, None, context, &mut plan),
                 None => slices::delete(&stored, context, &mut plan),
             }
         }
@@ -96,7 +99,7 @@ pub(crate) fn plan(key: &str, context: &Context) -> Plan {
 }
 
 /// A port of a Service with the number that it has in this pod; `None` for a named port that the pod lacks.
-fn resolve(port: &ServicePort, pod: &Pod) -> Option<EndpointPort> {
+pub(crate) fn resolve(port: &ServicePort, pod: &Pod) -> Option<EndpointPort> {
     let number = match &port.target_port {
         TargetPort::Number(number) => *number,
         TargetPort::Name(name) => {
@@ -114,8 +117,8 @@ fn resolve(port: &ServicePort, pod: &Pod) -> Option<EndpointPort> {
     })
 }
 
-fn endpoint(service: &StoredService, pod: &Pod) -> Endpoint {
-    let serving = pods::is_ready(pod);
+fn endpoint(service: &StoredService, pod: &Pod, stopping: &[Stopping]) -> Endpoint {
+    let serving = pods::is_ready(pod) && !stopping.iter().any(|workload| workload.withdraws(pod));
     let terminating = pod.is_terminating();
     let ready = service.spec.publish_not_ready_addresses || (serving && !terminating);
     let has_hostname = !pod.spec().hostname.is_empty() && pod.spec().subdomain == service.name();

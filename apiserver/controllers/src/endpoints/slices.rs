@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use minipod_proto::{Kind, v1::ObjectMeta};
+use minipod_proto::{
+    Kind,
+    sleep::{WAKE_TIMEOUT, wake_timeout_of},
+    v1::ObjectMeta,
+};
 use serde_json::json;
 
 use super::{Group, Groups, StoredService};
 use crate::{
-    Context, Plan, Write,
+    Change, Context, Plan, Write,
     kinds::endpoint_slice::{AddressType, Endpoint, EndpointPort, EndpointSlice},
     lenient,
     owner::{Owner, document, is_same},
@@ -61,7 +65,15 @@ impl Slice {
 }
 
 /// Makes the slices of `owner` have exactly these endpoints. The owner is the Service, or its Endpoints object.
-pub(super) fn write(service: &StoredService, owner: &Owner, groups: Groups, context: &Context, plan: &mut Plan) {
+/// `wake_timeout_s` tells nodes and gateways to hold connections while there is no endpoint.
+pub(super) fn write(
+    service: &StoredService,
+    owner: &Owner,
+    groups: Groups,
+    wake_timeout_s: Option<u32>,
+    context: &Context,
+    plan: &mut Plan,
+) {
     let mut unused: Vec<Slice> = stored(owner, context).into_iter().map(Slice::read).collect();
     let mut wanted: Vec<Slice> = Vec::new();
     for Group { ports, endpoints } in groups.into_values() {
@@ -89,12 +101,17 @@ pub(super) fn write(service: &StoredService, owner: &Owner, groups: Groups, cont
     }
     let mut labels = labels(service);
     labels.extend([(SERVICE_NAME.into(), service.name().into()), (MANAGED_BY.into(), manager(owner).into())]);
+    let waits = Change::Annotate(WAKE_TIMEOUT, wake_timeout_s.map(|seconds| format!("{seconds}s")));
     for Slice { stored, ports, endpoints } in wanted {
         let content = json!(EndpointSlice { address_type: AddressType::IPv4, ports, endpoints });
         let labels = labels.clone();
-        let slice_of = |meta: ObjectMeta, content| document(Kind::EndpointSlice, meta, content);
+        let slice_of = |mut meta: ObjectMeta, content| {
+            waits.apply(&mut meta);
+            document(Kind::EndpointSlice, meta, content)
+        };
+        let has_meta = |meta: &ObjectMeta| meta.labels == labels && wake_timeout_of(meta) == wake_timeout_s;
         match stored.or_else(|| unused.pop()) {
-            Some(slice) if slice.meta().labels == labels && is_same(&slice.json, &content) => {}
+            Some(slice) if has_meta(slice.meta()) && is_same(&slice.json, &content) => {}
             Some(slice) => {
                 plan.writes.push(Write::Update(slice_of(ObjectMeta { labels, ..slice.meta().clone() }, content)))
             }

@@ -9,7 +9,7 @@ use minipod_proto::{
     v1::{SelectingPolicy, selecting_policy::Rule},
 };
 
-use super::{groups::Query, spec};
+use super::{gateway, groups::Query, spec};
 use crate::View;
 
 /// The number of TCP in IP.
@@ -28,6 +28,27 @@ pub struct End {
     pub labels: BTreeMap<String, String>,
     /// The ports of its pod that have names.
     pub named_ports: Vec<NamedPort>,
+}
+
+impl End {
+    /// An end without labels and ports of its own.
+    #[must_use]
+    pub fn in_namespace(view: &dyn View, namespace: &str, address: Ipv4Addr) -> End {
+        let stored = view.get(Kind::Namespace, namespace);
+        End {
+            address,
+            namespace: namespace.to_owned(),
+            namespace_labels: stored.map(|it| it.meta().labels.clone()).unwrap_or_default(),
+            labels: BTreeMap::new(),
+            named_ports: Vec::new(),
+        }
+    }
+
+    /// The gateway that has this address.
+    #[must_use]
+    pub fn of_gateway(view: &dyn View, address: Ipv4Addr) -> End {
+        End { labels: gateway::labels(), ..End::in_namespace(view, gateway::NAMESPACE, address) }
+    }
 }
 
 /// A TCP connection.

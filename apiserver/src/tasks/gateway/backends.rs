@@ -122,7 +122,8 @@ impl Backends {
             let object = entry.object.peek();
             // The cache may be ahead of the index.
             service_of(&object).filter(|service| service == key)?;
-            objects::read(content(&object)).ok()
+            let wake_timeout_s = minipod_proto::sleep::wake_timeout_of(object.meta());
+            Some(EndpointSlice { wake_timeout_s, ..objects::read(content(&object)).ok()? })
         };
         let slices: Vec<EndpointSlice> = self.slices.get(key).into_iter().flatten().filter_map(read_slice).collect();
         let service = read_service(cache, key);

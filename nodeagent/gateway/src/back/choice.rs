@@ -48,7 +48,8 @@ pub fn canary<'a>(forward: &'a Forward, table: &Table, headers: &HeaderMap, toke
         fastrand::u32(..canary.total.max(1)) < canary.weight
     };
     // A canary without a ready pod must not make a share of all requests fail.
-    let is_chosen = asked_for(canary, headers).unwrap_or_else(|| !endpoints(&canary.backend).is_empty() && by_weight());
+    let can_serve = table.backend(&canary.backend).is_some_and(|it| !it.endpoints.is_empty() || it.wake.is_some());
+    let is_chosen = asked_for(canary, headers).unwrap_or_else(|| can_serve && by_weight());
     is_chosen.then_some(canary)
 }
 

@@ -7,6 +7,7 @@ pub mod link;
 pub mod pool;
 pub mod stream;
 pub mod upload;
+pub mod wake;
 
 /// The reason for which a body ends early.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;

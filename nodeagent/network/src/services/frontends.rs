@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
+use std::time::Duration;
 
 use minipod_proto::v1::{RefusedPort, ServiceRoute};
 
 pub(super) use super::grants::Frontend;
 use super::grants::{Cause, Grants, Refusal, Request};
 use super::machine::{Holder, Machine};
+use crate::Protocol;
 
 /// The Service of the API. The agent forwards it to the API server that it uses itself, see [`crate::ApiForward`].
 const API_SERVICE: &str = "default/kubernetes";
@@ -21,10 +23,42 @@ pub type ServiceChanges = BTreeMap<String, Option<Arc<ServiceRoute>>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
-    /// Sorted, and never empty.
+    /// Sorted. Without any, a new connection waits in the agent's queue.
     pub backends: Vec<SocketAddrV4>,
     /// Whether the client's address chooses the backend, instead of chance.
     pub is_sticky: bool,
+}
+
+/// A port of a Service at which new connections wait for a backend.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WaitingPort {
+    /// The Service's key.
+    pub service: Arc<str>,
+    /// The Service's own port, also for a node port.
+    pub port: u32,
+    /// The longest wait.
+    pub timeout: Duration,
+}
+
+/// The frontends at which new connections wait.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WaitingPorts(BTreeMap<Frontend, WaitingPort>);
+
+impl WaitingPorts {
+    /// The port for a TCP connection that the kernel holds.
+    #[must_use]
+    pub fn get(&self, to: SocketAddrV4) -> Option<&WaitingPort> {
+        let exact = Frontend { address: Some(*to.ip()), protocol: Protocol::Tcp, port: to.port() };
+        self.0.get(&exact).or_else(|| self.0.get(&exact.at(None)))
+    }
+}
+
+impl FromIterator<(SocketAddrV4, WaitingPort)> for WaitingPorts {
+    fn from_iter<All: IntoIterator<Item = (SocketAddrV4, WaitingPort)>>(all: All) -> Self {
+        let frontend =
+            |to: SocketAddrV4| Frontend { address: Some(*to.ip()), protocol: Protocol::Tcp, port: to.port() };
+        Self(all.into_iter().map(|(to, port)| (frontend(to), port)).collect())
+    }
 }
 
 /// The content of the table, or a part of it.
@@ -76,6 +110,9 @@ pub(super) struct Routing {
     /// The parts of `all` that belong to each Service.
     parts: BTreeMap<String, Part>,
     all: Frontends,
+    waiting: Arc<WaitingPorts>,
+    /// The Services whose connections wait while they have no backend.
+    patient: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -91,6 +128,15 @@ impl Routing {
 
     pub fn frontends(&self) -> &Frontends {
         &self.all
+    }
+
+    pub fn waiting(&self) -> &Arc<WaitingPorts> {
+        &self.waiting
+    }
+
+    /// Whether connections wait at a frontend, or may do so after the next change of endpoints.
+    pub fn needs_queue(&self) -> bool {
+        !self.patient.is_empty()
     }
 
     /// Whether this was an address of the node at the last look.
@@ -181,7 +227,11 @@ impl Routing {
             self.all.cluster_ips.remove(&ip);
             removed.cluster_ips.insert(ip);
         }
+        self.patient.remove(key);
         for frontend in part.frontends {
+            if self.waiting.0.contains_key(&frontend) {
+                Arc::make_mut(&mut self.waiting).0.remove(&frontend);
+            }
             removed.targets.extend(self.all.targets.remove_entry(&frontend));
         }
     }
@@ -189,10 +239,17 @@ impl Routing {
     fn add_part(&mut self, key: String, added: &mut Frontends) {
         let Some(Routed { route, cluster_ip }) = self.services.get(&key).filter(|_| key != API_SERVICE) else { return };
         let is_first = self.by_cluster_ip.get(cluster_ip).and_then(BTreeSet::first) == Some(&key);
+        let is_patient = route.wake_timeout_seconds > 0;
+        self.patient.extend(is_patient.then(|| key.clone()));
         let mut targets = BTreeMap::new();
         let mut add = |frontend: Frontend, index: usize, is_local: bool| {
             if let Some(target) = target(route, index, is_local.then_some(self.node.as_str())) {
                 targets.insert(frontend, target);
+            } else if is_patient && route.endpoints.is_empty() && frontend.protocol == Protocol::Tcp {
+                targets.insert(frontend, Target { backends: Vec::new(), is_sticky: false });
+                let timeout = Duration::from_secs(route.wake_timeout_seconds.into());
+                let port = WaitingPort { service: key.as_str().into(), port: route.ports[index].port, timeout };
+                Arc::make_mut(&mut self.waiting).0.insert(frontend, port);
             }
         };
         for (index, port) in route.ports.iter().enumerate().filter(|_| is_first) {
@@ -267,7 +324,6 @@ mod tests {
 
     use super::super::testing::{changes, endpoint, machine, random_changes, random_machine, service, shown};
     use super::*;
-    use crate::Protocol;
 
     #[test]
     fn each_frontend_gets_its_backends() {

@@ -23,16 +23,18 @@ mod testing;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use frontends::ServiceChanges;
 use frontends::{Frontend, Routing};
+pub use frontends::{ServiceChanges, WaitingPort, WaitingPorts};
 use machine::Machine;
 pub use machine::Reserved;
 use minipod_proto::v1::RefusedPort;
 use table::Table;
 
 use crate::network::delete_connections;
+use crate::sleep::queue_rule::{self, WithoutAgent};
 use crate::{Cidr, NetError, Network, firewall};
 
 /// How long the agent trusts its knowledge of the machine's addresses and ports. A little less than the pause between
@@ -98,9 +100,12 @@ impl ServiceRules {
         }
         let delta = self.routing.change(std::mem::take(&mut self.pending), machine);
         self.unsettled.extend(sessions::concerned(&delta));
-        let (table, commands) = Table::after(self.table.take(), &place, self.routing.frontends(), &delta);
+        let (mut table, commands) = Table::after(self.table.take(), &place, self.routing.frontends(), &delta);
         if !commands.is_empty() {
             firewall::nft(&commands).map_err(NetError::Rules)?;
+        }
+        if self.routing.needs_queue() && !std::mem::replace(&mut table.has_queue, true) {
+            self.lead_into_queue(&place.table());
         }
         if table.is_new {
             // Endpoints may have gone while the agent was down. Senders may have begun while the rules were missing.
@@ -115,6 +120,21 @@ impl ServiceRules {
             delete_connections(|connection| sessions::must_move(connection, &unsettled, &self.routing));
         }
         Ok(())
+    }
+
+    fn lead_into_queue(&self, table: &str) {
+        // A client repeats a dropped packet, so it outlasts a restart of the agent.
+        if let Err(error) = queue_rule::insert(table, &self.bridge, WithoutAgent::Drop) {
+            tracing::warn!(%error, "this node refuses connections to stopped workloads, and does not wake them");
+            let _ = firewall::nft(&format!("flush chain ip {table} {}\n", queue_rule::CHAIN));
+        }
+    }
+
+    /// The frontends at which new connections wait since the last successful [`ServiceRules::apply`]. `None` if the
+    /// node has no Service whose connections may wait.
+    #[must_use]
+    pub fn waiting_ports(&self) -> Option<Arc<WaitingPorts>> {
+        self.routing.needs_queue().then(|| Arc::clone(self.routing.waiting()))
     }
 
     /// Whether a Service asks for a port outside of its cluster IP. Only then do the reserved addresses matter.

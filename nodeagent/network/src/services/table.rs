@@ -13,6 +13,7 @@ use std::net::Ipv4Addr;
 use super::Place;
 use super::frontends::{Delta, Frontend, Frontends, Target};
 use crate::firewall;
+use crate::sleep::queue_rule::CHAIN;
 
 /// The bit of the packet mark that says "goes to a backend", from the choice until the packet leaves. kube-proxy uses
 /// the same bit, so other software avoids it.
@@ -78,6 +79,8 @@ pub(super) struct Table {
     own_backends: BTreeMap<Ipv4Addr, usize>,
     /// Whether the last commands have created the table, and not only changed it.
     pub is_new: bool,
+    /// Whether the agent has tried to add the rule that leads into its queue.
+    pub has_queue: bool,
 }
 
 /// The elements that are added to and deleted from each map and set.
@@ -134,7 +137,10 @@ fn elements_of(frontend: &Frontend, target: Option<&Target>) -> BTreeSet<Element
     let chain = Element {
         map: format!("{}_chains", family(group.has_address)),
         key: key.clone(),
-        value: format!("goto {}", group.chain(target.backends.len())),
+        value: match target.backends.len() {
+            0 => "goto asleep".to_owned(),
+            count => format!("goto {}", group.chain(count)),
+        },
     };
     backends.chain([chain]).collect()
 }
@@ -164,6 +170,7 @@ impl Table {
             groups: BTreeSet::new(),
             own_backends: BTreeMap::new(),
             is_new: exists,
+            has_queue: false,
         };
         let mut commands = firewall::delete_table(&place.table());
         if exists {
@@ -183,7 +190,7 @@ impl Table {
         }
         for (frontend, target) in &new.targets {
             let group = Group::of(frontend, target);
-            if self.groups.insert(group) {
+            if !target.backends.is_empty() && self.groups.insert(group) {
                 commands += &group.commands(&name);
             }
             if old.targets.get(frontend) != Some(target) {
@@ -230,6 +237,10 @@ impl Table {
 /// Chain `source`: the backend's answer must come back through this node, which restores the addresses. That is so if
 /// the client or the backend is a pod of this node, and then the backend sees who calls. Otherwise, and for a pod that
 /// reaches itself, the node puts its own address in the client's place.
+///
+/// Chain `asleep`: the first packet of a connection waits in the agent's queue, and then passes `frontends` again. The
+/// same lookup finds either a backend or the queue, so no connection falls between the two. Until the agent has put the
+/// queue's rule before the `drop`, clients repeat their packet.
 fn rules(place: &Place) -> String {
     let name = place.table();
     let Place { bridge, pods, cluster } = place;
@@ -241,6 +252,12 @@ fn rules(place: &Place) -> String {
     set left_alone {{ type ipv4_addr . inet_proto . inet_service; }}
     map address_chains {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
     map node_chains {{ type inet_proto . inet_service : verdict; }}
+    chain {CHAIN} {{
+        drop
+    }}
+    chain asleep {{
+        tcp flags & (syn | ack) == syn goto {CHAIN}
+    }}
     chain frontends {{
         ip daddr . meta l4proto . th dport vmap @address_chains
         ip daddr . meta l4proto . th dport @left_alone return

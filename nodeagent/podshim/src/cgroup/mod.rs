@@ -13,6 +13,7 @@
 mod dirs;
 mod hierarchies;
 mod limits;
+pub mod thaw;
 
 use std::collections::HashSet;
 use std::fs::{self, File, OpenOptions};

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use minipod_podshim::cgroup::Cgroups;
 use minipod_podshim::deadline::Deadline;
 use minipod_podshim::protocol::{Fault, Refused, SandboxPhase};
 use nix::errno::Errno;
@@ -48,12 +49,21 @@ impl Supervisor {
             }
             self.sandbox.is_expired = true;
             PASSED.clone_into(&mut self.sandbox.message);
+            self.thaw();
             if now_ms() < deadline.kill_at_ms && self.wake_at(deadline.kill_at_ms).is_ok() {
                 return self.containers.values().for_each(Container::terminate);
             }
         }
         self.kill_all();
+        self.thaw();
         self.drop_timer();
+    }
+
+    /// The pod may sleep, and the agent that would wake it may be dead.
+    fn thaw(&self) {
+        if let Ok(cgroups) = Cgroups::detect() {
+            cgroups.thaw_pod(&self.args.cgroup_root, &self.args.uid);
+        }
     }
 
     /// Sets the timer. The deadline must also pass while the machine is suspended. A timerfd on the boot clock counts

@@ -8,8 +8,10 @@ use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::future::{Either, select};
 use hyper_util::rt::TokioIo;
+use minipod_nodeagent_gateway::Connectors;
 use reqwest::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderValue, LOCATION, USER_AGENT};
 use reqwest::{StatusCode, Url};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::security::nobody;
@@ -44,20 +46,6 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<(StatusCode, Option<Head
     for (name, value) in [(USER_AGENT, PROBE_USER_AGENT), (ACCEPT, "*/*"), (CONNECTION, "close")] {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
-    let (status, headers) = match url.scheme() {
-        "http" => send_without_tls(url, headers).await?,
-        _ => {
-            let answer = tls_client()?.get(url.clone()).headers(headers).send().await;
-            let answer = answer.map_err(|error| crate::report::chain(&error))?;
-            (answer.status(), answer.headers().clone())
-        }
-    };
-    Ok((status, headers.get(LOCATION).cloned()))
-}
-
-/// Sends a request without TLS. This does not use reqwest, which fails if the answer arrives before the request was
-/// sent. Simple servers, such as a single line of shell, answer in this way.
-async fn send_without_tls(url: &Url, mut headers: HeaderMap) -> Result<(StatusCode, HeaderMap), String> {
     let (host, port) = (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(80));
     let failed = |error: &(dyn std::error::Error + 'static)| format!("get {url}: {}", crate::report::chain(error));
     let own = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
@@ -67,37 +55,37 @@ async fn send_without_tls(url: &Url, mut headers: HeaderMap) -> Result<(StatusCo
     let path = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
     let mut request = http::Request::get(path).body(String::new()).map_err(|error| failed(&error))?;
     *request.headers_mut() = headers;
-    let stream = nobody::connect(host.trim_matches(['[', ']']), port).await.map_err(|error| failed(&error))?;
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(WriteFirst::new(stream))).await;
-    let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
+    let host = host.trim_matches(['[', ']']);
+    let stream = nobody::connect(host, port).await.map_err(|error| failed(&error))?;
+    let head = if url.scheme() == "http" {
+        exchange(stream, request).await
+    } else {
+        let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
+        exchange(tls()?.http1.connect(name, stream).await.map_err(|error| failed(&error))?, request).await
+    };
+    let head = head.map_err(|error| failed(&error))?;
+    Ok((head.status, head.headers.get(LOCATION).cloned()))
+}
+
+/// This does not use reqwest, which fails if the answer arrives before the request was sent. Simple servers, such as a
+/// single line of shell, answer in this way.
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: http::Request<String>,
+) -> hyper::Result<http::response::Parts> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(WriteFirst::new(stream))).await?;
     // If the connection fails, `send_request` returns the error.
     let answer = match select(pin!(sender.send_request(request)), pin!(connection)).await {
         Either::Left((answer, _)) => answer,
         Either::Right((_, answer)) => answer.await,
     };
-    let (head, _) = answer.map_err(|error| failed(&error))?.into_parts();
-    Ok((head.status, head.headers))
+    Ok(answer?.into_parts().0)
 }
 
-/// The client for all HTTPS requests. It keeps no connections, because a probe must test whether the server accepts new
-/// ones.
-///
-/// Plain HTTP probes connect as the user `nobody`, because a local API server trusts root at its port without TLS. This
-/// client may connect as root: its TLS handshake fails at that port, before any request is sent.
-fn tls_client() -> Result<&'static reqwest::Client, String> {
-    static CLIENT: OnceLock<Result<reqwest::Client, String>> = OnceLock::new();
-    let made = CLIENT.get_or_init(|| {
-        // An error means that the process has already chosen its TLS provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let builder = reqwest::Client::builder()
-            .no_proxy()
-            .pool_max_idle_per_host(0)
-            // As in Kubernetes, a probe tests whether the server answers, not whether its certificate is valid.
-            .danger_accept_invalid_certs(true)
-            .redirect(reqwest::redirect::Policy::none());
-        builder.build().map_err(|error| crate::report::chain(&error))
-    });
-    made.as_ref().map_err(Clone::clone)
+/// As in Kubernetes, a probe tests whether the server answers, not whether its certificate is valid.
+fn tls() -> Result<&'static Connectors, String> {
+    static CONNECTORS: OnceLock<Result<Connectors, String>> = OnceLock::new();
+    CONNECTORS.get_or_init(|| Connectors::new().map_err(|error| error.to_string())).as_ref().map_err(Clone::clone)
 }
 
 /// A connection that returns no data before something was written to it. Some servers send their answer and close the

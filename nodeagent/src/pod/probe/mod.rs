@@ -82,6 +82,10 @@ struct ProbeState {
     unknown_streak: u32,
     /// Whether the probe has done its work for this run of the container, and does not run again.
     is_done: bool,
+    /// The time of the next *extra* probe, see [`Probes::hurry`].
+    extra_ms: u64,
+    /// Whether the probe in flight is an extra one.
+    is_extra: bool,
 }
 
 /// The probes of one run of a container.
@@ -91,6 +95,8 @@ pub struct Probes {
     pub attempt: u32,
     probes: Vec<ProbeState>,
     startup_passed: bool,
+    started_ms: u64,
+    is_hurried: bool,
 }
 
 /// The state of the run that decides which probes may run.
@@ -104,6 +110,13 @@ pub struct Gate {
 
 const KINDS: [Kind; 3] = [Kind::Startup, Kind::Liveness, Kind::Readiness];
 
+/// The pause between two looks at a pod for which clients wait. It adds at most an eighth to their wait, and a slow
+/// start gets few looks.
+#[must_use]
+pub fn hurried_pause_ms(waited_ms: u64) -> u64 {
+    (waited_ms / 8).clamp(2, 1_000)
+}
+
 impl Probes {
     /// The probes of a run that began at `started_ms`. `None` if the container has no probes. `startup_passed` says
     /// whether the startup probe succeeded before this agent started.
@@ -114,7 +127,19 @@ impl Probes {
             .filter_map(|kind| kind.of(container).map(|probe| ProbeState::new(kind, probe, started_ms)))
             .collect();
         let startup_passed = startup_passed || container.startup_probe.is_none();
-        (!probes.is_empty()).then_some(Self { attempt, probes, startup_passed })
+        (!probes.is_empty()).then_some(Self { attempt, probes, startup_passed, started_ms, is_hurried: false })
+    }
+
+    /// Sets whether clients wait for the pod. Then the probes that make it ready also run between their regular times.
+    /// Only the success of such an *extra* probe counts, so a slow container is not killed sooner.
+    pub fn hurry(&mut self, is_hurried: bool) {
+        self.is_hurried = is_hurried;
+    }
+
+    /// Whether the probe of this kind that is in flight is an extra one.
+    #[must_use]
+    pub fn is_extra(&self, kind: Kind) -> bool {
+        self.probes.iter().any(|probe| probe.kind == kind && probe.is_extra)
     }
 
     /// Returns the probes to run now, and marks them as running. A probe is due again only after [`Self::take`] has
@@ -123,9 +148,13 @@ impl Probes {
         let startup_passed = self.startup_passed;
         let mut due = Vec::new();
         for probe in &mut self.probes {
-            if probe.may_run(startup_passed, gate) && probe.next_ms <= now_ms {
+            if probe.may_run(startup_passed, gate) && probe.due_ms(self.is_hurried) <= now_ms {
                 probe.in_flight = true;
-                probe.next_ms = now_ms + probe.period_ms;
+                probe.is_extra = now_ms < probe.next_ms;
+                probe.extra_ms = now_ms + hurried_pause_ms(now_ms.saturating_sub(self.started_ms));
+                if !probe.is_extra {
+                    probe.next_ms = now_ms + probe.period_ms;
+                }
                 due.push(probe.kind);
             }
         }
@@ -136,7 +165,7 @@ impl Probes {
     #[must_use]
     pub fn wake_at_ms(&self, gate: Gate) -> Option<u64> {
         let waiting = self.probes.iter().filter(|probe| probe.may_run(self.startup_passed, gate));
-        waiting.map(|probe| probe.next_ms).min()
+        waiting.map(|probe| probe.due_ms(self.is_hurried)).min()
     }
 
     /// Ends a probe whose outcome says nothing about the container.
@@ -200,6 +229,17 @@ impl ProbeState {
             streak: None,
             unknown_streak: 0,
             is_done: false,
+            extra_ms: started_ms,
+            is_extra: false,
+        }
+    }
+
+    fn due_ms(&self, is_hurried: bool) -> u64 {
+        let has_passed = self.streak.is_some_and(|(is_success, count)| is_success && count >= self.thresholds.0);
+        if is_hurried && self.kind != Kind::Liveness && !has_passed {
+            self.next_ms.min(self.extra_ms)
+        } else {
+            self.next_ms
         }
     }
 

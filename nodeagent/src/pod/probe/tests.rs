@@ -101,3 +101,22 @@ fn timelines_are_those_of_the_tables() {
     }
     assert!(failures.is_empty(), "{failures}");
 }
+
+#[test]
+fn extra_probes_come_before_the_initial_delay_and_leave_the_regular_times_alone() {
+    let probe = || Some(Box::new(Probe { initial_delay_seconds: 30, ..Probe::default() }));
+    let container = Container { readiness_probe: probe(), liveness_probe: probe(), ..Container::default() };
+    let gate = Gate { post_started: true, ending: false };
+    let mut probes = Probes::of(&container, 0, 0, false).expect("probes");
+    assert_eq!(probes.due(gate, 0), []);
+    probes.hurry(true);
+    for (now_ms, next_ms) in [(0, 2), (800, 900), (20_000, 21_000)] {
+        assert_eq!((probes.due(gate, now_ms), probes.is_extra(Kind::Readiness)), (vec![Kind::Readiness], true));
+        probes.skip(Kind::Readiness);
+        assert_eq!(probes.wake_at_ms(gate), Some(next_ms));
+    }
+    assert_eq!(probes.due(gate, 21_000), [Kind::Readiness]);
+    assert_eq!(probes.take(Kind::Readiness, &Outcome::Success(String::new())).0, Some(Verdict::Ready(true)));
+    assert_eq!(probes.wake_at_ms(gate), Some(30_000));
+    assert_eq!((probes.due(gate, 30_000).len(), probes.is_extra(Kind::Readiness)), (2, false));
+}

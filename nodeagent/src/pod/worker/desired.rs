@@ -73,6 +73,7 @@ impl Worker {
             }
         }
         self.note_helpers();
+        self.note_sleep_settings(false);
     }
 
     /// Extends the drain time, and so delays SIGTERM, while this node still lists the deleted pod as a ready endpoint.

@@ -14,6 +14,7 @@ mod outcomes;
 mod probing;
 mod reporting;
 mod retry_inputs;
+mod sleep;
 mod spawner;
 mod steps;
 mod supervisor;
@@ -49,6 +50,7 @@ use outcomes::Failures;
 use probing::{ProbeResult, RunningProbes};
 use reporting::Reports;
 use retry_inputs::RetryInputs;
+use sleep::PodRest;
 use steps::RunningSteps;
 use supervisor::Supervisor;
 
@@ -90,6 +92,7 @@ struct Worker {
     /// Signals that images were loaded or that ConfigMaps or Secrets have changed.
     start_inputs: watch::Receiver<()>,
     probes: RunningProbes,
+    sleep: PodRest,
     reports: Reports,
     /// The state that other tasks can see.
     state: watch::Sender<PodState>,
@@ -103,6 +106,7 @@ enum Event {
     Probe(ProbeResult),
     StartInputs,
     Lease,
+    Sleep,
     Time,
     AgentEnds,
 }
@@ -151,6 +155,7 @@ impl Worker {
             retry_inputs: BTreeMap::new(),
             start_inputs: host.start_inputs.subscribe(),
             probes: RunningProbes::default(),
+            sleep: PodRest::default(),
             reports: Reports { arrived_at: Some(Instant::now()), ..Reports::default() },
             state,
             host,
@@ -257,6 +262,7 @@ impl Worker {
                 stored.and_then(|time| u64::try_from(time.unix_ms()).ok()).filter(|ms| *ms > 0).unwrap_or_else(wall_ms);
         }
         self.apply_desired();
+        self.note_sleep_settings(self.reports.arrived_at.is_some());
     }
 
     /// The worker's loop. Returns `true` when nothing of the pod is left, and `false` when the agent ends.
@@ -266,7 +272,8 @@ impl Worker {
             self.follow_lease();
             self.end_outdated_runs();
             self.end_needless_backoffs();
-            let plan = self.plan(now_ms);
+            let mut plan = self.plan(now_ms);
+            self.follow_sleep(&mut plan);
             // This comes first, because a client may ask for an exec as soon as the report is out.
             self.publish_state(&plan.view);
             self.report(&plan);
@@ -338,6 +345,7 @@ impl Worker {
             event = self.supervisor.next_event() => Event::Shim(event),
             Ok(()) = self.start_inputs.changed(), if waits_for_inputs => Event::StartInputs,
             Some(()) = self.lease.renewed() => Event::Lease,
+            Some(()) = self.sleep.changed() => Event::Sleep,
             () = sleep => Event::Time,
         }
     }
@@ -352,7 +360,7 @@ impl Worker {
             Event::Shim(None) => self.handle_lost_connection().await,
             Event::Probe(result) => self.handle_probe_result(&result),
             // The next round of `Self::work` checks what has changed.
-            Event::StartInputs | Event::Lease | Event::Time => {}
+            Event::StartInputs | Event::Lease | Event::Sleep | Event::Time => {}
         }
         true
     }

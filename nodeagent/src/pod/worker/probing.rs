@@ -42,6 +42,9 @@ pub(super) struct ProbeResult {
 impl Worker {
     /// Starts the probes that are due. Returns the time at which the next probe is due, if any.
     pub(super) fn begin_probes(&mut self) -> Option<u64> {
+        if self.sleep.is_frozen() {
+            return None;
+        }
         // With cgroup version 1, the program of a probe would not be frozen.
         if self.host.freezer.has_disturbed(&self.uid.0) {
             return Some(boot_ms() + FROZEN_PAUSE_MS);
@@ -69,6 +72,7 @@ impl Worker {
                 post_started: (observed.health.post_started || !spec.gates.post_start) && !awaits_listener,
                 ending: is_stopping || observed.pending_kill.is_some(),
             };
+            probes.hurry(self.sleep.is_awaited());
             for kind in probes.due(gate, now_ms) {
                 let Some(probe) = kind.of(container).cloned() else { continue };
                 let target = Target {
@@ -93,7 +97,8 @@ impl Worker {
         let ProbeResult { name, attempt, kind, outcome, .. } = result;
         let probes = self.probes.containers.get_mut(name).filter(|probes| probes.attempt == *attempt);
         let Some(probes) = probes else { return };
-        if !matches!(outcome, Outcome::Success(_)) && self.host.freezer.has_disturbed(&self.uid.0) {
+        let is_excused = || probes.is_extra(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
+        if !matches!(outcome, Outcome::Success(_)) && is_excused() {
             return probes.skip(*kind);
         }
         let (verdict, count) = probes.take(*kind, outcome);

@@ -158,7 +158,9 @@ impl Worker {
         };
         let empty = PodStatus::default();
         let previous = self.reports.last.as_ref().or(self.pod.status.as_ref()).unwrap_or(&empty);
-        pod_status(&self.pod, &plan.view, &facts, previous, wall_ms())
+        let mut status = pod_status(&self.pod, &plan.view, &facts, previous, wall_ms());
+        status.conditions.extend(self.sleep.condition());
+        status
     }
 
     /// Compares the pod's status in the API server with the last report, and plans a correction if they differ. They

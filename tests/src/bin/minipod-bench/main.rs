@@ -7,6 +7,7 @@ mod kubernetes_api;
 mod login;
 mod scrape;
 mod sidecar_release;
+mod sleep;
 mod up;
 mod volumes;
 mod workloads;
@@ -89,6 +90,8 @@ enum Bench {
     Dns { server: std::net::Ipv4Addr },
     /// The cost of TLS, of roles and of the token in each pod.
     Login,
+    /// The wake of a frozen and of a stopped app, and the memory of stopped apps.
+    Sleep,
     /// From `minictl up` to the first running pod.
     Up,
     /// The time to get over the loss of the store's leader, of an API server and of a node.
@@ -138,6 +141,7 @@ async fn main() -> ExitCode {
         Bench::KubernetesApi => ("kubernetes-api", kubernetes_api::run().await),
         Bench::Workloads => ("workloads", workloads::run().await),
         Bench::Dns { server } => ("dns", workloads::ask_dns(server).map_err(|error| error.to_string())),
+        Bench::Sleep => ("sleep", sleep::run().await),
         Bench::Up => ("up", up::run()),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),

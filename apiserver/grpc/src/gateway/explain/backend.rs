@@ -1,7 +1,7 @@
 //! The steps `service`, `endpoints` and `policy`: whether a gateway finds pods for a route, and may call them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     net::{Ipv4Addr, SocketAddr},
 };
 
@@ -11,7 +11,7 @@ use minipod_proto::{Kind, Resource, policies::NamedPort};
 use minipod_routing::{
     NAMESPACE, POD_LABEL,
     route::{Action, Route},
-    table::Row,
+    table::{Backend, Row},
 };
 
 use super::facts::{Facts, Steps, Verdict, listed};
@@ -70,6 +70,11 @@ fn check(facts: &Facts, source: &str, backend: &str, notes: &[&Note], gateways: 
     }
     steps.passes("service", format!("the Service {service} has the port {port}"));
     let endpoints = match facts.row(&format!("backend/{backend}")) {
+        Some(Row::Backend(Backend { wake: Some(wake), .. })) => {
+            let advice = format!("minictl why service/{name} -n {namespace}");
+            let effect = format!("a request wakes its workload, and waits up to {} s", wake.timeout_s);
+            return steps.passes("endpoints", format!("the Service has no ready pod: {effect}. See: {advice}"));
+        }
         Some(Row::Backend(backend)) => backend.endpoints,
         _ => Vec::new(),
     };
@@ -117,9 +122,8 @@ fn policy(facts: &Facts, namespace: &str, endpoints: &[SocketAddr], gateways: &[
     if gateways.is_empty() {
         return;
     }
-    let gateway_labels = BTreeMap::from([(POD_LABEL.0.to_owned(), POD_LABEL.1.to_owned())]);
-    let gateway = |address: &Ipv4Addr| End { labels: gateway_labels.clone(), ..end(facts, NAMESPACE, *address) };
-    let senders: Vec<End> = gateways.iter().take(MAX_GATEWAYS).map(gateway).collect();
+    let senders: Vec<End> =
+        gateways.iter().take(MAX_GATEWAYS).map(|address| End::of_gateway(facts.view, *address)).collect();
     let of_receivers = NamespacePolicies::read(facts.view, namespace);
     let of_senders = NamespacePolicies::read(facts.view, NAMESPACE);
     let pods = facts.view.list(Kind::Pod, namespace);
@@ -134,9 +138,9 @@ fn policy(facts: &Facts, namespace: &str, endpoints: &[SocketAddr], gateways: &[
             Some(pod) => End {
                 labels: pod.meta().labels.clone(),
                 named_ports: NamedPort::all_of(pod.spec()),
-                ..end(facts, namespace, *place.ip())
+                ..End::in_namespace(facts.view, namespace, *place.ip())
             },
-            None => end(facts, "", *place.ip()),
+            None => End::in_namespace(facts.view, "", *place.ip()),
         };
         for from in &senders {
             let connection = Connection { from, to: &to, port: place.port() };
@@ -155,16 +159,4 @@ fn policy(facts: &Facts, namespace: &str, endpoints: &[SocketAddr], gateways: &[
     let is_gateway = format!("podSelector: {{matchLabels: {{{}: {}}}}}", POD_LABEL.0, POD_LABEL.1);
     let from = format!("from: [{{{}, {is_gateway}}}]", in_namespace(NAMESPACE));
     kept_out.tell(facts, "keeps the gateway from", "spec.ingress", &from, steps);
-}
-
-/// An end of a connection without labels and ports of its own.
-fn end(facts: &Facts, namespace: &str, address: Ipv4Addr) -> End {
-    let stored = facts.view.get(Kind::Namespace, namespace);
-    End {
-        address,
-        namespace: namespace.to_owned(),
-        namespace_labels: stored.map(|it| it.meta().labels.clone()).unwrap_or_default(),
-        labels: BTreeMap::new(),
-        named_ports: Vec::new(),
-    }
 }

@@ -1,0 +1,131 @@
+//! Finds the Services of a workload, and the stopping workloads of a Service. A stopped workload has no pods, so its
+//! template stands for them.
+//!
+//! A namespace may have hundreds of both. So a search in the stored text of an object comes before its parsing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_kube_schema::rules::pod_selector;
+use minipod_proto::{
+    Kind, Resource,
+    sleep::{Depth, Settings, Sleeping, State},
+    v1::{Object, Pod},
+};
+use serde::Deserialize;
+
+use super::{KINDS, settings_of};
+use crate::{
+    Plan, View, endpoints,
+    kinds::{
+        service::{Service, ServiceType},
+        stateful_set::{POD_INDEX, POD_NAME},
+        template::Template,
+    },
+    lenient,
+    owner::Owner,
+    pods,
+};
+
+type Labels = BTreeMap<String, String>;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Selecting {
+    selector: Labels,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Replicated {
+    replicas: i64,
+}
+
+/// A workload with the depth `Stop` that a connection can wake.
+pub(crate) struct Stopping {
+    pub workload: Owner,
+    pub settings: Settings,
+    pub state: State,
+}
+
+impl Stopping {
+    /// The workloads behind a Service.
+    pub fn behind(service: &Owner, view: &dyn View) -> Vec<Stopping> {
+        let read = |workload: Owner| {
+            let settings = settings_of(workload.meta()).filter(|settings| settings.depth == Depth::Stop)?;
+            let state = Sleeping::of(workload.status())?.state;
+            let has_replicas = lenient::read::<Replicated>(workload.spec()).replicas > 0;
+            (has_replicas && state != State::Refused && !workload.is_deleted()).then_some(Stopping {
+                workload,
+                settings,
+                state,
+            })
+        };
+        workloads_of(service, view).into_iter().filter_map(read).collect()
+    }
+
+    /// Whether this is a pod of the workload that must get no new connection.
+    pub fn withdraws(&self, pod: &Pod) -> bool {
+        matches!(self.state, State::FallingAsleep | State::Stopped)
+            && pod_selector(self.workload.kind, self.workload.spec()).is_ok_and(|it| it.matches(&pod.meta().labels))
+    }
+}
+
+/// The workloads that ask for sleep, and whose pods a Service selects.
+pub(super) fn workloads_of(service: &Owner, view: &dyn View) -> Vec<Owner> {
+    let selector = selector_of(service);
+    if selector.is_empty() {
+        return Vec::new();
+    }
+    let of_template = || selector.iter().filter(|(key, _)| ![POD_NAME, POD_INDEX].contains(&key.as_str()));
+    let all = KINDS.into_iter().flat_map(|kind| view.list(kind, &service.meta().namespace));
+    let likely =
+        all.filter(|it| settings_of(it.meta()).is_some() && of_template().all(|(_, value)| mentions(it, value)));
+    likely.filter_map(Owner::of).filter(|workload| selects(&selector, workload)).collect()
+}
+
+/// The Services that select the pods of a workload.
+pub(super) fn services_of(workload: &Owner, view: &dyn View) -> Vec<Owner> {
+    let labels = Template::of(workload.template()).metadata.labels;
+    let is_likely = |service: &Object| {
+        labels.values().any(|value| mentions(service, value))
+            || mentions(service, POD_NAME)
+            || mentions(service, POD_INDEX)
+    };
+    let likely = view.list(Kind::Service, &workload.meta().namespace).into_iter().filter(|it| is_likely(it));
+    likely.filter_map(Owner::of).filter(|service| selects(&selector_of(service), workload)).collect()
+}
+
+/// The ports of a workload's pods that its Services lead to.
+pub(super) fn target_ports(workload: &Owner, view: &dyn View) -> Vec<u16> {
+    let Some(pod) = template_pod(workload) else { return Vec::new() };
+    let services = services_of(workload, view);
+    let ports = services.iter().flat_map(|service| Service::from_json(&service.json).spec.ports);
+    let numbers = ports.filter_map(|port| u16::try_from(endpoints::resolve(&port, &pod)?.port).ok());
+    numbers.collect::<BTreeSet<u16>>().into_iter().collect()
+}
+
+/// The template as a pod. The workload's own controller reports a template that cannot be read.
+pub(super) fn template_pod(workload: &Owner) -> Option<Pod> {
+    pods::from_template(workload, workload.template(), &mut Plan::default())
+}
+
+/// Whether the stored JSON of an object has this string. Labels and names have no character that JSON escapes.
+pub(super) fn mentions(object: &Object, string: &str) -> bool {
+    object.as_document().is_some_and(|document| document.content.contains(&format!("\"{string}\"")))
+}
+
+fn selector_of(service: &Owner) -> Labels {
+    let is_alias = Service::from_json(&service.json).spec.r#type == ServiceType::ExternalName;
+    if is_alias { Labels::new() } else { lenient::read::<Selecting>(service.spec()).selector }
+}
+
+fn selects(selector: &Labels, workload: &Owner) -> bool {
+    let labels = Template::of(workload.template()).metadata.labels;
+    let is_set = workload.kind == Kind::StatefulSet;
+    let is_met = |(key, value): (&String, &String)| match key.as_str() {
+        POD_NAME if is_set => value.rsplit_once('-').is_some_and(|(set, _)| set == workload.name()),
+        POD_INDEX if is_set => true,
+        _ => labels.get(key) == Some(value),
+    };
+    !selector.is_empty() && selector.iter().all(is_met)
+}

@@ -1,0 +1,59 @@
+//! Says which objects need a new plan because of a workload that sleeps.
+
+use minipod_proto::{Kind, sleep::AFTER, v1::Object};
+use minipod_routing::gateway_api::GROUP;
+
+use super::{
+    KINDS,
+    services::{services_of, workloads_of},
+};
+use crate::{SharedObject, Task, View, owner::Owner};
+
+/// The tasks that follow from a change of an object of this kind.
+pub(crate) fn after(view: &dyn View, kind: Kind, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
+    let states = || before.into_iter().chain(after);
+    let Some(object) = states().next() else { return Vec::new() };
+    let has_new_spec = || before.zip(after).is_none_or(|(old, new)| crate::has_new_spec(old, new));
+    let mut tasks = Vec::new();
+    match kind {
+        Kind::Deployment | Kind::StatefulSet => {
+            for workload in states().filter(|it| asks_for_sleep(it)).filter_map(copied) {
+                tasks.extend(
+                    services_of(&workload, view).iter().map(|it| Task::Control(Kind::Service, it.object.key())),
+                );
+                tasks.extend(replica_sets(&workload, view));
+            }
+        }
+        Kind::Service if has_new_spec() => {
+            for workload in states().filter_map(copied).flat_map(|service| workloads_of(&service, view)) {
+                tasks.push(Task::Control(workload.kind, workload.object.key()));
+                tasks.extend(replica_sets(&workload, view));
+            }
+        }
+        Kind::Ingress | Kind::IngressClass => tasks = all_in(&object.meta().namespace, view),
+        Kind::Custom if object.key().starts_with(GROUP) => tasks = all_in(&object.meta().namespace, view),
+        _ => {}
+    }
+    tasks
+}
+
+fn asks_for_sleep(workload: &Object) -> bool {
+    workload.meta().annotations.contains_key(AFTER)
+}
+
+/// A former state of an object is not in the view any more.
+fn copied(object: &Object) -> Option<Owner> {
+    Owner::of(SharedObject::from(object.clone()))
+}
+
+fn replica_sets(workload: &Owner, view: &dyn View) -> impl Iterator<Item = Task> {
+    workload.children(view, Kind::ReplicaSet).into_iter().map(|set| Task::Control(Kind::ReplicaSet, set.key()))
+}
+
+fn all_in(namespace: &str, view: &dyn View) -> Vec<Task> {
+    let of_kind = |kind| {
+        let sleepers = view.list(kind, namespace).into_iter().filter(|it| asks_for_sleep(it));
+        sleepers.map(move |it| Task::Control(kind, it.key()))
+    };
+    KINDS.into_iter().flat_map(of_kind).collect()
+}

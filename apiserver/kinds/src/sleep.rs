@@ -1,0 +1,56 @@
+//! The strategy of Deployments, and the rules for the annotations of all workloads that can sleep.
+
+use minipod_kube_schema::dormant;
+use minipod_proto::{
+    problem::Problem,
+    sleep::{AFTER, DEPTH, Settings, WAKE_TIMEOUT},
+    v1::Document,
+};
+
+use crate::{WriteContext, document, strategy::Strategy};
+
+const ANNOTATIONS: [&str; 3] = [AFTER, DEPTH, WAKE_TIMEOUT];
+
+pub struct DeploymentStrategy;
+
+impl Strategy for DeploymentStrategy {
+    type Resource = Document;
+
+    fn prepare_create(&self, new: &mut Document, context: &WriteContext) {
+        enforce(new, context);
+    }
+
+    fn prepare_update(&self, _: &Document, new: &mut Document, context: &WriteContext) {
+        enforce(new, context);
+    }
+
+    fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
+        problems(old, new)
+    }
+}
+
+/// The write of a client gives the annotations their effect. An earlier release may have stored them, and an
+/// upgrade must not end a pod.
+pub(crate) fn enforce(new: &mut Document, context: &WriteContext) {
+    if context.client.is_some() && new.meta().annotations.contains_key(AFTER) {
+        dormant::enforce(new.meta_mut());
+    }
+}
+
+/// A wrong value that is stored already is no problem, so that the workload can still be changed.
+pub(crate) fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
+    let problem_of = |workload: &Document| Settings::read(&workload.meta().annotations).err();
+    let mut problems: Vec<Problem> =
+        problem_of(new).filter(|it| old.and_then(problem_of).as_ref() != Some(it)).into_iter().collect();
+    problems.extend(in_template(new).filter(|name| old.and_then(in_template) != Some(name)).map(|name| {
+        let path = format!("spec.template.metadata.annotations[{name}]");
+        Problem::forbidden(path, "it has no effect on pods: move it to metadata.annotations of the workload")
+    }));
+    problems
+}
+
+fn in_template(workload: &Document) -> Option<&'static str> {
+    // The search in the text saves the parsing for nearly all workloads.
+    let mut named = ANNOTATIONS.into_iter().filter(|name| workload.content.contains(name));
+    named.find(|name| !document::field(workload, "spec")["template"]["metadata"]["annotations"][name].is_null())
+}

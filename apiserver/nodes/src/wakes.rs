@@ -1,0 +1,46 @@
+//! Wakes the stopped workloads for which a node holds connections. The session's own server writes the new state, so a
+//! wake does not wait for the leader of the controllers.
+
+use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_controllers::sleep::{self, Wake};
+use minipod_proto::v1::{ServerMessage, WakeRequest, server_message::Message};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+/// The requests of one node that wait. A node repeats a dropped one after a second.
+const MAX_WAITING: usize = 1_024;
+
+/// The channel from the session's reader to [`run`].
+pub(super) fn channel() -> (mpsc::Sender<WakeRequest>, mpsc::Receiver<WakeRequest>) {
+    mpsc::channel(MAX_WAITING)
+}
+
+/// Handles the requests of a node until the session ends.
+pub(super) async fn run(
+    registry: &Registry,
+    node: &str,
+    mut requests: mpsc::Receiver<WakeRequest>,
+    to_agent: &mpsc::Sender<Box<ServerMessage>>,
+) -> Option<Status> {
+    loop {
+        let request = requests.recv().await?;
+        match sleep::decide_wake(&request, node, &*registry.cache) {
+            Wake::Nothing => {}
+            Wake::Denied => {
+                let denial = ServerMessage { message: Some(Message::WakeDenied(request)) };
+                to_agent.send(Box::new(denial)).await.ok()?;
+            }
+            Wake::Workloads { keys, message } => {
+                for (kind, key) in keys {
+                    let written = registry.modify(kind, &key, |workload| {
+                        Ok(sleep::woken(workload, &message, registry.now()).map_or(Verdict::Keep, Verdict::put))
+                    });
+                    // Boxed, so that no session keeps memory for this rare write.
+                    if let Err(error) = Box::pin(written).await {
+                        tracing::debug!(node, key, %error, "a workload is not woken yet");
+                    }
+                }
+            }
+        }
+    }
+}

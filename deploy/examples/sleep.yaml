@@ -1,0 +1,66 @@
+# Two apps that sleep while nobody uses them: docs/sleep.md. The times are short so that you can watch it.
+#
+#   minictl apply -f deploy/examples/sleep.yaml
+#   minictl get deployments -w     # after some seconds both are sleeping
+#   minictl get services           # a request to the node port of one wakes it
+#   minictl why deployment/wiki
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: notes
+  annotations:
+    # The default depth freezes the processes, which keep their memory.
+    minipod.dev/sleep-after: 10s
+spec:
+  selector:
+    matchLabels: {app: notes}
+  template:
+    metadata:
+      labels: {app: notes}
+    spec:
+      containers:
+        - name: web
+          image: minipod.local/busybox:latest
+          imagePullPolicy: IfNotPresent
+          command: ["sh", "-c", "trap exit TERM; echo notes >/tmp/index.html; httpd -f -p 8080 -h /tmp & wait"]
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: notes
+spec:
+  type: NodePort
+  selector: {app: notes}
+  ports:
+    - {port: 80, targetPort: 8080}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: wiki
+  annotations:
+    minipod.dev/sleep-after: 10s
+    # The pods end, and the next connection starts new ones.
+    minipod.dev/sleep-depth: Stop
+spec:
+  selector:
+    matchLabels: {app: wiki}
+  template:
+    metadata:
+      labels: {app: wiki}
+    spec:
+      containers:
+        - name: web
+          image: minipod.local/busybox:latest
+          imagePullPolicy: IfNotPresent
+          command: ["sh", "-c", "trap exit TERM; echo wiki >/tmp/index.html; httpd -f -p 8080 -h /tmp & wait"]
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: wiki
+spec:
+  type: NodePort
+  selector: {app: wiki}
+  ports:
+    - {port: 80, targetPort: 8080}

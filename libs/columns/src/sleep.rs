@@ -1,0 +1,22 @@
+//! The sleep of a workload in a few words.
+
+use minipod_proto::{
+    sleep::{Sleeping, State},
+    v1::Time,
+};
+
+use crate::age;
+
+/// Such as `sleeping since 5m ago`. `None` for a workload that has not slept.
+#[must_use]
+pub fn in_brief(sleeping: &Sleeping, now: Time) -> Option<String> {
+    let age = age::since(Some(sleeping.since), now);
+    match sleeping.state {
+        State::Frozen | State::Stopped => Some(format!("sleeping since {age} ago")),
+        State::FallingAsleep => Some("falling asleep".to_owned()),
+        State::Waking | State::Woken => Some(format!("{} {age} ago", sleeping.message)),
+        State::WakeFailed => Some("cannot wake".to_owned()),
+        State::Refused => Some("cannot sleep".to_owned()),
+        State::RollingOut | State::Awake => None,
+    }
+}

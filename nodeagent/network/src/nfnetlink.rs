@@ -1,0 +1,112 @@
+//! The messages of netfilter's netlink socket (linux/netfilter/nfnetlink.h). No well-kept crate has those of the
+//! connection tracking and of the packet queue.
+
+use std::io;
+
+use netlink_packet_core::NLM_F_REQUEST;
+use netlink_sys::protocols::NETLINK_NETFILTER;
+use netlink_sys::{Socket, SocketAddr};
+
+/// Bytes of `nlmsghdr` and `nfgenmsg`.
+const HEADERS: usize = 16 + 4;
+const AF_INET: u8 = 2;
+const NLMSG_ERROR: u16 = 2;
+const NLMSG_DONE: u16 = 3;
+/// The flag of an attribute whose value is a list of attributes.
+pub(crate) const NESTED: u16 = 1 << 15;
+/// Size of the receive buffer. The kernel puts at most 32 KiB into one answer of a dump.
+const ANSWER_BYTES: usize = 64 << 10;
+
+/// A socket in this thread's network namespace.
+pub(crate) fn open() -> io::Result<Socket> {
+    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    socket.bind_auto()?;
+    socket.connect(&SocketAddr::new(0, 0))?;
+    Ok(socket)
+}
+
+/// A request about IPv4.
+pub(crate) fn message(kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
+    message_about(0, kind, flags, attributes)
+}
+
+/// A request about a resource, such as the number of a queue.
+pub(crate) fn message_about(resource: u16, kind: u16, flags: u16, attributes: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(HEADERS + attributes.len());
+    let length = u32::try_from(HEADERS + attributes.len()).unwrap_or(u32::MAX);
+    bytes.extend(length.to_ne_bytes());
+    bytes.extend(kind.to_ne_bytes());
+    bytes.extend((NLM_F_REQUEST | flags).to_ne_bytes());
+    // Sequence number and port, both 0: the agent sends one request at a time.
+    bytes.extend([0; 8]);
+    bytes.extend([AF_INET, 0]);
+    bytes.extend(resource.to_be_bytes());
+    bytes.extend(attributes);
+    bytes
+}
+
+/// An attribute with its header and its padding. All values of the agent are short.
+pub(crate) fn encode(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = u16::try_from(4 + value.len()).unwrap_or(u16::MAX);
+    let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
+}
+
+/// Reads one answer completely: all parts of a dump, or the acknowledgement.
+pub(crate) fn receive(socket: &Socket, mut on_message: impl FnMut(&[u8])) -> io::Result<()> {
+    let mut answer = Vec::with_capacity(ANSWER_BYTES);
+    loop {
+        answer.clear();
+        socket.recv(&mut answer, 0)?;
+        for (kind, body) in messages(&answer) {
+            match kind {
+                NLMSG_DONE => return Ok(()),
+                NLMSG_ERROR => {
+                    return match read_i32(body) {
+                        0 => Ok(()),
+                        code => Err(io::Error::from_raw_os_error(-code)),
+                    };
+                }
+                _ => on_message(attributes_of(body)),
+            }
+        }
+    }
+}
+
+/// Splits a datagram into its messages: the kind and the body of each.
+pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let length = usize::try_from(read_i32(bytes)).ok()?;
+        let kind = u16::from_ne_bytes(bytes.get(4..6)?.try_into().ok()?);
+        let body = bytes.get(16..length)?;
+        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((kind, body))
+    })
+}
+
+/// The body of a message without its `nfgenmsg`.
+pub(crate) fn attributes_of(body: &[u8]) -> &[u8] {
+    body.get(4..).unwrap_or_default()
+}
+
+fn read_i32(bytes: &[u8]) -> i32 {
+    bytes.first_chunk().map_or(0, |bytes| i32::from_ne_bytes(*bytes))
+}
+
+/// The value of the first attribute of the kind `wanted`, and the whole attribute with its header.
+pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<(&[u8], &[u8])> {
+    attributes(bytes).find(|(kind, ..)| *kind == wanted).map(|(_, value, with_header)| (value, with_header))
+}
+
+/// Splits a message into its attributes. For each: kind, value, and the whole attribute with its header.
+fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        let length = usize::from(u16::from_ne_bytes(*bytes.first_chunk()?));
+        // The two upper bits are flags (nested, byte order).
+        let kind = u16::from_ne_bytes(bytes.get(2..4)?.try_into().ok()?) & 0x3fff;
+        let with_header = bytes.get(..length).filter(|with_header| with_header.len() >= 4)?;
+        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((kind, &with_header[4..], with_header))
+    })
+}

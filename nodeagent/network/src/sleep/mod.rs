@@ -1,0 +1,14 @@
+//! The kernel's part in the sleep of workloads.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `queue.rs` | receives the packets that the kernel holds, and releases them |
+//! | `queue_rule.rs` | makes the rule that leads into that queue |
+//! | `table.rs` | keeps the table that sees the use of pods, and holds the packets for those that rest |
+
+mod queue;
+pub(crate) mod queue_rule;
+mod table;
+
+pub use queue::{Packet, PacketQueue, Stage, Verdict};
+pub use table::{PROBE_MARK, SleepRules, Watched};

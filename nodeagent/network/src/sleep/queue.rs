@@ -1,0 +1,173 @@
+//! Receives the packets that the kernel holds for the agent (NFQUEUE), and tells the kernel what to do with them. The
+//! constants are those of linux/netfilter/nfnetlink_queue.h.
+
+use std::io;
+use std::net::SocketAddrV4;
+
+use netlink_packet_core::NLM_F_ACK;
+use netlink_sys::Socket;
+use nix::sys::socket::{setsockopt, sockopt};
+use sha2::{Digest as _, Sha256};
+
+use crate::nfnetlink::{self, attribute, attributes_of, encode, message_about, messages};
+
+/// The messages of `NFNL_SUBSYS_QUEUE`.
+const PACKET: u16 = 3 << 8;
+const VERDICT: u16 = 3 << 8 | 1;
+const CONFIG: u16 = 3 << 8 | 2;
+const NFQA_PACKET_HDR: u16 = 1;
+const NFQA_VERDICT_HDR: u16 = 2;
+const NFQA_PAYLOAD: u16 = 10;
+const NFQA_CFG_CMD: u16 = 1;
+const NFQA_CFG_PARAMS: u16 = 2;
+const NFQA_CFG_QUEUE_MAXLEN: u16 = 3;
+const NFQNL_CFG_CMD_BIND: u8 = 1;
+const NFQNL_COPY_PACKET: u8 = 2;
+const NF_INET_PRE_ROUTING: u8 = 0;
+const NF_INET_LOCAL_OUT: u8 = 3;
+/// The longest header of IPv4, and the two ports.
+const COPIED_BYTES: u32 = 64;
+/// The kernel drops further packets. The agent holds fewer, so that there is room for those that it releases at once.
+const KERNEL_LIMIT: u32 = 16_384;
+/// The kernel counts about 1 KiB for each message that the agent has not read.
+const SOCKET_BYTES: usize = 8 << 20;
+/// The verdicts in one write.
+const VERDICTS_AT_ONCE: usize = 128;
+
+/// The place of a packet on its way through the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// It comes from a pod or another machine, and waits for a backend of a Service.
+    Arriving,
+    /// It comes from a program of the node, and waits for a backend of a Service.
+    FromNode,
+    /// It has passed the NetworkPolicies, and is about to enter a pod.
+    ToPod,
+}
+
+/// A packet that the kernel holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Packet {
+    /// Names the packet in its [`Verdict`].
+    pub id: u32,
+    /// Where it waits.
+    pub stage: Stage,
+    /// The sender. The ports have no meaning for a protocol without ports.
+    pub from: SocketAddrV4,
+    /// The receiver.
+    pub to: SocketAddrV4,
+}
+
+/// The end of a packet's wait. The numbers are those of linux/netfilter.h.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// The packet is lost. A TCP client sends it again.
+    Drop = 0,
+    /// The packet goes on. One that has waited for a backend gets none, so the node refuses its connection.
+    Pass = 1,
+    /// The rules that have held the packet judge it again.
+    Repeat = 4,
+}
+
+/// The agent's end of the queue. The kernel drops the held packets when it is closed.
+#[derive(Debug)]
+pub struct PacketQueue {
+    socket: Socket,
+    number: u16,
+}
+
+/// The number of the queue. Agents with other bridges may share a network namespace. Other programs prefer low numbers.
+pub(super) fn number_of(bridge: &str) -> u16 {
+    Sha256::digest(bridge).first_chunk().copied().map_or(0, u16::from_be_bytes) | 1 << 15
+}
+
+impl PacketQueue {
+    /// Opens the queue of the agent with this bridge.
+    ///
+    /// # Errors
+    /// When the kernel lacks the queue, or another program has it.
+    pub fn open(bridge: &str) -> io::Result<PacketQueue> {
+        let socket = nfnetlink::open()?;
+        // An overflow only loses packets, so it need not fail a read.
+        socket.set_no_enobufs(true)?;
+        setsockopt(&socket, sockopt::RcvBufForce, &SOCKET_BYTES)
+            .or_else(|_| setsockopt(&socket, sockopt::RcvBuf, &SOCKET_BYTES))?;
+        let settings = [
+            encode(NFQA_CFG_CMD, &[NFQNL_CFG_CMD_BIND, 0, 0, 0]),
+            encode(NFQA_CFG_PARAMS, &[&COPIED_BYTES.to_be_bytes()[..], &[NFQNL_COPY_PACKET]].concat()),
+            encode(NFQA_CFG_QUEUE_MAXLEN, &KERNEL_LIMIT.to_be_bytes()),
+        ];
+        let queue = PacketQueue { socket, number: number_of(bridge) };
+        queue.socket.send(&message_about(queue.number, CONFIG, NLM_F_ACK, &settings.concat()), 0)?;
+        // A packet may come before the acknowledgement. Its sender repeats it.
+        let mut early = Vec::new();
+        nfnetlink::receive(&queue.socket, |attributes| early.extend(parse(attributes)))?;
+        queue.decide(early.iter().map(|packet| (packet.id, Verdict::Drop)))?;
+        Ok(queue)
+    }
+
+    /// Blocks until the kernel sends a message, and returns its packets.
+    ///
+    /// # Errors
+    /// An error of netlink.
+    pub fn receive(&self) -> io::Result<Vec<Packet>> {
+        let mut datagram = Vec::with_capacity(2_048);
+        self.socket.recv(&mut datagram, 0)?;
+        let packets = messages(&datagram).filter(|(kind, _)| *kind == PACKET);
+        Ok(packets.filter_map(|(_, body)| parse(attributes_of(body))).collect())
+    }
+
+    /// Ends the wait of packets. The kernel forwards them within this call.
+    ///
+    /// # Errors
+    /// An error of netlink.
+    pub fn decide(&self, verdicts: impl IntoIterator<Item = (u32, Verdict)>) -> io::Result<()> {
+        let encoded = |(id, verdict): (u32, Verdict)| {
+            let header = [(verdict as u32).to_be_bytes(), id.to_be_bytes()].concat();
+            message_about(self.number, VERDICT, 0, &encode(NFQA_VERDICT_HDR, &header))
+        };
+        let all: Vec<Vec<u8>> = verdicts.into_iter().map(encoded).collect();
+        all.chunks(VERDICTS_AT_ONCE).try_for_each(|some| self.socket.send(&some.concat(), 0).map(drop))
+    }
+}
+
+/// Each packet that has an id is returned, because it would keep its place in the queue without a verdict.
+fn parse(attributes: &[u8]) -> Option<Packet> {
+    let &[a, b, c, d, _, _, hook] = attribute(attributes, NFQA_PACKET_HDR)?.0.first_chunk()?;
+    let stage = match hook {
+        NF_INET_PRE_ROUTING => Stage::Arriving,
+        NF_INET_LOCAL_OUT => Stage::FromNode,
+        _ => Stage::ToPod,
+    };
+    let ip = attribute(attributes, NFQA_PAYLOAD).map_or(&[][..], |(payload, _)| payload);
+    let header_bytes = ip.first().map_or(0, |first| usize::from(first & 0xf) * 4);
+    let end = |address_at: usize, port_at: usize| {
+        let address: [u8; 4] = ip.get(address_at..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
+        let port = ip.get(header_bytes + port_at..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
+        SocketAddrV4::new(address.into(), u16::from_be_bytes(port))
+    };
+    Some(Packet { id: u32::from_be_bytes([a, b, c, d]), stage, from: end(12, 0), to: end(16, 2) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_packet_is_read_whatever_its_options_are_and_keeps_its_id_if_it_is_cut() {
+        for seed in 0..500 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let [from, to] = [(); 2].map(|()| SocketAddrV4::new(rng.u32(..).into(), rng.u16(..)));
+            let words = rng.u8(5..=15);
+            let mut ip: Vec<u8> = (0..words * 4).map(|_| rng.u8(..)).collect();
+            ip[0] = 0x40 | words;
+            ip.splice(12..20, [from.ip().octets(), to.ip().octets()].concat());
+            ip.extend([from.port().to_be_bytes(), to.port().to_be_bytes()].concat());
+            let id = rng.u32(..);
+            let header = encode(NFQA_PACKET_HDR, &[&id.to_be_bytes()[..], &[8, 0, NF_INET_LOCAL_OUT]].concat());
+            let with = |payload: &[u8]| parse(&[header.clone(), encode(NFQA_PAYLOAD, payload)].concat());
+            assert_eq!(with(&ip), Some(Packet { id, stage: Stage::FromNode, from, to }), "seed {seed}");
+            assert_eq!(with(&ip[..rng.usize(..ip.len())]).map(|packet| packet.id), Some(id), "seed {seed}");
+        }
+    }
+}

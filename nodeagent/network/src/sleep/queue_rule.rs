@@ -1,0 +1,81 @@
+//! Makes the rule that leads packets into the agent's queue.
+//!
+//! Some kernels lack nft's own statement `queue`, and have only the target NFQUEUE of iptables. nft cannot write that,
+//! so the agent then sends the rule itself. The constants are those of linux/netfilter/nf_tables.h.
+
+use std::io;
+
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE};
+
+use super::queue::number_of;
+use crate::firewall;
+use crate::nfnetlink::{self, NESTED, encode, message, message_about};
+
+/// The chain of a table that gets the rule.
+pub(crate) const CHAIN: &str = "waiting";
+
+const NFNL_SUBSYS_NFTABLES: u16 = 10;
+const NFNL_MSG_BATCH_BEGIN: u16 = 16;
+const NFNL_MSG_BATCH_END: u16 = 17;
+const NFT_MSG_GETTABLE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 1;
+const NFT_MSG_NEWRULE: u16 = NFNL_SUBSYS_NFTABLES << 8 | 6;
+const NFTA_TABLE_NAME: u16 = 1;
+const NFTA_RULE_TABLE: u16 = 1;
+const NFTA_RULE_CHAIN: u16 = 2;
+const NFTA_RULE_EXPRESSIONS: u16 = 4;
+const NFTA_LIST_ELEM: u16 = 1;
+const NFTA_EXPR_NAME: u16 = 1;
+const NFTA_EXPR_DATA: u16 = 2;
+const NFTA_TARGET_NAME: u16 = 1;
+const NFTA_TARGET_REV: u16 = 2;
+const NFTA_TARGET_INFO: u16 = 3;
+
+/// The fate of a packet while no agent reads the queue.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WithoutAgent {
+    Drop,
+    Pass,
+}
+
+/// Puts the rule at the top of [`CHAIN`].
+pub(crate) fn insert(table: &str, bridge: &str, without_agent: WithoutAgent) -> io::Result<()> {
+    let number = number_of(bridge);
+    let bypass = if without_agent == WithoutAgent::Pass { " bypass" } else { "" };
+    firewall::nft(&format!("insert rule ip {table} {CHAIN} queue num {number}{bypass}\n"))
+        .or_else(|_| insert_target(table, number, without_agent))
+        .map_err(|error| io::Error::new(error.kind(), format!("the kernel needs nft_queue or xt_NFQUEUE: {error}")))
+}
+
+fn insert_target(table: &str, number: u16, without_agent: WithoutAgent) -> io::Result<()> {
+    // `struct xt_NFQ_info_v3`: the first queue, the number of queues and the flags. Its padding follows.
+    let info = [number, 1, u16::from(without_agent == WithoutAgent::Pass), 0].map(u16::to_ne_bytes).concat();
+    let target = [
+        text(NFTA_TARGET_NAME, "NFQUEUE"),
+        encode(NFTA_TARGET_REV, &3_u32.to_be_bytes()),
+        encode(NFTA_TARGET_INFO, &info),
+    ];
+    let expression = [text(NFTA_EXPR_NAME, "target"), encode(NFTA_EXPR_DATA | NESTED, &target.concat())];
+    let expressions = encode(NFTA_RULE_EXPRESSIONS | NESTED, &encode(NFTA_LIST_ELEM | NESTED, &expression.concat()));
+    let rule = [text(NFTA_RULE_TABLE, table), text(NFTA_RULE_CHAIN, CHAIN), expressions];
+    let transaction = [
+        message_about(NFNL_SUBSYS_NFTABLES, NFNL_MSG_BATCH_BEGIN, 0, &[]),
+        message(NFT_MSG_NEWRULE, NLM_F_CREATE | NLM_F_ACK, &rule.concat()),
+        message_about(NFNL_SUBSYS_NFTABLES, NFNL_MSG_BATCH_END, 0, &[]),
+    ];
+    request(&transaction.concat())
+}
+
+/// Whether the kernel has a table. This starts no process, so it may run often on a node at rest.
+pub(super) fn has_table(table: &str) -> bool {
+    request(&message(NFT_MSG_GETTABLE, NLM_F_ACK, &text(NFTA_TABLE_NAME, table))).is_ok()
+}
+
+fn request(bytes: &[u8]) -> io::Result<()> {
+    let socket = nfnetlink::open()?;
+    socket.send(bytes, 0)?;
+    nfnetlink::receive(&socket, |_| {})
+}
+
+fn text(kind: u16, value: &str) -> Vec<u8> {
+    encode(kind, format!("{value}\0").as_bytes())
+}

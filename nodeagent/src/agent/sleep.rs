@@ -1,0 +1,33 @@
+//! Runs the node's part in the sleep of workloads, and tells the API server who waits for a stopped one.
+
+use std::net::Ipv4Addr;
+
+use minipod_proto::Resource;
+use minipod_proto::v1::WakeRequest;
+
+use super::Agent;
+use crate::manifest::Uid;
+use crate::node::policies::GATEWAY_UID;
+
+impl Agent {
+    /// Never returns.
+    pub async fn keep_sleep(&self) {
+        let sleep = &self.host.sleep;
+        tokio::join!(sleep.keep_pods(), sleep.keep_asking(|request, client| self.send_wake(request, client)));
+    }
+
+    fn send_wake(&self, mut request: WakeRequest, client: Ipv4Addr) {
+        let Some(network) = self.network.now() else { return };
+        request.bridge_address = network.ranges().0.gateway().to_string();
+        match network.holder(client) {
+            Some(uid) if uid == GATEWAY_UID => request.is_gateway = true,
+            Some(uid) => {
+                // A pod must not be judged as a client from outside.
+                let Some(state) = self.host.states.get(&Uid(uid)) else { return };
+                request.pod = state.pod.key();
+            }
+            None => {}
+        }
+        self.host.outbox.wake(request);
+    }
+}

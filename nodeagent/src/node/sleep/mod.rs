@@ -1,0 +1,292 @@
+//! Lets unused pods rest, and holds the connections for stopped workloads. `docs/design/sleep.md` has the reasons.
+//!
+//! | file | what it decides |
+//! |---|---|
+//! | `pods.rs` | when a pod of this node rests |
+//! | `waiting.rs` | what happens to a connection to a Service without a backend |
+//!
+//! The thread `packet-queue` reads the held packets. It exists only after a pod or a Service has needed it.
+
+mod pods;
+mod waiting;
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use minipod_proto::sleep::Depth;
+use minipod_proto::v1::WakeRequest;
+use tokio::sync::{Notify, watch};
+use tokio::task::spawn_blocking;
+
+use self::pods::Sleepers;
+pub use self::pods::{Rest, RestState, Wish};
+use self::waiting::{ASK_EVERY, Ask, Caller, Effects, Waiting};
+use super::lock;
+use crate::freezer::{Freezer, Frozen};
+use crate::net::WaitingPorts;
+use crate::net::sleep::{Packet, PacketQueue, SleepRules, Stage, Verdict};
+use crate::report::chain;
+
+/// The shortest pause before the kernel's sets change. Then nft does not slow down the answer that has woken a pod.
+const SETTLE: Duration = Duration::from_millis(100);
+/// How often the agent checks that no other program has deleted the table, without which no pod would wake.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// The pause after a failure, such as a kernel without the queue.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// The sleep on this node.
+#[derive(Debug)]
+pub struct NodeSleep {
+    bridge: String,
+    freezer: Arc<Freezer>,
+    /// Locked before `sleepers`, which is never locked while nft runs.
+    rules: Mutex<SleepRules>,
+    sleepers: Mutex<Sleepers>,
+    sleepers_changed: Notify,
+    waiting: Mutex<Waiting>,
+    /// The questions that [`NodeSleep::keep_asking`] has not sent yet.
+    asks: Mutex<Vec<Ask>>,
+    waiting_changed: Notify,
+    queue: OnceLock<PacketQueue>,
+    /// Held while the queue is opened.
+    opening: Mutex<()>,
+}
+
+/// A user's request in a pod. The pod stays awake until this is dropped.
+#[derive(Debug)]
+pub struct Visit<'a> {
+    sleep: &'a NodeSleep,
+    uid: &'a str,
+}
+
+impl Drop for Visit<'_> {
+    fn drop(&mut self) {
+        lock(&self.sleep.sleepers).end_visit(self.uid, Instant::now());
+    }
+}
+
+impl NodeSleep {
+    /// Changes nothing yet.
+    #[must_use]
+    pub fn new(bridge: &str, freezer: Arc<Freezer>) -> Self {
+        Self {
+            bridge: bridge.to_owned(),
+            freezer,
+            rules: Mutex::new(SleepRules::new(bridge)),
+            sleepers: Mutex::default(),
+            sleepers_changed: Notify::new(),
+            waiting: Mutex::default(),
+            asks: Mutex::default(),
+            waiting_changed: Notify::new(),
+            queue: OnceLock::new(),
+            opening: Mutex::default(),
+        }
+    }
+
+    /// Lets a pod rest when nobody uses it, until [`NodeSleep::keep_awake`].
+    pub fn allow(&self, uid: &str, wish: Wish) -> watch::Receiver<Rest> {
+        let rest = lock(&self.sleepers).add(uid, wish, Instant::now());
+        self.sleepers_changed.notify_one();
+        rest
+    }
+
+    /// Thaws a pod, and forgets it.
+    pub fn keep_awake(&self, uid: &str) {
+        let frozen = lock(&self.sleepers).remove(uid, Instant::now());
+        self.thaw(frozen);
+    }
+
+    /// Wakes a pod for a user's request. `visitor` names that in the pod's condition.
+    pub fn visit<'a>(&'a self, uid: &'a str, visitor: &str) -> Visit<'a> {
+        let frozen = lock(&self.sleepers).begin_visit(uid, visitor, Instant::now());
+        self.thaw(frozen);
+        Visit { sleep: self, uid }
+    }
+
+    /// Thaws all pods for the end of the agent, because nobody would wake them. Blocks.
+    pub fn end(&self) {
+        let _no_round = lock(&self.rules);
+        let all = std::mem::take(&mut *lock(&self.sleepers));
+        drop(all);
+    }
+
+    /// Call this before the rules of Services change.
+    pub fn begin_change(&self) {
+        lock(&self.waiting).begin_change();
+    }
+
+    /// Call this when the rules of Services have changed, with the ports at which they hold connections now.
+    pub fn end_change(self: &Arc<Self>, ports: Option<Arc<WaitingPorts>>) {
+        let needs_queue = ports.is_some();
+        let effects = lock(&self.waiting).end_change(ports.unwrap_or_default(), Instant::now());
+        self.perform(effects);
+        if needs_queue && let Err(error) = self.open_queue() {
+            tracing::warn!(%error, "connections on this node do not wake stopped workloads");
+        }
+    }
+
+    /// Takes the API server's answer that a connection may not wake a workload.
+    pub fn deny(&self, request: &WakeRequest) {
+        let Ok(address) = request.client.parse() else { return };
+        let effects =
+            lock(&self.waiting).deny(&request.service, Caller { address, port: request.port }, Instant::now());
+        self.perform(effects);
+    }
+
+    /// Gives `send` a request for each caller that waits, with the caller's address. Refuses the connections that have
+    /// waited too long. Never returns.
+    pub async fn keep_asking(&self, send: impl Fn(WakeRequest, Ipv4Addr)) {
+        let mut ticks = tokio::time::interval(ASK_EVERY / 4);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let is_busy = lock(&self.waiting).is_busy();
+            // Both arms are cancel safe: `Notify` keeps a wake-up.
+            tokio::select! {
+                biased;
+                _ = ticks.tick(), if is_busy => {
+                    let effects = lock(&self.waiting).tick(Instant::now());
+                    self.perform(effects);
+                }
+                () = self.waiting_changed.notified() => {}
+            }
+            let asks = std::mem::take(&mut *lock(&self.asks));
+            for Ask { service, caller, is_node } in asks {
+                let client = caller.address.to_string();
+                let request = WakeRequest {
+                    service: service.to_string(),
+                    port: caller.port,
+                    client,
+                    is_node,
+                    ..WakeRequest::default()
+                };
+                send(request, caller.address);
+            }
+        }
+    }
+
+    /// Lets the pods rest whose time has come. Never returns.
+    pub async fn keep_pods(self: &Arc<Self>) {
+        let this = Arc::clone(self);
+        if let Ok(Err(error)) = spawn_blocking(move || lock(&this.rules).remove_old()).await {
+            tracing::warn!(%error, "the packet rules for the sleeping pods of the last agent stay");
+        }
+        loop {
+            let look_at = {
+                let sleepers = lock(&self.sleepers);
+                let check_at = (!sleepers.is_empty()).then(|| Instant::now() + CHECK_EVERY);
+                check_at.into_iter().chain(sleepers.next_look()).min()
+            };
+            // Both arms are cancel safe: `Notify` keeps a wake-up.
+            tokio::select! {
+                () = self.sleepers_changed.notified() => {}
+                () = tokio::time::sleep_until(look_at.unwrap_or_else(Instant::now).into()), if look_at.is_some() => {}
+            }
+            tokio::time::sleep(SETTLE).await;
+            let this = Arc::clone(self);
+            // An error means that the agent is ending.
+            if let Ok(Err(error)) = spawn_blocking(move || this.round()).await {
+                let frozen = lock(&self.sleepers).wake_all(Some(&chain(&error)), Instant::now());
+                self.thaw(frozen);
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// Brings the kernel's sets up to date, and looks at the pods that are due.
+    fn round(self: &Arc<Self>) -> io::Result<()> {
+        let mut rules = lock(&self.rules);
+        if !rules.is_intact() {
+            if lock(&self.sleepers).is_empty() {
+                return Ok(());
+            }
+            // The kernel has neither noted the last use of the pods, nor held their packets.
+            let frozen = lock(&self.sleepers).wake_all(None, Instant::now());
+            drop(frozen);
+            self.open_queue()?;
+        }
+        let follow = |rules: &mut SleepRules| {
+            let watched = lock(&self.sleepers).watched();
+            rules.apply(&watched)
+        };
+        let mut unused = Vec::new();
+        // A pod that is due in the second look too becomes drowsy there, and rests in the next round.
+        for _ in 0..2 {
+            follow(&mut rules)?;
+            let now = Instant::now();
+            let due = lock(&self.sleepers).due(now);
+            if due.is_empty() {
+                return Ok(());
+            }
+            let times = rules.unused_times(&due)?;
+            unused = lock(&self.sleepers).judge(&times, now);
+        }
+        for (uid, depth) in unused {
+            let frozen = (depth == Depth::Freeze).then(|| self.freezer.freeze(std::slice::from_ref(&uid)));
+            let frozen = frozen.transpose().map_err(|error| chain(&error));
+            let needless = lock(&self.sleepers).rest(&uid, frozen, Instant::now());
+            drop(needless);
+        }
+        follow(&mut rules)
+    }
+
+    fn open_queue(self: &Arc<Self>) -> io::Result<()> {
+        let _opening = lock(&self.opening);
+        if self.queue.get().is_none() {
+            let explain = |error: io::Error| io::Error::new(error.kind(), format!("open the packet queue: {error}"));
+            let queue = PacketQueue::open(&self.bridge).map_err(explain)?;
+            let this = Arc::clone(self);
+            std::thread::Builder::new().name("packet-queue".to_owned()).spawn(move || this.read(this.queue.wait()))?;
+            self.queue.get_or_init(|| queue);
+        }
+        Ok(())
+    }
+
+    fn read(&self, queue: &PacketQueue) {
+        loop {
+            match queue.receive() {
+                Ok(packets) => packets.into_iter().for_each(|packet| self.take(packet)),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => {
+                    tracing::warn!(%error, "read the packet queue");
+                    std::thread::sleep(ASK_EVERY);
+                }
+            }
+        }
+    }
+
+    fn take(&self, packet: Packet) {
+        if packet.stage != Stage::ToPod {
+            let effects = lock(&self.waiting).arrive(packet, Instant::now());
+            self.perform(effects);
+            return self.waiting_changed.notify_one();
+        }
+        let woken = lock(&self.sleepers).wake_address(*packet.to.ip(), *packet.from.ip(), Instant::now());
+        if let Some(frozen) = woken {
+            self.thaw(frozen);
+        }
+        // The kernel completes a connection and keeps its data also for a process that is still frozen.
+        self.perform(Effects { verdicts: vec![(packet.id, Verdict::Pass)], asks: Vec::new() });
+    }
+
+    fn perform(&self, effects: Effects) {
+        if let Some(Err(error)) = self.queue.get().map(|queue| queue.decide(effects.verdicts)) {
+            tracing::warn!(%error, "release held packets");
+        }
+        if !effects.asks.is_empty() {
+            lock(&self.asks).extend(effects.asks);
+            self.waiting_changed.notify_one();
+        }
+    }
+
+    /// Ends freezes on a thread of their own: the processes run at once, but the rest of a thaw takes milliseconds.
+    fn thaw(&self, frozen: impl IntoIterator<Item = Frozen>) {
+        let frozen: Vec<Frozen> = frozen.into_iter().collect();
+        if !frozen.is_empty() {
+            // Without a thread, the closure is dropped here, which thaws the pods too.
+            let _ = std::thread::Builder::new().name("thaw".to_owned()).spawn(move || drop(frozen));
+        }
+        self.sleepers_changed.notify_one();
+    }
+}

@@ -1,0 +1,279 @@
+//! Decides about the connections that wait for a stopped workload. This module is pure.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use minipod_proto::sleep::MAX_WAKE_TIMEOUT_S;
+
+use crate::net::WaitingPorts;
+use crate::net::sleep::{Packet, Stage, Verdict};
+
+/// The connections that wait on one node, and for one Service. The first packet of a further one is dropped, so its
+/// client repeats it. A held packet takes about 1 KiB of the kernel's memory.
+pub const MAX_HELD: usize = 8_192;
+pub const MAX_HELD_FOR_SERVICE: usize = 2_048;
+/// The node asks about a caller again after this time, because a request or its effect may be lost.
+pub const ASK_EVERY: Duration = Duration::from_secs(1);
+/// The callers of one Service about which the node asks in that time.
+const MAX_ASKED: usize = 32;
+
+/// A client, and the port of a Service that it calls. NetworkPolicies judge all its connections alike.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Caller {
+    pub address: Ipv4Addr,
+    pub port: u32,
+}
+
+/// A question for the API server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ask {
+    pub service: Arc<str>,
+    pub caller: Caller,
+    pub is_node: bool,
+}
+
+/// The things to do after an event.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Effects {
+    pub verdicts: Vec<(u32, Verdict)>,
+    pub asks: Vec<Ask>,
+}
+
+/// The two ends of a connection.
+type Flow = (SocketAddrV4, SocketAddrV4);
+
+#[derive(Debug)]
+struct Held {
+    packet: Packet,
+    since: Instant,
+}
+
+#[derive(Debug)]
+struct Asked {
+    at: Instant,
+    is_denied: bool,
+}
+
+/// The connections that wait for one Service.
+#[derive(Debug, Default)]
+struct Line {
+    held: BTreeMap<Flow, Held>,
+    asked: BTreeMap<Caller, Asked>,
+}
+
+/// The connections that wait on this node.
+#[derive(Debug)]
+pub struct Waiting {
+    ports: Arc<WaitingPorts>,
+    /// Whether the kernel's rules may be newer than `ports`.
+    is_changing: bool,
+    /// By the Service's key. The empty key has the packets whose Service is not known until the change ends.
+    lines: BTreeMap<Arc<str>, Line>,
+}
+
+impl Default for Waiting {
+    /// The kernel may have the rules of an earlier agent.
+    fn default() -> Self {
+        Self { ports: Arc::default(), is_changing: true, lines: BTreeMap::new() }
+    }
+}
+
+impl Waiting {
+    /// Whether [`Waiting::tick`] has work.
+    pub fn is_busy(&self) -> bool {
+        !self.lines.is_empty()
+    }
+
+    /// Takes the first packet of a connection.
+    pub fn arrive(&mut self, packet: Packet, now: Instant) -> Effects {
+        let mut effects = Effects::default();
+        self.place(Held { packet, since: now }, now, &mut effects);
+        effects
+    }
+
+    /// Call this before the rules of Services change.
+    pub fn begin_change(&mut self) {
+        self.is_changing = true;
+    }
+
+    /// Releases the connections that have got a backend, now that the kernel holds only those to `ports`.
+    pub fn end_change(&mut self, ports: Arc<WaitingPorts>, now: Instant) -> Effects {
+        self.ports = ports;
+        self.is_changing = false;
+        let mut moved = Vec::new();
+        for (service, line) in &mut self.lines {
+            let has_moved = |to| self.ports.get(to).is_none_or(|port| port.service != *service);
+            moved.extend(line.held.extract_if(.., |(_, to), _| has_moved(*to)).map(|(_, held)| held));
+            // The workload may stop again before the next tick.
+            line.asked.retain(|_, asked| asked.is_denied || !line.held.is_empty());
+        }
+        moved.sort_by_key(|held| held.since);
+        let mut effects = Effects::default();
+        for held in moved {
+            self.place(held, now, &mut effects);
+        }
+        effects
+    }
+
+    /// Drops the connections of a caller that the NetworkPolicies do not allow, as the policies would.
+    pub fn deny(&mut self, service: &str, caller: Caller, now: Instant) -> Effects {
+        let Some(line) = self.lines.get_mut(service) else { return Effects::default() };
+        line.asked.insert(caller, Asked { at: now, is_denied: true });
+        let is_denied = |flow: &Flow| caller_of(&self.ports, *flow) == Some(caller);
+        let denied = line.held.extract_if(.., |flow, _| is_denied(flow));
+        Effects { verdicts: denied.map(|(_, held)| (held.packet.id, Verdict::Drop)).collect(), asks: Vec::new() }
+    }
+
+    /// Refuses the connections that have waited too long, and asks again about the others.
+    pub fn tick(&mut self, now: Instant) -> Effects {
+        let mut effects = Effects::default();
+        for (service, line) in &mut self.lines {
+            let timeout =
+                |to| self.ports.get(to).map_or(Duration::from_secs(MAX_WAKE_TIMEOUT_S.into()), |it| it.timeout);
+            let late = line.held.extract_if(.., |(_, to), held| now >= held.since + timeout(*to));
+            effects.verdicts.extend(late.map(|(_, held)| (held.packet.id, Verdict::Pass)));
+            line.asked.retain(|_, asked| now < asked.at + ASK_EVERY);
+            // The oldest first, so that a flood of new callers does not keep one from its turn.
+            let mut held: Vec<(Instant, Packet)> = line.held.values().map(|it| (it.since, it.packet)).collect();
+            held.sort_by_key(|(since, _)| *since);
+            for (_, packet) in held {
+                effects.asks.extend(line.ask(service, &self.ports, packet, now));
+            }
+        }
+        self.lines.retain(|_, line| !line.held.is_empty() || !line.asked.is_empty());
+        effects
+    }
+
+    fn place(&mut self, mut held: Held, now: Instant, effects: &mut Effects) {
+        let packet = held.packet;
+        let flow = (packet.from, packet.to);
+        let service = match self.ports.get(packet.to) {
+            Some(port) => Arc::clone(&port.service),
+            None if self.is_changing => Arc::from(""),
+            None => return effects.verdicts.push((packet.id, Verdict::Repeat)),
+        };
+        let is_node_full = self.lines.values().map(|line| line.held.len()).sum::<usize>() >= MAX_HELD;
+        let line = self.lines.entry(Arc::clone(&service)).or_default();
+        let asked = caller_of(&self.ports, flow).and_then(|caller| line.asked.get(&caller));
+        let is_denied = asked.is_some_and(|asked| asked.is_denied);
+        // A repeated packet replaces the first one, which the kernel may have dropped.
+        if let Some(first) = line.held.remove(&flow) {
+            held.since = held.since.min(first.since);
+            effects.verdicts.push((first.packet.id, Verdict::Drop));
+        } else if is_denied || is_node_full || line.held.len() >= MAX_HELD_FOR_SERVICE {
+            // A flood of packets must not keep other callers from waking the workload.
+            effects.asks.extend(line.ask(&service, &self.ports, packet, now));
+            return effects.verdicts.push((packet.id, Verdict::Drop));
+        }
+        line.held.insert(flow, held);
+        effects.asks.extend(line.ask(&service, &self.ports, packet, now));
+    }
+}
+
+impl Line {
+    fn ask(&mut self, service: &Arc<str>, ports: &WaitingPorts, packet: Packet, now: Instant) -> Option<Ask> {
+        let caller = caller_of(ports, (packet.from, packet.to))?;
+        if self.asked.len() >= MAX_ASKED || self.asked.contains_key(&caller) {
+            return None;
+        }
+        self.asked.insert(caller, Asked { at: now, is_denied: false });
+        Some(Ask { service: Arc::clone(service), caller, is_node: packet.stage == Stage::FromNode })
+    }
+}
+
+fn caller_of(ports: &WaitingPorts, (from, to): Flow) -> Option<Caller> {
+    Some(Caller { address: *from.ip(), port: ports.get(to)?.port })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::WaitingPort;
+
+    const TIMEOUT: Duration = Duration::from_secs(10);
+
+    fn frontend(service: u8) -> SocketAddrV4 {
+        SocketAddrV4::new([10, 43, 0, service].into(), 80)
+    }
+
+    fn ports(services: &[u8]) -> Arc<WaitingPorts> {
+        let port = |number: &u8| WaitingPort { service: number.to_string().into(), port: 80, timeout: TIMEOUT };
+        Arc::new(services.iter().map(|number| (frontend(*number), port(number))).collect())
+    }
+
+    fn asleep(services: &[u8], now: Instant) -> Waiting {
+        let mut waiting = Waiting::default();
+        waiting.end_change(ports(services), now);
+        waiting
+    }
+
+    /// The id is also the client's port.
+    fn packet(id: u16, client: u8, service: u8) -> Packet {
+        let from = SocketAddrV4::new([10, 42, 0, client].into(), id);
+        Packet { id: id.into(), stage: Stage::Arriving, from, to: frontend(service) }
+    }
+
+    fn summary(effects: Effects) -> (Vec<(u32, Verdict)>, Vec<u8>) {
+        (effects.verdicts, effects.asks.iter().map(|ask| ask.caller.address.octets()[3]).collect())
+    }
+
+    #[test]
+    fn connections_wait_until_their_service_has_a_backend() {
+        let now = Instant::now();
+        let mut waiting = asleep(&[1, 2], now);
+        assert_eq!(summary(waiting.arrive(packet(1, 7, 1), now)), (vec![], vec![7]));
+        assert_eq!(summary(waiting.arrive(packet(2, 7, 1), now)), (vec![], vec![]), "one question for each caller");
+        assert_eq!(summary(waiting.arrive(packet(3, 7, 2), now)), (vec![], vec![7]));
+        let released = vec![(1, Verdict::Repeat), (2, Verdict::Repeat)];
+        assert_eq!(summary(waiting.end_change(ports(&[2]), now)), (released, vec![]));
+        assert_eq!(summary(waiting.arrive(packet(4, 7, 1), now)), (vec![(4, Verdict::Repeat)], vec![]), "a late one");
+        assert_eq!(summary(waiting.tick(now + ASK_EVERY)), (vec![], vec![7]));
+    }
+
+    #[test]
+    fn a_connection_during_a_change_is_judged_by_the_new_rules() {
+        let now = Instant::now();
+        let mut waiting = asleep(&[], now);
+        waiting.begin_change();
+        assert_eq!(waiting.arrive(packet(1, 7, 1), now), Effects::default());
+        assert_eq!(waiting.arrive(packet(2, 8, 2), now), Effects::default());
+        assert_eq!(summary(waiting.end_change(ports(&[1]), now)), (vec![(2, Verdict::Repeat)], vec![7]));
+    }
+
+    #[test]
+    fn a_repeated_packet_keeps_the_deadline_of_the_first() {
+        let now = Instant::now();
+        let mut waiting = asleep(&[1], now);
+        waiting.arrive(packet(1, 7, 1), now);
+        let again = waiting.arrive(Packet { id: 2, ..packet(1, 7, 1) }, now + TIMEOUT / 2);
+        assert_eq!(again.verdicts, [(1, Verdict::Drop)]);
+        assert_eq!(waiting.tick(now + TIMEOUT).verdicts, [(2, Verdict::Pass)]);
+        assert!(!waiting.is_busy());
+    }
+
+    #[test]
+    fn a_denied_caller_takes_no_room() {
+        let now = Instant::now();
+        let mut waiting = asleep(&[1], now);
+        let caller = waiting.arrive(packet(1, 7, 1), now).asks[0].caller;
+        waiting.arrive(packet(2, 8, 1), now);
+        assert_eq!(waiting.deny("1", caller, now).verdicts, [(1, Verdict::Drop)]);
+        assert_eq!(summary(waiting.arrive(packet(3, 7, 1), now)), (vec![(3, Verdict::Drop)], vec![]));
+        assert_eq!(waiting.end_change(ports(&[]), now).verdicts, [(2, Verdict::Repeat)]);
+    }
+
+    #[test]
+    fn held_packets_and_questions_have_limits() {
+        let now = Instant::now();
+        let services = [1, 2, 3, 4, 5];
+        let mut waiting = asleep(&services, now);
+        let flood = |service| {
+            let all = (0..3_000).map(|id| waiting.arrive(packet(id, (id % 200) as u8, service), now));
+            all.fold((3_000, 0), |(held, asks), it| (held - it.verdicts.len(), asks + it.asks.len()))
+        };
+        let full = (MAX_HELD_FOR_SERVICE, MAX_ASKED);
+        assert_eq!(services.map(flood), [full, full, full, full, (0, MAX_ASKED)]);
+    }
+}

@@ -1,0 +1,167 @@
+//! The worker's part in the sleep of its pod. It lets the pod rest only while it has nothing else to do, and it delays
+//! the readiness of a new pod until clients that may be waiting can connect.
+
+use std::time::{Duration, Instant};
+
+use minipod_proto::sleep::{Depth, FAILED, MAX_WAKE_TIMEOUT_S, POD_CONDITION, PodSleep, WOKEN_BY};
+use minipod_proto::v1::PodCondition;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::Worker;
+use crate::api::events::Severity;
+use crate::api::time;
+use crate::node::sleep::{Rest, RestState, Wish};
+use crate::pod::plan::Plan;
+use crate::pod::probe::hurried_pause_ms;
+use crate::security::nobody;
+
+/// No client waits longer than this, so a pod that has not listened by then is ready like any other.
+const LONGEST_WAIT: Duration = Duration::from_secs(MAX_WAKE_TIMEOUT_S as u64);
+/// A Service may have a port that the app never opens. So the other ports have only this time after the first.
+const OTHER_PORTS_WAIT: Duration = Duration::from_secs(3);
+/// The time in which a port must accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// `None` for nearly all pods.
+#[derive(Default)]
+pub(super) struct PodRest(Option<Box<State>>);
+
+#[derive(Default)]
+struct State {
+    settings: PodSleep,
+    /// Set while the node may let the pod rest.
+    allowed: Option<(Wish, watch::Receiver<Rest>)>,
+    /// The last state that the node has published.
+    rest: Rest,
+    /// Set from the arrival of a pod of a stopping workload until it is ready.
+    start: Option<Start>,
+}
+
+struct Start {
+    began: Instant,
+    /// The task that waits for the ports.
+    listening: JoinSet<()>,
+    is_listening: bool,
+}
+
+impl PodRest {
+    pub(super) fn is_frozen(&self) -> bool {
+        self.0.as_ref().is_some_and(|state| state.rest.state == RestState::Resting(Depth::Freeze))
+    }
+
+    /// Whether clients may be waiting for the pod. In a rollout they have other pods, so the probes keep their times.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.0.as_ref().is_some_and(|state| {
+            state.settings.after_seconds.is_some()
+                && state.start.as_ref().is_some_and(|it| it.began.elapsed() < LONGEST_WAIT)
+        })
+    }
+
+    /// Waits until the pod rests, wakes or listens. Cancel safe.
+    pub(super) async fn changed(&mut self) -> Option<()> {
+        let state = self.0.as_mut()?;
+        match (&mut state.start, &mut state.allowed) {
+            (Some(start), _) => start.is_listening = start.listening.join_next().await.map(|_| true)?,
+            (None, Some((_, rest))) => rest.changed().await.ok()?,
+            (None, None) => return None,
+        }
+        Some(())
+    }
+
+    /// The pod's condition [`POD_CONDITION`].
+    pub(super) fn condition(&self) -> Option<PodCondition> {
+        let Rest { state, since_wall_ms } = &self.0.as_ref()?.rest;
+        let (status, reason, message) = match state {
+            RestState::Awake => return None,
+            RestState::Resting(depth) => ("True", depth.pod_reason(), "nobody uses the pod".to_owned()),
+            RestState::Woken(waker) => ("False", "Woken", format!("{WOKEN_BY}{waker}")),
+            RestState::Failed(problem) => ("False", FAILED, problem.clone()),
+        };
+        Some(PodCondition {
+            r#type: POD_CONDITION.to_owned(),
+            status: status.to_owned(),
+            last_transition_time: Some(time(*since_wall_ms)),
+            reason: reason.to_owned(),
+            message,
+            ..PodCondition::default()
+        })
+    }
+}
+
+impl Worker {
+    /// Reads the annotation after a change of the pod. `is_new`: the pod has just arrived on this node.
+    pub(super) fn note_sleep_settings(&mut self, is_new: bool) {
+        let Some(settings) = PodSleep::of(&self.pod).filter(|_| !self.spec.host_network) else {
+            if self.sleep.0.take().is_some() {
+                self.host.sleep.keep_awake(&self.uid.0);
+            }
+            return;
+        };
+        let state = self.sleep.0.get_or_insert_default();
+        if is_new && settings.depth == Depth::Stop {
+            state.start = Some(Start { began: Instant::now(), listening: JoinSet::new(), is_listening: false });
+        }
+        state.settings = settings;
+    }
+
+    /// Call this with each plan, before its steps begin: it thaws the pod for them.
+    pub(super) fn follow_sleep(&mut self, plan: &mut Plan) {
+        if self.sleep.0.is_none() {
+            return;
+        }
+        self.await_ports(plan);
+        let is_ready = plan.view.conditions.iter().any(|it| it.kind == "Ready" && it.status);
+        let is_calm = is_ready && plan.steps.is_empty() && self.observed.in_flight.is_empty() && !self.is_stopping();
+        let Some(state) = &mut self.sleep.0 else { return };
+        let wish = state.settings.after_seconds.filter(|_| is_calm).and_then(|after_s| {
+            let after = Duration::from_secs(after_s.into());
+            Some(Wish { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth })
+        });
+        if state.allowed.take_if(|(allowed, _)| Some(*allowed) != wish).is_some() {
+            self.host.sleep.keep_awake(&self.uid.0);
+        }
+        if let Some(wish) = wish.filter(|_| state.allowed.is_none()) {
+            state.allowed = Some((wish, self.host.sleep.allow(&self.uid.0, wish)));
+        }
+        let rest = state.allowed.as_mut().map(|(_, rest)| rest.borrow_and_update().clone()).unwrap_or_default();
+        if std::mem::replace(&mut state.rest, rest.clone()) != rest
+            && let RestState::Failed(problem) = rest.state
+        {
+            self.pod_event(Severity::Warning, FAILED, problem);
+        }
+    }
+
+    /// Keeps a new pod unready until it listens. Without a probe it would be ready before, and refuse its first clients.
+    fn await_ports(&mut self, plan: &mut Plan) {
+        let Some(State { settings, start, .. }) = self.sleep.0.as_deref_mut() else { return };
+        let Some(ready) = plan.view.conditions.iter_mut().find(|it| it.kind == "Ready" && it.status) else { return };
+        start.take_if(|start| start.is_listening || settings.ports.is_empty());
+        let Some(start) = start else { return };
+        if start.listening.is_empty() {
+            start.listening.spawn(until_listening(self.record.pod_ip.clone(), settings.ports.clone()));
+        }
+        let ports: Vec<String> = settings.ports.iter().map(u16::to_string).collect();
+        ready.status = false;
+        ready.reason = "NotListening";
+        ready.message = format!("the pod accepts no connection yet at the port {} of its Service", ports.join(", "));
+    }
+}
+
+async fn until_listening(address: String, mut ports: Vec<u16>) {
+    let began = Instant::now();
+    let mut deadline = began + LONGEST_WAIT;
+    while Instant::now() < deadline {
+        for port in std::mem::take(&mut ports) {
+            match tokio::time::timeout(CONNECT_TIMEOUT, nobody::connect(&address, port)).await {
+                Ok(Ok(_)) => deadline = deadline.min(Instant::now() + OTHER_PORTS_WAIT),
+                _ => ports.push(port),
+            }
+        }
+        if ports.is_empty() {
+            return;
+        }
+        let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        tokio::time::sleep(Duration::from_millis(hurried_pause_ms(waited_ms))).await;
+    }
+}

@@ -1,0 +1,259 @@
+//! The annotations and conditions of workloads that sleep while nobody uses them. `docs/sleep.md` describes them for
+//! users.
+//!
+//! The user writes [`Settings`] on a workload. Its controller gives each pod a [`PodSleep`]. The node reports
+//! [`POD_CONDITION`], and the controller turns these reports into the workload's [`State`].
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    duration,
+    problem::Problem,
+    v1::{ObjectMeta, Pod},
+};
+
+/// The annotation of a workload with the time without use after which it sleeps.
+pub const AFTER: &str = "minipod.dev/sleep-after";
+/// The annotation of a workload with its [`Depth`].
+pub const DEPTH: &str = "minipod.dev/sleep-depth";
+/// The annotation of a workload with the time for which a connection waits for a pod. The EndpointSlices of its
+/// Services get it too.
+pub const WAKE_TIMEOUT: &str = "minipod.dev/wake-timeout";
+/// The annotation of a pod with its [`PodSleep`].
+pub const OF_POD: &str = "minipod.dev/sleep";
+
+/// The condition of a workload. Its reason is a [`State`].
+pub const CONDITION: &str = "Sleeping";
+/// The condition of a pod. While it is true, its reason is [`Depth::pod_reason`].
+pub const POD_CONDITION: &str = "minipod.dev/Sleeping";
+/// The reason of [`POD_CONDITION`] and of an event, if the node cannot let the pod rest.
+pub const FAILED: &str = "SleepFailed";
+/// The start of a message that says who has woken a pod or a workload.
+pub const WOKEN_BY: &str = "woken by ";
+
+/// The highest value of [`AFTER`].
+pub const MAX_AFTER_S: u32 = 7 * 86_400;
+/// The highest value of [`WAKE_TIMEOUT`]. A client on Linux gives up after 127 s.
+pub const MAX_WAKE_TIMEOUT_S: u32 = 120;
+const DEFAULT_WAKE_TIMEOUT_S: u32 = 60;
+
+/// The effect of sleep on the pods.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Depth {
+    /// The processes stay in memory, and do not run.
+    #[default]
+    Freeze,
+    /// The pods are deleted.
+    Stop,
+}
+
+impl Depth {
+    /// The reason of [`POD_CONDITION`] while nobody uses the pod.
+    #[must_use]
+    pub fn pod_reason(self) -> &'static str {
+        match self {
+            Depth::Freeze => "Frozen",
+            Depth::Stop => "Unused",
+        }
+    }
+
+    /// Whether the pod's node reports that the pod rests at this depth.
+    #[must_use]
+    pub fn is_reached_by(self, pod: &Pod) -> bool {
+        pod.condition(POD_CONDITION).is_some_and(|it| it.status == "True" && it.reason == self.pod_reason())
+    }
+}
+
+/// The annotations of a workload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Settings {
+    /// [`AFTER`], rounded up.
+    pub after_s: u32,
+    /// [`DEPTH`].
+    pub depth: Depth,
+    /// [`WAKE_TIMEOUT`], rounded up.
+    pub wake_timeout_s: u32,
+}
+
+impl Settings {
+    /// `None` without [`AFTER`].
+    ///
+    /// # Errors
+    /// The first annotation with a wrong value.
+    pub fn read(annotations: &BTreeMap<String, String>) -> Result<Option<Settings>, Problem> {
+        let after_s = seconds(annotations, AFTER, 1..=MAX_AFTER_S, "from 1s to 7d, such as 10m")?;
+        let timeout_s = seconds(annotations, WAKE_TIMEOUT, 1..=MAX_WAKE_TIMEOUT_S, "from 1s to 2m, such as 30s")?;
+        let depth = match annotations.get(DEPTH).map(String::as_str) {
+            None | Some("Freeze") => Depth::Freeze,
+            Some("Stop") => Depth::Stop,
+            Some(other) => return Err(Problem::not_supported(path_of(DEPTH), other, &["Freeze", "Stop"])),
+        };
+        let wake_timeout_s = timeout_s.unwrap_or(DEFAULT_WAKE_TIMEOUT_S);
+        Ok(after_s.map(|after_s| Settings { after_s, depth, wake_timeout_s }))
+    }
+}
+
+/// The [`WAKE_TIMEOUT`] of an EndpointSlice, in seconds.
+#[must_use]
+pub fn wake_timeout_of(slice: &ObjectMeta) -> Option<u32> {
+    seconds(&slice.annotations, WAKE_TIMEOUT, 1..=MAX_WAKE_TIMEOUT_S, "").ok()?
+}
+
+fn seconds(
+    annotations: &BTreeMap<String, String>,
+    name: &str,
+    allowed: RangeInclusive<u32>,
+    in_words: &str,
+) -> Result<Option<u32>, Problem> {
+    let Some(text) = annotations.get(name) else { return Ok(None) };
+    let time = duration::parse(text).ok().filter(|time| time.as_secs() >= u64::from(*allowed.start()));
+    match time.and_then(|time| u32::try_from(time.as_millis().div_ceil(1000)).ok()) {
+        Some(seconds) if allowed.contains(&seconds) => Ok(Some(seconds)),
+        _ => Err(Problem::invalid(path_of(name), text, format_args!("want a duration {in_words}"))),
+    }
+}
+
+fn path_of(annotation: &str) -> String {
+    format!("metadata.annotations[{annotation}]")
+}
+
+/// The part of a node in the sleep of one pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PodSleep {
+    /// The seconds without use after which the pod rests. `None` during a rollout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after_seconds: Option<u32>,
+    /// With [`Depth::Stop`] the node only reports that the pod is unused.
+    pub depth: Depth,
+    /// A new pod is ready only when it accepts connections at these ports, because clients may already wait for it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<u16>,
+}
+
+impl PodSleep {
+    /// Reads the annotation of a pod.
+    #[must_use]
+    pub fn of(pod: &Pod) -> Option<PodSleep> {
+        let sleep: PodSleep = serde_json::from_str(pod.metadata.as_ref()?.annotations.get(OF_POD)?).ok()?;
+        sleep.after_seconds.is_none_or(|after_s| (1..=MAX_AFTER_S).contains(&after_s)).then_some(sleep)
+    }
+
+    /// The value of the annotation.
+    #[must_use]
+    pub fn to_annotation(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+}
+
+/// The reason of a workload's [`CONDITION`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// The workload cannot sleep as it asks.
+    Refused,
+    /// The workload stays awake until its rollout is done.
+    RollingOut,
+    /// The workload has not slept since its last rollout.
+    Awake,
+    /// All pods are frozen.
+    Frozen,
+    /// All pods are unused, and are no endpoints any more. They are deleted if that stays so.
+    FallingAsleep,
+    /// The pods are deleted.
+    Stopped,
+    /// A connection waits for the first pod.
+    Waking,
+    /// No pod was ready within [`WAKE_TIMEOUT`]. The pods go on starting.
+    WakeFailed,
+    /// The workload is awake again.
+    Woken,
+}
+
+impl State {
+    const NAMES: [(State, &str); 9] = [
+        (State::Refused, "Refused"),
+        (State::RollingOut, "RollingOut"),
+        (State::Awake, "Awake"),
+        (State::Frozen, "Frozen"),
+        (State::FallingAsleep, "FallingAsleep"),
+        (State::Stopped, "Stopped"),
+        (State::Waking, "Waking"),
+        (State::WakeFailed, "WakeFailed"),
+        (State::Woken, "Woken"),
+    ];
+
+    /// The state with this reason.
+    #[must_use]
+    pub fn parse(reason: &str) -> Option<State> {
+        State::NAMES.into_iter().find(|(_, name)| *name == reason).map(|(state, _)| state)
+    }
+
+    /// The reason of the condition.
+    #[must_use]
+    pub fn reason(self) -> &'static str {
+        State::NAMES.into_iter().find(|(state, _)| *state == self).map_or("", |(_, name)| name)
+    }
+
+    /// Whether the condition is true.
+    #[must_use]
+    pub fn is_asleep(self) -> bool {
+        matches!(self, State::Frozen | State::Stopped)
+    }
+}
+
+/// The [`CONDITION`] of a workload.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Sleeping {
+    /// Its reason.
+    pub state: State,
+    /// The start of the state, in whole seconds.
+    pub since: crate::v1::Time,
+    /// Its message.
+    pub message: String,
+}
+
+impl Sleeping {
+    /// Finds the condition in the status of a workload.
+    #[must_use]
+    pub fn of(status: &serde_json::Value) -> Option<Sleeping> {
+        let condition = status["conditions"].as_array()?.iter().find(|it| it["type"] == CONDITION)?;
+        Some(Sleeping {
+            state: State::parse(condition["reason"].as_str()?)?,
+            since: condition["lastTransitionTime"].as_str()?.parse().ok()?,
+            message: condition["message"].as_str().unwrap_or_default().to_owned(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(words: &str) -> Result<Option<(u32, Depth, u32)>, String> {
+        let pairs = words.split(' ').filter_map(|word| word.split_once('='));
+        let annotations = pairs.map(|(name, value)| (format!("minipod.dev/{name}"), value.to_owned())).collect();
+        let settings = Settings::read(&annotations).map_err(|problem| format!("{}: {}", problem.path, problem.message));
+        Ok(settings?.map(|it| (it.after_s, it.depth, it.wake_timeout_s)))
+    }
+
+    #[test]
+    fn settings_have_defaults_and_limits() {
+        assert_eq!(read("sleep-depth=Stop"), Ok(None));
+        assert_eq!(read("sleep-after=10m"), Ok(Some((600, Depth::Freeze, 60))));
+        assert_eq!(read("sleep-after=1.5s sleep-depth=Stop wake-timeout=2m"), Ok(Some((2, Depth::Stop, 120))));
+        for (words, want) in [
+            ("sleep-after=soon", r#"[minipod.dev/sleep-after]: Invalid value: "soon": want a duration from 1s to 7d"#),
+            ("sleep-after=0", "from 1s to 7d"),
+            ("sleep-after=500ms", "from 1s to 7d"),
+            ("sleep-after=8d", "from 1s to 7d"),
+            ("sleep-after=", "from 1s to 7d"),
+            ("sleep-after=1m wake-timeout=3m", "from 1s to 2m"),
+            ("sleep-depth=stop", r#""stop": supported values: "Freeze", "Stop""#),
+        ] {
+            let error = read(words).expect_err(words);
+            assert!(error.contains(want), "{error}");
+        }
+    }
+}

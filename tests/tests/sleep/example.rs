@@ -1,0 +1,24 @@
+//! Runs the section "Try it" of docs/sleep.md, and checks what its comments promise.
+
+use minipod_tests::cluster::Cluster;
+
+use crate::manual::shell::Shell;
+
+const PAGE: &str = include_str!("../../../docs/sleep.md");
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_the_page_on_sleep_work() {
+    let cluster = Cluster::start(&[("node", "1Gi")]).await;
+    let shell = Shell::new(&cluster);
+    let block = PAGE.split("```").nth(1).expect("a block").trim_start_matches("sh\n");
+    let mut promises = 0;
+    for line in block.lines() {
+        let printed = shell.output_of(line);
+        if let Some((_, promise)) = line.split_once(" # ") {
+            assert!(printed.contains(promise), "{line}: {printed}");
+            promises += 1;
+        }
+    }
+    assert_eq!(promises, 3);
+    cluster.local.stop().expect("taken down");
+}

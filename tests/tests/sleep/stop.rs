@@ -1,0 +1,108 @@
+//! The depth `Stop`.
+
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use minipod_proto::sleep::{Depth, State};
+use minipod_proto::{Kind, Resource};
+use minipod_tests::cluster::Cluster;
+use minipod_tests::sleeper::{NGINX, Sleeper, ask, get};
+use minipod_tests::web::{client::Client, ingress, node_ip};
+use minipod_tests::{kernel, wait};
+use tokio::net::TcpStream;
+
+use super::{assert_only_friends_wake, assert_stays, cluster_with_clients, until_woken_by};
+use crate::manual::shell::Shell;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_workload_serves_each_connection_that_may_wake_it() {
+    minipod_component_base::open_file_limit::raise_open_files();
+    let (mut cluster, shell) = cluster_with_clients().await;
+    // Each has its own Service, so they run side by side.
+    let runtime = tokio::runtime::Handle::current();
+    tokio::task::block_in_place(|| {
+        std::thread::scope(|scope| {
+            scope.spawn(|| runtime.block_on(clients_of_all_kinds(&cluster, &shell)));
+            scope.spawn(|| runtime.block_on(a_crowd_at_a_slow_app(&cluster)));
+            scope.spawn(|| runtime.block_on(connections_around_the_end(&cluster)));
+            scope.spawn(|| runtime.block_on(a_workload_that_cannot_wake(&cluster, &shell)));
+        });
+    });
+
+    // The client repeats its first packet until the agent is back.
+    let web = Sleeper::new("web", Depth::Stop, 30_080);
+    web.until_asleep(&cluster).await;
+    cluster.local.daemon("a").expect("an agent").kill();
+    let answer = tokio::spawn(get(web.address(&cluster, 0)));
+    cluster.local.restart("a").expect("started");
+    assert!(answer.await.expect("a task").expect("an answer").starts_with("web-"));
+    cluster.local.stop().expect("taken down");
+}
+
+async fn clients_of_all_kinds(cluster: &Cluster, shell: &Shell) {
+    let of_container = "readinessProbe: {tcpSocket: {port: http}, periodSeconds: 1},".to_owned();
+    let web = Sleeper { of_container, of_pod: "nodeName: a,".to_owned(), ..Sleeper::new("web", Depth::Stop, 30_080) };
+    cluster.create_all(&web.manifest()).await;
+    cluster.create_all(&ingress("web", "web.localhost")).await;
+    web.until_asleep(cluster).await;
+    shell.output_of("minictl rollout status deployment/web && minictl wait deployment/web --for=condition=Available");
+    for command in ["get deployments web", "why deployment/web", "why service/web"] {
+        let said = shell.output_of(&format!("minictl {command}"));
+        assert!(said.contains("sleeping since"), "{said}");
+    }
+    assert_only_friends_wake(cluster, shell, &web, State::Stopped).await;
+
+    web.until_asleep(cluster).await;
+    let answer = Client::new(node_ip(cluster, 1)).get("web.localhost", "/").expect("an answer");
+    assert!(answer.starts_with("200 web-"), "{answer}");
+    until_woken_by(cluster, "the gateway of b").await;
+}
+
+/// The app has no probe, and listens only a second after its start.
+async fn a_crowd_at_a_slow_app(cluster: &Cluster) {
+    let slow = Sleeper { command: format!("sleep 1; {NGINX}"), ..Sleeper::new("slow", Depth::Stop, 30_081) };
+    cluster.create_all(&slow.manifest()).await;
+    slow.until_asleep(cluster).await;
+    let crowd = (0..1_000).map(|number| tokio::spawn(get(slow.address(cluster, number % 2))));
+    for answer in join_all(crowd).await {
+        assert!(answer.expect("a task").expect("an answer").starts_with("slow-"));
+    }
+}
+
+async fn connections_around_the_end(cluster: &Cluster) {
+    let set = Sleeper { kind: Kind::StatefulSet, ..Sleeper::new("db", Depth::Stop, 30_082) };
+    cluster.create_all(&set.manifest()).await;
+    let address = set.address(cluster, 1);
+    // On a busy machine the test may miss the first state. The connection must be served in both.
+    let leaves = async || set.is(cluster, State::FallingAsleep).await.or(set.is(cluster, State::Stopped).await);
+    wait::until("the set to fall asleep", leaves).await;
+    let open = TcpStream::connect(address).await.expect("connected");
+    set.until(cluster, State::Woken).await;
+    let pod = set.pods(cluster).await.remove(0);
+    assert_stays(cluster, &set, State::Woken).await;
+    assert_eq!(ask(open).await.expect("an answer"), "db-0");
+
+    // The old pod has the name until it is gone.
+    set.until(cluster, State::Stopped).await;
+    assert_eq!(get(address).await.expect("an answer"), "db-0");
+    wait::until_true("the end of the old pod", || kernel::containers(pod.uid()).is_empty()).await;
+}
+
+async fn a_workload_that_cannot_wake(cluster: &Cluster, shell: &Shell) {
+    let of_pod = "nodeSelector: {has: room},".to_owned();
+    let stuck = Sleeper { of_pod, wake_timeout: "2s", ..Sleeper::new("stuck", Depth::Stop, 30_083) };
+    shell.output_of("minictl label node a has=room");
+    cluster.create_all(&stuck.manifest()).await;
+    stuck.until_asleep(cluster).await;
+    shell.output_of("minictl label node a has-");
+    let began = Instant::now();
+    let refusal = get(stuck.address(cluster, 0)).await.expect_err("no pod fits");
+    assert_eq!(refusal.kind(), ErrorKind::ConnectionRefused);
+    assert!(began.elapsed() >= Duration::from_secs(2));
+    stuck.until(cluster, State::WakeFailed).await;
+    for object in ["deployment/stuck", "service/stuck"] {
+        let said = shell.output_of(&format!("minictl why {object}"));
+        assert!(said.contains("no pod was ready within 2 s") && said.contains("has no node"), "{said}");
+    }
+}
