@@ -75,6 +75,8 @@ async fn put_config_maps_and_secrets(node: &Node) {
 
 #[test]
 fn what_kubernetes_asks_of_a_pod() {
+    // An emulated machine would not finish the first pod in time if all started together.
+    const AHEAD: usize = 3;
     on_a_node(|| async {
         let node = Node::with_agent().await;
         put_config_maps_and_secrets(&node).await;
@@ -82,11 +84,15 @@ fn what_kubernetes_asks_of_a_pod() {
         let rows: Vec<Row> =
             table.split("\n=== ").skip(1).enumerate().map(|(number, block)| row(number, block)).collect();
         assert!(rows.len() > 40, "{}", rows.len());
-        for row in &rows {
+        let mut unstarted = rows.iter();
+        for row in unstarted.by_ref().take(AHEAD) {
             node.api.put(row.pod.clone()).await;
         }
         let mut failures = Vec::new();
         for row in &rows {
+            if let Some(next) = unstarted.next() {
+                node.api.put(next.pod.clone()).await;
+            }
             node.wait(&row.uid, &row.title, ended("app")).await;
             let output = node.log(&row.uid, "app", 0);
             if output.trim_end() != row.expected {

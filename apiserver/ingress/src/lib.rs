@@ -5,7 +5,6 @@
 //! |---|---|
 //! | [`objects`] | the fields of Ingresses, Services and EndpointSlices |
 //! | [`settings`] | reads the administrator's settings |
-//! | [`class`] | decides which Ingresses the gateway serves |
 //! | [`annotations`] | reads the annotations of ingress-nginx |
 //! | `paths` | turns the path of a rule into a test, and ranks it |
 //! | [`ingress`] | checks one Ingress, without looking at other objects |
@@ -20,7 +19,6 @@
 #![forbid(unsafe_code)]
 
 pub mod annotations;
-pub mod class;
 pub mod endpoints;
 pub mod gateway_api;
 pub mod hosts;

@@ -1,7 +1,7 @@
 //! Hosts, paths, default backends and classes. The first tests have the cases of Kubernetes' conformance suite for
 //! ingress controllers. Its case for the spread of requests is in `endpoints.rs`.
 
-use minipod_apiserver_ingress::class::{Classes, IS_DEFAULT, class_of};
+use minipod_routing::class::{Classes, IS_DEFAULT, class_of};
 use serde_json::json;
 
 use crate::world::{NO_NOTES, World, backend, map, spec};

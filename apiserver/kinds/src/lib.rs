@@ -123,6 +123,7 @@ pub fn set_defaults(object: &mut Object, context: &WriteContext) {
 /// schema, and the kind's strategy. Each stage relies on those before it.
 pub fn validate(old: Option<&Object>, new: &Object, subresource: Subresource) -> Result<(), ApiError> {
     validate_with(rules::problems, old, new, subresource)?;
+    ApiError::unless_valid(sleep::problems(old, new))?;
     ApiError::unless_valid(finalizers::problems(old, new))
 }
 

@@ -2,9 +2,10 @@
 
 use minipod_kube_schema::dormant;
 use minipod_proto::{
+    Kind,
     problem::Problem,
     sleep::{AFTER, DEPTH, Settings, WAKE_TIMEOUT},
-    v1::Document,
+    v1::{Document, Object},
 };
 
 use crate::{WriteContext, document, strategy::Strategy};
@@ -23,10 +24,6 @@ impl Strategy for DeploymentStrategy {
     fn prepare_update(&self, _: &Document, new: &mut Document, context: &WriteContext) {
         enforce(new, context);
     }
-
-    fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
-        problems(old, new)
-    }
 }
 
 /// The write of a client gives the annotations their effect. An earlier release may have stored them, and an
@@ -38,7 +35,10 @@ pub(crate) fn enforce(new: &mut Document, context: &WriteContext) {
 }
 
 /// A wrong value that is stored already is no problem, so that the workload can still be changed.
-pub(crate) fn problems(old: Option<&Document>, new: &Document) -> Vec<Problem> {
+pub(crate) fn problems(old: Option<&Object>, new: &Object) -> Vec<Problem> {
+    let can_sleep = matches!(new.kind_of(), Some(Kind::Deployment | Kind::StatefulSet));
+    let Some(new) = new.as_document().filter(|_| can_sleep) else { return Vec::new() };
+    let old = old.and_then(Object::as_document);
     let problem_of = |workload: &Document| Settings::read(&workload.meta().annotations).err();
     let mut problems: Vec<Problem> =
         problem_of(new).filter(|it| old.and_then(problem_of).as_ref() != Some(it)).into_iter().collect();

@@ -1,6 +1,6 @@
 //! The strategy of StatefulSets.
 
-use minipod_proto::{problem::Problem, v1::Document};
+use minipod_proto::v1::Document;
 use serde_json::Value as Json;
 
 use crate::{WriteContext, document, sleep, strategy::Strategy};
@@ -34,9 +34,5 @@ impl Strategy for StatefulSetStrategy {
 
     fn prepare_update(&self, _: &Document, new: &mut Document, context: &WriteContext) {
         sleep::enforce(new, context);
-    }
-
-    fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
-        sleep::problems(old, new)
     }
 }

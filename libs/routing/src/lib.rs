@@ -8,6 +8,7 @@
 //! | [`path`] | the normal form of a path |
 //! | [`matching`] | the site for a host, and the route for a path |
 //! | [`conditions`] | the tests of a method, of headers and of a query |
+//! | [`class`] | which Ingresses the gateway serves |
 //! | [`gateway_api`] | the kinds of the Gateway API, and the ports and listeners of Gateways |
 //! | [`pool`] | the addresses that move between the nodes |
 //! | [`control`] | the questions that an agent asks its gateway |
@@ -16,6 +17,7 @@
 //! know. So the types of guards refuse unknown fields, and a gateway serves nothing for a row that it cannot read.
 #![forbid(unsafe_code)]
 
+pub mod class;
 pub mod conditions;
 pub mod control;
 pub mod gateway_api;

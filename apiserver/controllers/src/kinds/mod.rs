@@ -14,6 +14,7 @@ pub(crate) mod network_policy;
 pub mod persistent_volume;
 pub(crate) mod replica_set;
 pub(crate) mod resource_quota;
+pub(crate) mod route;
 pub mod service;
 pub(crate) mod stateful_set;
 pub(crate) mod template;

@@ -1,58 +1,22 @@
 //! Decides whether a workload may sleep. It may not if some of its clients could not wake it.
 
-use minipod_apiserver_ingress::class::{Classes, class_of, services_of_ingress};
 use minipod_proto::{Kind, sleep::Depth, v1::Object};
 use minipod_routing::{
     CONTROLLER,
+    class::{Classes, class_of},
     gateway_api::{ApiKind, GROUP},
 };
-use serde::Deserialize;
 
 use super::services::{mentions, services_of, template_pod};
 use crate::{
     View,
-    kinds::service::{Service, TrafficPolicy},
+    kinds::{
+        route::{Ingress, Route},
+        service::{Service, TrafficPolicy},
+    },
     lenient,
     owner::Owner,
 };
-
-/// The fields of a route of the Gateway API that name its controllers and its Services.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Route {
-    spec: RouteSpec,
-    status: RouteStatus,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct RouteSpec {
-    rules: Vec<Rule>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Rule {
-    backend_refs: Vec<BackendRef>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct BackendRef {
-    name: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct RouteStatus {
-    parents: Vec<Parent>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Parent {
-    controller_name: String,
-}
 
 /// The message for a workload that stays awake.
 pub(super) fn refusal(workload: &Owner, depth: Depth, view: &dyn View) -> Option<String> {
@@ -98,9 +62,8 @@ fn of_service(service: &Owner) -> Option<String> {
 /// Other controllers call the endpoints, and not the Service.
 fn of_ingresses(service: &Owner, view: &dyn View) -> Option<String> {
     let mut ingresses = view.list(Kind::Ingress, &service.meta().namespace);
-    ingresses.retain(|it| {
-        mentions(it, service.name()) && services_of_ingress(content(it)).iter().any(|it| it == service.name())
-    });
+    let leads_to_it = |ingress: Owner| lenient::read::<Ingress>(&ingress.json).leads_to(service.name());
+    ingresses.retain(|it| mentions(it, service.name()) && Owner::of(it.clone()).is_some_and(leads_to_it));
     let mut classes = Classes::default();
     for class in view.list(Kind::IngressClass, "") {
         classes.add(&class.meta().name, &class.meta().annotations, content(&class));
@@ -115,9 +78,8 @@ fn of_routes(service: &Owner, view: &dyn View) -> Option<String> {
         let routes = view.custom_resources(&format!("{GROUP}/{}/", kind.plural()), &service.meta().namespace);
         let foreign =
             routes.into_iter().filter(|it| mentions(it, service.name())).filter_map(Owner::of).find(|stored| {
-                let Route { spec, status } = lenient::read(&stored.json);
-                status.parents.iter().any(|parent| parent.controller_name != CONTROLLER)
-                    && spec.rules.iter().flat_map(|rule| &rule.backend_refs).any(|it| it.name == service.name())
+                let route: Route = lenient::read(&stored.json);
+                route.leads_to(service.name()) && route.controllers().any(|controller| controller != CONTROLLER)
             })?;
         Some(format!("the {} {} belongs to another ingress controller", kind.name(), foreign.name()))
     })

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use minipod_apiserver_ingress::class::{Classes, class_of};
 use minipod_controllers::View;
 use minipod_proto::{Kind, v1::Object};
 use minipod_routing::CLASS;
+use minipod_routing::class::{Classes, class_of};
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},

@@ -3,12 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_apiserver_cache::{Cache, entry::Entry};
-use minipod_apiserver_ingress::{
-    class::{Classes, class_of},
-    ingress::Ingress,
-    objects::Metadata,
-};
+use minipod_apiserver_ingress::{ingress::Ingress, objects::Metadata};
 use minipod_proto::{Kind, v1::Object};
+use minipod_routing::class::{Classes, class_of};
 
 use super::status::Listed;
 

@@ -5,16 +5,16 @@ use std::cmp::Reverse;
 
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_http::notes;
-use minipod_apiserver_ingress::{
-    annotations,
-    class::{Classes, IS_DEFAULT, class_of},
-};
+use minipod_apiserver_ingress::annotations;
 use minipod_kube_schema::INGRESS_CLASS_ANNOTATION;
 use minipod_proto::{
     Kind,
     v1::{Document, Object, ObjectMeta},
 };
-use minipod_routing::{CLASS, CONTROLLER};
+use minipod_routing::{
+    CLASS, CONTROLLER,
+    class::{Classes, IS_DEFAULT, class_of},
+};
 use serde_json::json;
 
 /// The IngressClass of the gateway.

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_routing::CONTROLLER;
 use serde::Deserialize;
 
-use crate::objects::{self, IngressSpec, WithSpec};
+use crate::CONTROLLER;
 
 /// The annotation that makes an IngressClass a default class.
 pub const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
@@ -16,13 +15,17 @@ const OLD_ANNOTATION: &str = "kubernetes.io/ingress.class";
 #[serde(default, rename_all = "camelCase")]
 struct Spec {
     /// Of an IngressClass.
-    controller: String,
+    controller: Option<String>,
     /// Of an Ingress.
     ingress_class_name: Option<String>,
 }
 
 fn spec(content: &str) -> Spec {
-    objects::read::<WithSpec<Spec>>(content).unwrap_or_default().spec
+    #[derive(Deserialize)]
+    struct WithSpec {
+        spec: Spec,
+    }
+    serde_json::from_str(content).map(|object: WithSpec| object.spec).unwrap_or_default()
 }
 
 /// The class that an Ingress names. `content` is its JSON. The field counts before the old annotation.
@@ -43,7 +46,7 @@ impl Classes {
     /// Adds an IngressClass. `content` is its JSON.
     pub fn add(&mut self, name: &str, annotations: &BTreeMap<String, String>, content: &str) {
         let is_default = annotations.get(IS_DEFAULT).is_some_and(|value| value == "true");
-        if spec(content).controller == CONTROLLER {
+        if spec(content).controller.as_deref() == Some(CONTROLLER) {
             self.ours.insert(name.to_owned());
             self.has_own_default |= is_default;
         } else {
@@ -56,12 +59,4 @@ impl Classes {
     pub fn serves(&self, class: Option<&str>) -> bool {
         class.map_or(self.has_own_default && !self.has_other_default, |class| self.ours.contains(class))
     }
-}
-
-/// The names of the Services that an Ingress leads to, whichever controller serves it. `content` is its JSON.
-#[must_use]
-pub fn services_of_ingress(content: &str) -> Vec<String> {
-    let spec = objects::read::<WithSpec<IngressSpec>>(content).unwrap_or_default().spec;
-    let of_rules = spec.rules.into_iter().flat_map(|rule| rule.http.paths).map(|path| path.backend);
-    of_rules.chain(spec.default_backend).filter_map(|backend| Some(backend.service?.name)).collect()
 }
