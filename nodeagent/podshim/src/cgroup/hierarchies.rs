@@ -1,7 +1,7 @@
 //! Finds out which cgroup hierarchies the machine has, and which of them minipod uses.
 
 use std::fs;
-use std::io;
+use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
@@ -11,6 +11,9 @@ use crate::file_error::{FileError, file_error};
 
 /// The controllers of version 1 that minipod can use.
 pub(super) const V1_CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "memory", "pids", "freezer", "cpuset"];
+
+/// The size of one read of the list of mounts. The kernel prints only as many lines as a read asks for.
+const READ_BYTES: usize = 1024;
 
 /// The cgroup hierarchies of this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,41 +49,52 @@ impl Cgroups {
     /// If no usable hierarchy is mounted. The error's source then has the kind `Unsupported`, and says what to do.
     pub fn detect() -> Result<Self, FileError> {
         let path = Path::new("/proc/self/mountinfo");
-        let mounts = fs::read_to_string(path).map_err(file_error("read", path))?;
-        let unusable = |lack: String| io::Error::new(io::ErrorKind::Unsupported, lack);
+        let file = fs::File::open(path).map_err(file_error("read", path))?;
         let controllers = |mount: &Path| fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default();
-        Self::from_mounts(&mounts, controllers).map_err(unusable).map_err(file_error("find cgroups in", path))
+        let mounts = io::BufReader::with_capacity(READ_BYTES, file);
+        Self::from_mounts(mounts, controllers).map_err(file_error("find cgroups in", path))
     }
 
-    fn from_mounts(mounts: &str, v2_controllers: impl Fn(&Path) -> String) -> Result<Self, String> {
+    /// Stops reading as soon as the result is certain. The kernel lists mounts by their age, so the volumes of pods
+    /// come after the hierarchies.
+    fn from_mounts(mounts: impl BufRead, v2_controllers: impl Fn(&Path) -> String) -> io::Result<Self> {
         let mut v1: Vec<(&'static str, PathBuf)> = Vec::new();
-        let mut v2 = None;
-        for line in mounts.lines() {
+        let mut v2_lack = None;
+        let has = |v1: &[(&str, PathBuf)], name: &str| v1.iter().any(|(known, _)| *known == name);
+        for line in mounts.split(b'\n') {
+            let line = line?;
+            let line = String::from_utf8_lossy(&line);
             let Some((head, tail)) = line.split_once(" - ") else { continue };
-            let Some(point) = head.split(' ').nth(4).map(PathBuf::from) else { continue };
+            let Some(point) = head.split(' ').nth(4).map(Path::new) else { continue };
             let mut tail = tail.split(' ');
             let (kind, options) = (tail.next().unwrap_or(""), tail.nth(1).unwrap_or(""));
             match kind {
-                "cgroup2" if v2.is_none() => v2 = Some(point),
+                "cgroup2" if v2_lack.is_none() => match check_controllers(point, &v2_controllers(point)) {
+                    Ok(()) => return Ok(Self::V2(point.to_owned())),
+                    Err(lack) => v2_lack = Some(lack),
+                },
                 "cgroup" => {
                     for name in V1_CONTROLLERS {
-                        let new = v1.iter().all(|(known, _)| *known != name);
-                        if new && options.split(',').any(|option| option == name) {
-                            v1.push((name, point.clone()));
+                        if !has(&v1, name) && options.split(',').any(|option| option == name) {
+                            v1.push((name, point.to_owned()));
                         }
+                    }
+                    // A controller of version 1 is missing in version 2, so a later mount changes nothing.
+                    if V1_CONTROLLERS.iter().all(|name| *name == "freezer" || has(&v1, name)) {
+                        break;
                     }
                 }
                 _ => {}
             }
         }
-        if v1.iter().any(|(name, _)| *name == "pids") {
+        if has(&v1, "pids") {
             v1.retain(|(name, _)| *name != "freezer");
         }
-        let v2 = match v2 {
-            Some(point) => check_controllers(&point, &v2_controllers(&point)).map(|()| Self::V2(point)),
-            None => Err("no cgroup hierarchy is mounted: mount -t cgroup2 none /sys/fs/cgroup".to_owned()),
-        };
-        if v2.is_err() && !v1.is_empty() { Ok(Self::V1(v1)) } else { v2 }
+        if !v1.is_empty() {
+            return Ok(Self::V1(v1));
+        }
+        let none = || "no cgroup hierarchy is mounted: mount -t cgroup2 none /sys/fs/cgroup".to_owned();
+        Err(io::Error::new(io::ErrorKind::Unsupported, v2_lack.unwrap_or_else(none)))
     }
 
     /// The cgroup of a pod below the cgroup `root`.
@@ -145,16 +159,30 @@ mod tests {
         let shared = at("cpu,cpuacct");
         let mut v1 = vec![("cpu", shared.clone()), ("cpuacct", shared), ("memory", at("memory"))];
         v1.extend([("cpuset", at("cpuset")), ("freezer", at("freezer"))]);
-        let found = Cgroups::from_mounts(V1, |_| "hugetlb".to_owned());
-        assert_eq!(found, Ok(Cgroups::V1(v1)));
+        let found = Cgroups::from_mounts(V1.as_bytes(), |_| "hugetlb".to_owned());
+        assert_eq!(found.expect("found"), Cgroups::V1(v1));
         let pids = format!("{V1}38 30 0:33 / /sys/fs/cgroup/pids rw - cgroup cgroup rw,pids\n");
-        let Ok(Cgroups::V1(found)) = Cgroups::from_mounts(&pids, |_| String::new()) else { panic!("version 1") };
+        let Ok(Cgroups::V1(found)) = Cgroups::from_mounts(pids.as_bytes(), |_| String::new()) else {
+            panic!("version 1")
+        };
         assert_eq!(
             found.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
             ["cpu", "cpuacct", "memory", "cpuset", "pids"]
         );
-        let found = Cgroups::from_mounts(V1, |_| "cpuset cpu io memory pids\n".to_owned());
-        assert_eq!(found, Ok(Cgroups::V2(at("unified"))));
+        let found = Cgroups::from_mounts(V1.as_bytes(), |_| "cpuset cpu io memory pids\n".to_owned());
+        assert_eq!(found.expect("found"), Cgroups::V2(at("unified")));
+    }
+
+    #[test]
+    fn the_volumes_of_pods_are_not_read() {
+        let pids = "38 30 0:33 / /sys/fs/cgroup/pids rw - cgroup cgroup rw,pids\n";
+        let volumes = "90 1 0:90 / /var/lib/minipod/pods/u/volumes/v rw - tmpfs tmpfs rw\n".repeat(100);
+        let mounts = format!("{V1}{pids}{volumes}");
+        for controllers in ["", "memory pids"] {
+            let mut unread = mounts.as_bytes();
+            Cgroups::from_mounts(&mut unread, |_| controllers.to_owned()).expect("found");
+            assert!(unread.len() >= volumes.len(), "with the controllers {controllers:?} in version 2");
+        }
     }
 
     #[test]
@@ -166,7 +194,8 @@ mod tests {
             (v2, "cpuset cpu io pids\n", "/sys/fs/cgroup lacks the cgroup controller memory: add cgroup_enable=memory"),
             (v2, "cpu memory\n", "lacks the cgroup controller pids"),
         ] {
-            let problem = Cgroups::from_mounts(mounts, |_| controllers.to_owned()).expect_err(lack);
+            let problem =
+                Cgroups::from_mounts(mounts.as_bytes(), |_| controllers.to_owned()).expect_err(lack).to_string();
             assert!(problem.contains(lack), "{problem}");
         }
     }
