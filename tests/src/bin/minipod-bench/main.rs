@@ -39,8 +39,10 @@ const BLOCK: usize = 5;
 const BLOCKS: usize = 7;
 /// Number of pods that run while the footprint is measured.
 const RESTING_PODS: usize = 20;
-/// The time over which the CPU use of idle daemons is measured.
-const REST: Duration = Duration::from_secs(10);
+/// The time over which `density` measures the CPU use of the idle agent.
+const REST: Duration = Duration::from_secs(20);
+/// The time over which `footprint` measures idle daemons. Some of their work comes only once a minute.
+const LONG_REST: Duration = Duration::from_secs(120);
 /// Number of writes to the store (revisions) after which `footprint` measures the API server's memory a second time.
 const CHURN: i64 = 20_000;
 /// Clock ticks per second in /proc: sysconf(_SC_CLK_TCK) is 100 on every Linux that we support.
@@ -58,6 +60,9 @@ enum Bench {
         /// How many pods; the node's bridge has 1,023 ports.
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1000))]
         pods: u32,
+        /// Whether each pod mounts a ConfigMap and a Secret: without, with, or both in turn.
+        #[arg(long, default_value = "both", value_parser = ["without", "with", "both"])]
+        volumes: String,
     },
     /// A new version of a Sidecar for all pods of one node, beside new pods.
     SidecarRelease {
@@ -127,7 +132,7 @@ async fn main() -> ExitCode {
             footprint().await;
             Ok(())
         }),
-        Bench::Density { pods } => ("density", density(pods as usize).await),
+        Bench::Density { pods, volumes } => ("density", densities(pods as usize, &volumes).await),
         Bench::SidecarRelease { pods } => {
             ("sidecar-release", sidecar_release::run(pods.into()).await.map_err(|error| error.to_string()))
         }
@@ -355,10 +360,7 @@ async fn footprint() {
     }
     let minipod_kb: f64 = uids.iter().map(|uid| overhead_kb(uid)).sum();
     figure("per_pod_pss_kb", minipod_kb / RESTING_PODS as f64);
-    let ticks = || daemons.iter().filter_map(|pid| kernel::cpu_ticks(*pid)).sum::<u64>();
-    let before = ticks();
-    tokio::time::sleep(REST).await;
-    figure("idle_cpu_pct", (ticks() - before) as f64 / TICKS_PER_S / REST.as_secs_f64() * 100.0);
+    measure_rest(&daemons).await;
     churn(&cluster).await;
     // The API server returns unused memory to the kernel once a minute.
     tokio::time::sleep(Duration::from_secs(65)).await;
@@ -373,6 +375,19 @@ async fn footprint() {
     podman.remove_pod("footprint");
     podman.clean_up();
     cluster.local.stop().expect("taken down");
+}
+
+/// Measures the CPU time and the disk writes of idle daemons.
+async fn measure_rest(daemons: &[u32]) {
+    let sum = |counter: fn(u32) -> Option<u64>| daemons.iter().map(|pid| counter(*pid).expect("it lives")).sum::<u64>();
+    // The events of the pods' starts reach the store a little later.
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let ticks_before = sum(kernel::cpu_ticks);
+    let bytes_before = sum(kernel::written_bytes);
+    tokio::time::sleep(LONG_REST).await;
+    let per_s = |count: u64| count as f64 / LONG_REST.as_secs_f64();
+    figure("idle_cpu_pct", per_s(sum(kernel::cpu_ticks) - ticks_before) / TICKS_PER_S * 100.0);
+    figure("idle_written_mb_per_day", per_s(sum(kernel::written_bytes) - bytes_before) * 86_400.0 / f64::from(1 << 20));
 }
 
 /// Creates and deletes pods until the store has [`CHURN`] more revisions. The pods match no node, so none of them runs.
@@ -421,8 +436,65 @@ async fn dense_node() -> Cluster {
     Cluster::start_with(options).await
 }
 
-async fn density(pods: usize) -> Result<(), String> {
+/// The ConfigMap and the Secret of [`pod_with_volumes`].
+fn sources_of(name: &str) -> String {
+    format!(
+        "apiVersion: v1
+kind: ConfigMap
+metadata: {{name: {name}}}
+data: {{colour: blue}}
+---
+apiVersion: v1
+kind: Secret
+metadata: {{name: {name}}}
+stringData: {{password: secret}}
+"
+    )
+}
+
+/// As [`dense_pod`], with a ConfigMap and a Secret of its own as volumes.
+fn pod_with_volumes(name: &str) -> Pod {
+    pod(&format!(
+        "apiVersion: v1
+kind: Pod
+metadata: {{name: {name}}}
+spec:
+  terminationGracePeriodSeconds: 1
+  volumes:
+  - {{name: settings, configMap: {{name: {name}}}}}
+  - {{name: password, secret: {{secretName: {name}}}}}
+  containers:
+  - name: app
+    image: minipod.local/busybox
+    imagePullPolicy: IfNotPresent
+    command: [sleep, infinity]
+    volumeMounts: [{{name: settings, mountPath: /settings}}, {{name: password, mountPath: /password}}]
+"
+    ))
+}
+
+async fn densities(pods: usize, volumes: &str) -> Result<(), String> {
+    figure("pods", pods as f64);
+    if volumes != "with" {
+        density(pods, false).await?;
+    }
+    if volumes != "without" {
+        density(pods, true).await?;
+    }
+    Ok(())
+}
+
+/// Measures one kind of pod in a cluster of its own. With volumes, the keys of the figures begin with `volumes_`.
+async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
+    let prefix = if has_volumes { "volumes_" } else { "" };
+    let make_pod = if has_volumes { pod_with_volumes } else { dense_pod };
+    let figure = |key: &str, value: f64| figure(&format!("{prefix}{key}"), value);
     let mut cluster = dense_node().await;
+    if has_volumes {
+        for index in 0..pods {
+            cluster.create_all(&sources_of(&format!("dense-{index}"))).await;
+        }
+    }
     let client = cluster.client().clone();
     // After this pod, the node has its image mounted and its cgroups and bridge created.
     start_one(&cluster, "warm-up").await;
@@ -438,7 +510,7 @@ async fn density(pods: usize) -> Result<(), String> {
         // benchmark measures the node.
         let one = |index: usize| {
             let client = creator.clone();
-            async move { client.create(dense_pod(&format!("dense-{index}"))).await }
+            async move { client.create(make_pod(&format!("dense-{index}"))).await }
         };
         let made = run_concurrently((0..pods).map(one)).await;
         made.into_iter().collect::<Result<Vec<Pod>, _>>().map_err(|error| error.to_string())
@@ -459,7 +531,6 @@ async fn density(pods: usize) -> Result<(), String> {
     };
     let (created, seen) = tokio::join!(create, until_all_run);
     let (created, start_s) = (created?, seen?);
-    figure("pods", pods as f64);
     figure("start_s", start_s);
     figure("pods_per_s", pods as f64 / start_s);
 
@@ -469,11 +540,12 @@ async fn density(pods: usize) -> Result<(), String> {
     let agent = cluster.local.daemon("node").ok_or("the agent runs")?.pid();
     let ticks = || kernel::cpu_ticks(agent).unwrap_or(0);
     let before = ticks();
-    tokio::time::sleep(2 * REST).await;
-    figure("agent_idle_cpu_pct", (ticks() - before) as f64 / TICKS_PER_S / (2 * REST).as_secs_f64() * 100.0);
+    tokio::time::sleep(REST).await;
+    figure("agent_idle_cpu_pct", (ticks() - before) as f64 / TICKS_PER_S / REST.as_secs_f64() * 100.0);
     // The agent releases the memory that it needed for the starts only at its next periodic measurement of the machine.
     // So the benchmark reads the agent's memory after the idle time.
     figure("agent_rss_mb", kernel::rss_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
+    figure("agent_anonymous_mb", kernel::anonymous_kb(agent).ok_or("the agent lives")? as f64 / 1024.0);
 
     let began = Instant::now();
     let with_grace = DeleteOptions { grace_seconds: None, ..DeleteOptions::default() };
