@@ -589,6 +589,32 @@ async fn a_silent_node_is_marked_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_only_server_writes_nothing_while_its_node_rests() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let etcd = Etcd::start();
+    let store = minipod_apiserver::serve::StoreAt::Embedded(dir.path().join("store"));
+    // With this grace, a summary is due every second.
+    let node_grace = Duration::from_secs(3);
+    let server = Server::start(minipod_apiserver::serve::Config { store, node_grace, ..config(&etcd) }).await;
+    register(&server, node("n1", "4", "4Gi", "10")).await;
+    let agent = Agent::connect(&server, "n1").await;
+    let revision = || async { server.objects().await.list(list("Node")).await.expect("listed").into_inner().revision };
+    eventually("three summaries are left out", || async {
+        let before = revision().await;
+        for _ in 0..12 {
+            agent.send_message(agent_message::Message::Heartbeat(Heartbeat::default())).await;
+            tokio::time::sleep(node_grace / 10).await;
+        }
+        let writes = revision().await - before;
+        if writes == 0 { Ok(()) } else { Err(format!("{writes} writes")) }
+    })
+    .await;
+    assert!(stored_node(&server, "n1").await.is_ready());
+    drop(agent);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_speaks_is_ready_whoever_takes_it_for_silent() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;

@@ -137,6 +137,14 @@ impl Members {
         matches!(*self.0, Backend::Own(_))
     }
 
+    /// Whether the store is embedded in this process and has no other member. Then the cluster has no other API server.
+    pub async fn is_only_member(&self) -> bool {
+        match &*self.0 {
+            Backend::Own(own) => own.store.members().await.is_ok_and(|members| members.len() == 1),
+            Backend::Etcd(_) => false,
+        }
+    }
+
     /// The status of the member in this process, or of all members of an etcd, each with its address. The members are
     /// asked concurrently.
     pub async fn statuses(&self) -> Vec<(String, Result<MemberStatus, RemoteError>)> {

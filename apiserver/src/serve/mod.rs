@@ -327,7 +327,14 @@ impl Parts {
             tasks::settings::run(registry(), Arc::clone(&self.sessions), self.recorder.clone(), config.settings());
         tasks::spawn(settings, shutdown);
         let (sessions, recorder) = (Arc::clone(&self.sessions), self.recorder.clone());
-        tokio::spawn(contact::run(registry(), sessions, recorder, config.node_grace, shutdown.clone()));
+        tokio::spawn(contact::run(
+            registry(),
+            sessions,
+            self.members.clone(),
+            recorder,
+            config.node_grace,
+            shutdown.clone(),
+        ));
         tasks::spawn(space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
         tasks::spawn(namespaces::run(chain()), shutdown);
         tasks::spawn(tasks::taints::run(chain(), config.node_grace), shutdown);

@@ -12,6 +12,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::outage::{self, CONNECTED};
 use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{Ending, SessionLocation, Sessions};
@@ -44,6 +45,7 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub async fn run(
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
+    members: Members,
     recorder: Recorder,
     grace: Duration,
     shutdown: Shutdown,
@@ -51,7 +53,7 @@ pub async fn run(
     let watcher = Watcher { registry: &registry, sessions: &sessions, recorder: &recorder, grace };
     // The two loops run concurrently, because it can take long to mark many nodes and their pods. If this server wrote
     // no summary in the meantime, the other servers would consider its nodes silent.
-    tokio::join!(watcher.watch_nodes(&shutdown), publish_summaries(&registry, &sessions, grace, &shutdown));
+    tokio::join!(watcher.watch_nodes(&shutdown), publish_summaries(&registry, &sessions, &members, grace, &shutdown));
     // Deletes this server's summary, so that the others do not look for nodes here.
     let gone = Write::Delete(keys::replica(&sessions.identity().id));
     if let Err(error) = registry.storage.txn(Vec::new(), vec![gone]).await {
@@ -60,12 +62,18 @@ pub async fn run(
 }
 
 /// Writes this server's summary regularly, until the shutdown.
-async fn publish_summaries(registry: &Registry, sessions: &Sessions, grace: Duration, shutdown: &Shutdown) {
+async fn publish_summaries(
+    registry: &Registry,
+    sessions: &Sessions,
+    members: &Members,
+    grace: Duration,
+    shutdown: &Shutdown,
+) {
     let every = (grace / 3).clamp(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         // While the feed from the store is broken, a write would fail too.
         let outcome = match registry.cache.trouble() {
-            None => write_summary(registry, sessions, every).await,
+            None => write_summary(registry, sessions, members, every).await,
             Some(trouble) => Err(ApiError::Unavailable(trouble)),
         };
         if let Err(error) = &outcome {
@@ -256,13 +264,24 @@ impl Watcher<'_> {
     }
 }
 
-async fn write_summary(registry: &Registry, sessions: &Sessions, interval: Duration) -> Result<(), ApiError> {
+async fn write_summary(
+    registry: &Registry,
+    sessions: &Sessions,
+    members: &Members,
+    interval: Duration,
+) -> Result<(), ApiError> {
     let (ours, nodes) = (sessions.identity(), sessions.nodes());
     let replicas = registry.cache.replicas();
     let mut writes = Vec::new();
     // A lone server without nodes writes nothing, so that an idle store stays idle.
     let is_alone = replicas.keys().all(|id| *id == ours.id);
     let had_nodes = replicas.get(&ours.id).is_some_and(|seen| !seen.nodes.is_empty());
+    // A repeated summary is only a sign of life for other servers, and each write wears an SD card. The members decide
+    // too, because a server of version 0.1.0 reads summaries but writes none while it has no nodes.
+    let is_stored = replicas.get(&ours.id).is_some_and(|seen| *seen.nodes == *nodes);
+    if is_alone && is_stored && members.is_only_member().await {
+        return Ok(());
+    }
     if !nodes.is_empty() || had_nodes || !is_alone {
         writes.push(Write::Put(keys::replica(&ours.id), ours.summary(nodes).encode_to_vec()));
     }
