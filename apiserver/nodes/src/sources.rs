@@ -22,6 +22,10 @@ pub struct Sources {
     cache: Arc<Cache>,
     /// The objects that each pod refers to, by the pod's uid.
     wanted: HashMap<String, BTreeSet<Source>>,
+    /// The number of pods that refer to each object. With it, the end of a pod takes no search through the others.
+    users: BTreeMap<Source, usize>,
+    /// The objects that have lost their last pod since the last call of [`Sources::unneeded`].
+    released: BTreeSet<Source>,
     /// The objects that were sent, with their revisions.
     sent_revision: BTreeMap<Source, i64>,
     /// The watches, by kind and namespace.
@@ -31,7 +35,14 @@ pub struct Sources {
 impl Sources {
     /// The state of a session that has sent nothing yet.
     pub fn new(cache: Arc<Cache>) -> Sources {
-        Sources { cache, wanted: HashMap::new(), sent_revision: BTreeMap::new(), watches: BTreeMap::new() }
+        Sources {
+            cache,
+            wanted: HashMap::new(),
+            users: BTreeMap::new(),
+            released: BTreeSet::new(),
+            sent_revision: BTreeMap::new(),
+            watches: BTreeMap::new(),
+        }
     }
 
     /// Records which sources a pod needs, and starts to watch them. Returns the messages that must be sent before the
@@ -63,9 +74,13 @@ impl Sources {
                 messages.extend(self.message_if_newer(*kind, &entry));
             }
         }
-        if wanted.is_empty() {
-            self.wanted.remove(uid);
-        } else {
+        for source in &wanted {
+            *self.users.entry(source.clone()).or_default() += 1;
+            self.released.remove(source);
+        }
+        // The references of the pod's previous version end.
+        self.pod_gone(uid);
+        if !wanted.is_empty() {
             self.wanted.insert(uid.to_owned(), wanted);
         }
         Ok(messages)
@@ -73,21 +88,29 @@ impl Sources {
 
     /// Records that a pod is gone. [`Sources::unneeded`] then removes the sources that only this pod needed.
     pub fn pod_gone(&mut self, uid: &str) {
-        self.wanted.remove(uid);
+        for source in self.wanted.remove(uid).into_iter().flatten() {
+            match self.users.get_mut(&source) {
+                Some(users) if *users > 1 => *users -= 1,
+                _ => {
+                    self.users.remove(&source);
+                    self.released.insert(source);
+                }
+            }
+        }
     }
 
     /// Forgets the sources that were sent and that no pod needs any more, and ends unneeded watches. Returns the
     /// messages that tell the agent to drop these sources.
     pub fn unneeded(&mut self) -> Vec<EncodedMessage> {
-        if self.sent_revision.is_empty() && self.watches.is_empty() {
+        if self.released.is_empty() {
             return Vec::new();
         }
-        let wanted: BTreeSet<&Source> = self.wanted.values().flatten().collect();
-        let gone: Vec<Source> = self.sent_revision.keys().filter(|source| !wanted.contains(source)).cloned().collect();
         self.watches.retain(|(kind, namespace), _| {
-            wanted.iter().any(|(other, key)| other == kind && namespace_of(key) == namespace)
+            let first = self.users.range((*kind, format!("{namespace}/"))..).next();
+            first.is_some_and(|((other, key), _)| other == kind && namespace_of(key) == namespace)
         });
-        self.sent_revision.retain(|source, _| !gone.contains(source));
+        let mut gone = std::mem::take(&mut self.released);
+        gone.retain(|source| self.sent_revision.remove(source).is_some());
         gone.into_iter().map(|(kind, key)| gone_message(kind, &key)).collect()
     }
 
@@ -109,7 +132,7 @@ impl Sources {
     fn change(&mut self, kind: Kind, delivery: Delivery) -> Option<EncodedMessage> {
         let entry = delivery.entry?;
         let source = (kind, entry.key.clone());
-        if !self.wanted.values().any(|wanted| wanted.contains(&source)) {
+        if !self.users.contains_key(&source) {
             return None;
         }
         if delivery.kind == Type::Deleted {
