@@ -35,6 +35,9 @@ pub const VERSION: &str = "3.5.13+minipod";
 
 /// The time between two searches for expired leases. So the leader notices an expiry at most this late.
 const LEASE_TICK: Duration = Duration::from_millis(250);
+/// The time between two searches while the store has no lease. A new lease lasts longer, see
+/// [`crate::lease::MIN_TTL_S`].
+const TICK_WITHOUT_LEASES: Duration = Duration::from_secs(1);
 
 /// Number of bytes by which a received message may be larger than `max_request_bytes`, as in etcd.
 const REQUEST_OVERHEAD_BYTES: usize = 512 << 10;
@@ -152,6 +155,9 @@ impl<R: Replicator> EtcdApi<R> {
                 && self.propose_for_leases(Kind::LeaseCheckpoint, due.checkpoint_numbers().concat()).await;
             if !is_running {
                 return;
+            }
+            if self.shared.read().leases().is_empty() {
+                tick.reset_after(TICK_WITHOUT_LEASES);
             }
         }
     }

@@ -175,6 +175,14 @@ impl<M: Machine, W> Core<M, W> {
         self.members.was_removed(self.id())
     }
 
+    /// Whether anything depends on the clock. The only member of a cluster sends no heartbeats and fears no election, so
+    /// it needs ticks only while something waits.
+    #[must_use]
+    pub fn needs_ticks(&self) -> bool {
+        let is_alone = self.is_only_voter_and_current() && self.conf.learners.is_empty();
+        !is_alone || !self.proposals.is_empty() || !self.reads.is_empty() || self.snapshot_pause_ticks > 0
+    }
+
     /// Advances the clock by one tick. Reads and proposals that have waited too long get an error.
     pub fn tick(&mut self, out: &mut impl Outbox<W>) {
         self.node.tick();

@@ -50,6 +50,11 @@ impl<W> Default for Proposals<W> {
 }
 
 impl<W> Proposals<W> {
+    /// Whether all proposals are settled.
+    pub fn is_empty(&self) -> bool {
+        self.window.is_empty()
+    }
+
     /// All proposals before this number are settled.
     #[must_use]
     pub const fn floor(&self) -> u64 {
@@ -110,6 +115,11 @@ impl<W> Default for Reads<W> {
 }
 
 impl<W> Reads<W> {
+    /// Whether no read waits for its answer.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
+    }
+
     /// Adds a read.
     pub fn push(&mut self, waiter: W) {
         self.waiting.push((waiter, 0));

@@ -102,6 +102,9 @@ impl Default for Pace {
     }
 }
 
+/// The delay of a tick that nothing needs, so that an idle machine wakes less often. An input ends the delay.
+const IDLE_PAUSE: Duration = Duration::from_secs(10);
+
 /// Maximum size of a command, in bytes: well above the default limit of a request (1.5 MiB), and small enough for one
 /// frame to another member.
 const MAX_COMMAND_BYTES: usize = 16 << 20;
@@ -492,7 +495,8 @@ impl<M: Machine> Runner<M> {
         let mut next_tick = Instant::now() + self.pace.tick;
         let mut removed_at = None;
         loop {
-            self.inbox.take(&mut inputs, next_tick);
+            let needs_ticks = self.core.needs_ticks() || self.stopping.is_some();
+            self.inbox.take(&mut inputs, if needs_ticks { next_tick } else { next_tick + IDLE_PAUSE });
             let now = Instant::now();
             let transport = Arc::clone(&self.transport);
             let mut out = Out(&*transport);
