@@ -24,6 +24,8 @@ pub struct PodPaths {
     pub run: PathBuf,
     /// The directory for volumes, the pod's files in /etc, and root file systems. It survives a reboot.
     pub data: PathBuf,
+    /// The pod's directory in [`Paths::generated`].
+    pub generated: PathBuf,
 }
 
 /// The files of one attempt to run a container.
@@ -72,6 +74,12 @@ impl Paths {
     #[must_use]
     pub fn pods_data(&self) -> PathBuf {
         self.data.join("pods")
+    }
+
+    /// The mount point of the tmpfs with the generated files of all pods, see [`crate::volumes::generated`].
+    #[must_use]
+    pub fn generated(&self) -> PathBuf {
+        self.data.join("generated")
     }
 
     /// Data of persistent volume claims, which outlives the pods. See [`crate::volumes::claims`].
@@ -195,6 +203,7 @@ impl Paths {
             self.network_policies(),
             self.mount_records(),
             self.own_var(),
+            self.generated(),
         ]);
         // The files of the pod network and of the node's login.
         all.extend(["ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)));
@@ -204,7 +213,11 @@ impl Paths {
     /// A pod's directories.
     #[must_use]
     pub fn pod(&self, uid: &Uid) -> PodPaths {
-        PodPaths { run: self.pods_run().join(&uid.0), data: self.pods_data().join(&uid.0) }
+        PodPaths {
+            run: self.pods_run().join(&uid.0),
+            data: self.pods_data().join(&uid.0),
+            generated: self.generated().join(&uid.0),
+        }
     }
 
     /// The directory with a pod's logs: `<namespace>_<name>_<uid>`.

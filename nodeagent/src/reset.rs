@@ -39,6 +39,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     net::remove_from_machine(&config.bridge)?;
     apparmor::unload_default();
     unmount_below(&paths.pods_data())?;
+    unmount_below(&paths.generated())?;
     unmount_below(&paths.claims().join(crate::volumes::disk::DISKS))?;
     let kubelet_dirs = KubeletDirs::choose(config.kubelet_view(), &paths);
     for dir in kubelet_dirs.mount_roots(&paths) {

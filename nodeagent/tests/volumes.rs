@@ -64,6 +64,48 @@ spec:
 }
 
 #[test]
+fn generated_volumes_add_no_mounts_to_the_node_and_show_only_their_own_files() {
+    on_a_node(|| async {
+        let node = Node::with_agent().await;
+        let mounts = || {
+            let all = std::fs::read_to_string("/proc/thread-self/mountinfo").expect("mounts");
+            all.lines().filter(|line| line.contains(&format!(" {}/", node.data_dir().display()))).count()
+        };
+        let before = mounts();
+        let uids = ["uid-first", "uid-second", "uid-third"];
+        for uid in uids {
+            let yaml = format!(
+                r#"
+apiVersion: v1
+kind: Pod
+metadata: {{name: {uid}}}
+spec:
+  terminationGracePeriodSeconds: 0
+  volumes:
+    - {{name: a, downwardAPI: {{items: [{{path: {uid}, fieldRef: {{fieldPath: metadata.name}}}}]}}}}
+    - {{name: b, secret: {{secretName: none, optional: true}}}}
+  containers:
+    - name: app
+      image: minipod.local/busybox
+      imagePullPolicy: Never
+      command: ["sh", "-c", "ls /a; ls /b; stat -f -c %T /a; touch /b/x 2>/dev/null || echo refused; exec sleep 1000"]
+      volumeMounts: [{{name: a, mountPath: /a}}, {{name: b, mountPath: /b}}]
+"#
+            );
+            node.api.put(pod(&yaml, uid)).await;
+            assert_eq!(node.wait_log(uid, "app", "refused\n").await, format!("{uid}\ntmpfs\nrefused\n"));
+            assert_eq!(mounts(), before + 1, "with {uid}");
+        }
+        for uid in uids {
+            node.api.delete(uid, 0).await;
+            node.wait_finished(uid).await;
+            node.wait_gone(uid).await;
+        }
+        assert_eq!(mounts(), before);
+    });
+}
+
+#[test]
 fn what_cannot_be_mounted_says_why_and_is_tried_again() {
     on_a_node(|| async {
         let node = Node::with_agent().await;

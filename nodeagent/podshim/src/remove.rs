@@ -4,14 +4,16 @@
 //! easily make a tree of some thousand levels. Removing it in that way would use up the agent's stack or its
 //! descriptors, and the agent would die. So would every restarted agent that tries again.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, CString, OsStr};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, RenameFlags, ResolveFlag, open, renameat2};
+use nix::mount::{MntFlags, umount2};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
@@ -32,16 +34,42 @@ pub fn tree(path: &Path) -> io::Result<()> {
     std::fs::remove_dir(path)
 }
 
+/// As [`tree`], but unmounts everything that is mounted on the directory or in it. The mounted files stay.
+///
+/// # Errors
+/// As [`tree`]. The error has the kind `ResourceBusy` if a mount point cannot be unmounted.
+pub fn tree_with_mount_points(path: &Path) -> io::Result<()> {
+    let name = CString::new(path.file_name().ok_or(io::ErrorKind::InvalidInput)?.as_bytes())?;
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let parent = open(parent, dir_flags(), Mode::empty())?;
+    let top = loop {
+        match open_child(parent.as_fd(), &name) {
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => unmount(&parent, &name)?,
+            top => break top?,
+        }
+    };
+    Remover { top: top.as_fd(), moved: 0, unmounts: true }.empty_top(&top)?;
+    Ok(unlinkat(&parent, name.as_c_str(), UnlinkatFlags::RemoveDir)?)
+}
+
 /// Removes everything in a directory, as [`tree`] does.
 ///
 /// # Errors
 /// As [`tree`].
 pub fn content(top: &OwnedFd) -> io::Result<()> {
-    let mut remover = Remover { top: top.as_fd(), moved: 0 };
-    // One pass over the directory may miss entries that were moved to the top directory during the pass. The next pass
-    // finds them.
-    while remover.empty(top, 0)? {}
-    Ok(())
+    Remover { top: top.as_fd(), moved: 0, unmounts: false }.empty_top(top)
+}
+
+/// Unmounts the uppermost mount on an entry of `dir`, with the mounts below it.
+fn unmount(dir: &OwnedFd, name: &CStr) -> nix::Result<()> {
+    // The path begins at the descriptor, so a link that replaces a directory above cannot redirect it.
+    let path =
+        Path::new("/proc/thread-self/fd").join(dir.as_raw_fd().to_string()).join(OsStr::from_bytes(name.to_bytes()));
+    match umount2(&path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
+        // The mount is locked, or it was made through another path to this directory.
+        Err(Errno::EINVAL) => Err(Errno::EBUSY),
+        result => result,
+    }
 }
 
 fn dir_flags() -> OFlag {
@@ -62,9 +90,28 @@ struct Remover<'a> {
     top: BorrowedFd<'a>,
     /// Counts the directories that were moved into `top`, to give each a unique name.
     moved: u64,
+    /// Whether a mount point is unmounted and removed. Otherwise it is an error.
+    unmounts: bool,
 }
 
 impl Remover<'_> {
+    fn empty_top(&mut self, top: &OwnedFd) -> io::Result<()> {
+        // One pass over the directory may miss entries that were moved to the top directory during the pass. The next
+        // pass finds them.
+        while self.empty(top, 0)? {}
+        Ok(())
+    }
+
+    /// Calls unlinkat(2), which answers `EBUSY` for a mount point.
+    fn unlink(&self, dir: &OwnedFd, name: &CStr, flags: UnlinkatFlags) -> nix::Result<()> {
+        loop {
+            match unlinkat(dir, name, flags) {
+                Err(Errno::EBUSY) if self.unmounts => unmount(dir, name)?,
+                result => return result,
+            }
+        }
+    }
+
     /// Removes all entries that one pass over the directory finds. Returns whether there were any.
     fn empty(&mut self, dir: &OwnedFd, depth: usize) -> io::Result<bool> {
         let mut found = false;
@@ -75,7 +122,7 @@ impl Remover<'_> {
                 continue;
             }
             found = true;
-            match unlinkat(dir, name, UnlinkatFlags::NoRemoveDir) {
+            match self.unlink(dir, name, UnlinkatFlags::NoRemoveDir) {
                 Ok(()) | Err(Errno::ENOENT) => {}
                 Err(Errno::EISDIR) => self.remove_dir(dir, name, depth)?,
                 Err(errno) => return Err(errno.into()),
@@ -86,7 +133,7 @@ impl Remover<'_> {
 
     fn remove_dir(&mut self, parent: &OwnedFd, name: &CStr, depth: usize) -> io::Result<()> {
         loop {
-            match unlinkat(parent, name, UnlinkatFlags::RemoveDir) {
+            match self.unlink(parent, name, UnlinkatFlags::RemoveDir) {
                 Err(Errno::ENOTEMPTY | Errno::EEXIST) if depth < MAX_DEPTH => match open_child(parent.as_fd(), name) {
                     // Another thread removes the same directory and was faster.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -119,6 +166,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use nix::fcntl::openat;
+    use nix::mount::{MsFlags, mount};
     use nix::sys::stat::mkdirat;
 
     use super::*;
@@ -187,8 +235,30 @@ mod tests {
     }
 
     #[test]
+    fn mount_points_go_and_mounted_files_stay() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let (top, outside) = (dir.path().join("top"), dir.path().join("outside"));
+        let deepest = top.join("d/".repeat(2 * MAX_DEPTH));
+        for made in [&deepest, &top.join("twice"), &outside.join("inner")] {
+            std::fs::create_dir_all(made).expect("make");
+        }
+        let kept = outside.join("kept");
+        for file in [&kept, &top.join("file"), &top.join("twice/hidden")] {
+            std::fs::write(file, "x").expect("write");
+        }
+        let bind = |source: &Path, target: &Path| {
+            mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>).expect("mount (needs root)");
+        };
+        bind(&kept, &top.join("file"));
+        for target in [deepest, top.join("twice"), top.join("twice"), top.join("twice/inner"), top.clone()] {
+            bind(&outside, &target);
+        }
+        tree_with_mount_points(&top).expect("removed");
+        assert!(!top.exists() && kept.exists() && outside.join("inner").exists());
+    }
+
+    #[test]
     fn what_is_mounted_is_not_entered() {
-        use nix::mount::{MntFlags, MsFlags, mount, umount2};
         let dir = tempfile::tempdir().expect("tempdir");
         let inside = dir.path().join("top/mounted");
         std::fs::create_dir_all(&inside).expect("make");

@@ -16,8 +16,8 @@ use crate::manifest::Uid;
 use crate::node::policies::GATEWAY_UID;
 use crate::paths::Paths;
 use crate::report::chain;
-use crate::volumes::claims;
 use crate::volumes::removal::remove_tree;
+use crate::volumes::{claims, generated};
 
 /// Starts a worker for every pod that has a run directory on this node. Returns the number of these pods.
 pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
@@ -81,6 +81,13 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
             && let Err(error) = super::shim::remove_cgroups(&host.launch(&uid))
         {
             tracing::warn!(error = chain(&error), "the cgroups of a pod that is gone stay");
+        }
+        if !pods.has(&uid)
+            && let Err(error) = generated::remove_all(&paths.pod(&uid))
+        {
+            tracing::warn!(error = chain(&error), "the generated files of a pod that is gone stay");
+            // The data directory stays too, so that the next start tries again.
+            continue;
         }
         remove_if_stray(pods, &uid, &paths.pod(&uid).data);
     }

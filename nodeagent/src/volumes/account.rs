@@ -11,9 +11,8 @@ use minipod_proto::accounts::{TokenSpec, mounts_token};
 use minipod_proto::v1::Pod;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
-use super::mounts::mount_memory;
 use super::publish::{File, Files, is_published, publish};
-use super::{Writing, fs_group, memory_owner, own};
+use super::{Writing, fs_group, generated, memory_owner, own};
 use crate::manifest::key_of;
 use crate::paths::PodPaths;
 
@@ -34,21 +33,21 @@ pub fn has_token_volume(pod: &Pod, paths: &PodPaths) -> bool {
 }
 
 /// Creates the volume, unless the pod opts out of the token or has no service account. The token must stay off the
-/// disk. On most machines the pod's run directory (`paths.run`) is a tmpfs, so a plain directory there is enough. Only
-/// otherwise does the volume get its own tmpfs, because each additional mount on the node slows the start of all
-/// containers.
+/// disk. On most machines the pod's run directory (`paths.run`) is a tmpfs, so a plain directory there is enough.
+/// Otherwise the volume is among the [`generated`] files.
 pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Result<(), FileError> {
     if !mounts_token(pod.spec()) {
         return Ok(());
     }
     let is_run_in_memory = statfs(&paths.run).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC);
     let dir = if is_run_in_memory { &paths.run } else { &paths.data }.join(NAME);
-    std::fs::create_dir_all(&dir).map_err(file_error("create", &dir))?;
-    if !is_run_in_memory {
-        mount_memory(&dir, "mode=0755")?;
-    }
     let (_, _, users) = inputs;
-    own(&dir, memory_owner(users, None), 0o755)?;
+    if is_run_in_memory {
+        std::fs::create_dir_all(&dir).map_err(file_error("create", &dir))?;
+        own(&dir, memory_owner(users, None), 0o755)?;
+    } else {
+        generated::make_dir(paths, &dir, users)?;
+    }
     write(pod, &dir, inputs)
 }
 

@@ -6,6 +6,7 @@ pub mod account;
 pub mod claims;
 pub mod disk;
 pub mod external;
+pub mod generated;
 mod mounts;
 pub mod nested;
 mod pinned;
@@ -127,8 +128,8 @@ pub enum VolumeError {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// Something is still mounted below the directory. Removing the directory would delete the mounted files.
-    #[error("{} is still a mount point: not removing the pod's files", .0.display())]
+    /// A mount at or below the directory cannot be unmounted. Removing the directory would delete the mounted files.
+    #[error("{} still has a mount point: not removing the mounted files", .0.display())]
     StillMounted(PathBuf),
 }
 
@@ -224,9 +225,7 @@ pub fn prepare_each<'a>(
             continue;
         }
         if projection::is_projection(volume) {
-            std::fs::create_dir_all(&dir).map_err(file_error("create", &dir))?;
-            // In memory, so that secrets are never written to the disk.
-            mount_memory(&dir, &root_owns("mode=0755", users))?;
+            generated::make_dir(paths, &dir, users)?;
             write_files(pod, volume, &dir, (facts, writing, users))?;
         } else {
             prepare_empty_dir(volume, &dir, (fs_group(pod), users), || memory_room(pod, facts))?;
@@ -409,7 +408,7 @@ mod tests {
         ObjectMeta, PodSecurityContext, PodSpec, ResourceRequirements,
     };
 
-    use super::removal::{mounts_below, remove_tree};
+    use super::removal::{mounts_below, remove_pod_data};
     use super::*;
     use crate::manifest::Uid;
     use crate::paths::Paths;
@@ -477,7 +476,7 @@ mod tests {
             assert_eq!(ids(paths.volume("v")), (users.first, outside));
             assert_eq!(ids(paths.volume("d").join("..data")), (users.first, outside));
             assert_eq!(ids(paths.volume("disk")), (0, group.unwrap_or(0)));
-            remove_tree(&paths.data).expect("remove");
+            remove_pod_data(&paths).expect("remove");
         }
     }
 
@@ -497,9 +496,9 @@ mod tests {
                 let too_much = vec![0_u8; 2 << 20];
                 assert!(std::fs::write(paths.volume("v").join("big"), too_much).is_err(), "the limit holds");
             }
-            remove_tree(&paths.data).expect("remove");
+            remove_pod_data(&paths).expect("remove");
             assert!(!paths.data.exists() && mounts_below(dir.path()).expect("mounts").is_empty());
-            remove_tree(&paths.data).expect("remove what is gone");
+            remove_pod_data(&paths).expect("remove what is gone");
         }
     }
 
@@ -548,7 +547,7 @@ mod tests {
             std::fs::create_dir_all(&made).expect("make a directory");
             assert_eq!(made.metadata().expect("look").gid(), 4321);
         }
-        remove_tree(&paths.data).expect("remove");
+        remove_pod_data(&paths).expect("remove");
     }
 
     #[test]
@@ -616,7 +615,7 @@ mod tests {
                 std::fs::set_permissions(&volume, Permissions::from_mode(0o700)).expect("chmod");
                 prepare_for(&pod, &paths, None).expect("prepare again");
                 assert_eq!(told(), (70, 71, "700".to_owned()), "{medium:?} {group:?}");
-                remove_tree(&paths.data).expect("remove");
+                remove_pod_data(&paths).expect("remove");
             }
         }
     }
@@ -660,6 +659,6 @@ mod tests {
         assert_eq!(told, ["volume \"goes\": configmap \"goes\" not found"]);
         let read = |name: &str| std::fs::read_to_string(paths.volume(name).join("key")).expect("read");
         assert_eq!((read("goes").as_str(), read("stays").as_str()), ("old", "new"));
-        remove_tree(&paths.data).expect("remove");
+        remove_pod_data(&paths).expect("remove");
     }
 }

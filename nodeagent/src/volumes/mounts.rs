@@ -67,15 +67,22 @@ pub(super) fn mount_memory(dir: &Path, options: &str) -> Result<(), FileError> {
 pub fn is_mount_point(dir: &Path) -> Result<bool, FileError> {
     use std::os::unix::fs::MetadataExt;
     let device = |path: &Path| path.symlink_metadata().map(|meta| meta.dev()).map_err(file_error("look at", path));
-    match dir.parent() {
-        Some(parent) => Ok(device(dir)? != device(parent)?),
-        None => Ok(true),
-    }
+    // The path of the parent may end in a link, such as a data directory on another disk.
+    Ok(dir.parent().is_none() || device(dir)? != device(&dir.join(".."))?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_behind_a_link_to_another_file_system_is_no_mount_point() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let link = dir.path().join("link");
+        std::os::unix::fs::symlink("/proc/sys", &link).expect("link");
+        assert!(!is_mount_point(&link.join("kernel")).expect("looked at"));
+        assert!(is_mount_point(Path::new("/proc")).expect("looked at"));
+    }
 
     #[test]
     fn an_image_without_layers_is_an_empty_volume() {

@@ -5,27 +5,34 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, umount2};
 
-use super::VolumeError;
+use super::{VolumeError, generated};
+use crate::paths::PodPaths;
 use minipod_podshim::file_error::{FileError, file_error};
 
-/// Removes a directory of a pod with everything in it. Unmounts everything below the directory first. If something
-/// stays mounted, removes nothing, because that would delete the mounted files.
+/// Removes the pod's generated files and its data directory.
 ///
 /// # Errors
-/// When something is still mounted, or a file cannot be removed. A missing directory is not an error.
+/// As [`remove_tree`].
+pub fn remove_pod_data(paths: &PodPaths) -> Result<(), VolumeError> {
+    // The data directory goes last. As long as it exists, a restarted agent repeats the removal.
+    generated::remove_all(paths)?;
+    remove_tree(&paths.data)
+}
+
+/// Removes a directory of a pod with everything in it. Unmounts each mount that it meets, and removes no mounted file.
+/// It does not read the node's list of mounts, which grows with the volumes of other pods.
+///
+/// # Errors
+/// When something stays mounted, or a file cannot be removed. A missing directory is not an error.
 pub fn remove_tree(dir: &Path) -> Result<(), VolumeError> {
-    // Returns early for a missing directory, because reading the list of mounts is slow on a node with many pods.
     match dir.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         // The mounts and the files behind a link are not the pod's.
         Ok(found) if found.is_symlink() => return Ok(std::fs::remove_file(dir).map_err(file_error("remove", dir))?),
         _ => {}
     }
-    unmount_below(dir)?;
-    if let Some(mount) = mounts_below(dir)?.pop() {
-        return Err(VolumeError::StillMounted(mount));
-    }
-    match crate::remove::tree(dir) {
+    match crate::remove::tree_with_mount_points(dir) {
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Err(VolumeError::StillMounted(dir.to_owned())),
         // `NotFound` may be about a single file that something else has removed. So it counts as an error if the
         // directory still exists.
         Err(error) if error.kind() != io::ErrorKind::NotFound || dir.symlink_metadata().is_ok() => {
@@ -83,6 +90,32 @@ fn unescape(field: &[u8]) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The bytes that this thread has read so far.
+    fn bytes_read() -> u64 {
+        let text = std::fs::read_to_string("/proc/thread-self/io").expect("the thread's counters");
+        text.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).expect("rchar")
+    }
+
+    #[test]
+    fn the_end_of_a_pod_does_not_read_the_mounts_of_other_pods() {
+        const OTHER_PODS: usize = 20;
+        let dir = tempfile::tempdir().expect("tempdir");
+        let paths = crate::paths::Paths::new(dir.path(), dir.path());
+        let pod = |number: usize| paths.pod(&crate::manifest::Uid(number.to_string()));
+        let add_pod = |number: usize| {
+            let volume = pod(number).volume("memory");
+            std::fs::create_dir_all(&volume).expect("create");
+            super::super::mounts::mount_memory(&volume, "size=4k").expect("mount (needs root)");
+        };
+        (0..=OTHER_PODS).for_each(add_pod);
+        let before = bytes_read();
+        remove_pod_data(&pod(0)).expect("remove");
+        let read = bytes_read() - before;
+        assert!(!pod(0).data.exists());
+        remove_tree(&paths.pods_data()).expect("remove the others");
+        assert!(read < 500, "the removal has read {read} bytes");
+    }
 
     #[test]
     fn mountinfo_escapes() {

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use minipod_proto::v1;
+
 use super::types::{Fs, Runtime, Summary, Volume};
 use crate::api::time;
 use crate::clock::wall_ms;
@@ -11,10 +13,17 @@ use crate::pages::Pages;
 use crate::paths::Paths;
 use crate::stats::disks::{ClaimName, FileSystem};
 use crate::stats::pods::PodStats;
+use crate::volumes::projection::is_projection;
 
 /// The directories of a container's changed files, and of its logs.
 fn of_container(paths: &Paths, pod: &PodStats, name: &str) -> [PathBuf; 2] {
     [paths.pod(&pod.uid).attempts(name), paths.log_dir(&pod.pod, &pod.uid, name)]
+}
+
+/// The directory of a volume. A measurement follows no link, and generated files are behind one.
+fn of_volume(paths: &Paths, pod: &PodStats, volume: &v1::Volume) -> PathBuf {
+    let dir = paths.pod(&pod.uid).volume(&volume.name);
+    if is_projection(volume) { dir.read_link().unwrap_or(dir) } else { dir }
 }
 
 /// The directories that count as a pod's ephemeral storage.
@@ -22,7 +31,7 @@ fn of_pod(paths: &Paths, pod: &PodStats) -> Vec<PathBuf> {
     let spec = pod.pod.spec();
     let containers = spec.all_containers().flat_map(|container| of_container(paths, pod, &container.name));
     let volumes = spec.volumes.iter().filter(|volume| is_disk(volume));
-    containers.chain(volumes.map(|volume| paths.pod(&pod.uid).volume(&volume.name))).collect()
+    containers.chain(volumes.map(|volume| of_volume(paths, pod, volume))).collect()
 }
 
 /// `pods` and their containers have the order of the summary.
@@ -50,7 +59,7 @@ pub(super) fn add(summary: &mut Summary, pages: &Pages, pods: &[PodStats]) {
             let pvc_ref = ClaimName::of(&pod.pod, volume);
             let fs = match &pvc_ref {
                 Some(claim) => claims.get(claim).copied().map(whole),
-                None => used_by(paths.pod(&pod.uid).volume(&volume.name)).map(part),
+                None => used_by(of_volume(paths, pod, volume)).map(part),
             };
             shown.volume.extend(fs.map(|fs| Volume { name: volume.name.clone(), fs, pvc_ref }));
         }

@@ -7,7 +7,7 @@ use super::{Job, StepError, set_mode};
 use crate::pod::failpoints::failpoint;
 use crate::pod::record;
 use crate::pod::shim::remove_cgroups;
-use crate::volumes::removal::remove_tree;
+use crate::volumes::removal::{remove_pod_data, remove_tree};
 use minipod_podshim::file_error::file_error;
 
 pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
@@ -48,7 +48,7 @@ pub(super) fn remove_data(job: &Job) -> Result<(), StepError> {
     remove_cgroups(&job.host.launch(&job.uid)).map_err(StepError::Shim)?;
     job.host.devices.release(&job.uid, None);
     failpoint("remove-pod-data:before-files");
-    remove_tree(&job.host.paths.pod(&job.uid).data)?;
+    remove_pod_data(&job.host.paths.pod(&job.uid))?;
     crate::volumes::account::remove(&job.host.paths.pod(&job.uid))?;
     // No process, mount or file uses the pod's user ids any more.
     Ok(job.host.security.release_users(&job.uid)?)

@@ -162,11 +162,11 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
         let logs = logs.map(|log| job.host.paths.log_dir(&job.pod, &job.uid, log));
         job.host.devices.release(&job.uid, Some(&name));
         for volume in volumes {
+            crate::volumes::generated::remove_dir(&paths, &paths.volume(volume))?;
             remove_tree(&paths.volume(volume))?;
         }
-        // These directories have no mounts, and the list of mounts is slow to read on a node with many pods.
-        for dir in logs.chain([paths.attempts(&name)]).filter(|dir| dir.exists()) {
-            crate::remove::tree(&dir).map_err(file_error("remove", &dir))?;
+        for dir in logs.chain([paths.attempts(&name)]) {
+            remove_tree(&dir)?;
         }
         job.host.kubelet_dirs.prune_log_links(Some(&job.host.paths.logs_of(&job.pod, &job.uid)));
         forward_ports(&job)
