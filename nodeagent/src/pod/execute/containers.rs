@@ -12,7 +12,7 @@ use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::Container;
 
 use super::sandbox::{blame_limit, hostnames, shared_memory};
-use super::{Job, StepError, StepOutput, container, set_mode, shim};
+use super::{Job, StepError, StepOutput, container, set_mode, shim, threads};
 use crate::api::events::{Severity, container_event};
 use crate::devices::Edits;
 use crate::image::{ImageError, ImageRecord};
@@ -175,11 +175,11 @@ pub(super) async fn start_container(
         Box::pin(super::helpers::prepare_network(&job, helper)).await?;
     }
     let container_name = name.to_owned();
-    let ready = tokio::task::spawn_blocking(move || {
+    let ready = threads::run(move || {
         let (spec, process) = prepare_run(&job, &container_name, attempt, &devices.unwrap_or_default())?;
-        Ok::<_, StepError>((job, spec, process))
+        Ok((job, spec, process))
     });
-    let (job, spec, process) = ready.await.map_err(|_| StepError::Interrupted)??;
+    let (job, spec, process) = ready.await?;
     failpoint("start-container:before-request");
     let started = shim(&job)?.start(spec).await.map_err(|error| match blame_limit(&job, error) {
         error if error.is_about_sub_path() => StepError::Config(crate::report::chain(&error)),

@@ -12,6 +12,7 @@ mod hooks;
 mod image;
 mod listener;
 mod sandbox;
+mod threads;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -207,10 +208,9 @@ async fn unless_given_up<T>(job: &Job, fetch: impl Future<Output = Result<T, Ste
     }
 }
 
-/// Runs blocking work on a thread of its own. All writing to the disk is blocking work. The agent has only two threads
-/// for its tasks: if both waited for a slow disk, no probe would run and no heartbeat would be sent.
+/// Runs blocking work that has no result.
 async fn blocking(work: impl FnOnce() -> Result<(), StepError> + Send + 'static) -> Result<StepOutput, StepError> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| StepError::Interrupted)??;
+    threads::run(work).await?;
     Ok(StepOutput::Nothing)
 }
 

@@ -10,7 +10,7 @@ use minipod_podshim::protocol::{Refused, SandboxStarted};
 use minipod_proto::runtime;
 use minipod_proto::v1::{ContainerPort, Pod};
 
-use super::{Job, StepError, StepOutput, blocking, shim};
+use super::{Job, StepError, StepOutput, blocking, shim, threads};
 use crate::devices::nvidia;
 use crate::manifest::key_of;
 use crate::net::files::{HostnameInput, Hostnames};
@@ -94,7 +94,7 @@ async fn attach_network_to(job: &Job, netns: Arc<Netns>) -> Result<PodNetwork, S
         policies.admit(&network, &pod, address).map_err(StepError::NodeNetwork)?;
         network.attach(&uid, &netns, &mappings).map_err(StepError::Network)
     };
-    tokio::task::spawn_blocking(attach).await.map_err(|_| StepError::Interrupted)?
+    threads::run(attach).await
 }
 
 /// The ports of the node that the pod requests (`hostPort`).

@@ -1,0 +1,78 @@
+//! Runs the blocking parts of steps on a few threads.
+//!
+//! Many pods that start together would each get a thread. These threads mostly wait for the same locks of the kernel,
+//! but each takes memory of its own from the allocator, and the pods' data then keeps that memory in use.
+
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use super::StepError;
+
+/// The number of jobs that run at the same time, without the slow ones.
+const TURNS: usize = 8;
+/// A job gives up its turn after this time and goes on. So a disk that hangs does not stop the steps of other pods.
+const TURN_TIME: Duration = Duration::from_millis(500);
+
+/// Runs blocking work on a thread of its own. All writing to the disk is blocking work. The agent has only two threads
+/// for its tasks: if both waited for a slow disk, no probe would run and no heartbeat would be sent.
+pub(super) async fn run<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StepError> + Send + 'static,
+) -> Result<T, StepError> {
+    static ALL_TURNS: Semaphore = Semaphore::const_new(TURNS);
+    run_in_turn(&ALL_TURNS, TURN_TIME, work).await
+}
+
+async fn run_in_turn<T: Send + 'static>(
+    turns: &Semaphore,
+    turn_time: Duration,
+    work: impl FnOnce() -> Result<T, StepError> + Send + 'static,
+) -> Result<T, StepError> {
+    let turn = turns.acquire().await.map_err(|_| StepError::Interrupted)?;
+    let mut job = tokio::task::spawn_blocking(work);
+    let in_time = tokio::time::timeout(turn_time, &mut job).await;
+    drop(turn);
+    let joined = match in_time {
+        Ok(joined) => joined,
+        Err(_) => job.await,
+    };
+    joined.map_err(|_| StepError::Interrupted)?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::mpsc;
+
+    use tokio::task::JoinSet;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn no_more_jobs_run_than_there_are_turns() {
+        static TWO: Semaphore = Semaphore::const_new(2);
+        static RUNNING: AtomicUsize = AtomicUsize::new(0);
+        let work = || {
+            let running = RUNNING.fetch_add(1, Ordering::SeqCst) + 1;
+            std::thread::sleep(Duration::from_millis(5));
+            RUNNING.fetch_sub(1, Ordering::SeqCst);
+            Ok(running)
+        };
+        let jobs: JoinSet<_> = (0..20).map(|_| run_in_turn(&TWO, Duration::from_secs(600), work)).collect();
+        let most = jobs.join_all().await.into_iter().map(|running| running.expect("done")).max();
+        assert!(matches!(most, Some(1 | 2)), "{most:?}");
+    }
+
+    #[tokio::test]
+    async fn a_job_that_hangs_lets_the_next_one_run() {
+        let one = Semaphore::new(1);
+        let turn_time = Duration::from_millis(10);
+        let (sender, receiver) = mpsc::channel();
+        let (first, second) = tokio::join!(
+            biased;
+            run_in_turn(&one, turn_time, move || Ok(receiver.recv_timeout(Duration::from_secs(30)))),
+            run_in_turn(&one, turn_time, move || Ok(sender.send(()))),
+        );
+        assert!(first.expect("done").is_ok() && second.expect("done").is_ok());
+    }
+}
