@@ -28,7 +28,7 @@ pub struct PodFacts {
     pub hostname: String,
     /// The node's allocatable resources. `limits.*` refers to them if neither the container nor the pod has the limit.
     pub allocatable: BTreeMap<String, Quantity>,
-    /// The ConfigMaps and Secrets of the pod's namespace.
+    /// The ConfigMaps, Secrets and claims that the pod refers to.
     pub sources: KnownObjects,
     /// The tokens of the pod's service account.
     pub tokens: PodTokens,

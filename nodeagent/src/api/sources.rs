@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use minipod_proto::Resource;
-use minipod_proto::references::Reference;
-use minipod_proto::v1::{ConfigMap, PersistentVolumeClaim, Secret, SourceGone};
+use minipod_proto::references::{Reference, references};
+use minipod_proto::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, SourceGone};
 use prost::Message;
 
 /// The content of an object.
@@ -32,7 +32,7 @@ impl Content {
     }
 }
 
-/// The known objects of a namespace.
+/// Known objects of one namespace.
 pub type KnownObjects = BTreeMap<Reference, Arc<Content>>;
 
 /// An object's namespace, and its kind and name.
@@ -131,12 +131,18 @@ impl Sources {
         self.remove_saved_file(&key);
     }
 
-    /// The known objects of a namespace.
+    /// One object, if it is known.
     #[must_use]
-    pub fn known(&self, namespace: &str) -> KnownObjects {
-        let inner = self.lock();
-        let in_namespace = inner.objects.iter().filter(|((other, _), _)| other == namespace);
-        in_namespace.map(|((_, reference), content)| (reference.clone(), content.clone())).collect()
+    pub fn get(&self, namespace: &str, reference: &Reference) -> Option<Arc<Content>> {
+        self.lock().objects.get(&(namespace.to_owned(), reference.clone())).cloned()
+    }
+
+    /// The known objects that a pod refers to.
+    #[must_use]
+    pub fn of_pod(&self, pod: &Pod) -> KnownObjects {
+        let with_content =
+            |reference: Reference| self.get(pod.namespace(), &reference).map(|content| (reference, content));
+        references(pod).into_iter().filter_map(with_content).collect()
     }
 
     fn put(&self, key: Key, content: Content, bytes: &[u8]) {
@@ -279,16 +285,36 @@ mod tests {
         let mode = sources_dir.join("secret_ns_a").metadata().expect("kept").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let again = Sources::load(sources_dir.clone());
-        let known = again.known("ns");
+        let known = again.of_pod(&user_in("ns"));
         assert_eq!(known.len(), 2);
         assert_eq!(known[&Reference::Secret("a".into())].file("k").map(Vec::as_slice), Some(&b"2"[..]));
         again.begin();
         again.secret(&secret("ns", "b", "z"));
-        assert_eq!(again.known("ns").len(), 2, "until the snapshot nothing is dropped");
+        assert_eq!(again.of_pod(&user_in("ns")).len(), 2, "until the snapshot nothing is dropped");
         again.settle();
-        assert_eq!((again.known("ns").len(), again.known("other").len()), (1, 0));
+        assert_eq!((again.of_pod(&user_in("ns")).len(), again.of_pod(&user_in("other")).len()), (1, 0));
         let gone = SourceGone { kind: "Secret".into(), namespace: "ns".into(), name: "b".into() };
         again.remove(&gone);
-        assert!(Sources::load(sources_dir).known("ns").is_empty());
+        assert!(Sources::load(sources_dir).of_pod(&user_in("ns")).is_empty());
+    }
+
+    #[test]
+    fn a_pod_gets_no_copy_of_the_objects_of_other_pods() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let sources = Sources::load(dir.path().join("sources"));
+        for name in ["a", "of-another-pod"] {
+            sources.secret(&secret("ns", name, "x"));
+        }
+        let known: Vec<Reference> = sources.of_pod(&user_in("ns")).into_keys().collect();
+        assert_eq!(known, [Reference::Secret("a".into())]);
+    }
+
+    /// A pod that refers to the Secrets `a` and `b`.
+    fn user_in(namespace: &str) -> Pod {
+        let mut pod = Pod::default();
+        pod.metadata.get_or_insert_default().namespace = namespace.into();
+        let secrets = ["a", "b"].map(|name| minipod_proto::v1::LocalObjectReference { name: name.into() });
+        pod.spec_mut().image_pull_secrets = secrets.into();
+        pod
     }
 }

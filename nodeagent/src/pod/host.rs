@@ -21,7 +21,7 @@ use crate::api::tokens::Tokens;
 use crate::devices::DeviceManager;
 use crate::freezer::Freezer;
 use crate::kubelet_dirs::KubeletDirs;
-use crate::manifest::{Uid, key_of};
+use crate::manifest::Uid;
 use crate::metrics::Metrics;
 use crate::node::local::LocalNode;
 use crate::node::network::NodeNetwork;
@@ -117,7 +117,7 @@ impl PodHost {
             kubelet_dirs: self.kubelet_dirs.clone(),
             host_ip: self.node.ip().to_string(),
             allocatable: self.node.machine.allocatable.clone(),
-            sources: self.sources.known(&key_of(pod).0),
+            sources: self.sources.of_pod(pod),
             tokens: Uid::of(pod).map(|uid| self.tokens.of(&uid)).unwrap_or_default(),
             // Only pods with a service account get the API's address in their environment. Pods created by version
             // 0.1.0 have no account, so an upgrade does not change their environment.

@@ -48,7 +48,7 @@ pub(super) async fn mount_missing(job: &Job, name: &str) -> Result<(), StepError
 }
 
 fn is_external(job: &Job, volume: &Volume) -> bool {
-    external::is_external(&job.pod, volume, |claim| job.host.sources.known(job.pod.namespace()).remove(claim))
+    external::is_external(&job.pod, volume, |claim| job.host.sources.get(job.pod.namespace(), claim))
 }
 
 fn uses(container: &Container, volume: &Volume) -> bool {

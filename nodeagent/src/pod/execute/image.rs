@@ -10,7 +10,6 @@ use crate::api::events::{Severity, pod_event, pull_progress};
 use crate::clock::boot_ms;
 use crate::image::pull::Progress;
 use crate::image::{Digest, ImageRecord, Reference, secrets};
-use crate::manifest::key_of;
 
 /// The agent reports the progress of a pull that takes longer than this.
 const FIRST_PROGRESS_DELAY: Duration = Duration::from_secs(2);
@@ -65,12 +64,12 @@ pub(super) async fn obtain_image(
 ) -> Result<(ImageRecord, ImageOrigin), StepError> {
     let (images, puller) = (&job.host.images.store, &job.host.images.puller);
     let pull_error = |source| StepError::Pull { image: image.to_owned(), source };
-    let namespace_objects = job.host.sources.known(&key_of(&job.pod).0);
-    let data_of = |name: &str| namespace_objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
+    let objects = job.host.sources.of_pod(&job.pod);
+    let data_of = |name: &str| objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
     let (mut keys, mut problems) = secrets::credentials(&job.pod, data_of);
     for key in job.pod.spec().helper_run_as(name).iter().flat_map(|helper| &helper.image_pull_secrets) {
         let (namespace, secret) = key.split_once('/').unwrap_or_default();
-        let content = job.host.sources.known(namespace).remove(&Source::Secret(secret.to_owned()));
+        let content = job.host.sources.get(namespace, &Source::Secret(secret.to_owned()));
         match content.map_or(Err("not found".to_owned()), |content| secrets::read(&content.data)) {
             Ok(credentials) => keys.append(credentials),
             Err(why) => problems.push(format!("imagePullSecrets: secret {key:?}: {why}")),
@@ -96,7 +95,7 @@ pub(super) async fn obtain_image(
             };
             // Looks up the image again, because it may have been removed in the meantime. In that case the agent pulls
             // it.
-            if puller.confirm(image, &keys, &record, must_ask).await.map_err(unconfirmed)?
+            if Box::pin(puller.confirm(image, &keys, &record, must_ask)).await.map_err(unconfirmed)?
                 && let Some(record) = images.get_for_use(record.id.as_str())
             {
                 return Ok((record, ImageOrigin::Confirmed));
@@ -108,7 +107,8 @@ pub(super) async fn obtain_image(
     let began_ms = boot_ms();
     let progress = Progress::default();
     let pulled = tokio::select! {
-        pulled = puller.pull(image, &keys, &progress) => pulled,
+        // Boxed, because every step of every pod would otherwise have room for a pull.
+        pulled = Box::pin(puller.pull(image, &keys, &progress)) => pulled,
         never = report_progress(job, name, image, &progress) => match never {},
     };
     let record = pulled.map_err(pull_error)?;

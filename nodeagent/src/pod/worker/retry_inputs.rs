@@ -4,13 +4,13 @@
 //! After a failure the worker waits for the back-off. If the inputs have changed since the attempt began, the worker
 //! tries again at once.
 
-use minipod_proto::references::{Reference, references};
+use minipod_proto::references::Reference;
 use minipod_proto::v1::PodSpec;
 
 use super::Worker;
 use crate::api::sources::KnownObjects;
 use crate::image::Digest;
-use crate::manifest::{find_container, key_of};
+use crate::manifest::find_container;
 use crate::pod::plan::model::{Image, Step};
 
 /// The inputs of one attempt to start a container or to create the pod's volumes.
@@ -78,12 +78,7 @@ impl Worker {
         let images = images.iter().map(|image| Some(self.host.images.store.get(image)?.id)).collect();
         let container = find_container(&self.pod, name).filter(|it| self.host.devices.concerns(self.pod.spec(), it));
         let devices = container.map(|_| *self.host.devices.generation().borrow());
-        let pod_references = references(&self.pod);
-        if pod_references.is_empty() {
-            return RetryInputs { images, devices, ..RetryInputs::default() };
-        }
-        let mut sources = self.host.sources.known(&key_of(&self.pod).0);
-        sources.retain(|reference, _| pod_references.contains(reference));
+        let sources = self.host.sources.of_pod(&self.pod);
         let mut credentials = sources.clone();
         credentials.retain(|reference, _| is_pull_secret(self.pod.spec(), reference));
         RetryInputs { images, sources, credentials, devices }
