@@ -181,7 +181,7 @@ impl Agent {
     async fn refresh_users_of(&self, namespace: String, reference: Reference) {
         // Before the session's snapshot the agent does not have all ConfigMaps and Secrets yet. The snapshot refreshes
         // all volumes.
-        if self.host.sources.is_settled() {
+        if self.host.sources.is_settled() && self.pods.is_referred_to(&namespace, &reference) {
             let uses = move |pod: &Pod| key_of(pod).0 == namespace && references(pod).contains(&reference);
             self.refresh_volumes(uses).await;
         }

@@ -6,6 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::{Pod, PodGone};
 use tokio::sync::watch;
 
@@ -70,6 +71,8 @@ struct Inner {
 struct WorkerHandle {
     /// The pod's namespace and name.
     key: (String, String),
+    /// The objects that the newest version of the pod refers to.
+    references: Box<[Reference]>,
     desired: watch::Sender<Desired>,
 }
 
@@ -208,6 +211,12 @@ impl Pods {
         self.lock().live.get(uid).map(|live| live.desired.borrow().pod.clone())
     }
 
+    /// Whether a pod with a worker refers to this ConfigMap, Secret or claim. Those of a new pod arrive before the pod.
+    #[must_use]
+    pub fn is_referred_to(&self, namespace: &str, reference: &Reference) -> bool {
+        self.lock().live.values().any(|live| live.references.contains(reference) && live.key.0 == namespace)
+    }
+
     /// Uids of the pods that have a worker, and of those that wait for the end of another pod with the same name.
     #[must_use]
     pub fn uids(&self) -> Vec<Uid> {
@@ -234,7 +243,8 @@ impl Pods {
             return;
         };
         let pod = Arc::new(pod);
-        if let Some(live) = inner.live.get(&uid) {
+        if let Some(live) = inner.live.get_mut(&uid) {
+            live.references = references(&pod).into_iter().collect();
             live.desired.send_if_modified(|desired| {
                 let newer = Desired { pod, is_from_server: true, is_deleted: false, ..desired.clone() };
                 let changed = *desired != newer;
@@ -259,8 +269,9 @@ impl Pods {
             desired.shutdown_ms.get_or_insert(0);
         }
         let key = key_of(&desired.pod);
+        let references = references(&desired.pod).into_iter().collect();
         let (sender, receiver) = watch::channel(desired);
-        inner.live.insert(uid.clone(), WorkerHandle { key, desired: sender });
+        inner.live.insert(uid.clone(), WorkerHandle { key, references, desired: sender });
         self.spawn.spawn(uid, receiver);
     }
 }
@@ -303,6 +314,21 @@ mod tests {
         let gone: Vec<bool> =
             spawned.lock().expect("lock").iter().map(|(_, desired)| desired.borrow().is_deleted).collect();
         assert_eq!((uids(&spawned), gone), (vec!["1".into(), "2".into()], vec![true, false]));
+    }
+
+    #[test]
+    fn the_references_are_those_of_the_newest_version() {
+        let (pods, _) = pods();
+        let with_secret = |name: &str| {
+            let mut pod = pod("a", "1");
+            pod.spec_mut().image_pull_secrets.push(minipod_proto::v1::LocalObjectReference { name: name.into() });
+            pod
+        };
+        let is_used = |namespace: &str, name: &str| pods.is_referred_to(namespace, &Reference::Secret(name.into()));
+        pods.upsert(with_secret("old"));
+        assert!(is_used("d", "old") && !is_used("d", "new") && !is_used("other", "old"));
+        pods.upsert(with_secret("new"));
+        assert!(is_used("d", "new") && !is_used("d", "old"));
     }
 
     #[test]
