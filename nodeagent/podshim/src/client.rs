@@ -16,7 +16,7 @@ use crate::supervisor::drain::Drain;
 /// a limited amount of memory.
 pub const MAX_OUTGOING_BYTES: usize = 256 << 10;
 /// The number of bytes to read from a connection at once.
-const READ_BYTES: usize = 64 << 10;
+const READ_BYTES: u64 = 64 << 10;
 
 /// A connection to the supervisor.
 #[derive(Debug)]
@@ -148,14 +148,14 @@ impl Client {
         self.outgoing.shrink_to(4 << 10);
     }
 
-    /// Reads from the socket once, at most `READ_BYTES`. `buffer` is only scratch space.
-    pub fn receive(&mut self, buffer: &mut Vec<u8>) {
-        buffer.resize(READ_BYTES, 0);
-        match self.stream.read(buffer) {
-            Ok(0) => self.broken = true,
-            Ok(count) => self.incoming.extend_from_slice(buffer.get(..count).unwrap_or(&[])),
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-            Err(_) => self.broken = true,
+    /// Reads the bytes that wait in the socket, at most `READ_BYTES`.
+    pub fn receive(&mut self) {
+        let before = self.incoming.len();
+        let outcome = (&self.stream).take(READ_BYTES).read_to_end(&mut self.incoming);
+        // A client may close the connection right after a request. The request comes first, and the next read finds the
+        // end again.
+        if self.incoming.len() == before && !outcome.is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
+            self.broken = true;
         }
     }
 

@@ -249,11 +249,14 @@ impl Thread {
         let mut timeout = EpollTimeout::NONE;
         loop {
             let count = match self.epoll.wait(&mut events, timeout) {
-                // There was no output for a while. The buffers are empty, so release their memory until they are needed
+                // There was no output for a while. Release the unused memory of the buffers until it is needed
                 // again.
                 Ok(0) => {
                     sys::release_content(&mut self.input);
                     sys::release_spare(&mut self.lines.out);
+                    for stream in self.slots.iter_mut().flatten().flat_map(|task| &mut task.streams) {
+                        sys::release_spare(&mut stream.carry);
+                    }
                     timeout = EpollTimeout::NONE;
                     continue;
                 }

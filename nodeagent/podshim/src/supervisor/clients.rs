@@ -32,11 +32,10 @@ impl Supervisor {
     }
 
     pub(super) fn serve_client(&mut self, number: u64, events: EpollFlags) {
-        let mut buffer = std::mem::take(&mut self.buffer);
         if let Some(client) = self.clients.get_mut(&number)
             && client.interest.contains(EpollFlags::EPOLLIN)
         {
-            client.receive(&mut buffer);
+            client.receive();
         } else if events.intersects(EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR)
             && let Some(client) = self.clients.get_mut(&number)
         {
@@ -44,9 +43,6 @@ impl Supervisor {
             // keep the input.
             client.broken = true;
         }
-        self.buffer = buffer;
-        self.buffer.clear();
-        self.buffer.shrink_to(0);
         self.serve_requests(number);
     }
 

@@ -143,7 +143,6 @@ pub struct Supervisor {
     /// During the shutdown: the deadline for clients that still read output.
     readers_until_ms: Option<u64>,
     state_changed: bool,
-    buffer: Vec<u8>,
     boot_id: String,
     start_ticks: u64,
     ended: bool,
@@ -201,7 +200,6 @@ impl Supervisor {
             stopping: None,
             readers_until_ms: None,
             state_changed: true,
-            buffer: Vec::new(),
             boot_id: boot_id(),
             start_ticks: start_ticks(std::process::id()).unwrap_or(0),
             ended: false,
