@@ -14,14 +14,13 @@ pub fn main() {
     println!("cargo:rustc-env=BUILT_FROM={}", std::env::var(COMMIT).ok().or_else(commit).unwrap_or_default());
     // `--icf=all` makes the linker merge identical functions. A fifth of all functions are duplicates, and their pages
     // would add to the memory use of every daemon.
-    if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") && links_with_lld() {
+    if variable("PROFILE") == "release" && links_with_lld() {
         println!("cargo:rustc-link-arg-bins=-Wl,--icf=all");
     }
 }
 
 /// Whether rustc links with its bundled lld for this target. GNU's linker cannot merge identical functions.
 fn links_with_lld() -> bool {
-    let variable = |name| std::env::var(name).unwrap_or_default();
     let target = variable("TARGET");
     let chosen_by_user = !variable("RUSTC_LINKER").is_empty() || variable("CARGO_ENCODED_RUSTFLAGS").contains("link");
     if target != "x86_64-unknown-linux-gnu" || chosen_by_user {
@@ -55,8 +54,13 @@ fn git(arguments: &[&str]) -> Option<String> {
 /// A debug build for arm64 has more entries in its global offset table than the static glibc can address. GNU ld then
 /// fails with "relocation truncated to fit", and gold does not.
 fn choose_linker() {
-    let is = |variable: &str, value: &str| std::env::var(variable).is_ok_and(|it| it == value);
-    if is("CARGO_CFG_TARGET_ARCH", "aarch64") && is("PROFILE", "debug") {
+    let chosen_by_user = variable("CARGO_ENCODED_RUSTFLAGS").contains("-fuse-ld");
+    if variable("CARGO_CFG_TARGET_ARCH") == "aarch64" && variable("PROFILE") == "debug" && !chosen_by_user {
         println!("cargo:rustc-link-arg-bins=-fuse-ld=gold");
     }
+}
+
+/// Empty if the variable is not set.
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_default()
 }

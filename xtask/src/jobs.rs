@@ -145,6 +145,17 @@ mod tests {
     }
 
     #[test]
+    fn the_chaos_tests_outside_of_ci_exist() {
+        for start in MORE_CHAOS {
+            let (module, name) = start.split_once("::").expect("a module");
+            let files = [format!("{module}.rs"), format!("{module}/mod.rs")];
+            let source =
+                files.iter().find_map(|file| run::read(&run::root().join("tests/tests/chaos").join(file)).ok());
+            assert!(source.expect("the module").contains(name), "{start}");
+        }
+    }
+
+    #[test]
     fn a_program_runs_in_the_step_of_its_package() {
         for (package, name, step) in [
             ("tests", "floors", Step::Unit),

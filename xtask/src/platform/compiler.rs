@@ -5,14 +5,18 @@ use super::ARM64_TARGET;
 use crate::{run, setup};
 use std::path::Path;
 use std::process::Command;
+use std::sync::LazyLock;
 
 const DEBIAN_RUSTC: &str = "/usr/bin/rustc";
 const DEBIAN_LIBRARY: &str = "libstd-rust-web-dev";
 
 /// The compiler's program.
 pub fn rustc() -> &'static str {
-    let library = run::output(Command::new("rustc").args(["--print=target-libdir", "--target", ARM64_TARGET]));
-    if library.is_ok_and(|dir| Path::new(dir.trim()).is_dir()) { "rustc" } else { DEBIAN_RUSTC }
+    static CHOSEN: LazyLock<&str> = LazyLock::new(|| {
+        let library = run::output(Command::new("rustc").args(["--print=target-libdir", "--target", ARM64_TARGET]));
+        if library.is_ok_and(|dir| Path::new(dir.trim()).is_dir()) { "rustc" } else { DEBIAN_RUSTC }
+    });
+    *CHOSEN
 }
 
 /// Installs Debian's compiler if it is needed. Returns the package for arm64 that it needs, as `NAME=VERSION`.

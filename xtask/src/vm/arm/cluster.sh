@@ -35,6 +35,15 @@ prints "Seccomp:	2" minictl exec web -- grep Seccomp: /proc/self/status
 prints "regular file" minictl exec web -- stat -c %F /tmp/index.html
 prints "regular file" minictl exec web -- /armhf/busybox stat -c %F /tmp/index.html
 refuses "Operation not permitted" minictl exec web -- unshare --user true
+
+# This kernel has cgroup version 2 and nft's own queue.
+prints created minictl apply -f /usr/share/minipod/examples/sleep.yaml
+prints "" minictl wait deployment/notes deployment/wiki --for=condition=Sleeping --timeout=3m
+prints "frozen 1" sh -c "cat /sys/fs/cgroup/*/*/cgroup.events"
+for app in notes wiki; do
+    prints "$app" minictl exec helloworld -c main -- wget -q -O - "http://$app"
+done
+prints "" minictl delete -f /usr/share/minipod/examples/sleep.yaml
 prints "" minictl check
 prints "" minictl uninstall --yes --keep-programs
 
