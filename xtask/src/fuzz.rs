@@ -16,6 +16,7 @@ const TARGETS: [(&str, Option<&str>); 16] = [
     ("job_indexes", None),
     ("cron_schedule", None),
     ("plugin_headers", None),
+    ("ip_header", None),
     ("socket_tables", None),
     ("kernel_tables", None),
     ("rules_file", None),

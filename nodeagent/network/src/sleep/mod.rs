@@ -3,9 +3,11 @@
 //! | file | what it does |
 //! |---|---|
 //! | `queue.rs` | receives the packets that the kernel holds, and releases them |
+//! | `ip_header.rs` | reads the addresses and ports of such a packet |
 //! | `queue_rule.rs` | makes the rule that leads into that queue |
 //! | `table.rs` | keeps the table that sees the use of pods, and holds the packets for those that rest |
 
+mod ip_header;
 mod queue;
 pub(crate) mod queue_rule;
 mod table;

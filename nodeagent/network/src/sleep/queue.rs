@@ -9,6 +9,7 @@ use netlink_sys::Socket;
 use nix::sys::socket::{setsockopt, sockopt};
 use sha2::{Digest as _, Sha256};
 
+use super::ip_header::ends_of;
 use crate::nfnetlink::{self, attribute, attributes_of, encode, message_about, messages};
 
 /// The messages of `NFNL_SUBSYS_QUEUE`.
@@ -140,13 +141,8 @@ fn parse(attributes: &[u8]) -> Option<Packet> {
         _ => Stage::ToPod,
     };
     let ip = attribute(attributes, NFQA_PAYLOAD).map_or(&[][..], |(payload, _)| payload);
-    let header_bytes = ip.first().map_or(0, |first| usize::from(first & 0xf) * 4);
-    let end = |address_at: usize, port_at: usize| {
-        let address: [u8; 4] = ip.get(address_at..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
-        let port = ip.get(header_bytes + port_at..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
-        SocketAddrV4::new(address.into(), u16::from_be_bytes(port))
-    };
-    Some(Packet { id: u32::from_be_bytes([a, b, c, d]), stage, from: end(12, 0), to: end(16, 2) })
+    let [from, to] = ends_of(ip);
+    Some(Packet { id: u32::from_be_bytes([a, b, c, d]), stage, from, to })
 }
 
 #[cfg(test)]
