@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 16] = [
+const TARGETS: [(&str, Option<&str>); 17] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),

@@ -289,7 +289,8 @@ impl Set<'_> {
         self.delete_in_order(surplus.map(|(_, pod)| *pod).collect(), "the set has become smaller", plan)
     }
 
-    /// Deletes pods one after the other, or all at once if the set has no order. Returns whether the next step may follow.
+    /// Deletes pods one after the other, or all at once if the set has no order. Returns whether the next step may
+    /// follow.
     fn delete_in_order(&self, surplus: Vec<(&Object, &Pod)>, why: &str, plan: &mut Plan) -> bool {
         if !self.is_ordered() {
             plan.delete_pods(surplus.iter().map(|(object, _)| *object), why);

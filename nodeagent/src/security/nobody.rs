@@ -26,7 +26,8 @@ pub fn socket(to: IpAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Connects as the user `nobody`, for a probe or a hook. The connection does not keep a pod awake. Tries the host's addresses in order until one accepts the connection.
+/// Connects as the user `nobody`, for a probe or a hook. The connection does not keep a pod awake. Tries the host's
+/// addresses in order until one accepts the connection.
 ///
 /// # Errors
 /// When the host cannot be resolved, or no address accepts the connection. In the second case, this is the error of the

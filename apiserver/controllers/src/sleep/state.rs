@@ -11,8 +11,8 @@ use minipod_proto::{
 use super::{refusal::refusal, settings_of};
 use crate::{Context, Plan, SharedObject, View, owner::Owner, owner::count, pods, policies};
 
-/// The time from the removal of the endpoints to the deletion of the pods. All nodes hold new connections by then, and a
-/// pod that has still got one has reported it. The stored time is rounded down, so at least 2 s remain.
+/// The time from the removal of the endpoints to the deletion of the pods. All nodes hold new connections by then, and
+/// a pod that has still got one has reported it. The stored time is rounded down, so at least 2 s remain.
 const FALLING_ASLEEP_S: i64 = 3;
 /// Follows the name of the client in the message of [`State::WakeFailed`].
 const BUT: &str = ", but ";

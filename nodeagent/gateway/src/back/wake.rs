@@ -1,8 +1,8 @@
 //! Lets a request wait while the workload of its backend wakes.
 //!
-//! The gateway *knocks*: it connects to the Service's cluster IP. The node holds that connection, and wakes the workload
-//! if the NetworkPolicies allow it. No request uses that connection, because it may lead to an endpoint that the API
-//! server has not checked.
+//! The gateway *knocks*: it connects to the Service's cluster IP. The node holds that connection, and wakes the
+//! workload if the NetworkPolicies allow it. No request uses that connection, because it may lead to an endpoint that
+//! the API server has not checked.
 
 use std::{sync::Arc, time::Duration};
 

@@ -132,7 +132,8 @@ impl Worker {
         }
     }
 
-    /// Keeps a new pod unready until it listens. Without a probe it would be ready before, and refuse its first clients.
+    /// Keeps a new pod unready until it listens. Without a probe it would be ready before, and refuse its first
+    /// clients.
     fn await_ports(&mut self, plan: &mut Plan) {
         let Some(State { settings, start, .. }) = self.sleep.0.as_deref_mut() else { return };
         let Some(ready) = plan.view.conditions.iter_mut().find(|it| it.kind == "Ready" && it.status) else { return };
