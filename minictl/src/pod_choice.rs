@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use minipod_client::Query;
 use minipod_kube_schema::rules::pod_selector;
+use minipod_proto::sleep::Sleeping;
 use minipod_proto::v1::{Object, ObjectMeta, Pod};
 use minipod_proto::{Kind, Phase, Resource};
 use tokio::time::{Instant, sleep};
@@ -93,6 +94,12 @@ pub async fn select(
                 Err(CliError::Waited { what, seconds: timeout.as_secs(), last: "all are Pending".to_owned() })
             }
             (Some(first), _) => Ok(Selection { object, first, others: pods.collect() }),
+            (None, _) if Sleeping::of(&object.to_json()["status"]).is_some_and(|it| it.state.is_asleep()) => {
+                Err(CliError::failed(
+                    format!("{name} has no pod, because it sleeps"),
+                    "a connection to its Service wakes it",
+                ))
+            }
             (None, _) => Err(CliError::NoPod { owner: name, namespace: connection.namespace.clone() }),
         };
     }

@@ -11,7 +11,7 @@ use crate::{
     kinds::{replica_set::ReplicaSet, template::Template},
     owner::{at_most, count, created_ms},
     pods::{self, BURST, is_active, is_available, is_ready},
-    sleep::Order,
+    sleep::{self, Order},
 };
 
 /// Number of ended pods that stay, so that the user can see why they have failed.
@@ -57,7 +57,7 @@ pub(crate) fn plan(set: &ReplicaSet, context: &Context, plan: &mut Plan) {
     } else {
         format!("{wanted} are wanted, and there were {present}")
     };
-    if present < wanted && !pods::waits_after_failures(&owned, context, plan) {
+    if present < wanted && !sleep::awaits_predecessor(&owned) && !pods::waits_after_failures(&owned, context, plan) {
         let pod = pods::from_template(set, set.template(), plan).map(|pod| Object::from(order.mark(pod)));
         plan.create_pods(pod.into_iter().cycle().take(at_most(wanted - present).min(BURST)), &why);
     } else if present > wanted {

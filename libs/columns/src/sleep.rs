@@ -7,12 +7,12 @@ use minipod_proto::{
 
 use crate::age;
 
-/// Such as `sleeping since 5m ago`. `None` for a workload that has not slept.
+/// Such as `sleeping since 2026-05-01T08:00:00Z`. `None` for a workload that has not slept.
 #[must_use]
 pub fn in_brief(sleeping: &Sleeping, now: Time) -> Option<String> {
     let age = age::since(Some(sleeping.since), now);
     match sleeping.state {
-        State::Frozen | State::Stopped => Some(format!("sleeping since {age} ago")),
+        State::Frozen | State::Stopped => Some(format!("sleeping since {}", sleeping.since)),
         State::FallingAsleep => Some("falling asleep".to_owned()),
         State::Waking | State::Woken => Some(format!("{} {age} ago", sleeping.message)),
         State::WakeFailed => Some("cannot wake".to_owned()),

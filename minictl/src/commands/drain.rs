@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::cordon::{NodesArgs, chosen_nodes, set_cordoned};
 use super::drain_claims::Moves;
+use super::drain_sleep::wake_owners_of_claims;
 use crate::args::{dry_run, duration_or_unlimited};
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
@@ -63,6 +64,9 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
     for name in &nodes {
         // Checks all names before it cordons the first node.
         connection.client.get::<Node>("", name).await?;
+    }
+    if !options.leave_claims {
+        wake_owners_of_claims(connection, &nodes, options.dry_run).await?;
     }
     let (before_cordon, ending, last_reason) = Default::default();
     let moves = Moves::new(connection, options.leave_claims);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgAction, Args};
-use minipod_proto::Kind;
 use minipod_proto::v1::Object;
+use minipod_proto::{Kind, manifest};
 use serde_json::{Map, Value, json};
 
-use crate::args::dry_run;
+use crate::args::DryRun;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
@@ -32,9 +32,9 @@ pub struct LabelArgs {
     #[arg(long)]
     pub list: bool,
     /// Say what would change, and change nothing.
-    #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
+    #[arg(long, value_enum, value_name = "WHERE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
-    pub dry_run: bool,
+    pub dry_run: DryRun,
 }
 
 /// Which map in an object's metadata a command changes.
@@ -87,13 +87,21 @@ pub async fn change(connection: &Connection, options: &LabelArgs, field: Field) 
         let name = objects::name(object);
         let mut now = field.map_of(object).clone();
         match patch {
-            Some(patch) if !options.dry_run => {
+            Some(patch) if !options.dry_run.is_on() => {
                 let changed =
                     connection.client.patch_object(kind, &meta.namespace, &meta.name, &patch.to_string()).await?;
                 now.clone_from(field.map_of(&changed));
                 print(&format!("{name} {}\n", field.past_verb()))?;
             }
-            Some(_) => print(&format!("{name} {} (dry run)\n", field.past_verb()))?,
+            Some(patch) => {
+                if options.dry_run == DryRun::Server {
+                    let changed = manifest::merge_patch(object, patch.to_string().as_bytes());
+                    let changed =
+                        changed.map_err(|problems| CliError::usage(problems.to_string(), "correct the value"))?;
+                    connection.client.update_object(changed, true).await?;
+                }
+                print(&format!("{name} {} (dry run)\n", field.past_verb()))?;
+            }
             None if options.list => {}
             None => print(&format!("{name} not {}\n", field.past_verb()))?,
         }

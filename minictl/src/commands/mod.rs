@@ -22,6 +22,7 @@ pub mod describe;
 pub mod down;
 pub mod drain;
 mod drain_claims;
+mod drain_sleep;
 pub mod edit;
 pub mod events;
 pub mod evict;

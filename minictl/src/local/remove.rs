@@ -135,6 +135,12 @@ fn end_pods(run: &Path, cgroups: impl Fn() -> Vec<PathBuf>) {
     wait(KILL_TIMEOUT, || {
         let left: Vec<u32> = supervisors().filter(|pid| *pid != std::process::id()).chain(contained()).collect();
         left.iter().for_each(|pid| process::signal(*pid, Signal::KILL));
+        // With cgroup version 1, the processes of a sleeping pod end only when they thaw.
+        let states = cgroups().into_iter().flat_map(|root| child_dirs(&root)).map(|pod| pod.join("freezer.state"));
+        for state in states.filter(|state| state.exists()) {
+            // An error means that the cgroup has gone.
+            let _ = fs::write(state, "THAWED");
+        }
         left.is_empty()
     });
 }

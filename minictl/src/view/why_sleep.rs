@@ -27,7 +27,8 @@ pub fn of_pod(pod: &Pod, now: Time) -> Option<String> {
     let condition = pod.condition(POD_CONDITION)?;
     let age = age::since(condition.last_transition_time, now);
     if Depth::Freeze.is_reached_by(pod) {
-        Some(format!("sleeping since {age} ago: its processes are frozen until the next packet"))
+        let since = condition.last_transition_time?;
+        Some(format!("sleeping since {since}: its processes are frozen until the next packet"))
     } else if Depth::Stop.is_reached_by(pod) {
         Some("unused: it ends when all pods of its workload are unused".to_owned())
     } else {

@@ -1,6 +1,7 @@
 //! `minictl why` for a workload, an autoscaler or a Service: its state in one line, and what holds it up.
 
 use minipod_kube_schema::{elements, rules::pod_selector, text};
+use minipod_proto::sleep::{Sleeping, State};
 use minipod_proto::v1::{Event, Pod};
 use minipod_proto::{Kind, Resource};
 use serde_json::Value as Json;
@@ -46,7 +47,10 @@ pub fn lines(kind: Kind, object: &Json, pods: &[Pod], events: &[Event]) -> Vec<S
     };
     let name = format!("{}/{}", text(&object["metadata"]["namespace"]), text(&object["metadata"]["name"]));
     let mut lines = vec![format!("{} {name}: {state}", kind.name().to_ascii_lowercase())];
-    if matches!(kind, Kind::Deployment | Kind::StatefulSet | Kind::DaemonSet) {
+    // The pods of a wake are no update.
+    let wakes =
+        Sleeping::of(status).is_some_and(|it| matches!(it.state, State::Waking | State::WakeFailed | State::Woken));
+    if matches!(kind, Kind::Deployment | Kind::StatefulSet | Kind::DaemonSet) && !wakes {
         lines.extend(match progress::of(kind, object) {
             Progress::Done => None,
             Progress::Going(state) => Some(format!("  the update is not complete: {state}")),

@@ -52,6 +52,14 @@ async fn a_frozen_pod_wakes_for_all_who_may_use_it() {
     cluster.create_all(&web.manifest()).await;
     cluster.create_all(&ingress("web", "web.localhost")).await;
 
+    // This app has no probe, and starts for longer than its time without use.
+    let command = format!("for step in 1 2 3 4; do sleep 1; done; {NGINX}");
+    let slow = Sleeper { command, ..Sleeper::new("slow", Depth::Freeze, 30_081) };
+    cluster.create_all(&slow.manifest()).await;
+    slow.until_asleep(&cluster).await;
+    assert!(get(slow.address(&cluster, 0)).await.expect("an answer").starts_with("slow-"));
+    shell.output_of("minictl delete deployment slow");
+
     // The probes are no use, and none fails while the pod is frozen.
     web.until_asleep(&cluster).await;
     let before = ticks(dir.path());
@@ -106,5 +114,8 @@ async fn a_frozen_pod_wakes_for_all_who_may_use_it() {
     let open = TcpStream::connect(address).await.expect("connected");
     cluster.local.restart("a").expect("started");
     assert!(ask(open).await.expect("an answer").starts_with("web-"));
+
+    until_frozen(dir.path()).await;
+    cluster.local.daemon("a").expect("an agent").kill();
     cluster.local.stop().expect("taken down");
 }

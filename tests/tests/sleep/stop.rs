@@ -30,6 +30,8 @@ async fn a_stopped_workload_serves_each_connection_that_may_wake_it() {
         });
     });
 
+    a_drain_takes_the_data_along(&cluster, &shell).await;
+
     // The client repeats its first packet until the agent is back.
     let web = Sleeper::new("web", Depth::Stop, 30_080);
     web.until_asleep(&cluster).await;
@@ -105,4 +107,22 @@ async fn a_workload_that_cannot_wake(cluster: &Cluster, shell: &Shell) {
         let said = shell.output_of(&format!("minictl why {object}"));
         assert!(said.contains("no pod was ready within 2 s") && said.contains("has no node"), "{said}");
     }
+}
+
+async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
+    let claim =
+        "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce],
+        resources: {requests: {storage: 8Mi}}}}";
+    let keeper = Sleeper {
+        after: "3s",
+        of_pod: "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}],".to_owned(),
+        of_container: "volumeMounts: [{name: v, mountPath: /v}],".to_owned(),
+        ..Sleeper::new("keeper", Depth::Stop, 30_084)
+    };
+    shell.output_of("minictl delete pod friend stranger --grace-period=1 && minictl cordon a");
+    cluster.create_all(&format!("{claim}\n---\n{}", keeper.manifest())).await;
+    keeper.until_asleep(cluster).await;
+    let said = shell.output_of("minictl uncordon a && minictl drain b");
+    assert!(said.contains(r#"claim "default/data" moved to a"#), "{said}");
+    assert!(get(keeper.address(cluster, 0)).await.expect("an answer").starts_with("keeper-"));
 }

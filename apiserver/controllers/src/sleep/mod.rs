@@ -19,7 +19,7 @@ mod wake;
 
 use minipod_kube_schema::dormant::is_enforced;
 use minipod_proto::{
-    Kind, Resource,
+    Kind, Resource, claims,
     sleep::{CONDITION, Depth, OF_POD, PodSleep, Settings, Sleeping, State},
     v1::{Object, ObjectMeta, Pod},
 };
@@ -27,10 +27,20 @@ pub(crate) use services::Stopping;
 pub(crate) use state::{Rollout, is_waking, next_condition};
 pub use wake::{Wake, decide as decide_wake, woken};
 
-use crate::{Change, Plan, SharedObject, View, conditions::Conditions, owner::Owner, pods};
+use crate::{
+    Change, Plan, SharedObject, View,
+    conditions::Conditions,
+    kinds::deployment::{Strategy, StrategyType},
+    lenient,
+    owner::Owner,
+    pods,
+};
 
 /// The kinds that can sleep.
 const KINDS: [Kind; 2] = [Kind::Deployment, Kind::StatefulSet];
+
+/// The annotation of a pod that sleep has deleted, and that must be gone before its successor starts.
+const SUCCESSOR_WAITS: &str = "minipod.dev/successor-waits";
 
 /// `None` if the workload does not ask for sleep.
 fn settings_of(meta: &ObjectMeta) -> Option<Settings> {
@@ -54,6 +64,20 @@ pub(crate) fn rests(workload: &Owner) -> bool {
     matches!(state, Some(State::Frozen | State::FallingAsleep | State::Stopped | State::Waking))
 }
 
+/// Whether new pods must wait for one that sleep has deleted. A StatefulSet always does, because of the names.
+pub(crate) fn awaits_predecessor(owned: &[SharedObject]) -> bool {
+    pods::pods(owned).any(|(_, pod)| pods::is_stopping(pod) && pod.meta().annotations.contains_key(SUCCESSOR_WAITS))
+}
+
+/// Whether a Service lacks endpoints only because its workload sleeps, or is about to wake.
+#[must_use]
+pub fn explains_lack_of_pods(service: &str, view: &dyn View) -> bool {
+    let is_asleep = |it: &Stopping| matches!(it.state, State::FallingAsleep | State::Stopped | State::Waking);
+    view.get(Kind::Service, service)
+        .and_then(Owner::of)
+        .is_some_and(|it| Stopping::behind(&it, view).iter().any(is_asleep))
+}
+
 /// The effect of a workload's stored state on its pods.
 #[derive(Default)]
 pub(crate) struct Order {
@@ -61,6 +85,8 @@ pub(crate) struct Order {
     pub is_stopped: bool,
     /// The value of [`OF_POD`].
     annotation: Option<String>,
+    /// Whether old and new pods must not run together: they share a claim, or the strategy is Recreate.
+    is_exclusive: bool,
 }
 
 impl Order {
@@ -70,9 +96,16 @@ impl Order {
         if state == State::Refused {
             return Order::default();
         }
-        let ports = if depth == Depth::Stop { services::target_ports(workload, view) } else { Vec::new() };
+        let ports = services::target_ports(workload, view);
         let sleep = PodSleep { after_seconds: (state != State::RollingOut).then_some(after_s), depth, ports };
-        Order { is_stopped: depth == Depth::Stop && state == State::Stopped, annotation: Some(sleep.to_annotation()) }
+        let is_stopped = depth == Depth::Stop && state == State::Stopped;
+        let has_claims = || services::template_pod(workload).is_some_and(|pod| !claims::of_pod(&pod).is_empty());
+        let recreates = || lenient::read::<Strategy>(&workload.spec()["strategy"]).r#type == StrategyType::Recreate;
+        Order {
+            is_stopped,
+            annotation: Some(sleep.to_annotation()),
+            is_exclusive: is_stopped && workload.kind == Kind::Deployment && (recreates() || has_claims()),
+        }
     }
 
     /// A ReplicaSet follows its Deployment without a write between them, so that a wake takes less time.
@@ -90,11 +123,13 @@ impl Order {
         pod
     }
 
-    /// Plans to correct the annotation of the pods that stay.
+    /// Plans to correct the annotations of the pods. The plan's deletions come after that.
     pub fn mark_all(&self, owned: &[SharedObject], plan: &mut Plan) {
         let is_outdated = |pod: &Object| pod.meta().annotations.get(OF_POD) != self.annotation.as_ref();
         for (object, pod) in pods::pods(owned) {
-            if !self.is_stopped && pods::is_active(pod) && is_outdated(object) {
+            if pods::is_active(pod) && self.is_exclusive && !object.meta().annotations.contains_key(SUCCESSOR_WAITS) {
+                plan.change(object, Change::Annotate(SUCCESSOR_WAITS, Some("true".to_owned())));
+            } else if pods::is_active(pod) && !self.is_stopped && is_outdated(object) {
                 plan.change(object, Change::Annotate(OF_POD, self.annotation.clone()));
             }
         }

@@ -95,12 +95,14 @@ pub(super) fn services_of(workload: &Owner, view: &dyn View) -> Vec<Owner> {
     likely.filter_map(Owner::of).filter(|service| selects(&selector_of(service), workload)).collect()
 }
 
-/// The ports of a workload's pods that its Services lead to.
+/// The TCP ports of a workload's pods that its Services lead to.
 pub(super) fn target_ports(workload: &Owner, view: &dyn View) -> Vec<u16> {
     let Some(pod) = template_pod(workload) else { return Vec::new() };
     let services = services_of(workload, view);
     let ports = services.iter().flat_map(|service| Service::from_json(&service.json).spec.ports);
-    let numbers = ports.filter_map(|port| u16::try_from(endpoints::resolve(&port, &pod)?.port).ok());
+    let numbers = ports
+        .filter(|port| port.protocol() == "TCP")
+        .filter_map(|port| u16::try_from(endpoints::resolve(&port, &pod)?.port).ok());
     numbers.collect::<BTreeSet<u16>>().into_iter().collect()
 }
 

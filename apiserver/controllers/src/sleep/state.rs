@@ -14,6 +14,9 @@ use crate::{Context, Plan, SharedObject, View, owner::Owner, owner::count, pods,
 /// The time from the removal of the endpoints to the deletion of the pods. All nodes hold new connections by then, and
 /// a pod that has still got one has reported it. The stored time is rounded down, so at least 2 s remain.
 const FALLING_ASLEEP_S: i64 = 3;
+/// The other objects of a new workload's manifest, such as its Service, come within this time. No refusal comes before.
+const MANIFEST_S: i64 = 5;
+const ROLLING_OUT: &str = "it stays awake until its rollout is done";
 /// Follows the name of the client in the message of [`State::WakeFailed`].
 const BUT: &str = ", but ";
 
@@ -85,7 +88,9 @@ impl Facts<'_> {
         let state = self.stored.map(|stored| stored.state);
         let has_settled = !matches!(state, None | Some(State::RollingOut | State::Refused));
         if let Some(reason) = refusal(self.workload, self.settings.depth, self.context.view) {
-            return (State::Refused, reason);
+            let created = self.workload.meta().creation_timestamp.unwrap_or_default();
+            let is_final = has_come(created.plus_seconds(MANIFEST_S), self.context, plan);
+            return if is_final { (State::Refused, reason) } else { (State::RollingOut, ROLLING_OUT.to_owned()) };
         }
         if self.rollout.replicas == 0 {
             return (State::Awake, "it has 0 replicas, so no connection wakes it".to_owned());
@@ -95,7 +100,7 @@ impl Facts<'_> {
             Some(_) if self.is_unused() => (State::Frozen, format!("{}, so its pods are frozen", self.unused_for())),
             Some(stored) => self.awake(stored),
             None if self.rollout.is_complete && !self.rollout.is_outdated => self.not_yet_asleep(),
-            None => (State::RollingOut, "it stays awake until its rollout is done".to_owned()),
+            None => (State::RollingOut, ROLLING_OUT.to_owned()),
         }
     }
 

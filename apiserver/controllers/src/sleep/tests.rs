@@ -188,6 +188,22 @@ fn a_new_template_wakes_a_workload_until_its_rollout_is_done() {
 }
 
 #[test]
+fn a_woken_pod_waits_for_the_end_of_one_with_its_data() {
+    let plain = workload("Deployment", "Stop", "");
+    let claim = "volumes: [{name: v, persistentVolumeClaim: {claimName: c}}], containers";
+    let recreating = workload("Deployment", "Stop", "strategy: {type: Recreate},");
+    for (deployment, waits) in [(plain.replace("containers", claim), true), (recreating, true), (plain, false)] {
+        let mut cluster = running(&[&deployment, SERVICE]);
+        let slow = format!("Pod {}", pod_names(&cluster)[0]);
+        cluster.patch(&slow, "metadata: {finalizers: [example.com/slow]}");
+        wake(rest(&mut cluster, Depth::Stop).pass(3));
+        assert_eq!(cluster.pending().is_empty(), waits, "{deployment}");
+        cluster.patch(&slow, "metadata: {finalizers: null}");
+        assert_eq!(cluster.pending().len(), 2);
+    }
+}
+
+#[test]
 fn sleep_deletes_no_claim() {
     let claims = "volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: \
         {requests: {storage: 1Gi}}}}], persistentVolumeClaimRetentionPolicy: {whenScaled: Delete},";
@@ -218,7 +234,8 @@ fn a_workload_that_a_client_could_not_wake_stays_awake() {
     ];
     for (documents, cause) in cases {
         let mut cluster = running(documents);
-        rest(&mut cluster, Depth::Stop).pass(3);
+        assert_eq!(cluster.warnings, [""; 0], "more objects may follow");
+        rest(&mut cluster, Depth::Stop).pass(5);
         if cause.is_empty() {
             assert_eq!((state(&cluster), cluster.warnings.len()), ("Stopped", 0));
             continue;
@@ -229,7 +246,7 @@ fn a_workload_that_a_client_could_not_wake_stays_awake() {
     }
 
     let mut cluster = stopped("Deployment", "", &[]);
-    cluster.patch("Service s", "spec: {publishNotReadyAddresses: true}");
+    cluster.patch("Service s", "spec: {publishNotReadyAddresses: true}").pass(2);
     assert_eq!((state(&cluster), pod_names(&cluster).len()), ("Refused", 2));
 }
 

@@ -34,7 +34,7 @@ struct State {
     allowed: Option<(Wish, watch::Receiver<Rest>)>,
     /// The last state that the node has published.
     rest: Rest,
-    /// Set from the arrival of a pod of a stopping workload until it is ready.
+    /// Set from the arrival of the pod until it is ready and listens. A frozen app could not finish its start.
     start: Option<Start>,
 }
 
@@ -53,7 +53,8 @@ impl PodRest {
     /// Whether clients may be waiting for the pod. In a rollout they have other pods, so the probes keep their times.
     pub(super) fn is_awaited(&self) -> bool {
         self.0.as_ref().is_some_and(|state| {
-            state.settings.after_seconds.is_some()
+            state.settings.depth == Depth::Stop
+                && state.settings.after_seconds.is_some()
                 && state.start.as_ref().is_some_and(|it| it.began.elapsed() < LONGEST_WAIT)
         })
     }
@@ -99,7 +100,7 @@ impl Worker {
             return;
         };
         let state = self.sleep.0.get_or_insert_default();
-        if is_new && settings.depth == Depth::Stop {
+        if is_new {
             state.start = Some(Start { began: Instant::now(), listening: JoinSet::new(), is_listening: false });
         }
         state.settings = settings;
@@ -114,7 +115,7 @@ impl Worker {
         let is_ready = plan.view.conditions.iter().any(|it| it.kind == "Ready" && it.status);
         let is_calm = is_ready && plan.steps.is_empty() && self.observed.in_flight.is_empty() && !self.is_stopping();
         let Some(state) = &mut self.sleep.0 else { return };
-        let wish = state.settings.after_seconds.filter(|_| is_calm).and_then(|after_s| {
+        let wish = state.settings.after_seconds.filter(|_| is_calm && state.start.is_none()).and_then(|after_s| {
             let after = Duration::from_secs(after_s.into());
             Some(Wish { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth })
         });
@@ -132,8 +133,8 @@ impl Worker {
         }
     }
 
-    /// Keeps a new pod unready until it listens. Without a probe it would be ready before, and refuse its first
-    /// clients.
+    /// Waits until a new pod listens. With the depth `Stop` it is unready until then: without a probe it would refuse
+    /// the clients that wait for it.
     fn await_ports(&mut self, plan: &mut Plan) {
         let Some(State { settings, start, .. }) = self.sleep.0.as_deref_mut() else { return };
         let Some(ready) = plan.view.conditions.iter_mut().find(|it| it.kind == "Ready" && it.status) else { return };
@@ -141,6 +142,9 @@ impl Worker {
         let Some(start) = start else { return };
         if start.listening.is_empty() {
             start.listening.spawn(until_listening(self.record.pod_ip.clone(), settings.ports.clone()));
+        }
+        if settings.depth == Depth::Freeze {
+            return;
         }
         let ports: Vec<String> = settings.ports.iter().map(u16::to_string).collect();
         ready.status = false;

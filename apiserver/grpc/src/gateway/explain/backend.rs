@@ -6,7 +6,10 @@ use std::{
 };
 
 use minipod_apiserver_ingress::note::{Note, Stage};
-use minipod_controllers::policies::{Connection, End, NamespacePolicies, address_of};
+use minipod_controllers::{
+    policies::{Connection, End, NamespacePolicies, address_of},
+    sleep::explains_lack_of_pods,
+};
 use minipod_proto::{Kind, Resource, policies::NamedPort};
 use minipod_routing::{
     NAMESPACE, POD_LABEL,
@@ -72,8 +75,12 @@ fn check(facts: &Facts, source: &str, backend: &str, notes: &[&Note], gateways: 
     let endpoints = match facts.row(&format!("backend/{backend}")) {
         Some(Row::Backend(Backend { wake: Some(wake), .. })) => {
             let advice = format!("minictl why service/{name} -n {namespace}");
-            let effect = format!("a request wakes its workload, and waits up to {} s", wake.timeout_s);
-            return steps.passes("endpoints", format!("the Service has no ready pod: {effect}. See: {advice}"));
+            let wait = format!("a request waits up to {} s for one", wake.timeout_s);
+            return if explains_lack_of_pods(service, facts.view) {
+                steps.passes("endpoints", format!("the Service has no pod, because its workload sleeps: {wait}"))
+            } else {
+                steps.wrong("endpoints", format!("no pod is ready: {wait}, and then gets 503. See: {advice}"))
+            };
         }
         Some(Row::Backend(backend)) => backend.endpoints,
         _ => Vec::new(),

@@ -1,0 +1,99 @@
+//! Wakes the stopped workloads that have data on the nodes of a drain. Only their pods tell which claims belong
+//! together, and which nodes can take them.
+
+use std::time::{Duration, SystemTime};
+
+use minipod_client::Query;
+use minipod_proto::sleep::{CONDITION, Sleeping, State, WOKEN_BY};
+use minipod_proto::v1::{Object, PersistentVolumeClaim, PodSpec, Time};
+use minipod_proto::{Kind, Resource, claims};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::connection::Connection;
+use crate::console::{print_escaped, print_stderr};
+use crate::error::CliError;
+use crate::objects;
+use crate::view::text;
+
+/// The time for the pods of all woken workloads to become ready. The drain then goes on without them.
+const PATIENCE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Call this before the cordon, which would keep the pods from their data. Leaves out what the user may not list.
+pub async fn wake_owners_of_claims(
+    connection: &Connection,
+    nodes: &[String],
+    is_dry_run: bool,
+) -> Result<(), CliError> {
+    let Ok(mut claims) = connection.client.list::<PersistentVolumeClaim>(&Query::all()).await.map(|it| it.items) else {
+        return Ok(());
+    };
+    claims.retain(|claim| !claim.is_lost() && nodes.iter().any(|node| claim.node() == Some(node)));
+    let mut woken = Vec::new();
+    for kind in [Kind::Deployment, Kind::StatefulSet].into_iter().filter(|_| !claims.is_empty()) {
+        let listed = connection.client.list_objects(kind, &Query::all()).await;
+        for workload in listed.into_iter().flat_map(|list| list.items) {
+            let is_stopping = matches!(state_of(&workload), Some(State::Stopped | State::FallingAsleep));
+            if !is_stopping || !claims.iter().any(|claim| uses(&workload, claim)) {
+                continue;
+            }
+            if !is_dry_run {
+                wake(connection, kind, &workload).await?;
+            }
+            let verb = if is_dry_run { "would wake" } else { "wakes" };
+            print_escaped(&format!("{} {verb}, so that its claims move\n", objects::name(&workload)))?;
+            woken.extend((!is_dry_run).then_some((kind, workload)));
+        }
+    }
+    let deadline = Instant::now() + PATIENCE;
+    for (kind, workload) in woken {
+        let meta = workload.meta();
+        while !has_all_pods(&connection.client.get_object(kind, &meta.namespace, &meta.name).await?) {
+            if Instant::now() >= deadline {
+                print_stderr!("warning: not all pods of {} are ready", text::line(&objects::name(&workload)));
+                break;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+    Ok(())
+}
+
+fn state_of(workload: &Object) -> Option<State> {
+    Some(Sleeping::of(&workload.to_json()["status"])?.state)
+}
+
+fn has_all_pods(workload: &Object) -> bool {
+    let json = workload.to_json();
+    state_of(workload) != Some(State::Waking) && json["status"]["readyReplicas"] == json["spec"]["replicas"]
+}
+
+fn uses(workload: &Object, claim: &PersistentVolumeClaim) -> bool {
+    let spec = &workload.to_json()["spec"];
+    let of_pod: PodSpec = serde_json::from_value(spec["template"]["spec"].clone()).unwrap_or_default();
+    let pod = minipod_proto::v1::Pod { spec: Some(of_pod), ..Default::default() };
+    // The name of a StatefulSet's claim is `TEMPLATE-SET-NUMBER`.
+    let stem = claim.name().rsplit_once('-').unwrap_or_default().0;
+    let mut templates = minipod_kube_schema::elements(&spec["volumeClaimTemplates"]).iter();
+    let is_of_set = templates
+        .any(|it| stem == format!("{}-{}", minipod_kube_schema::text(&it["metadata"]["name"]), workload.meta().name));
+    claim.namespace() == workload.meta().namespace && (is_of_set || claims::of_pod(&pod).contains(claim.name()))
+}
+
+async fn wake(connection: &Connection, kind: Kind, workload: &Object) -> Result<(), CliError> {
+    let mut conditions = workload.to_json()["status"]["conditions"].take();
+    let own = conditions.as_array_mut().into_iter().flatten().filter(|condition| condition["type"] == CONDITION);
+    for condition in own {
+        *condition = json!({
+            "type": CONDITION,
+            "status": "False",
+            "reason": State::Waking.reason(),
+            "message": format!("{WOKEN_BY}a drain"),
+            "lastTransitionTime": Time::from(SystemTime::now()),
+        });
+    }
+    let patch = json!({"status": {"conditions": conditions}}).to_string();
+    connection.client.patch_status(kind, &workload.meta().namespace, &workload.meta().name, &patch).await?;
+    Ok(())
+}
