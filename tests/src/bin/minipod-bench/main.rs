@@ -592,6 +592,8 @@ async fn run_concurrently<T: Send + 'static>(
 /// two helpers: the supervisor, which manages its containers, and the infra container, which holds its namespaces.
 fn supervisors_kb() -> f64 {
     let mut processes = kernel::processes_with_argument("minipod-podshim");
+    // A build of the supervisor has the name among its arguments too.
+    processes.retain(|process| process.command.split(' ').next().is_some_and(|name| name.ends_with("minipod-podshim")));
     processes.extend(kernel::processes_in_cgroup("/pause"));
     processes.sort_by_key(|process| process.pid);
     processes.dedup_by_key(|process| process.pid);
