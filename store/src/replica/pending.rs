@@ -51,6 +51,7 @@ impl<W> Default for Proposals<W> {
 
 impl<W> Proposals<W> {
     /// Whether all proposals are settled.
+    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.window.is_empty()
     }
@@ -116,6 +117,7 @@ impl<W> Default for Reads<W> {
 
 impl<W> Reads<W> {
     /// Whether no read waits for its answer.
+    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
     }
