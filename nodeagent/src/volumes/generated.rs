@@ -123,7 +123,7 @@ mod tests {
         assert!(!one.generated.exists() && !two.volume("b").exists());
         assert_eq!(std::fs::read_to_string(make(&two, "a").join("key")).expect("read"), "a");
         remove_pod_data(&two).expect("remove");
-        assert_eq!(mounts_below(dir.path()).expect("mounts"), [Path::new(""); 0]);
+        assert_eq!(mounts_below(dir.path()).expect("mounts"), Vec::<PathBuf>::new());
     }
 
     #[test]

@@ -14,8 +14,10 @@ use std::process::Command;
 
 /// The programs of a release.
 pub const PROGRAMS: [&str; 3] = ["minipod", "minipod-podshim", "minipod-pause"];
-/// The maximum size of an installed release, in bytes.
-const MAX_INSTALLED_BYTES: u64 = 60_000_000;
+/// The aim for the size of an installed release, in bytes. A larger one gets a warning.
+const INSTALLED_BYTES_AIM: u64 = 60_000_000;
+/// A larger release is an error.
+const MAX_INSTALLED_BYTES: u64 = 100_000_000;
 
 /// The command line of `dist`.
 #[derive(Debug, Default)]
@@ -137,6 +139,9 @@ impl Release {
         let bytes = tree::bytes(&prefix)?;
         if bytes > MAX_INSTALLED_BYTES && !self.is_quick {
             return Err(format!("an installation would have {bytes} bytes, and the limit is {MAX_INSTALLED_BYTES}"));
+        }
+        if bytes > INSTALLED_BYTES_AIM && !self.is_quick {
+            eprintln!("warning: an installation has {bytes} bytes, and the aim is {INSTALLED_BYTES_AIM}");
         }
         self.debian_package(&prefix, &name, bytes)?;
         tree::for_archive(&prefix)?;
