@@ -84,15 +84,6 @@ async fn measure_memory(cluster: &mut Cluster) -> Result<(), String> {
         let mb = |pid| kernel::anonymous_kb(pid).unwrap_or(0) as f64 / 1024.0;
         [mb(daemons[0]) + dns.map(mb).sum::<f64>(), mb(daemons[1])]
     };
-    let fresh = settled_mb().await;
-    // The first pods of any workload leave memory in use. So some apps come and go before the count begins.
-    until_asleep(cluster, &create(cluster, Depth::Stop, "1s", STOPPED..STOPPED + GROUP).await).await;
-    for number in STOPPED..STOPPED + GROUP {
-        let objects = ["deployment", "service"].map(|kind| format!("{kind}/app-{number}"));
-        if !cluster.minictl(&["delete", &objects[0], &objects[1]]).status.success() {
-            return Err(format!("{objects:?} are not deleted"));
-        }
-    }
     let before = settled_mb().await;
     let mut apps = Vec::new();
     for first in (0..STOPPED).step_by(GROUP.into()) {
@@ -101,7 +92,6 @@ async fn measure_memory(cluster: &mut Cluster) -> Result<(), String> {
     }
     let after = settled_mb().await;
     figure(&format!("stopped_{STOPPED}_node_mb"), after[0] - before[0]);
-    figure(&format!("stopped_{STOPPED}_fresh_node_mb"), after[0] - fresh[0]);
     figure(&format!("stopped_{STOPPED}_apiserver_mb"), after[1] - before[1]);
     let mut asleep_ms = Vec::new();
     for app in &apps[..MEASURED.into()] {
