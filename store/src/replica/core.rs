@@ -175,8 +175,8 @@ impl<M: Machine, W> Core<M, W> {
         self.members.was_removed(self.id())
     }
 
-    /// Whether anything depends on the clock. The only member of a cluster sends no heartbeats and fears no election, so
-    /// it needs ticks only while something waits.
+    /// Whether this member needs ticks now. The only member of a cluster has no heartbeats and no elections. It needs
+    /// ticks only while a proposal, a read or the next snapshot waits.
     #[must_use]
     pub fn needs_ticks(&self) -> bool {
         let is_alone = self.is_only_voter_and_current() && self.conf.learners.is_empty();

@@ -51,7 +51,7 @@ pub enum Stage {
 pub struct Packet {
     /// Names the packet in its [`Verdict`].
     pub id: u32,
-    /// Where it waits.
+    /// The point at which the kernel holds the packet.
     pub stage: Stage,
     /// The sender. The ports have no meaning for a protocol without ports.
     pub from: SocketAddrV4,
