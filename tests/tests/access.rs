@@ -296,8 +296,8 @@ async fn what_people_type_who_know_kubectl() {
     assert!(ran(&["exec", "copy", "-c", "look", "--", "ps"]).contains("httpd"), "processes are shared");
     assert_eq!(ran(&["get", "pods", "-l", "tier=front", "-o", "name"]), "pod/web\n");
 
-    // A debug pod that sees all processes of its node.
-    let script = "ls /host/proc/self/root >/dev/null && test $(ls -d /proc/[0-9]* | wc -l) -gt 5 && echo sees";
+    // A debug pod that sees all processes of its node. They come and go, so the script only counts their names.
+    let script = "ls /host/proc/self/root >/dev/null && set -- /proc/[0-9]* && test $# -gt 5 && echo sees";
     ran(&["debug", "node/node-a", "-q", image, "--", "sh", "-c", script]);
     let pods = ran(&["get", "pods", "-o", "name"]);
     let name = pods.lines().find(|name| name.contains("node-debugger-")).expect("it was made").to_owned();

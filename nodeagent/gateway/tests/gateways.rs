@@ -163,7 +163,10 @@ async fn the_name_decides_who_ends_tls() {
 #[tokio::test]
 async fn a_port_follows_the_table_and_outlasts_its_process() {
     let backend = Backend::start("a");
-    let socket = bound().listen(1_024).and_then(tokio::net::TcpListener::into_std).expect("a listener");
+    let socket = bound();
+    // As the sockets that a gateway opens. Otherwise a connection that is still closing would keep the port.
+    socket.set_reuseaddr(true).expect("an option");
+    let socket = socket.listen(1_024).and_then(tokio::net::TcpListener::into_std).expect("a listener");
     let address = socket.local_addr().expect("an address");
     let http = listener("", Mode::Http, &[]);
     let rows = [site_of(&http, [to("web")]), endpoints("web", &[backend.address]), port(80, address, &[&http])];
