@@ -105,14 +105,18 @@ fn build_with_binaries(choice: &[&str]) -> Result<Vec<Program>, String> {
     build_tests(Platform::Native.cargo_build().args(["--workspace", "--bins"]).args(choice))
 }
 
-/// Builds only the programs of a release and the node's integration tests. Returns the path of these tests' program.
+/// Builds only the node's integration tests, and on request the programs of a release. Returns the path of these tests'
+/// program.
 ///
 /// # Errors
 /// When they do not compile.
-pub fn build_node_tests(platform: Platform) -> Result<PathBuf, String> {
+pub fn build_node_tests(platform: Platform, needs_programs: bool) -> Result<PathBuf, String> {
     let mut build = platform.cargo_build();
-    build.args(["multicall", "nodeagent", "podshim", "pause"].map(|name| format!("--package=minipod-{name}")));
-    build.args(dist::PROGRAMS.map(|name| format!("--bin={name}"))).args(["--test", INTEGRATION]);
+    build.args(["--package=minipod-nodeagent", "--test", INTEGRATION]);
+    if needs_programs {
+        build.args(["multicall", "podshim", "pause"].map(|name| format!("--package=minipod-{name}")));
+        build.args(dist::PROGRAMS.map(|name| format!("--bin={name}")));
+    }
     let found = build_tests(&mut build)?.into_iter().find(|program| program.package() == "nodeagent");
     found.map(|program| program.executable).ok_or_else(|| "cargo build names no tests of the node".to_owned())
 }

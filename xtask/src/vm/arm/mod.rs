@@ -66,8 +66,8 @@ fn gather(release: Option<&Path>, files: &Path, work: &Path) -> Result<String, S
     let armhf = work.join("armhf");
     packages::Foreign::open("armhf")?.unpack(&["busybox-static"], &work.join("armhf-packages"), &armhf)?;
     images::copy(&armhf.join("bin/busybox"), &files.join("armhf/busybox"))?;
-    run::step("build the programs and the node's tests for arm64");
-    let tests = programs::build_node_tests(PLATFORM)?;
+    run::step("build the node's tests for arm64");
+    let tests = programs::build_node_tests(PLATFORM, release.is_none())?;
     run::output(PLATFORM.binutil("strip").arg("-o").arg(files.join("node-tests")).arg(&tests))?;
     // Cargo's programs are beside the directory `deps`, which has the tests.
     let built = tests.ancestors().nth(2).unwrap_or(&tests);
