@@ -44,6 +44,7 @@
 //!  kubelet_dirs             /var/lib/kubelet and /var/log, as this node's pods see them
 //!  paths                    the agent's files
 //!  freezer                  stops the processes of pods
+//!  free_memory              returns freed memory to the kernel
 //!  manifest, metrics
 //! ```
 #![deny(unsafe_code)]
@@ -53,6 +54,7 @@ pub mod api;
 pub mod claim_data;
 pub mod config;
 pub mod devices;
+mod free_memory;
 pub mod freezer;
 pub mod housekeeping;
 pub mod kubelet_dirs;

@@ -392,11 +392,11 @@ impl Agent {
 }
 
 /// Mounts the disks of claims, and thaws the pods that an earlier agent has frozen.
-fn recover_claims(paths: &Paths, config: &Config) -> Arc<Freezer> {
+fn recover_claims(paths: &Paths, config: &Config) -> Freezer {
     let freezer = Freezer::new(&config.cgroup_root);
     freezer.thaw_all();
     crate::volumes::disk::mount_all(&paths.claims());
-    Arc::new(freezer)
+    freezer
 }
 
 fn create_dirs(paths: &Paths) -> Result<(), FileError> {

@@ -129,7 +129,7 @@ impl SessionHandler for Agent {
         // Work on pods leaves freed memory in the allocator. After such work the agent returns that memory to the
         // kernel, at most once for each refresh of the node's status.
         if self.node.refresh_status() && self.host.steps.take_has_worked() {
-            spawn_blocking(minipod_component_base::memory::release_unused);
+            crate::free_memory::ask_all_threads();
         }
         self.note_metrics();
     }

@@ -37,7 +37,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(12);
 pub struct ClaimData {
     node: String,
     places: Places,
-    freezer: Arc<Freezer>,
+    freezer: Freezer,
     /// The uids of the claims whose copies a work changes now.
     busy: Mutex<HashSet<String>>,
     freed: Condvar,
@@ -59,7 +59,7 @@ impl Drop for Turn<'_> {
 impl ClaimData {
     /// `node` is this node's name.
     #[must_use]
-    pub fn new(node: String, paths: Paths, pods: Arc<PodStates>, freezer: Arc<Freezer>) -> Self {
+    pub fn new(node: String, paths: Paths, pods: Arc<PodStates>, freezer: Freezer) -> Self {
         Self { node, places: Places { paths, pods }, freezer, busy: Mutex::default(), freed: Condvar::new() }
     }
 

@@ -53,7 +53,7 @@ pub struct PodSettings {
 #[derive(Debug)]
 pub struct PodHost {
     /// Knows the pods that are frozen.
-    pub freezer: Arc<Freezer>,
+    pub freezer: Freezer,
     /// Lets unused pods rest.
     pub sleep: Arc<NodeSleep>,
     /// The settings for pods.
@@ -214,7 +214,7 @@ pub(super) mod tests {
         };
         let rules = crate::net::ServiceRules::new("mptest0", "node");
         let dns = crate::node::dns::DnsProcess::new(paths.clone(), PathBuf::new());
-        let freezer = Arc::new(Freezer::new("minipod"));
+        let freezer = Freezer::new("minipod");
         let sleep = Arc::new(NodeSleep::new("mptest0", freezer.clone()));
         let helper = PathBuf::from("/bin/true");
         Arc::new(PodHost {

@@ -40,7 +40,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct NodeSleep {
     bridge: String,
-    freezer: Arc<Freezer>,
+    freezer: Freezer,
     /// Locked before `sleepers`, which is never locked while nft runs.
     rules: Mutex<SleepRules>,
     sleepers: Mutex<Sleepers>,
@@ -70,7 +70,7 @@ impl Drop for Visit<'_> {
 impl NodeSleep {
     /// Changes nothing yet.
     #[must_use]
-    pub fn new(bridge: &str, freezer: Arc<Freezer>) -> Self {
+    pub fn new(bridge: &str, freezer: Freezer) -> Self {
         Self {
             bridge: bridge.to_owned(),
             freezer,

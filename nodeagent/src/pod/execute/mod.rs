@@ -138,8 +138,8 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     // This comes before the permit, so that a plugin that hangs delays no other pods.
     let devices = match step {
         Step::StartContainer { name, .. } => {
-            external_volumes::mount_missing(&job, name).await?;
-            containers::obtain_devices(&job, name).await?
+            Box::pin(external_volumes::mount_missing(&job, name)).await?;
+            Box::pin(containers::obtain_devices(&job, name)).await?
         }
         _ => None,
     };
@@ -153,7 +153,8 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
     };
     failpoint(before(step));
     let began = std::time::Instant::now();
-    let outcome = perform_now(job, step, devices).await;
+    // The future is large. In a box it takes its memory only now, and not while the step waits for its permit.
+    let outcome = Box::pin(perform_now(job, step, devices)).await;
     let failed = outcome.as_ref().is_err_and(|error| !matches!(error, StepError::GivenUp));
     host.metrics.step(name(step), began.elapsed(), failed);
     failpoint(after(step));
@@ -165,14 +166,14 @@ async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Resu
         Step::EnsurePodDir => blocking(move || create_pod_dirs(&job)).await,
         Step::SpawnShim => spawn_shim(&job).await,
         Step::CleanUpShim => clean_up_shim(job).await,
-        Step::PrepareVolumes => prepare_volumes(job, "").await.map(StepOutput::Volumes),
+        Step::PrepareVolumes => Box::pin(prepare_volumes(job, "")).await.map(StepOutput::Volumes),
         Step::CreateSandbox { attempt } => create_sandbox(&job, *attempt).await,
         Step::AttachNetwork { .. } => attach_network(&job).await,
         Step::WriteEtcFiles { .. } => blocking(move || etc_files::write(&job)).await,
         Step::PrepareImage { name, .. } => {
             let prepared = match job.pod.spec().helper_run_as(name) {
                 Some(helper) => Box::pin(helpers::prepare(&job, helper)).await?,
-                None => unless_given_up(&job, prepare_image(&job, name)).await?,
+                None => unless_given_up(&job, Box::pin(prepare_image(&job, name))).await?,
             };
             let name = name.clone();
             // Creates the directories of the container's first run now, because this step usually runs while the
@@ -191,7 +192,7 @@ async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Resu
         Step::StopSandbox => stop_sandbox(&job).await,
         Step::DetachNetwork => detach_network(job).await,
         Step::RemovePodData | Step::RemovePodDir => {
-            external_volumes::unmount(&job).await?;
+            Box::pin(external_volumes::unmount(&job)).await?;
             let remove = if *step == Step::RemovePodDir { remove_all } else { remove_data };
             blocking(move || remove(&job)).await
         }
@@ -231,7 +232,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
     let external = Box::pin(external_volumes::mount(&job, &volumes)).await?;
     for volume in volumes {
         let Some(source) = &volume.image else { continue };
-        let obtained = obtain_image(&job, &source.reference, &source.pull_policy, owner);
+        let obtained = Box::pin(obtain_image(&job, &source.reference, &source.pull_policy, owner));
         let (image, origin) = unless_given_up(&job, obtained).await?;
         if let ImageOrigin::Pulled { .. } = origin {
             job.add_event("", "Pulled", origin.message(&source.reference, &image));
@@ -240,7 +241,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
         images.insert(volume.name.clone(), image.id.as_str().to_owned());
     }
     if needs_tokens {
-        unless_given_up(&job, fetch_tokens(&job)).await?;
+        unless_given_up(&job, Box::pin(fetch_tokens(&job))).await?;
     }
     let owner = owner.to_owned();
     let host = job.host.clone();

@@ -163,7 +163,7 @@ impl Worker {
     }
 
     /// Runs until nothing of the pod is left, or until the agent ends.
-    async fn run(mut self) -> WorkerEnd {
+    async fn run(&mut self) -> WorkerEnd {
         self.load_state().await;
         if !self.work().await {
             return WorkerEnd::AgentEnds;

@@ -22,9 +22,11 @@ impl Spawn for WorkerSpawner {
     fn spawn(&self, uid: Uid, desired: watch::Receiver<Desired>) {
         let pods = self.pods.clone();
         // Created before the task runs, so that other tasks see the pod at once.
-        let worker = Worker::new(self.host.clone(), uid.clone(), desired);
+        let mut worker = Worker::new(self.host.clone(), uid.clone(), desired);
         tokio::spawn(async move {
-            if let WorkerEnd::PodRemoved { is_reported } = worker.run().await
+            let end = worker.run().await;
+            drop(worker);
+            if let WorkerEnd::PodRemoved { is_reported } = end
                 && let Some(pods) = pods.upgrade()
             {
                 pods.ended(&uid, is_reported);

@@ -1,0 +1,31 @@
+//! Returns the agent's freed memory to the kernel.
+//!
+//! Each thread has its own part of the heap. A block that another thread has freed stays there until the owner looks
+//! for it, and an idle owner never does. So each lasting thread must release its own part.
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use minipod_component_base::memory::release_unused;
+
+/// The number of calls of [`ask_all_threads`].
+static ASKED: AtomicU32 = AtomicU32::new(0);
+
+thread_local! {
+    /// The value of [`ASKED`] at this thread's last release.
+    static DONE: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Releases the memory of this thread now, and that of the runtime's threads when they next become idle.
+pub fn ask_all_threads() {
+    ASKED.fetch_add(1, Ordering::Relaxed);
+    release_if_asked();
+}
+
+/// The runtime calls this in each thread that becomes idle.
+pub fn release_if_asked() {
+    let asked = ASKED.load(Ordering::Relaxed);
+    if DONE.replace(asked) != asked {
+        release_unused();
+    }
+}
