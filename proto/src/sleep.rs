@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     duration,
     problem::Problem,
-    v1::{ObjectMeta, Pod},
+    v1::{ObjectMeta, Pod, Time},
 };
 
 /// The annotation of a workload with the time without use after which it sleeps.
@@ -201,6 +201,12 @@ impl State {
     pub fn is_asleep(self) -> bool {
         matches!(self, State::Frozen | State::Stopped)
     }
+
+    /// Whether the pods are deleted, or about to be.
+    #[must_use]
+    pub fn is_stopping(self) -> bool {
+        matches!(self, State::FallingAsleep | State::Stopped)
+    }
 }
 
 /// The [`CONDITION`] of a workload.
@@ -209,7 +215,7 @@ pub struct Sleeping {
     /// Its reason.
     pub state: State,
     /// The start of the state, in whole seconds.
-    pub since: crate::v1::Time,
+    pub since: Time,
     /// Its message.
     pub message: String,
 }
@@ -224,6 +230,21 @@ impl Sleeping {
             since: condition["lastTransitionTime"].as_str()?.parse().ok()?,
             message: condition["message"].as_str().unwrap_or_default().to_owned(),
         })
+    }
+
+    /// The conditions of a workload's status after a wake. `None` unless its pods are stopped or about to stop.
+    #[must_use]
+    pub fn conditions_after_wake(status: &serde_json::Value, message: &str, now: Time) -> Option<serde_json::Value> {
+        Sleeping::of(status).filter(|stored| stored.state.is_stopping())?;
+        let mut conditions = status["conditions"].clone();
+        *conditions.as_array_mut()?.iter_mut().find(|it| it["type"] == CONDITION)? = serde_json::json!({
+            "type": CONDITION,
+            "status": "False",
+            "reason": State::Waking.reason(),
+            "message": message,
+            "lastTransitionTime": now,
+        });
+        Some(conditions)
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
+use minipod_kube_schema::selection::{POD_INDEX, POD_NAME};
 use minipod_proto::{
     Kind, Phase, Resource, manifest,
     sleep::State,
@@ -15,7 +16,7 @@ use crate::{
     Change, Context, ObjectRef, Plan, Propagation, SharedObject, Write,
     conditions::Conditions,
     kinds::{
-        stateful_set::{POD_INDEX, POD_NAME, PodManagementPolicy, Retention, RetentionPolicy, StatefulSet},
+        stateful_set::{PodManagementPolicy, Retention, RetentionPolicy, StatefulSet},
         template::Template,
     },
     owner::{count, reference_to},

@@ -106,7 +106,7 @@ impl Triggers {
             tasks.extend(all(Kind::ResourceQuota, &object.meta().namespace));
         }
         tasks.extend(endpoints::triggers::after(view, kind, before, after));
-        tasks.extend(sleep::triggers::after(view, kind, before, after));
+        tasks.extend(sleep::triggers::after(view, kind, before, after, has_new_spec));
         collect(view, kind, (before, after), &mut tasks);
         tasks
     }

@@ -3,9 +3,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use minipod_client::Query;
-use minipod_proto::sleep::{CONDITION, Sleeping, State, WOKEN_BY};
-use minipod_proto::v1::{Object, PersistentVolumeClaim, PodSpec, Time};
+use minipod_client::{ClientError, Query};
+use minipod_proto::sleep::{Sleeping, State, WOKEN_BY};
+use minipod_proto::v1::{Object, PersistentVolumeClaim, PodSpec};
 use minipod_proto::{Kind, Resource, claims};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -20,7 +20,8 @@ use crate::view::text;
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Call this before the cordon, which would keep the pods from their data. Leaves out what the user may not list.
+/// Call this before the cordon, which would keep the pods from their data. Leaves out the workloads that
+/// the user may not list or wake.
 pub async fn wake_owners_of_claims(
     connection: &Connection,
     nodes: &[String],
@@ -34,12 +35,12 @@ pub async fn wake_owners_of_claims(
     for kind in [Kind::Deployment, Kind::StatefulSet].into_iter().filter(|_| !claims.is_empty()) {
         let listed = connection.client.list_objects(kind, &Query::all()).await;
         for workload in listed.into_iter().flat_map(|list| list.items) {
-            let is_stopping = matches!(state_of(&workload), Some(State::Stopped | State::FallingAsleep));
+            let is_stopping = state_of(&workload).is_some_and(State::is_stopping);
             if !is_stopping || !claims.iter().any(|claim| uses(&workload, claim)) {
                 continue;
             }
-            if !is_dry_run {
-                wake(connection, kind, &workload).await?;
+            if !is_dry_run && !wake(connection, kind, &workload).await? {
+                continue;
             }
             let verb = if is_dry_run { "would wake" } else { "wakes" };
             print_escaped(&format!("{} {verb}, so that its claims move\n", objects::name(&workload)))?;
@@ -48,8 +49,10 @@ pub async fn wake_owners_of_claims(
     }
     let deadline = Instant::now() + PATIENCE;
     for (kind, workload) in woken {
-        let meta = workload.meta();
-        while !has_all_pods(&connection.client.get_object(kind, &meta.namespace, &meta.name).await?) {
+        let query = Query::namespace(&workload.meta().namespace);
+        // A list needs no further right, and does not fail if the workload is deleted meanwhile.
+        let is_up = |it: &Object| it.meta().uid != workload.meta().uid || has_all_pods(it);
+        while !connection.client.list_objects(kind, &query).await?.items.iter().all(is_up) {
             if Instant::now() >= deadline {
                 print_stderr!("warning: not all pods of {} are ready", text::line(&objects::name(&workload)));
                 break;
@@ -81,19 +84,19 @@ fn uses(workload: &Object, claim: &PersistentVolumeClaim) -> bool {
     claim.namespace() == workload.meta().namespace && (is_of_set || claims::of_pod(&pod).contains(claim.name()))
 }
 
-async fn wake(connection: &Connection, kind: Kind, workload: &Object) -> Result<(), CliError> {
-    let mut conditions = workload.to_json()["status"]["conditions"].take();
-    let own = conditions.as_array_mut().into_iter().flatten().filter(|condition| condition["type"] == CONDITION);
-    for condition in own {
-        *condition = json!({
-            "type": CONDITION,
-            "status": "False",
-            "reason": State::Waking.reason(),
-            "message": format!("{WOKEN_BY}a drain"),
-            "lastTransitionTime": Time::from(SystemTime::now()),
-        });
-    }
+/// Returns whether the user may wake the workload.
+async fn wake(connection: &Connection, kind: Kind, workload: &Object) -> Result<bool, CliError> {
+    let (meta, message) = (workload.meta(), format!("{WOKEN_BY}a drain"));
+    let conditions = Sleeping::conditions_after_wake(&workload.to_json()["status"], &message, SystemTime::now().into());
+    let Some(conditions) = conditions else { return Ok(true) };
     let patch = json!({"status": {"conditions": conditions}}).to_string();
-    connection.client.patch_status(kind, &workload.meta().namespace, &workload.meta().name, &patch).await?;
-    Ok(())
+    match connection.client.patch_status(kind, &meta.namespace, &meta.name, &patch).await {
+        Ok(_) => Ok(true),
+        Err(error @ ClientError::Denied { .. }) => {
+            let warning = format!("{} sleeps on, and its claims stay on the node: {error}", objects::name(workload));
+            print_stderr!("warning: {}", text::line(&warning));
+            Ok(false)
+        }
+        Err(error) => Err(error.into()),
+    }
 }

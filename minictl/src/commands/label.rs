@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgAction, Args};
+use minipod_client::HttpRequest;
+use minipod_proto::Kind;
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, manifest};
 use serde_json::{Map, Value, json};
 
 use crate::args::DryRun;
@@ -12,6 +13,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::objects;
+use crate::resources::Resource;
 use crate::targets::{self, SelectArgs};
 use crate::view::text;
 
@@ -95,10 +97,7 @@ pub async fn change(connection: &Connection, options: &LabelArgs, field: Field) 
             }
             Some(patch) => {
                 if options.dry_run == DryRun::Server {
-                    let changed = manifest::merge_patch(object, patch.to_string().as_bytes());
-                    let changed =
-                        changed.map_err(|problems| CliError::usage(problems.to_string(), "correct the value"))?;
-                    connection.client.update_object(changed, true).await?;
+                    try_patch(connection, kind, object, &patch).await?;
                 }
                 print(&format!("{name} {} (dry run)\n", field.past_verb()))?;
             }
@@ -109,6 +108,16 @@ pub async fn change(connection: &Connection, options: &LabelArgs, field: Field) 
             now.iter().try_for_each(|(key, value)| print(&format!("{}\n", text::line(&format!("{key}={value}")))))?;
         }
     }
+    Ok(())
+}
+
+/// Lets the server check a patch. Only Kubernetes' API has a dry run that needs no other verb than `patch`.
+async fn try_patch(connection: &Connection, kind: Kind, object: &Object, patch: &Value) -> Result<(), CliError> {
+    let (resource, meta) = (Resource::of(kind), object.meta());
+    let path = resource.path(&meta.namespace, &meta.name, &[("dryRun", "All")]);
+    let body = patch.to_string();
+    let request = HttpRequest { method: "PATCH", path, media_type: "application/merge-patch+json", body };
+    resource.send(connection, "patch", &meta.name, &request).await?;
     Ok(())
 }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use minipod_client::Query;
-use minipod_kube_schema::rules::pod_selector;
+use minipod_kube_schema::selection::selects;
 use minipod_proto::Kind;
 use minipod_proto::sleep::Sleeping;
 use minipod_proto::v1::Pod;
+use serde::Deserialize;
 use serde_json::Value as Json;
 
 use crate::connection::Connection;
@@ -35,18 +36,15 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, kind: Kind
 
 /// The workloads of a Service that can sleep, each with its name. Leaves out those that the user may not read.
 async fn behind(connection: &Connection, service: &Json) -> Vec<(String, Sleeping)> {
-    let Some(selector) = pod_selector(Kind::Service, &service["spec"]).ok().filter(|it| !it.is_everything()) else {
-        return Vec::new();
-    };
+    let Ok(selector) = BTreeMap::deserialize(&service["spec"]["selector"]) else { return Vec::new() };
     let mut found = Vec::new();
     for kind in [Kind::Deployment, Kind::StatefulSet] {
         let listed = connection.client.list_objects(kind, &Query::namespace(&connection.namespace)).await;
         for workload in listed.into_iter().flat_map(|list| list.items) {
             let json = workload.to_json();
-            let labels: BTreeMap<String, String> =
-                serde_json::from_value(json["spec"]["template"]["metadata"]["labels"].clone()).unwrap_or_default();
+            let is_selected = selects(&selector, kind, &workload.meta().name, &json["spec"]["template"]);
             let name = format!("{}/{}: ", kind.name().to_ascii_lowercase(), workload.meta().name);
-            found.extend(Sleeping::of(&json["status"]).filter(|_| selector.matches(&labels)).map(|it| (name, it)));
+            found.extend(Sleeping::of(&json["status"]).filter(|_| is_selected).map(|it| (name, it)));
         }
     }
     found

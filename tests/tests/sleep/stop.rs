@@ -122,7 +122,27 @@ async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
     shell.output_of("minictl delete pod friend stranger --grace-period=1 && minictl cordon a");
     cluster.create_all(&format!("{claim}\n---\n{}", keeper.manifest())).await;
     keeper.until_asleep(cluster).await;
-    let said = shell.output_of("minictl uncordon a && minictl drain b");
+    shell.output_of("minictl uncordon a");
+    a_user_with_few_rights(cluster, shell, &keeper).await;
+    let said = shell.output_of("minictl drain b");
     assert!(said.contains(r#"claim "default/data" moved to a"#), "{said}");
     assert!(get(keeper.address(cluster, 0)).await.expect("an answer").starts_with("keeper-"));
+}
+
+/// The user may drain nodes and patch Deployments, but neither update them nor write their status.
+async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, keeper: &Sleeper) {
+    let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: few}, rules: [
+        {apiGroups: ['*'], resources: ['*'], verbs: [get, list, watch]},
+        {apiGroups: ['', apps], resources: [nodes, deployments], verbs: [patch]}]}";
+    cluster.create_all(role).await;
+    shell.output_of("minictl create clusterrolebinding few --clusterrole=few --user=bob");
+    let as_bob = "env -u MINIPOD_SERVER minictl --kubeconfig admin.conf --as bob";
+    let annotate = format!("{as_bob} annotate deployment keeper --overwrite --dry-run minipod.dev/sleep-after");
+    wait::until("the role counts", || async { shell.run(&format!("{annotate}=1h")) }).await;
+    let refused = shell.run(&format!("{annotate}=soon")).expect_err("the server checks the value");
+    assert!(refused.contains("want a duration"), "{refused}");
+    let said = shell.output_of(&format!("{as_bob} drain b 2>&1"));
+    assert!(said.contains("keeper sleeps on") && said.contains("node/b drained"), "{said}");
+    keeper.is(cluster, State::Stopped).await.expect("neither the dry run nor the drain has changed it");
+    shell.output_of("minictl uncordon b");
 }

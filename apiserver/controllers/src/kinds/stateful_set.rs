@@ -6,10 +6,6 @@ use serde_json::Value as Json;
 
 use crate::workload::{UpdateStrategy, Workload};
 
-/// The labels with the name and the number of a pod.
-pub(crate) const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
-pub(crate) const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
-
 pub(crate) type StatefulSet = Workload<Spec, Status>;
 
 #[derive(Deserialize)]

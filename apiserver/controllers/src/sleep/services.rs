@@ -5,7 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_kube_schema::rules::pod_selector;
+use minipod_kube_schema::{
+    rules::pod_selector,
+    selection::{self, POD_INDEX, POD_NAME},
+};
 use minipod_proto::{
     Kind, Resource,
     sleep::{Depth, Settings, Sleeping, State},
@@ -18,7 +21,6 @@ use crate::{
     Plan, View, endpoints,
     kinds::{
         service::{Service, ServiceType},
-        stateful_set::{POD_INDEX, POD_NAME},
         template::Template,
     },
     lenient,
@@ -65,7 +67,7 @@ impl Stopping {
 
     /// Whether this is a pod of the workload that must get no new connection.
     pub fn withdraws(&self, pod: &Pod) -> bool {
-        matches!(self.state, State::FallingAsleep | State::Stopped)
+        self.state.is_stopping()
             && pod_selector(self.workload.kind, self.workload.spec()).is_ok_and(|it| it.matches(&pod.meta().labels))
     }
 }
@@ -122,12 +124,5 @@ fn selector_of(service: &Owner) -> Labels {
 }
 
 fn selects(selector: &Labels, workload: &Owner) -> bool {
-    let labels = Template::of(workload.template()).metadata.labels;
-    let is_set = workload.kind == Kind::StatefulSet;
-    let is_met = |(key, value): (&String, &String)| match key.as_str() {
-        POD_NAME if is_set => value.rsplit_once('-').is_some_and(|(set, _)| set == workload.name()),
-        POD_INDEX if is_set => true,
-        _ => labels.get(key) == Some(value),
-    };
-    !selector.is_empty() && selector.iter().all(is_met)
+    selection::selects(selector, workload.kind, workload.name(), workload.template())
 }

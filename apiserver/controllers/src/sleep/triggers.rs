@@ -10,21 +10,28 @@ use super::{
 use crate::{SharedObject, Task, View, owner::Owner};
 
 /// The tasks that follow from a change of an object of this kind.
-pub(crate) fn after(view: &dyn View, kind: Kind, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
+pub(crate) fn after(
+    view: &dyn View,
+    kind: Kind,
+    before: Option<&Object>,
+    after: Option<&Object>,
+    has_new_spec: bool,
+) -> Vec<Task> {
     let states = || before.into_iter().chain(after);
     let Some(object) = states().next() else { return Vec::new() };
-    let has_new_spec = || before.zip(after).is_none_or(|(old, new)| crate::has_new_spec(old, new));
     let mut tasks = Vec::new();
     match kind {
         Kind::Deployment | Kind::StatefulSet => {
-            for workload in states().filter(|it| asks_for_sleep(it)).filter_map(copied) {
+            // With the same spec, both states have the same Services and ReplicaSets.
+            let sleepers = states().filter(|it| asks_for_sleep(it)).take(if has_new_spec { 2 } else { 1 });
+            for workload in sleepers.filter_map(copied) {
                 tasks.extend(
                     services_of(&workload, view).iter().map(|it| Task::Control(Kind::Service, it.object.key())),
                 );
                 tasks.extend(replica_sets(&workload, view));
             }
         }
-        Kind::Service if has_new_spec() => {
+        Kind::Service if has_new_spec => {
             for workload in states().filter_map(copied).flat_map(|service| workloads_of(&service, view)) {
                 tasks.push(Task::Control(workload.kind, workload.object.key()));
                 tasks.extend(replica_sets(&workload, view));

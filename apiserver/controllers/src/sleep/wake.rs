@@ -6,16 +6,14 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 use minipod_proto::{
     Kind, Resource,
     policies::NamedPort,
-    sleep::{Sleeping, State, WOKEN_BY},
+    sleep::{Sleeping, WOKEN_BY},
     v1::{Object, Time, WakeRequest},
 };
 use serde_json::json;
 
-use super::{Stopping, services::template_pod, set_condition};
+use super::{Stopping, services::template_pod};
 use crate::{
-    View,
-    conditions::Conditions,
-    endpoints,
+    View, endpoints,
     kinds::service::Service,
     owner::{Owner, document},
     policies::{Connection, End, NamespacePolicies},
@@ -49,7 +47,7 @@ struct Client {
 pub fn decide(request: &WakeRequest, node: &str, view: &dyn View) -> Wake {
     let Some(service) = view.get(Kind::Service, &request.service).and_then(Owner::of) else { return Wake::Nothing };
     let mut asleep = Stopping::behind(&service, view);
-    asleep.retain(|it| can_be_woken(it.state));
+    asleep.retain(|it| it.state.is_stopping());
     let Ok(bridge) = request.bridge_address.parse() else { return Wake::Nothing };
     let Some(client) = client_of(request, node, bridge, view).filter(|_| !asleep.is_empty()) else {
         return Wake::Nothing;
@@ -81,19 +79,12 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn View) -> Wake {
     Wake::Workloads { keys, message: format!("{WOKEN_BY}{}", client.name) }
 }
 
-/// A workload in the state [`State::Waking`]. `None` if it is awake already.
+/// A workload in the state `Waking`. `None` if it is awake already.
 #[must_use]
 pub fn woken(workload: &Object, message: &str, now: Time) -> Option<Object> {
     let mut json = json!(workload.as_document()?.fields().ok()?);
-    Sleeping::of(&json["status"]).filter(|stored| can_be_woken(stored.state))?;
-    let mut conditions = Conditions::of(&json["status"], now, None);
-    set_condition(&mut conditions, Some(&Sleeping { state: State::Waking, since: now, message: message.to_owned() }));
-    json["status"]["conditions"] = conditions.into_json();
+    json["status"]["conditions"] = Sleeping::conditions_after_wake(&json["status"], message, now)?;
     Some(document(workload.kind_of()?, workload.meta().clone(), json))
-}
-
-fn can_be_woken(state: State) -> bool {
-    matches!(state, State::FallingAsleep | State::Stopped)
 }
 
 fn client_of(request: &WakeRequest, node: &str, bridge: Ipv4Addr, view: &dyn View) -> Option<Client> {
