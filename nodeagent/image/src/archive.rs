@@ -349,7 +349,7 @@ fn oci_layout(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage>, I
     }
     let mut images: Vec<PlannedImage> = Vec::new();
     for entry in &index.manifests {
-        if entry.platform.as_ref().is_some_and(|platform| !is_for_this_machine(platform)) {
+        if platform_rank(entry).is_none() || index.manifests.iter().any(|other| is_better_variant(other, entry)) {
             continue;
         }
         let mut image = oci_image(archive, entry, limits, 0)?;
@@ -368,6 +368,13 @@ fn oci_layout(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage>, I
         return Err(ImageError::Malformed(format!("index.json has no image for linux/{}", architecture())));
     }
     Ok(images)
+}
+
+/// Whether two entries of index.json are variants with one name, of which `one` fits this machine better.
+fn is_better_variant(one: &Descriptor, other: &Descriptor) -> bool {
+    let name = |entry| image_names(entry).ok().filter(|names| !names.is_empty());
+    let is_better = platform_rank(one).is_some_and(|rank| Some(rank) < platform_rank(other));
+    is_better && other.has_platform() && name(one).is_some_and(|names| Some(names) == name(other))
 }
 
 fn is_for_this_machine(platform: &Platform) -> bool {

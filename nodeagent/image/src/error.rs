@@ -53,6 +53,14 @@ pub enum ImageError {
     /// A plain root file system contains no name, so the caller has to give one.
     #[error("the archive names no image: give a name")]
     NeedsName,
+    /// An image for other machines would take the name of one that runs on this node.
+    #[error("{name} stays as it is, because {warning}. Choose the nodes with --node, or remove the old image first")]
+    WouldNotRun {
+        /// The name.
+        name: String,
+        /// See [`crate::ImageRecord::platform_warning`].
+        warning: String,
+    },
     /// The text is not an image reference.
     #[error("image reference {reference:?}: {reason}")]
     BadReference {

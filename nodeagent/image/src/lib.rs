@@ -40,6 +40,8 @@ mod implied;
 mod keyring;
 mod layers;
 mod layout;
+#[cfg(test)]
+mod platform_tests;
 mod progress;
 pub mod pull;
 mod recent_set;

@@ -137,7 +137,20 @@ impl ImageStore {
         // Only now do the images become visible: all images of the archive, or only some of them if the agent crashes
         // between the writes of two records.
         let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        if options.pulled.is_none() {
+            loaded.iter().try_for_each(|record| self.check_platform(record))?;
+        }
         loaded.into_iter().map(|record| self.publish(record)).collect()
+    }
+
+    /// A load goes to all nodes by default. In a cluster with two architectures it must not break those of the other.
+    fn check_platform(&self, record: &ImageRecord) -> Result<(), ImageError> {
+        let Some(warning) = record.platform_warning() else { return Ok(()) };
+        let runs_here = |name: &&String| self.get(name).is_some_and(|old| old.platform_warning().is_none());
+        match record.names.iter().find(runs_here) {
+            Some(name) => Err(ImageError::WouldNotRun { name: name.clone(), warning }),
+            None => Ok(()),
+        }
     }
 
     /// Unpacks the image's layers and makes its record. Until the record is published, the layers belong to no image,

@@ -1,0 +1,63 @@
+//! Archives with images for several kinds of processors.
+
+use serde_json::json;
+use tar::Builder;
+
+use crate::ImageError;
+use crate::record::architecture;
+use crate::tests::{FILE, header, load, sha, store};
+
+const NAME: &str = "minipod.local/x:1";
+
+/// An OCI layout with an image of the name [`NAME`] for each architecture and variant. The index names the platform
+/// only together with a variant. Each image's command is its variant.
+fn archive(platforms: &[(&str, &str)]) -> Vec<u8> {
+    let mut tar = Builder::new(Vec::new());
+    let mut add = |name: Option<&str>, content: serde_json::Value| {
+        let bytes = content.to_string().into_bytes();
+        let mut header = header(FILE, "", "");
+        header.set_size(bytes.len() as u64);
+        let blob = format!("blobs/sha256/{}", sha(&bytes).hex());
+        tar.append_data(&mut header, name.unwrap_or(&blob), bytes.as_slice()).expect("append");
+        json!({"digest": sha(&bytes).as_str(), "size": bytes.len()})
+    };
+    let mut entries = Vec::new();
+    for (architecture, variant) in platforms {
+        let config = json!({"architecture": architecture, "os": "linux", "config": {"Cmd": [variant]}, "rootfs": {}});
+        let config = add(None, config);
+        let mut entry = add(None, json!({"config": config, "layers": []}));
+        entry["annotations"] = json!({"org.opencontainers.image.ref.name": NAME});
+        if !variant.is_empty() {
+            entry["platform"] = json!({"architecture": architecture, "os": "linux", "variant": variant});
+        }
+        entries.push(entry);
+    }
+    add(Some("oci-layout"), json!({"imageLayoutVersion": "1.0.0"}));
+    add(Some("index.json"), json!({"manifests": entries}));
+    tar.into_inner().expect("a tar")
+}
+
+#[test]
+fn an_image_for_other_machines_replaces_none_that_runs_here() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let store = store(dir.path());
+    let (own, foreign) = (archive(&[(architecture(), "")]), archive(&[("riscv64", "")]));
+    load(&store, dir.path(), &foreign, "").expect("the name is free");
+    load(&store, dir.path(), &own, "").expect("the right image takes the name");
+    let error = load(&store, dir.path(), &foreign, "").expect_err("the name is taken");
+    assert!(matches!(error, ImageError::WouldNotRun { .. }) && error.to_string().contains("linux/riscv64"), "{error}");
+    assert_eq!(store.get(NAME).expect("an image").platform_warning(), None);
+}
+
+#[test]
+fn the_variant_for_all_processors_wins_in_any_order() {
+    let (own, baseline) = (architecture(), if architecture() == "arm64" { "v8" } else { "v1" });
+    for platforms in
+        [[(own, baseline), (own, "v9"), ("riscv64", "v1")], [("riscv64", "v1"), (own, "v9"), (own, baseline)]]
+    {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let store = store(dir.path());
+        assert_eq!(load(&store, dir.path(), &archive(&platforms), "").expect("load").len(), 1);
+        assert_eq!(store.get(NAME).expect("an image").config.cmd, [baseline]);
+    }
+}
