@@ -18,6 +18,12 @@ pub enum NetError {
         #[source]
         source: io::Error,
     },
+    /// The kernel does not know a kind of link. The field is the name of its module.
+    #[error(
+        "the kernel lacks the module {0}: install it (linux-modules-extra-raspi has it for Ubuntu on a Raspberry Pi), \
+         or reboot if the kernel was upgraded"
+    )]
+    MissingModule(&'static str),
     /// A file operation on the records of addresses and ports failed.
     #[error(transparent)]
     Io(#[from] FileError),

@@ -23,7 +23,7 @@ use super::netlink::Netlink;
 use super::policies::frames;
 use super::ports::{PortForward, PortForwards, PortMapping};
 use super::reachability::{ProbedNodes, Reachability};
-use super::requests::{all_links, delete_link, find_link, is_errno, netlink_error};
+use super::requests::{all_links, creation_error, delete_link, find_link, is_errno, netlink_error};
 use super::routes::{self, NodeRoute, Tunnel};
 use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, echo, firewall, inspect};
 
@@ -643,7 +643,7 @@ impl Shared {
                 // The node has no such link. So the name that exists already is eth0 inside the pod.
                 None => Err(netlink_error("create eth0 for", name, error)),
             },
-            Err(error) => Err(netlink_error("create veth", name, error)),
+            Err(error) => Err(creation_error("create veth", "veth", name, error)),
         }
     }
 
@@ -783,7 +783,9 @@ fn ensure_bridge(netlink: &mut Netlink, config: &NetConfig) -> Result<u32, NetEr
     let name = &config.bridge;
     let gateway = config.pod_cidr.gateway();
     match netlink.call(links::create_bridge(name, mac_of(gateway)), NLM_F_CREATE | NLM_F_EXCL) {
-        Err(error) if !is_errno(&error, Errno::EEXIST) => return Err(netlink_error("create bridge", name, error)),
+        Err(error) if !is_errno(&error, Errno::EEXIST) => {
+            return Err(creation_error("create bridge", "bridge", name, error));
+        }
         _ => {}
     }
     let link = find_link(netlink, name)?.ok_or_else(|| netlink_error("find bridge", name, Errno::ENODEV.into()))?;

@@ -36,6 +36,14 @@ pub(super) fn is_errno(error: &io::Error, errno: Errno) -> bool {
     error.raw_os_error() == Some(errno as i32)
 }
 
+/// Makes the error for a link that the kernel has not created. `module` is the driver of that kind of link.
+pub(super) fn creation_error(operation: &'static str, module: &'static str, name: &str, source: io::Error) -> NetError {
+    if is_errno(&source, Errno::EOPNOTSUPP) {
+        return NetError::MissingModule(module);
+    }
+    netlink_error(operation, name, source)
+}
+
 /// Makes a netlink error that names the operation and the object.
 pub(super) fn netlink_error(operation: &'static str, object: &str, source: io::Error) -> NetError {
     NetError::Netlink { operation, object: object.to_owned(), source }

@@ -20,7 +20,7 @@ use nix::errno::Errno;
 
 use super::links::{self, Hop, Link, NodePath};
 use super::netlink::Netlink;
-use super::requests::{all_links, delete_link, find_link, is_errno, netlink_error};
+use super::requests::{all_links, creation_error, delete_link, find_link, is_errno, netlink_error};
 use super::{Cidr, NetConfig, NetError};
 
 /// Bytes that the tunnel adds to a packet: 20 of IPv4, 8 of UDP, 8 of VXLAN.
@@ -266,7 +266,7 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
         Some(link) => link,
         None => {
             let result = netlink.call(links::create_tunnel(&name, config.tunnel_port), NLM_F_CREATE | NLM_F_EXCL);
-            result.map_err(|e| netlink_error("create the VXLAN device", &name, e))?;
+            result.map_err(|e| creation_error("create the VXLAN device", "vxlan", &name, e))?;
             find_link(netlink, &name)?.ok_or_else(|| netlink_error("find link", &name, Errno::ENODEV.into()))?
         }
     };
