@@ -45,7 +45,9 @@ choose_file() {
     *) architecture=$(uname -m) ;;
     esac
     # A machine that has the archive gets its upgrades from the archive.
-    if [ -z "$kind" ] && command -v apt-get >/dev/null && [ ! -e /usr/local/share/minipod/files ]; then
+    # So does a 32-bit system on a 64-bit kernel, such as Raspberry Pi OS: apt would refuse the package.
+    if [ -z "$kind" ] && command -v apt-get >/dev/null && [ ! -e /usr/local/share/minipod/files ] &&
+        [ "$(dpkg --print-architecture)" = "$architecture" ]; then
         kind=deb
     fi
     pattern="^[0-9a-f]*  \(minipod_[0-9A-Za-z.+~-]*_$architecture\.${kind:-tar.gz}\)$"
