@@ -177,10 +177,16 @@ pub fn install(needs: &[Need]) -> Result<(), String> {
     args.extend(&names);
     apt(&args).map_err(|e| format!("{e}\n{by_hand}"))?;
     disable_daemons(&names);
-    match missing.iter().find(|n| !present(n)) {
-        None => Ok(()),
-        Some(n) => Err(format!("{} is installed, but {} is not there", n.package, n.proof)),
+    if let Some(need) = missing.iter().find(|n| !present(n)) {
+        return Err(format!("{} is installed, but {} is not there", need.package, need.proof));
     }
+    // apt removes a package that conflicts with a new one, such as qemu-utils of the backports.
+    let removed: Vec<&str> = needs.iter().filter(|n| !present(n)).map(|n| n.package).collect();
+    if removed.is_empty() {
+        return Ok(());
+    }
+    args.extend(removed);
+    apt(&args)
 }
 
 /// Stops and disables the daemons of packages that were just installed. Daemons that were installed before keep

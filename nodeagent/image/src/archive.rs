@@ -257,6 +257,20 @@ struct Index {
     manifests: Vec<Descriptor>,
 }
 
+impl Index {
+    /// The error for an index without an image for this machine.
+    fn nothing_fits(&self, label: &str) -> ImageError {
+        if self.manifests.is_empty() {
+            return ImageError::Malformed(format!("{label} has no image for linux/{}", architecture()));
+        }
+        // Attestations have the platform unknown/unknown.
+        let platforms = self.manifests.iter().filter_map(|it| it.platform.as_ref()).filter(|it| it.os != "unknown");
+        let name = |it: &Platform| format!("{}/{}/{}", it.os, it.architecture, it.variant).trim_end_matches('/').into();
+        let offered = platforms.take(MAX_IMAGES).map(name).collect();
+        ImageError::NoneForNode { index: label.to_owned(), architecture: architecture(), offered }
+    }
+}
+
 /// A reference to a blob in a manifest or an index.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -365,7 +379,7 @@ fn oci_layout(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage>, I
         }
     }
     if images.is_empty() {
-        return Err(ImageError::Malformed(format!("index.json has no image for linux/{}", architecture())));
+        return Err(index.nothing_fits("index.json"));
     }
     Ok(images)
 }
@@ -418,10 +432,9 @@ pub(super) enum ManifestContent {
 pub(super) fn parse_manifest(label: &str, media_type: &str, bytes: &[u8]) -> Result<ManifestContent, ImageError> {
     if media_type.ends_with(".image.index.v1+json") || media_type.ends_with("manifest.list.v2+json") {
         let index: Index = parse_json(label, bytes)?;
-        let fitting = index.manifests.into_iter().filter(|entry| platform_rank(entry).is_some());
-        let best = fitting.min_by(|a, b| platform_rank(a).cmp(&platform_rank(b)));
-        let none = || ImageError::Malformed(format!("{label} has no image for linux/{}", architecture()));
-        return best.ok_or_else(none).map(ManifestContent::Index);
+        let fitting = index.manifests.iter().filter(|entry| platform_rank(entry).is_some());
+        let best = fitting.min_by_key(|entry| platform_rank(entry));
+        return best.cloned().map(ManifestContent::Index).ok_or_else(|| index.nothing_fits(label));
     }
     let Manifest { config, layers } = parse_json(label, bytes)?;
     Ok(ManifestContent::Image { config, layers })
@@ -577,10 +590,9 @@ mod tests {
             let found = match parse_manifest("it", "application/vnd.oci.image.index.v1+json", index.as_bytes()) {
                 Ok(ManifestContent::Index(entry)) => Ok(entry.digest),
                 Ok(other) => panic!("{other:?}"),
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(error.to_string().contains(&format!("it has no image for linux/{}", architecture()))),
             };
-            let none = || format!("image archive: it has no image for linux/{}", architecture());
-            assert_eq!(found, want.map(digest).ok_or_else(none), "{index}");
+            assert_eq!(found, want.map(digest).ok_or(true), "{index}");
         }
     }
 }

@@ -53,6 +53,16 @@ pub enum ImageError {
     /// A plain root file system contains no name, so the caller has to give one.
     #[error("the archive names no image: give a name")]
     NeedsName,
+    /// An index has only images for other machines.
+    #[error("{index} has no image for linux/{architecture}, only for {offered:?}: choose nodes by kubernetes.io/arch")]
+    NoneForNode {
+        /// The name of the index.
+        index: String,
+        /// The node's architecture.
+        architecture: &'static str,
+        /// The platforms in the index.
+        offered: Vec<String>,
+    },
     /// An image for other machines would take the name of one that runs on this node.
     #[error("{name} stays as it is, because {warning}. Choose the nodes with --node, or remove the old image first")]
     WouldNotRun {

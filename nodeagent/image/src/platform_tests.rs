@@ -61,3 +61,10 @@ fn the_variant_for_all_processors_wins_in_any_order() {
         assert_eq!(store.get(NAME).expect("an image").config.cmd, [baseline]);
     }
 }
+
+#[test]
+fn an_index_for_other_machines_names_them() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let error = load(&store(dir.path()), dir.path(), &archive(&[("arm", "v7")]), "").expect_err("nothing fits");
+    assert!(error.to_string().contains(r#"only for ["linux/arm/v7"]"#), "{error}");
+}
