@@ -39,7 +39,8 @@ refuses "Operation not permitted" minictl exec web -- unshare --user true
 # This kernel has cgroup version 2 and nft's own queue.
 prints created minictl apply -f /usr/share/minipod/examples/sleep.yaml
 prints "" minictl wait deployment/notes deployment/wiki --for=condition=Sleeping --timeout=3m
-prints "frozen 1" sh -c "cat /sys/fs/cgroup/*/*/cgroup.events"
+# The cgroup of the stopped pod may go away while cat reads.
+prints "frozen 1" sh -c "cat /sys/fs/cgroup/*/*/cgroup.events | grep 'frozen 1'"
 for app in notes wiki; do
     prints "$app" minictl exec helloworld -c main -- wget -q -O - "http://$app"
 done
