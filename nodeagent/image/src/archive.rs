@@ -590,9 +590,15 @@ mod tests {
             let found = match parse_manifest("it", "application/vnd.oci.image.index.v1+json", index.as_bytes()) {
                 Ok(ManifestContent::Index(entry)) => Ok(entry.digest),
                 Ok(other) => panic!("{other:?}"),
-                Err(error) => Err(error.to_string().contains(&format!("it has no image for linux/{}", architecture()))),
+                Err(error) => Err(error.to_string()),
             };
-            assert_eq!(found, want.map(digest).ok_or(true), "{index}");
+            let lack = format!("it has no image for linux/{}", architecture());
+            let none = if platforms.is_empty() {
+                format!("image archive: {lack}")
+            } else {
+                format!(r#"{lack}, only for ["linux/s390x"]: choose nodes by kubernetes.io/arch"#)
+            };
+            assert_eq!(found, want.map(digest).ok_or(none), "{index}");
         }
     }
 }
