@@ -143,7 +143,8 @@ impl ImageStore {
         loaded.into_iter().map(|record| self.publish(record)).collect()
     }
 
-    /// A load goes to all nodes by default. In a cluster with two architectures it must not break those of the other.
+    /// Refuses an image for another architecture if it would take the name of an image that runs on this node. By
+    /// default, `minictl image load` sends an archive to the nodes of all architectures.
     fn check_platform(&self, record: &ImageRecord) -> Result<(), ImageError> {
         let Some(warning) = record.platform_warning() else { return Ok(()) };
         let runs_here = |name: &&String| self.get(name).is_some_and(|old| old.platform_warning().is_none());
