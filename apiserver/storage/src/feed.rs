@@ -28,6 +28,8 @@ pub struct Batch {
 /// A running watch.
 pub struct Feed {
     stream: WatchStream,
+    /// The first revision that the caller wants. The watch begins before it.
+    from: i64,
     endpoints: Endpoints,
     /// The index of the endpoint that serves the watch.
     index: usize,
@@ -45,17 +47,21 @@ impl Storage {
     /// Watches all changes of the store, beginning with this revision.
     ///
     /// # Errors
-    /// When the store cannot be reached. If the revision has been compacted, the first [`Feed::next`] says so.
+    /// When the store cannot be reached. If the store is compacted up to this revision or further, the first
+    /// [`Feed::next`] says so.
     pub async fn feed(&self, from: i64) -> Result<Feed, StoreError> {
+        // etcd 3.4.23 accepts a watch from the revision of its last compaction, but leaves out the deletions of that
+        // revision. It refuses a watch that begins one revision earlier, so the caller learns of the gap.
+        let start = if from > 1 { from - 1 } else { from };
         // The watch covers all keys, not only minipod's. So the revisions of its events and progress reports follow the
         // store's revision, even if another program writes to the store.
-        let options = WatchOptions::new().with_all_keys().with_start_revision(from).with_progress_notify();
+        let options = WatchOptions::new().with_all_keys().with_start_revision(start).with_progress_notify();
         let watch = self.endpoints.watch(|mut watch| {
             let options = options.clone();
             async move { watch.watch(Vec::new(), Some(options)).await }
         });
         let (stream, index) = watch.await?;
-        Ok(Feed { stream, endpoints: self.endpoints.clone(), index, keys: self.keys.clone() })
+        Ok(Feed { stream, from, endpoints: self.endpoints.clone(), index, keys: self.keys.clone() })
     }
 }
 
@@ -91,8 +97,11 @@ impl Feed {
                 continue;
             }
             let revision = answer.header().map_or(0, |header| header.revision());
-            let events: Vec<RawEvent> =
-                answer.events().iter().filter_map(|event| raw_event(event, &self.keys)).collect();
+            let events = answer.events().iter().filter_map(|event| raw_event(event, &self.keys));
+            let events: Vec<RawEvent> = events.filter(|event| event.revision >= self.from).collect();
+            if events.is_empty() && !answer.events().is_empty() {
+                continue;
+            }
             // The header has the store's revision. But if the watch is behind, the store has sent only the changes up
             // to the last event.
             let sent = events.last().map_or(revision, |event| event.revision);
