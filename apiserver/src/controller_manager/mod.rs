@@ -35,8 +35,8 @@ use queue::{Outcome, Queue};
 use queue_metrics::QueueMetrics;
 use tokio::{sync::Semaphore, task::JoinSet};
 
-/// Maximum number of tasks that run at the same time: about as many writes fit into one transaction of the store.
-const TASKS_AT_ONCE: usize = 128;
+/// The usual limit of tasks that run at the same time: about as many writes fit into one transaction of the store.
+pub const TASKS_AT_ONCE: usize = 128;
 /// Pause between two checks whether this server may take over.
 const STANDBY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -44,6 +44,8 @@ const STANDBY_PAUSE: Duration = Duration::from_millis(500);
 pub struct Controllers {
     chain: Arc<WriteChain>,
     usage: UsageApi,
+    /// Maximum number of tasks that run at the same time. Autoscalers do not count.
+    tasks_at_once: usize,
     /// Limits the autoscalers that ask the nodes at the same time.
     measurements: Semaphore,
     /// The jobs on the data of claims follow the same election.
@@ -65,6 +67,7 @@ impl Controllers {
         usage: UsageApi,
         server: &Identity,
         node_grace: Duration,
+        tasks_at_once: usize,
         metrics: &Registry,
     ) -> Arc<Controllers> {
         let leader = Arc::new(Leader::new(Arc::clone(&chain.registry), server, node_grace));
@@ -72,7 +75,8 @@ impl Controllers {
             started: chain.registry.now(),
             chain,
             usage,
-            measurements: Semaphore::new(TASKS_AT_ONCE),
+            tasks_at_once,
+            measurements: Semaphore::new(tasks_at_once),
             leader,
             queue_metrics: QueueMetrics::new(metrics),
             histories: Mutex::default(),
@@ -110,7 +114,7 @@ impl Controllers {
         loop {
             let may_lead = self.leader.may_lead();
             while may_lead
-                && running.len() < TASKS_AT_ONCE
+                && running.len() < self.tasks_at_once
                 && let Some((task, refusal)) = queue.start_next(Instant::now())
             {
                 let controllers = Arc::clone(self);
@@ -120,7 +124,7 @@ impl Controllers {
             }
             queue.note_depth(may_lead, Instant::now());
             let wake = match may_lead {
-                true => queue.next_timer().filter(|_| running.len() < TASKS_AT_ONCE),
+                true => queue.next_timer().filter(|_| running.len() < self.tasks_at_once),
                 false => Some(Instant::now() + STANDBY_PAUSE),
             };
             // All arms are cancel safe.

@@ -175,6 +175,7 @@ impl Args {
             cluster_cidr: settings.pods,
             service_range: settings.services,
             has_controllers: settings.has_controllers,
+            controller_tasks: crate::controller_manager::TASKS_AT_ONCE,
             unnamed: self.cluster.unnamed(),
             node_grace: self.node_grace,
             keep_history: Some(self.keep_history).filter(|keep| !keep.is_zero()),

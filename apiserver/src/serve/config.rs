@@ -143,6 +143,8 @@ pub struct Config {
     pub service_range: ServiceRange,
     /// Whether the server runs the controllers.
     pub has_controllers: bool,
+    /// Maximum number of the controllers' tasks that run at the same time, at least 1.
+    pub controller_tasks: usize,
     /// The settings of the cluster for which this configuration has only a default. For the others, it proposes its
     /// values to the cluster.
     pub unnamed: BTreeSet<Setting>,

@@ -269,6 +269,7 @@ impl Parts {
             usage,
             self.sessions.identity(),
             config.node_grace,
+            config.controller_tasks,
             &self.metrics,
         );
         tasks::spawn(claim_data::runner::run(Arc::clone(&self.claim_data), Arc::clone(&controllers.leader)), shutdown);

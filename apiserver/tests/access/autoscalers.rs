@@ -14,11 +14,14 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{
     admission::{CORE, WEB, add_policy, web},
-    daemons::{session, two_nodes},
+    daemons::{session, two_nodes, with_two_nodes},
     kubernetes::User,
     object, streams,
 };
-use crate::{identity::Secure, support::eventually};
+use crate::{
+    identity::Secure,
+    support::{PATIENCE, eventually},
+};
 
 const SCALERS: &str = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
@@ -193,15 +196,19 @@ async fn a_custom_resource_is_scaled_through_its_scale() {
     admin.until_shown(&format!("{CORE}/events"), "FailedRescale").await;
 }
 
+/// Each hanging autoscaler waits for 10 s. If they shared the one place of the other tasks, they would hold it for
+/// longer than the test waits.
 #[tokio::test]
 async fn a_hanging_adapter_fails_only_its_own_autoscalers() {
-    let secure = Arc::new(two_nodes().await);
+    let secure = Arc::new(with_two_nodes(Secure::with_config(|config| config.controller_tasks = 1).await).await);
     let admin = admin_with_web(&secure).await;
     let adapter = Adapter::start(&secure, &admin).await;
-    secure.add(scaler("waiting", DEPLOYMENT, "External", "metric: {name: hangs}")).await;
+    for number in 0..PATIENCE.as_secs() / 10 + 2 {
+        secure.add(scaler(&format!("waiting-{number}"), DEPLOYMENT, "External", "metric: {name: hangs}")).await;
+    }
     adapter.until_asked("external", "v1beta1", "hangs").await;
     let source = "metric: {name: rate}, describedObject: {apiVersion: v1, kind: Service, name: a}";
     secure.add(scaler("other", DEPLOYMENT, "Object", source)).await;
     admin.until_shown(WEB, r#""updatedReplicas":3"#).await;
-    admin.until_shown(&format!("{SCALERS}/waiting"), "no answer within 10 s").await;
+    admin.until_shown(&format!("{SCALERS}/waiting-0"), "no answer within 10 s").await;
 }

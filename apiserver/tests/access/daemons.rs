@@ -23,12 +23,16 @@ use tonic::{Code, Streaming, transport::Channel};
 use super::{binding, kubernetes::User, object, refused};
 use crate::{
     identity::Secure,
-    support::{eventually, node, register},
+    support::{PATIENCE, eventually, node, register},
 };
 
 /// Starts a server with the nodes `a` and `b`. Node `a` has a pod `a`, which uses a Secret `a`; the same holds for `b`.
 pub async fn two_nodes() -> Secure {
-    let secure = Secure::start().await;
+    with_two_nodes(Secure::start().await).await
+}
+
+/// As [`two_nodes`], for a server that runs already.
+pub async fn with_two_nodes(secure: Secure) -> Secure {
     for name in ["a", "b"] {
         register(&secure.cluster.server, node(name, "4", "8Gi", "10")).await;
         secure.add(object("Secret", &format!("name: {name}"), "")).await;
@@ -55,7 +59,7 @@ pub async fn session(secure: &Secure, report: Option<PodStatusReport>) -> Stream
 }
 
 pub async fn next(session: &mut Streaming<ServerMessage>) -> server_message::Message {
-    let next = tokio::time::timeout(Duration::from_secs(30), session.message()).await.expect("a message in time");
+    let next = tokio::time::timeout(PATIENCE, session.message()).await.expect("a message in time");
     next.expect("no error").and_then(|next| next.message).expect("a message")
 }
 
@@ -215,7 +219,7 @@ async fn a_call_to_the_server_of_an_api_service_ends_with_its_right() {
         tunnel
     };
     let call = user.ask("GET /apis/example.com/v1/shops", serde_json::Value::Null);
-    let (answer, _tunnel) = tokio::join!(tokio::time::timeout(Duration::from_secs(60), call), revoke);
+    let (answer, _tunnel) = tokio::join!(tokio::time::timeout(PATIENCE, call), revoke);
     let (code, status) = answer.expect("the call ends");
     assert_eq!(code, 403, "{status}");
 }
@@ -253,7 +257,7 @@ async fn transfers_of_images_and_snapshots_end_with_their_right() {
         let of_save = saved.filter_map(Result::err).next().await;
         [of_load, of_save, snapshot.filter_map(Result::err).next().await]
     };
-    let ends = tokio::time::timeout(Duration::from_secs(60), ends).await.expect("the calls end");
+    let ends = tokio::time::timeout(PATIENCE, ends).await.expect("the calls end");
     let codes = ends.each_ref().map(|end| end.as_ref().map(tonic::Status::code));
     assert_eq!(codes, [Some(Code::PermissionDenied); 3], "{ends:?}");
 }

@@ -25,6 +25,9 @@ use minipod_proto::v1::{
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
+/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
 /// A small random number generator with a seed. A failed test names its seed, so that the run can be repeated.
 pub struct TestRng(pub u64);
 
@@ -73,11 +76,11 @@ impl Etcd {
             .stderr(Stdio::null())
             .spawn();
         self.child = Some(child.expect("etcd must be installed: apt-get install etcd-server"));
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + PATIENCE;
         // Wait until etcd is healthy and not only until it listens. An etcd that is killed before it has written its
         // first entries can never elect a leader again.
         while !self.is_healthy() {
-            assert!(Instant::now() < deadline, "etcd on port {} is not healthy after 30 s", self.client_port);
+            assert!(Instant::now() < deadline, "etcd on port {} is not healthy after {PATIENCE:?}", self.client_port);
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -157,6 +160,7 @@ pub fn config(etcd: &Etcd) -> Config {
         cluster_cidr: "10.42.0.0/16".parse().expect("a good range"),
         service_range: Default::default(),
         has_controllers: true,
+        controller_tasks: minipod_apiserver::controller_manager::TASKS_AT_ONCE,
         unnamed: Default::default(),
         node_grace: Duration::from_secs(600),
         keep_history: None,
@@ -232,13 +236,13 @@ impl Cluster {
     }
 }
 
-/// Repeats `look` until it succeeds. After 30 seconds it panics with the last error.
+/// Repeats `look` until it succeeds. After [`PATIENCE`] it panics with the last error.
 pub async fn eventually<T, F: Future<Output = Result<T, String>>>(what: &str, mut look: impl FnMut() -> F) -> T {
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + PATIENCE;
     loop {
         match look().await {
             Ok(value) => return value,
-            Err(state) => assert!(Instant::now() < deadline, "{what}: not so after 30 s; last: {state}"),
+            Err(state) => assert!(Instant::now() < deadline, "{what}: not so after {PATIENCE:?}; last: {state}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
