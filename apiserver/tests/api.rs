@@ -2,8 +2,6 @@
 
 mod deletions;
 
-use std::time::Duration;
-
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use minipod_apiserver_storage::{Storage, StoreError, Write};
 use minipod_proto::v1::{
@@ -71,7 +69,7 @@ fn patch(name: &str, json: &str) -> PatchRequest {
 }
 
 async fn next(events: &mut Streaming<WatchEvent>) -> WatchEvent {
-    let event = tokio::time::timeout(Duration::from_secs(30), events.message()).await.expect("an event within 30 s");
+    let event = tokio::time::timeout(PATIENCE, events.message()).await.expect("an event in time");
     event.expect("the watch goes on").expect("an event")
 }
 
@@ -381,6 +379,23 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
     let storage = Storage::connect(&[away(), away()], &Default::default(), 128).expect("addresses");
     let error = storage.put(vec![Write::Delete(b"/other/x".to_vec())]).await.expect_err("nobody is there");
     assert!(matches!(error, StoreError::Unavailable { .. }), "nothing was sent: {error}");
+}
+
+/// A feed that missed the deletion would leave the cache with a deleted object, and behind the store's revision.
+#[tokio::test]
+async fn a_feed_does_not_miss_a_deletion_at_the_revision_of_a_compaction() {
+    let etcd = Etcd::start();
+    let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
+    let key = b"/other/a".to_vec();
+    storage.put(vec![Write::Put(key.clone(), b"x".to_vec())]).await.expect("written");
+    let deleted = storage.put(vec![Write::Delete(key.clone())]).await.expect("deleted");
+    storage.compact_now(deleted).await.expect("compacted");
+    let written = storage.put(vec![Write::Put(key, b"y".to_vec())]).await.expect("written");
+
+    let first = storage.feed(deleted).await.expect("followed").next().await;
+    assert!(matches!(first, Err(StoreError::Compacted { .. })), "{first:?}");
+    let first = storage.feed(written).await.expect("followed").next().await.expect("the next revision is complete");
+    assert_eq!(first.events.iter().map(|event| event.revision).collect::<Vec<_>>(), [written]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
