@@ -3,6 +3,7 @@
 
 use std::{
     net::Ipv4Addr,
+    os::{linux::net::SocketAddrExt, unix::net as unix},
     process::Stdio,
     sync::atomic::{AtomicU8, Ordering},
     time::Duration,
@@ -29,13 +30,26 @@ const DNS_PORT: u16 = 14_053;
 pub struct Pebble {
     _processes: [Child; 2],
     _dir: TempDir,
+    _reservation: unix::UnixDatagram,
+}
+
+/// A loopback address, and an abstract socket that reserves it among all test processes. The process id and the counter
+/// avoid the address of a test that has just ended, whose processes may still hold their ports.
+fn reserve_address() -> (Ipv4Addr, unix::UnixDatagram) {
+    static NEXT: AtomicU8 = AtomicU8::new(10);
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let reserve = |_| {
+        // The gateway's tests use the addresses below 127.128.0.0.
+        let address = Ipv4Addr::new(127, high | 128, low, NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = unix::SocketAddr::from_abstract_name(format!("minipod-test-{address}")).expect("a name");
+        Some((address, unix::UnixDatagram::bind_addr(&name).ok()?))
+    };
+    (0..100).find_map(reserve).expect("a free loopback address")
 }
 
 /// Starts a CA, and returns it with a host whose settings name it.
 pub async fn start() -> (Pebble, Host) {
-    static NEXT: AtomicU8 = AtomicU8::new(10);
-    let [.., high, low] = std::process::id().to_be_bytes();
-    let address = Ipv4Addr::new(127, high, low, NEXT.fetch_add(1, Ordering::Relaxed));
+    let (address, reservation) = reserve_address();
     let published = watch::Sender::new(None);
     let http = TcpListener::bind((address, 0)).await.expect("a port");
     let tls = TcpListener::bind((address, 0)).await.expect("a port");
@@ -71,7 +85,7 @@ pub async fn start() -> (Pebble, Host) {
     let pebble = run("pebble", &format!("-strict -config=config.json -dnsserver={address}:{DNS_PORT}"));
     until_open(address, ACME_PORT).await;
     let host = Host::new(&format!("https://{address}:{ACME_PORT}/dir"), &certificate, published);
-    (Pebble { _processes: [nameserver, pebble], _dir: dir }, host)
+    (Pebble { _processes: [nameserver, pebble], _dir: dir, _reservation: reservation }, host)
 }
 
 async fn until_open(address: Ipv4Addr, port: u16) {

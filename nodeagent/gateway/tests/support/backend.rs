@@ -3,8 +3,9 @@
 use std::{
     convert::Infallible,
     net::SocketAddr,
+    os::{linux::net::SocketAddrExt, unix::net as unix},
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -88,13 +89,23 @@ impl Backend {
     }
 }
 
+/// The second byte of this process's loopback addresses, and a socket that reserves it among all test processes. The
+/// kernel frees the name of an abstract socket when its process ends.
+static BLOCK: LazyLock<(u8, unix::UnixDatagram)> = LazyLock::new(|| {
+    let reserve = |block: u8| {
+        let name = unix::SocketAddr::from_abstract_name(format!("minipod-test-127.{block}")).expect("a name");
+        Some((block, unix::UnixDatagram::bind_addr(&name).ok()?))
+    };
+    (1..128).find_map(reserve).expect("a free block of loopback addresses")
+});
+
 /// A socket that has a port, and refuses connections. Each has a loopback address of its own, so that no other test
 /// gets the address of a backend that has ended.
 pub fn bound() -> TcpSocket {
     static NUMBER: AtomicUsize = AtomicUsize::new(1);
     let [.., high, low] = NUMBER.fetch_add(1, Ordering::Relaxed).to_be_bytes();
     let socket = TcpSocket::new_v4().expect("a socket");
-    socket.bind(([127, 1, high, low], 0).into()).expect("a port");
+    socket.bind(([127, BLOCK.0, high, low], 0).into()).expect("a port");
     socket
 }
 

@@ -42,7 +42,7 @@ pub async fn soon<T>(work: impl Future<Output = T>) -> T {
 pub async fn until(mut condition: impl AsyncFnMut() -> bool) {
     soon(async {
         while !condition().await {
-            tokio::time::sleep(Duration::from_millis(2)).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     })
     .await;
