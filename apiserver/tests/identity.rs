@@ -32,7 +32,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{Code, Status, transport::Channel};
 
 use crate::support;
-use crate::support::{Cluster, create, delete, eventually, get, list, node, pod};
+use crate::support::{Cluster, PATIENCE, create, delete, eventually, get, list, node, pod};
 
 /// A server with a secure port, and its CA.
 struct Secure {
@@ -271,7 +271,7 @@ async fn a_second_server_gets_the_same_ca() {
     config.secure = Some(SecureListen { address, or_any_port: false });
     config.pki = Settings { dir: files.path().join("pki"), ..Settings::default() };
     let second = support::Server::start(config).await;
-    let pki = tokio::time::timeout(Duration::from_secs(30), second.pki.wait()).await.expect("the CA in time");
+    let pki = tokio::time::timeout(PATIENCE, second.pki.wait()).await.expect("the CA in time");
     assert_eq!(pki.authority.certificate(), secure.authority.certificate());
     assert!(files.path().join("pki/ca-key.pem").exists() && files.path().join("pki/admin.conf").exists());
 }

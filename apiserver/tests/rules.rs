@@ -110,6 +110,16 @@ impl Pair {
         Pair { cluster, second, nodes: made }
     }
 
+    /// Waits until the caches of both servers have all writes so far. A list waits for that, but only for 5 s.
+    async fn until_current(&self) {
+        for server in [&self.cluster.server, &self.second] {
+            eventually("the cache has caught up", || async {
+                server.objects().await.list(list("Node")).await.map(drop).map_err(|status| status.to_string())
+            })
+            .await;
+        }
+    }
+
     async fn schedulings(&self) -> [SchedulingClient<Channel>; 2] {
         [self.cluster.server.scheduling().await, self.second.scheduling().await]
     }
@@ -245,7 +255,7 @@ async fn each_rule_holds_in_either_order_at_a_server_that_is_behind() {
             let (early, late) = (&both[first], &both[1 - first]);
             // Wait until both servers know the pods. Otherwise the late server would read them from the store, and so
             // get up to date.
-            tokio::time::sleep(LATE * 2).await;
+            pair.until_current().await;
             let binding = bind_one(&mut servers[server], &early.0, early.1).await;
             assert_eq!(binding.code(), Code::Bound, "{name}, first {first}, server {server}: {}", binding.message);
             let binding = bind_one(&mut servers[1 - server], &late.0, late.1).await;
@@ -449,7 +459,7 @@ async fn a_server_that_is_far_behind_is_not_starved() {
     ))
     .await;
     // Wait until both servers know the pods and the announcement of their rule.
-    tokio::time::sleep(LATE * 3).await;
+    pair.until_current().await;
     let (stop_sender, mut stop_receiver) = tokio::sync::watch::channel(false);
     let other_binder = tokio::spawn(async move {
         // Bind one pod after the other without a pause. Each binding changes the conflict key.

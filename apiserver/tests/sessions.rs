@@ -57,8 +57,8 @@ impl Agent {
     /// The next message, except route tables.
     async fn next_message(&mut self) -> server_message::Message {
         loop {
-            let message = tokio::time::timeout(Duration::from_secs(20), self.receive.message()).await;
-            let message = message.expect("a message within 20 s").expect("the session goes on").expect("a message");
+            let message = tokio::time::timeout(PATIENCE, self.receive.message()).await;
+            let message = message.expect("a message in time").expect("the session goes on").expect("a message");
             match message.message.expect("a message of a kind") {
                 server_message::Message::Routes(_) => {}
                 other => return other,
@@ -73,8 +73,8 @@ impl Agent {
 
     async fn routes_message(&mut self) -> minipod_proto::v1::Routes {
         loop {
-            let message = tokio::time::timeout(Duration::from_secs(20), self.receive.message()).await;
-            let message = message.expect("a message within 20 s").expect("the session goes on").expect("a message");
+            let message = tokio::time::timeout(PATIENCE, self.receive.message()).await;
+            let message = message.expect("a message in time").expect("the session goes on").expect("a message");
             if let Some(server_message::Message::Routes(routes)) = message.message {
                 return routes;
             }
@@ -132,8 +132,8 @@ impl Agent {
     /// Waits for the end of the session and returns the error message.
     async fn end(&mut self) -> String {
         loop {
-            let message = tokio::time::timeout(Duration::from_secs(20), self.receive.message()).await;
-            match message.expect("an end within 20 s") {
+            let message = tokio::time::timeout(PATIENCE, self.receive.message()).await;
+            match message.expect("an end in time") {
                 Ok(Some(_)) => {}
                 Ok(None) => return "without a word".to_owned(),
                 Err(status) => return status.message().to_owned(),
@@ -226,8 +226,7 @@ async fn the_watch_of_a_scheduler_skips_reports_until_the_pod_ends() {
     for (mut events, expected) in watches {
         let mut phases: Vec<String> = Vec::new();
         while phases.last().is_none_or(|last| last != "Failed") {
-            let event =
-                tokio::time::timeout(Duration::from_secs(20), events.message()).await.expect("an event in time");
+            let event = tokio::time::timeout(PATIENCE, events.message()).await.expect("an event in time");
             let object = event.expect("the watch goes on").expect("an event").object;
             phases.extend(object.as_ref().and_then(|object| object.as_pod()).map(|pod| pod.status().phase.clone()));
         }
@@ -459,7 +458,7 @@ async fn a_second_session_ends_the_first_and_foreign_reports_are_refused() {
     assert_eq!(stored_pod(server, "p").await.expect("there").status().phase, "Pending");
 
     // Each node must get the other nodes' addresses.
-    let message = tokio::time::timeout(Duration::from_secs(20), async {
+    let message = tokio::time::timeout(PATIENCE, async {
         let mut third = Agent::connect(server, "n2").await;
         loop {
             let message = third.receive.message().await.expect("open").expect("a message").message;
@@ -471,7 +470,7 @@ async fn a_second_session_ends_the_first_and_foreign_reports_are_refused() {
             }
         }
     });
-    let routes = message.await.expect("routes within 20 s").routes;
+    let routes = message.await.expect("routes in time").routes;
     assert_eq!(routes.len(), 1);
     assert_eq!(
         (routes[0].node.as_str(), routes[0].pod_cidr.as_str(), routes[0].via.as_str()),
@@ -891,7 +890,7 @@ async fn a_session_elsewhere_counts_and_is_reached() {
     assert_eq!(got, Some(exec_frame::Frame::Stdout("hi".into())));
     drop((output, input));
     let left = async { while let Ok(Some(_)) = inbound.message().await {} };
-    tokio::time::timeout(Duration::from_secs(10), left).await.expect("the agent sees that the user is gone");
+    tokio::time::timeout(PATIENCE, left).await.expect("the agent sees that the user is gone");
 
     relays_are_for_servers_alone(&second).await;
 

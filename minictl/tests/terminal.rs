@@ -14,9 +14,7 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Termios, tcgetattr};
 
 use crate::sidecars;
-
-/// Time limit of each wait.
-const PATIENCE: Duration = Duration::from_secs(20);
+use crate::support::PATIENCE;
 
 /// A terminal on which minictl runs. Dropping it kills minictl.
 struct Stage {

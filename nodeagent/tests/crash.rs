@@ -67,7 +67,7 @@ async fn die_at(node: &mut Node, name: &str, uid: &str, deletion: bool) -> bool 
 }
 
 pub async fn wait_until_it_dies_or(node: &mut Node, done: impl Fn(&Node) -> bool) -> bool {
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + PATIENCE;
     loop {
         if node.has_died() {
             return true;

@@ -48,7 +48,7 @@ async fn wait_images(node: &Node, want: &[&str]) {
         if present == want {
             return;
         }
-        assert!(began.elapsed().as_secs() < 30, "{present:?} are there, want {want:?}\n{}", node.agent_log());
+        assert!(began.elapsed() < PATIENCE, "{present:?} are there, want {want:?}\n{}", node.agent_log());
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
 }
@@ -63,7 +63,7 @@ fn layers(node: &Node) -> Vec<PathBuf> {
 async fn wait_layers(node: &Node, at_most: usize) {
     let began = std::time::Instant::now();
     while layers(node).len() > at_most {
-        assert!(began.elapsed().as_secs() < 30, "want {at_most} layers: {:?}\n{}", layers(node), node.agent_log());
+        assert!(began.elapsed() < PATIENCE, "want {at_most} layers: {:?}\n{}", layers(node), node.agent_log());
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
 }

@@ -141,8 +141,10 @@ fn ends_are_in_order_and_within_the_grace() {
         let log = node.data_dir().join("logs/default_uid-order_uid-order/one/0.log");
         let saved_log = node.data_dir().join("kept.log");
         std::fs::hard_link(&log, &saved_log).expect("keep the log beyond the pod");
-        // Wait until the shells have set their traps.
-        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        for container in ["one", "two", "app"] {
+            node.wait_trap("uid-order", container).await;
+        }
+        node.wait_trap("uid-stubborn", "app").await;
         let began = std::time::Instant::now();
         node.api.delete("uid-order", 20).await;
         node.wait_finished("uid-order").await;

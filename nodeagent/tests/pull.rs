@@ -15,6 +15,7 @@ use minipod_proto::v1::{ImagePruneRequest, ObjectMeta, PodStatus, Secret, server
 use tokio::net::TcpSocket;
 
 use crate::support;
+use crate::support::PATIENCE;
 use crate::support::certificates::{certificates, self_signed};
 use crate::support::liar::{Answer, INDEX, Liar, MANIFEST, config_of, digest, image, layer, manifest_of};
 use crate::support::registry::Registry;
@@ -582,7 +583,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
             let began = Instant::now();
             // When the first bytes arrive, the pull has already decided which layers to fetch.
             while progress.now().bytes == 0 {
-                assert!(began.elapsed() < Duration::from_secs(20), "it does not begin");
+                assert!(began.elapsed() < PATIENCE, "it does not begin");
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             store.remove(&first, &Default::default()).expect("nobody uses it");
@@ -593,7 +594,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
         // If the failed pull was the last user of a layer, the store removes the layer in the background.
         let began = Instant::now();
         while std::fs::read_dir(dir.path().join("layers")).expect("readable").count() > 2 * usize::from(is_pulled) {
-            assert!(began.elapsed() < Duration::from_secs(20), "a layer stays that nobody needs");
+            assert!(began.elapsed() < PATIENCE, "a layer stays that nobody needs");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         assert_no_leftovers(dir.path(), &store);
@@ -1074,7 +1075,7 @@ async fn a_layer_that_another_pull_fetches_counts_as_well() {
                 if now.iter().all(|now| now.of_bytes > 0 && now.bytes > 0) {
                     return now;
                 }
-                assert!(began.elapsed() < Duration::from_secs(20), "{now:?}");
+                assert!(began.elapsed() < PATIENCE, "{now:?}");
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         }
@@ -1160,7 +1161,7 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
     let (first, ()) = tokio::join!(puller.pull(&reference, &no_credentials, &progress), async {
         let began = Instant::now();
         while progress.now().bytes < (small.len() + CUT) as u64 {
-            assert!(began.elapsed() < Duration::from_secs(20), "{:?}", progress.now());
+            assert!(began.elapsed() < PATIENCE, "{:?}", progress.now());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         may_answer.store(true, Ordering::Relaxed);
@@ -1191,7 +1192,7 @@ async fn a_registry_that_takes_its_time_holds_up_no_other() {
     // Wait for the requests for the manifest, the config and the layer, which never arrives completely.
     let began = Instant::now();
     while slow.requests() < 3 {
-        assert!(began.elapsed() < Duration::from_secs(20) && !stuck.is_finished(), "it does not get to the layer");
+        assert!(began.elapsed() < PATIENCE && !stuck.is_finished(), "it does not get to the layer");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let reference = format!("{}/a/b:1", honest.host);

@@ -162,8 +162,7 @@ fn a_container_that_wants_a_restart_for_it_gets_one() {
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
         let (before, pid) = (node.processes(uid), node.pid(uid, "app"));
-        // Wait until the shell has set its trap.
-        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        node.wait_trap(uid, "app").await;
         let faster = resized(&pod, requirements("200m", "32Mi"));
         node.api.put(faster.clone()).await;
         let wanted = requirements("200m", "32Mi");

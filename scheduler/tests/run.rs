@@ -30,6 +30,9 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
+/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(90);
+
 #[derive(Default)]
 struct State {
     objects: BTreeMap<(String, String), Object>,
@@ -346,7 +349,8 @@ impl Cluster {
 
     /// Waits until `done` is true. If that takes too long, the test fails with `what` and the state of the cluster.
     async fn until(&self, what: &str, done: impl Fn(&Cluster) -> bool) {
-        for _ in 0..3_000 {
+        let deadline = std::time::Instant::now() + PATIENCE;
+        while std::time::Instant::now() < deadline {
             if done(self) {
                 return;
             }
@@ -395,7 +399,7 @@ impl Cluster {
             end.end();
         }
         for scheduler in self.schedulers.drain(..) {
-            tokio::time::timeout(Duration::from_secs(10), scheduler).await.expect("a scheduler ends").unwrap();
+            tokio::time::timeout(PATIENCE, scheduler).await.expect("a scheduler ends").unwrap();
         }
     }
 }
@@ -539,7 +543,7 @@ async fn a_scheduler_without_a_server_ends_when_asked() {
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(health.check().is_err(), "nothing has been listed");
     end.end();
-    tokio::time::timeout(Duration::from_secs(10), task).await.expect("it ends").unwrap();
+    tokio::time::timeout(PATIENCE, task).await.expect("it ends").unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

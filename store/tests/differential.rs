@@ -19,7 +19,7 @@
 //! - Negative start revisions of watches. etcd takes them for very large ones.
 
 use crate::common::requests::Requests;
-use crate::common::{Etcd, EtcdApiServer, FullStore, RawClient, WatchCreate, env_number, watch_cancel};
+use crate::common::{Etcd, EtcdApiServer, FullStore, PATIENCE, RawClient, WatchCreate, env_number, watch_cancel};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use std::collections::BTreeMap;
@@ -161,8 +161,6 @@ struct Run {
 const MARK: &[u8] = b"~mark";
 const MARK_ID: i64 = 1_000;
 
-const WAIT: Duration = Duration::from_secs(20);
-
 /// Sends a request to both servers and compares the answers, after `$clean` has removed the known differences.
 /// Evaluates to whether the request succeeded.
 macro_rules! both {
@@ -280,7 +278,7 @@ impl Run {
         // cancel the watch.
         let start = Instant::now();
         while self.etcd.lagging().await > 0 {
-            if start.elapsed() > WAIT {
+            if start.elapsed() > PATIENCE {
                 self.fail("a watch of etcd does not catch up");
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -366,7 +364,7 @@ impl Run {
         let start = Instant::now();
         for stream in [&self.pairs[index].ours, &self.pairs[index].etcd] {
             while !stream.received().canceled.contains(&(id, 0)) {
-                if start.elapsed() > WAIT {
+                if start.elapsed() > PATIENCE {
                     self.fail(&format!("the end of watch {id} is not told: {:#?}", stream.received()));
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -393,7 +391,7 @@ impl Run {
                     if received.created.len() >= pair.watches_requested {
                         break;
                     }
-                    if start.elapsed() > WAIT || received.failed.is_some() {
+                    if start.elapsed() > PATIENCE || received.failed.is_some() {
                         self.fail(&format!("a watch is not answered: {received:?}"));
                     }
                     tokio::time::sleep(Duration::from_millis(1)).await;
@@ -407,7 +405,7 @@ impl Run {
     async fn settle(&mut self) {
         let start = Instant::now();
         while (self.lagging)() > 0 {
-            if start.elapsed() > WAIT {
+            if start.elapsed() > PATIENCE {
                 self.fail("a watch of ours does not catch up");
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -423,7 +421,7 @@ impl Run {
                 .get(&MARK_ID)
                 .is_some_and(|marks| marks.last().is_some_and(|last| last.contains(&marked)))
             {
-                if start.elapsed() > WAIT {
+                if start.elapsed() > PATIENCE {
                     self.fail(&format!("ours does not tell of the mark at {marked}: {:#?}", pair.ours.received()));
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -435,7 +433,7 @@ impl Run {
                 if ours == etcd && ours.failed.is_none() {
                     break;
                 }
-                if start.elapsed() > WAIT {
+                if start.elapsed() > PATIENCE {
                     self.fail(&format!("watch streams differ\n ours: {ours:#?}\n etcd: {etcd:#?}"));
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -489,7 +487,7 @@ async fn a_watch_goes_on_when_its_client_has_no_more_to_ask() {
         drop(requests);
         let mut answers = client.watch_with(receiver).await.unwrap();
         let mut next = async || {
-            let answer = tokio::time::timeout(WAIT, answers.message()).await;
+            let answer = tokio::time::timeout(PATIENCE, answers.message()).await;
             answer.expect("an answer in time").unwrap().unwrap_or_else(|| panic!("{name} has ended the watch"))
         };
         assert!(next().await.created);

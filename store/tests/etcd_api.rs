@@ -3,7 +3,7 @@
 //! impossible or too slow.
 
 use crate::common;
-use crate::common::{EtcdApiServer, RawClient, WatchCreate, watch_progress};
+use crate::common::{EtcdApiServer, PATIENCE, RawClient, WatchCreate, watch_progress};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use minipod_store::machine::Machine;
@@ -12,8 +12,6 @@ use minipod_store::watch::WatchConfig;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::Sender;
 use tonic::{Code, Status, Streaming};
-
-const WAIT: Duration = Duration::from_secs(20);
 
 fn put(key: &str, value: impl Into<Vec<u8>>) -> PbPutRequest {
     PbPutRequest { key: key.into(), value: value.into(), ..Default::default() }
@@ -32,7 +30,7 @@ impl Watch {
     }
 
     async fn next(&mut self) -> PbWatchResponse {
-        let next = tokio::time::timeout(WAIT, self.answers.message()).await;
+        let next = tokio::time::timeout(PATIENCE, self.answers.message()).await;
         next.expect("a frame comes in time").unwrap().expect("the stream goes on")
     }
 }
@@ -70,7 +68,7 @@ async fn leases_run_out_and_take_their_keys_in_one_revision() {
             Ok(answer) => break answer.unwrap().unwrap().events,
             Err(_) => keep.send(PbLeaseKeepAliveRequest { id: 7 }).await.unwrap(),
         }
-        assert!(start.elapsed() < WAIT, "the lease does not run out");
+        assert!(start.elapsed() < PATIENCE, "the lease does not run out");
     };
     assert!(start.elapsed() > Duration::from_millis(1_500), "it ran out early, after {:?}", start.elapsed());
     let gone: Vec<_> = events.iter().map(|event| (event.r#type, event.kv.as_ref().unwrap())).collect();
@@ -123,7 +121,7 @@ async fn a_server_that_stops_says_so_to_its_watchers() {
     ours.client.put(&put("a", "x")).await.unwrap();
     assert_eq!(watch.next().await.events.len(), 1);
     ours.api.end_streams();
-    let end = tokio::time::timeout(WAIT, watch.answers.message()).await.unwrap().unwrap_err();
+    let end = tokio::time::timeout(PATIENCE, watch.answers.message()).await.unwrap().unwrap_err();
     assert_eq!((end.code(), end.message()), (Code::Unavailable, "etcdserver: server stopped"));
     assert_eq!(ours.api.watches().watchers(), (0, 0));
 }
@@ -210,7 +208,7 @@ async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
     proxy.abort();
     let start = Instant::now();
     while ours.api.watches().watchers().0 > 0 {
-        assert!(start.elapsed() < WAIT, "its watches stay: {:?}", ours.api.watches().watchers());
+        assert!(start.elapsed() < PATIENCE, "its watches stay: {:?}", ours.api.watches().watchers());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -1,7 +1,7 @@
 //! Debian's etcdctl (API 3) with this store's etcd API, and snapshots from this store to a real etcd and back.
 
 use crate::common;
-use crate::common::{Etcd, EtcdApiServer, free_port};
+use crate::common::{Etcd, EtcdApiServer, PATIENCE, free_port};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use minipod_store::mvcc::bolt;
@@ -23,7 +23,7 @@ async fn run(address: SocketAddr, args: &[&str], input: &'static str) -> Output 
     let mut stdin = child.stdin.take().unwrap();
     tokio::io::AsyncWriteExt::write_all(&mut stdin, input.as_bytes()).await.unwrap();
     drop(stdin);
-    let output = tokio::time::timeout(Duration::from_secs(60), child.wait_with_output()).await;
+    let output = tokio::time::timeout(PATIENCE, child.wait_with_output()).await;
     output.unwrap_or_else(|_| panic!("etcdctl {args:?} does not end")).unwrap()
 }
 
@@ -94,7 +94,7 @@ async fn watches(ours: &EtcdApiServer) {
     output_of(ours.address, &["del", "/w1"]).await;
     let mut seen = Vec::new();
     while seen.len() < 10 {
-        let line = tokio::time::timeout(Duration::from_secs(20), lines.next_line()).await;
+        let line = tokio::time::timeout(PATIENCE, lines.next_line()).await;
         seen.push(line.unwrap_or_else(|_| panic!("the watch says no more than {seen:?}")).unwrap().unwrap());
     }
     // The output for an event is its type, then the previous key and value if there are any, then the new ones.
@@ -173,7 +173,7 @@ impl RestoredEtcd {
         let restored = Self { client: common::RawClient::connect(address).await, address, process };
         let start = Instant::now();
         while let Err(status) = restored.client.members(&PbMemberListRequest::default()).await {
-            assert!(start.elapsed() < Duration::from_secs(20), "the restored etcd does not answer: {status}");
+            assert!(start.elapsed() < PATIENCE, "the restored etcd does not answer: {status}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         restored

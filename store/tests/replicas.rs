@@ -1,5 +1,6 @@
 //! Three real processes: a leader that dies, and members that join, leave and come back.
 
+use crate::common::PATIENCE;
 use crate::server::{Server, cluster, listed, until};
 use etcd_client::{Client, GetOptions};
 use minipod_store::admin::remote::Remote;
@@ -11,7 +12,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
 
 async fn put(client: &mut Client, key: &str, value: &str) {
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + PATIENCE;
     loop {
         match client.put(key, value, None).await {
             Ok(_) => return,

@@ -13,7 +13,7 @@ use tokio_stream::StreamExt;
 use super::kubernetes::User;
 use crate::{
     identity::Secure,
-    support::{Server, config, delete, node, register},
+    support::{PATIENCE, Server, config, delete, node, register},
 };
 
 const SERVICE_CIDR: &str = "/apis/networking.k8s.io/v1/servicecidrs/kubernetes";
@@ -89,7 +89,7 @@ async fn a_node_has_a_lease_that_is_not_stored() {
 
     let mut body = admin.send(&format!("GET {LEASES}?watch=1"), "application/json", String::new()).await.into_body();
     let mut next = async || {
-        let frame = tokio::time::timeout(Duration::from_secs(30), body.frame()).await.expect("an event in time");
+        let frame = tokio::time::timeout(PATIENCE, body.frame()).await.expect("an event in time");
         serde_json::from_slice::<Json>(&frame.expect("an event").expect("no error").into_data().expect("data"))
             .expect("JSON")
     };

@@ -1,10 +1,6 @@
 //! Stored roles, the rule that nobody grants more than they have, and impersonation.
 
-use std::{
-    convert::Infallible,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{convert::Infallible, sync::Arc, time::SystemTime};
 
 use minipod_apiserver_auth::{Access, Login, Peer, guard::GuardLayer};
 use minipod_apiserver_cache::{Cache, Limits};
@@ -26,7 +22,7 @@ use tower::{Layer, ServiceExt};
 use super::{binding, object, refused};
 use crate::{
     identity::Secure,
-    support::{eventually, watch},
+    support::{PATIENCE, eventually, watch},
 };
 
 const EVERYTHING: &str = r#""rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]"#;
@@ -69,7 +65,7 @@ async fn a_watch_ends_with_its_binding_or_its_token() {
     admin.delete_object(Kind::ClusterRoleBinding, "", "eve", &options).await.expect("deleted");
     admin.delete_object(Kind::ServiceAccount, "default", "robot", &options).await.expect("deleted");
     for (events, why) in [(of_eve, "cannot watch configmaps"), (of_robot, "its ServiceAccount robot was deleted")] {
-        let end = tokio::time::timeout(Duration::from_secs(60), events.filter_map(Result::err).next()).await;
+        let end = tokio::time::timeout(PATIENCE, events.filter_map(Result::err).next()).await;
         let refusal = end.expect("the watch ends").expect("with an error");
         assert!(refusal.message().contains(why), "{refusal}");
     }

@@ -22,6 +22,7 @@ use super::{
     object,
 };
 use crate::identity::Secure;
+use crate::support::PATIENCE;
 
 const POD: &str = "/api/v1/namespaces/default/pods/a";
 const WEBSOCKET: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: a\r\n";
@@ -42,7 +43,7 @@ async fn send(secure: &Secure, user: &User<'_>, request: &str, headers: &str) ->
 async fn read_until(stream: &mut (impl AsyncRead + Unpin), end: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     while !bytes.ends_with(end) {
-        let byte = tokio::time::timeout(std::time::Duration::from_secs(30), stream.read_u8()).await;
+        let byte = tokio::time::timeout(PATIENCE, stream.read_u8()).await;
         let Ok(Ok(byte)) = byte else { panic!("the stream ends after {}", bytes.escape_ascii()) };
         bytes.push(byte);
     }

@@ -13,7 +13,7 @@ use minipod_proto::Resource;
 use minipod_proto::v1::{Container, Node, Pod, Time};
 
 /// Time limit for a run of minictl. After it the test kills minictl and fails.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const PATIENCE: Duration = Duration::from_secs(90);
 
 pub struct Ran {
     pub code: Option<i32>,

@@ -58,11 +58,7 @@ impl Tunnel {
     }
 
     pub async fn next(&mut self) -> Option<Frame> {
-        tokio::time::timeout(Duration::from_secs(20), self.incoming.message())
-            .await
-            .expect("tunnel is silent")
-            .ok()??
-            .frame
+        tokio::time::timeout(super::PATIENCE, self.incoming.message()).await.expect("tunnel is silent").ok()??.frame
     }
 }
 
@@ -206,7 +202,7 @@ impl FakeApi {
         mut get: impl FnMut() -> Option<T>,
         describe: impl Fn() -> String,
     ) -> T {
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + super::PATIENCE;
         loop {
             if let Some(value) = get() {
                 return value;
@@ -239,7 +235,7 @@ impl FakeApi {
         }))
         .await;
         // In an emulated machine, the agent can need seconds to connect while sixty programs start.
-        tokio::time::timeout(Duration::from_secs(30), receiver).await.expect("a tunnel in time").expect("tunnel")
+        tokio::time::timeout(super::PATIENCE, receiver).await.expect("a tunnel in time").expect("tunnel")
     }
 
     /// The text of a log, and the error message if the log could not be read.

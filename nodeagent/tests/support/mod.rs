@@ -30,6 +30,9 @@ use nix::unistd::Pid;
 
 use fake_api::FakeApi;
 
+/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(90);
+
 /// The addresses of the node's pods.
 pub const POD_CIDR: &str = "10.231.7.0/24";
 
@@ -78,6 +81,9 @@ pub fn images() -> &'static [PathBuf; 2] {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
         let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir));
         let archives = ["busybox", "toolbox"].map(|name| target.join("images").join(format!("{name}.oci.tar")));
+        // Tests run in many processes, and only one of them may make the archives.
+        let lock = fs::File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("images.lock")).expect("a lock file");
+        lock.lock().expect("the lock");
         if !archives.iter().all(|archive| archive.is_file()) {
             // Run the command in the process's original network namespace, from which Debian's package archive can be
             // reached. This thread is in a new namespace.
@@ -278,6 +284,19 @@ impl Node {
         found.unwrap_or_else(|| panic!("{container} is not among {all:?}")).1
     }
 
+    /// Waits until the shell of a container catches or ignores TERM, which shows that it has set its trap.
+    pub async fn wait_trap(&self, uid: &str, container: &str) {
+        let path = format!("/proc/{}/status", self.pid(uid, container));
+        let status = || fs::read_to_string(&path).unwrap_or_default();
+        // proc_pid_status(5): each mask is hexadecimal, and signal 1 is its lowest bit.
+        let has_term = |line: &str| {
+            let mask = line.strip_prefix("SigCgt:").or_else(|| line.strip_prefix("SigIgn:"));
+            let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+            mask.is_some_and(|mask| mask & (1 << (Signal::SIGTERM as u32 - 1)) != 0)
+        };
+        self.api.wait_for("a trap for TERM", || status().lines().any(has_term).then_some(()), status).await;
+    }
+
     pub fn shim_pid(&self, uid: &str) -> u32 {
         cleanup::saved_state(&self.run_dir().join("pods").join(uid)).expect("the supervisor's state").shim_pid
     }
@@ -339,7 +358,7 @@ impl Node {
 
     /// Waits until nothing of the pod remains. The kernel needs some time to remove namespaces.
     pub async fn wait_gone(&self, uid: &str) {
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + PATIENCE;
         loop {
             let traces = self.traces_of(uid);
             if traces.is_empty() {

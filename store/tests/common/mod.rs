@@ -26,6 +26,9 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
+/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(90);
+
 /// A replica without other members, disk or faults. So a test with it checks only the etcd API and the state machine.
 /// The first field has the state machine and the index of its last command. The second says whether the leader is lost.
 #[derive(Clone, Default)]
@@ -161,7 +164,7 @@ impl Etcd {
         let start = Instant::now();
         let request = PbRangeRequest { key: b"a".to_vec(), ..Default::default() };
         while let Err(status) = etcd.client.range(&request).await {
-            assert!(start.elapsed() < Duration::from_secs(20), "etcd does not answer: {status}");
+            assert!(start.elapsed() < PATIENCE, "etcd does not answer: {status}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         etcd

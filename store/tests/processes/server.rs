@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::common::PATIENCE;
+
 pub fn free_address() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, crate::port::free_port()).into()
 }
@@ -77,7 +79,7 @@ impl Server {
     pub fn start_refused(&self) -> String {
         let mut child =
             self.command().stderr(Stdio::piped()).stdout(Stdio::null()).spawn().expect("start minipod-store");
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(status) = child.try_wait().expect("wait") {
                 let mut text = String::new();
@@ -123,7 +125,7 @@ impl Server {
     /// A client, as soon as the server answers.
     pub async fn client(&self) -> Client {
         let endpoint = format!("http://{}", self.client);
-        let deadline = Instant::now() + Duration::from_secs(60);
+        let deadline = Instant::now() + PATIENCE;
         let mut last = String::new();
         while Instant::now() < deadline {
             match Client::connect([&endpoint], None).await {
@@ -206,7 +208,7 @@ pub fn cluster(root: &Path) -> Vec<Server> {
 
 /// Waits until `check` returns a value. After a timeout it panics with the last error.
 pub async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + PATIENCE;
     loop {
         match check().await {
             Ok(value) => return value,
