@@ -4,6 +4,9 @@ use minipod_proto::v1::{Object, Pod, watch_event::Type};
 use super::*;
 use crate::entry::Outline;
 
+/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+
 fn cache(limits: Limits) -> Arc<Cache> {
     let cache = Cache::new(limits, &Registry::default());
     cache.replace(Listed::default(), 10);
@@ -54,7 +57,7 @@ fn shown(deliveries: &[Delivery]) -> String {
 }
 
 async fn next(subscription: &mut Subscription) -> String {
-    let next = tokio::time::timeout(Duration::from_secs(5), subscription.next()).await.expect("an event within 5 s");
+    let next = tokio::time::timeout(PATIENCE, subscription.next()).await.expect("an event in time");
     match next {
         Ok(deliveries) => shown(&deliveries),
         Err(cut) => format!("{cut:?}"),
@@ -223,7 +226,7 @@ async fn the_past_is_told_as_it_was_when_it_happened() {
     let mut told = 0;
     for (filter, (open, resumed)) in filters.into_iter().zip(open.iter_mut().zip(&mut resumed)) {
         while let Ok(deliveries) = open.queue.try_recv() {
-            let again = tokio::time::timeout(Duration::from_secs(5), resumed.next()).await;
+            let again = tokio::time::timeout(PATIENCE, resumed.next()).await;
             let again = again.expect("as much as before").expect("kept");
             assert_eq!(shown(&again), shown(&deliveries), "{filter:?}");
             let inner = |deliveries: &[Delivery]| {

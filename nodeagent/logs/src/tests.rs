@@ -8,6 +8,9 @@ use tokio_stream::StreamExt;
 
 use super::*;
 
+/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+
 fn line(second: u32, stream: &str, tag: &str, text: &str) -> String {
     format!("2026-01-31T12:00:{second:02}.000000000Z {stream} {tag} {text}\n")
 }
@@ -103,7 +106,7 @@ async fn big_logs_come_in_bounded_chunks() {
 async fn until(chunks: &mut ReceiverStream<Result<Chunk, LogError>>, end: &str) -> String {
     let mut text = String::new();
     while !text.ends_with(end) {
-        let chunk = tokio::time::timeout(Duration::from_secs(10), chunks.next()).await;
+        let chunk = tokio::time::timeout(PATIENCE, chunks.next()).await;
         let chunk = chunk.unwrap_or_else(|_| panic!("waiting for {end:?}, got {text:?}"));
         text += std::str::from_utf8(&chunk.expect("not over").expect("readable").data).expect("UTF-8");
     }
@@ -136,7 +139,7 @@ async fn following_goes_across_rotation_to_the_end() {
     assert_eq!(until(&mut chunks, "line 9\n").await, want);
     append(&log, &line(10, "stdout", "P", "the end"));
     end.send(()).expect("still read");
-    let rest: Vec<_> = tokio::time::timeout(Duration::from_secs(10), chunks.collect()).await.expect("ends");
+    let rest: Vec<_> = tokio::time::timeout(PATIENCE, chunks.collect()).await.expect("ends");
     let rest: Vec<u8> =
         rest.into_iter().flat_map(|chunk: Result<Chunk, LogError>| chunk.expect("readable").data).collect();
     assert_eq!(rest, b"the end");
@@ -184,7 +187,7 @@ async fn a_reader_that_goes_ends_the_following() {
     };
     let chunks = read_log(dir.path().join("0.log"), LogOptions { follow: true, ..LogOptions::default() }, over);
     drop(chunks);
-    let ended = tokio::time::timeout(Duration::from_secs(10), gone).await;
+    let ended = tokio::time::timeout(PATIENCE, gone).await;
     assert!(ended.expect("the reading ends").is_err(), "its future was dropped");
 }
 
@@ -270,7 +273,7 @@ async fn no_line_is_lost_or_repeated_while_files_are_rotated() {
         }
         writer.join().expect("written");
         end.send(()).expect("followed");
-        let followed = tokio::time::timeout(Duration::from_secs(10), follower).await;
+        let followed = tokio::time::timeout(PATIENCE, follower).await;
         is_whole(followed.expect("it ends").expect("followed"), 951, "the follower");
     }
 }

@@ -61,9 +61,9 @@ fn veths_here() -> Vec<String> {
 }
 
 pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(10);
+    let end = Instant::now() + Duration::from_secs(60);
     while !is_so() {
-        assert!(Instant::now() < end, "not within 10 s: {what}; links: {:?}", links_here());
+        assert!(Instant::now() < end, "not within 60 s: {what}; links: {:?}", links_here());
         thread::sleep(Duration::from_millis(5));
     }
 }
