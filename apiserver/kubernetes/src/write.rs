@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_auth::table::of_call;
 use minipod_apiserver_http::{Answer, Call, Failure, body, notes};
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::error::ApiError;
@@ -22,20 +21,8 @@ use crate::{
     user,
 };
 
-/// The kinds whose objects a PUT creates if they do not exist, as in Kubernetes.
-const CREATED_BY_PUT: [Kind; 10] = [
-    Kind::ClusterRole,
-    Kind::ClusterRoleBinding,
-    Kind::Endpoints,
-    Kind::Event,
-    Kind::Lease,
-    Kind::LimitRange,
-    Kind::Role,
-    Kind::RoleBinding,
-    Kind::RuntimeClass,
-    Kind::Service,
-];
-/// The kinds whose objects a PUT replaces only if it names their resourceVersion, as in Kubernetes.
+/// The kinds whose objects a PUT replaces only if it names their resourceVersion, as in Kubernetes. gRPC has no such
+/// rule, because its clients of earlier versions replace these objects without one.
 const PUT_NEEDS_VERSION: [Kind; 14] = [
     Kind::APIService,
     Kind::CSIDriver,
@@ -106,10 +93,14 @@ impl KubernetesApi {
         Ok(format.answer(201, scope, object, self.registry.now()))
     }
 
+    /// `request` is a creation, or an update that has not found its object.
     async fn store_new(&self, request: &WriteRequest<'_>, object: Object) -> Result<Object, ApiError> {
         let object = manifest::for_creation(object);
         let warnings = validate::warnings(&object);
-        let stored = self.chain.create(request, object).await?;
+        let stored = match request.operation {
+            Operation::Update => Box::pin(self.chain.create_missing(request, object)).await?,
+            _ => self.chain.create(request, object).await?,
+        };
         notes::audit(|facts| stored.key.rsplit('/').next().unwrap_or_default().clone_into(&mut facts.name));
         notes::add(|notes| notes.warnings.extend(warnings.iter().map(ToString::to_string)));
         self.extensions.convert_one(request.resource.custom(), stored.object()?).await
@@ -154,10 +145,10 @@ impl KubernetesApi {
         let apply = Apply::new(scope, call, body, update.field_owner(self.registry.now()))?;
         let applied = |old: &Object| apply.onto(Some(old));
         match self.chain.update(&update, &key, &applied).await {
-            Err(ApiError::NotFound { kind, .. }) if kind == scope.resource.kind() && call.subresource.is_empty() => {}
+            Err(error) if update.creates_after(&error) => {}
             updated => return Ok((200, updated?)),
         }
-        match self.create_missing(call, &update, apply.onto(None)?).await {
+        match self.store_new(&update, apply.onto(None)?).await {
             // Another client has created the object since the update failed.
             Err(ApiError::Exists { .. }) => Ok((200, self.chain.update(&update, &key, &applied).await?)),
             created => Ok((201, created?)),
@@ -186,27 +177,11 @@ impl KubernetesApi {
         };
         let update = params.request(Operation::Update, scope);
         match self.chain.update(&update, &scope.key(call)?, &replaced).await {
-            Err(ApiError::NotFound { kind: missing, .. })
-                if missing == kind && is_whole && CREATED_BY_PUT.contains(&kind) => {}
+            Err(error) if update.creates_after(&error) => {}
             updated => return Ok((200, updated?)),
         }
         let mut json = edit.change(scope, Json::default)?;
         decoding.check(&scope.resource, &mut json, None)?;
-        let new = scope.object(json, call)?;
-        if !new.meta().uid.is_empty() {
-            let message = "Precondition failed: no object has this uid; leave out metadata.uid to create a new one";
-            return Err(ApiError::Precondition(message.into()));
-        }
-        Ok((201, self.create_missing(call, &update, new).await?))
-    }
-
-    /// Creates the object that an update has not found. The guard has checked only the right to the update.
-    async fn create_missing(&self, call: &Call, update: &WriteRequest<'_>, new: Object) -> Result<Object, ApiError> {
-        let right = of_call(&Call { verb: "create", ..call.clone() });
-        self.chain
-            .access
-            .check(update.user, &[right])
-            .map_err(|status| ApiError::Forbidden(status.message().to_owned()))?;
-        self.store_new(&WriteRequest { operation: Operation::Create, ..update.clone() }, new).await
+        Ok((201, self.store_new(&update, scope.object(json, call)?).await?))
     }
 }

@@ -6,6 +6,7 @@
 //! | `steps.rs` | the table of the steps: their order, and who skips which |
 //! | `run_steps.rs` | performs the steps |
 //! | `create.rs`, `update.rs`, `delete.rs` | run the steps, commit, and begin again after a conflict |
+//! | `missing.rs` | creates the object that a client's update has not found |
 //! | `events.rs` | writes one event |
 //! | `helpers.rs` | changes the helpers of an existing pod |
 //! | `pod_preview.rs` | shows a new pod to the mutating webhooks |
@@ -15,6 +16,7 @@ mod create;
 mod delete;
 mod events;
 mod helpers;
+mod missing;
 mod own_objects;
 mod pod_preview;
 mod run_steps;

@@ -1,0 +1,63 @@
+//! Creates the object that a client's update has not found. gRPC and Kubernetes' HTTP API share these rules.
+
+use minipod_apiserver_auth::table::Right;
+use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_storage::error::ApiError;
+use minipod_proto::{Kind, manifest, v1::Object};
+
+use super::WriteChain;
+use crate::{
+    registry::Stored,
+    request::{Operation, WriteRequest},
+};
+
+/// The kinds whose objects an update creates if they do not exist, as in Kubernetes.
+const CREATED_BY_UPDATE: [Kind; 10] = [
+    Kind::ClusterRole,
+    Kind::ClusterRoleBinding,
+    Kind::Endpoints,
+    Kind::Event,
+    Kind::Lease,
+    Kind::LimitRange,
+    Kind::Role,
+    Kind::RoleBinding,
+    Kind::RuntimeClass,
+    Kind::Service,
+];
+
+impl WriteRequest<'_> {
+    /// Whether a replacement or a server-side apply that has failed with `error` goes on with
+    /// [`WriteChain::create_missing`].
+    pub fn creates_after(&self, error: &ApiError) -> bool {
+        let kind = self.resource.kind();
+        matches!(error, ApiError::NotFound { kind: missing, .. } if *missing == kind)
+            && self.subresource == Subresource::None
+            && (self.is_apply || CREATED_BY_UPDATE.contains(&kind))
+    }
+}
+
+impl WriteChain {
+    /// Creates the object that `update` has not found. `new` must have its namespace.
+    ///
+    /// # Errors
+    /// When a replacement names a uid, or the user lacks the right to create the object. Otherwise as
+    /// [`WriteChain::create`].
+    pub async fn create_missing(&self, update: &WriteRequest<'_>, new: Object) -> Result<Stored, ApiError> {
+        let (resource, meta) = (&update.resource, new.meta());
+        // A client that has read the object sends its uid. That client must not bring back a deleted object. A
+        // server-side apply has checked the uid by its own rule.
+        if !update.is_apply && !meta.uid.is_empty() {
+            let message = "Precondition failed: no object has this uid; leave out metadata.uid to create a new one";
+            return Err(ApiError::Precondition(message.into()));
+        }
+        // The guard of the call has checked only the right to the update.
+        let right = Right {
+            namespace: if resource.is_namespaced() { meta.namespace.clone() } else { String::new() },
+            name: meta.name.clone(),
+            ..Right::new("create", resource.group(), resource.plural())
+        };
+        self.access.check(update.user, &[right]).map_err(|status| ApiError::Forbidden(status.message().to_owned()))?;
+        let request = WriteRequest { operation: Operation::Create, ..update.clone() };
+        self.create(&request, manifest::for_creation(new)).await
+    }
+}
