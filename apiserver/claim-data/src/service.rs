@@ -6,6 +6,7 @@ use futures_util::{StreamExt, stream};
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::keys;
 use minipod_backup::Manifest;
+use minipod_component_base::grpc_service;
 use minipod_controllers::View;
 use minipod_proto::{
     Kind, Resource,
@@ -73,8 +74,21 @@ impl ClaimDataApi {
     }
 }
 
-#[tonic::async_trait]
-impl claim_data_server::ClaimData for ClaimDataApi {
+type ReadBackupStream = stream::Iter<std::vec::IntoIter<Result<BackupObject, Status>>>;
+
+grpc_service! {
+    impl claim_data_server::ClaimData for ClaimDataApi {
+        type ReadBackupStream;
+        fn measure(MeasureClaimsRequest) -> MeasuredClaims;
+        fn list_backups(BackupName) -> BackupList;
+        fn read_backup(BackupName) -> ReadBackupStream;
+        fn delete_backup(BackupName) -> BackupList;
+        fn password(BackupName) -> BackupPassword;
+        fn discard(DiscardCopiesRequest) -> DiscardedCopies;
+    }
+}
+
+impl ClaimDataApi {
     async fn measure(&self, request: Request<MeasureClaimsRequest>) -> Result<Response<MeasuredClaims>, Status> {
         let MeasureClaimsRequest { namespace, claim: name } = request.into_inner();
         let mut by_node = BTreeMap::<String, Vec<CopyName>>::new();
@@ -95,9 +109,7 @@ impl claim_data_server::ClaimData for ClaimDataApi {
         Ok(Response::new(BackupList { backups: all.into_iter().map(summary).collect() }))
     }
 
-    type ReadBackupStream = stream::Iter<std::vec::IntoIter<Result<BackupObject, Status>>>;
-
-    async fn read_backup(&self, request: Request<BackupName>) -> Result<Response<Self::ReadBackupStream>, Status> {
+    async fn read_backup(&self, request: Request<BackupName>) -> Result<Response<ReadBackupStream>, Status> {
         let user = Caller::of(&request).user;
         let request = request.into_inner();
         if request.namespace.is_empty() {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use minipod_apiserver_members::cluster_keys::Keeper;
+use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
     ExportKeysRequest, RotateKeyRequest, RotateKeyResponse, SharedFilesResponse, cluster_keys_server::ClusterKeys,
 };
@@ -11,8 +12,14 @@ use tonic::{Request, Response, Status};
 /// The service ClusterKeys.
 pub struct ClusterKeysApi(pub Arc<Keeper>);
 
-#[tonic::async_trait]
-impl ClusterKeys for ClusterKeysApi {
+grpc_service! {
+    impl ClusterKeys for ClusterKeysApi {
+        fn rotate(RotateKeyRequest) -> RotateKeyResponse;
+        fn export(ExportKeysRequest) -> SharedFilesResponse;
+    }
+}
+
+impl ClusterKeysApi {
     async fn rotate(&self, request: Request<RotateKeyRequest>) -> Result<Response<RotateKeyResponse>, Status> {
         Ok(Response::new(self.0.rotate(request.into_inner().discard_lost).await?))
     }

@@ -14,6 +14,7 @@ use std::{
 
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::chain::WriteChain;
+use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind, Resource,
     v1::{
@@ -173,8 +174,18 @@ fn wrong_answer() -> Status {
     Status::internal("the scheduler has answered another question than it was asked")
 }
 
-#[tonic::async_trait]
-impl Explaining for ExplainingApi {
+type AnswerStream = ReceiverStream<Result<SchedulerQuestion, Status>>;
+
+grpc_service! {
+    impl Explaining for ExplainingApi {
+        type AnswerStream;
+        fn explain(ExplainRequest) -> Explanation;
+        fn fit(FitRequest) -> FitResponse;
+        fn answer(Streaming<SchedulerMessage>) -> AnswerStream;
+    }
+}
+
+impl ExplainingApi {
     async fn explain(&self, request: Request<ExplainRequest>) -> Result<Response<Explanation>, Status> {
         let request = request.into_inner();
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
@@ -225,12 +236,7 @@ impl Explaining for ExplainingApi {
         }
     }
 
-    type AnswerStream = ReceiverStream<Result<SchedulerQuestion, Status>>;
-
-    async fn answer(
-        &self,
-        request: Request<Streaming<SchedulerMessage>>,
-    ) -> Result<Response<Self::AnswerStream>, Status> {
+    async fn answer(&self, request: Request<Streaming<SchedulerMessage>>) -> Result<Response<AnswerStream>, Status> {
         let mut inbound = request.into_inner();
         let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await;
         let Ok(Ok(Some(SchedulerMessage { message: Some(Message::Hello(hello)), .. }))) = first else {

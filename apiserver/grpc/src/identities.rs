@@ -23,6 +23,7 @@ use minipod_apiserver_write::{
     registry::Registry,
     request::{Operation, WriteRequest},
 };
+use minipod_component_base::grpc_service;
 use minipod_identity::{
     User,
     authority::{MONTH, Subject, YEAR},
@@ -302,8 +303,22 @@ fn decoded(item: &Item) -> (TokenRecord, i64) {
     (TokenRecord::decode(item.value.as_slice()).unwrap_or_default(), item.revision)
 }
 
-#[tonic::async_trait]
-impl identities_server::Identities for IdentitiesApi {
+grpc_service! {
+    impl identities_server::Identities for IdentitiesApi {
+        fn who_am_i(WhoAmIRequest) -> WhoAmIResponse;
+        fn can_i(CanIRequest) -> CanIResponse;
+        fn create_token(CreateTokenRequest) -> TokenResponse;
+        fn pod_token(PodTokenRequest) -> TokenResponse;
+        fn review_token(ReviewTokenRequest) -> ReviewTokenResponse;
+        fn create_join_token(CreateJoinTokenRequest) -> CreateJoinTokenResponse;
+        fn list_join_tokens(ListJoinTokensRequest) -> ListJoinTokensResponse;
+        fn delete_join_token(DeleteJoinTokenRequest) -> DeleteJoinTokenResponse;
+        fn join(JoinRequest) -> JoinResponse;
+        fn renew(RenewRequest) -> JoinResponse;
+    }
+}
+
+impl IdentitiesApi {
     async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<WhoAmIResponse>, Status> {
         let user = &Caller::of(&request).user;
         Ok(Response::new(WhoAmIResponse { user: user.name.clone(), groups: user.groups.clone() }))

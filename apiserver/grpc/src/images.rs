@@ -10,6 +10,7 @@ use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::streams::{FIRST_MESSAGE, READY, pump_data};
 use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
 use minipod_apiserver_write::registry::Registry;
+use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
     v1::{
@@ -104,8 +105,23 @@ enum Piece {
     Complete,
 }
 
-#[tonic::async_trait]
-impl images_server::Images for ImagesApi {
+type SaveStream = ReceiverStream<Result<ImageChunk, Status>>;
+type PullStream = ReceiverStream<Result<ImagePullNews, Status>>;
+
+grpc_service! {
+    impl images_server::Images for ImagesApi {
+        type SaveStream;
+        type PullStream;
+        fn load(Streaming<ImageLoadRequest>) -> ImageLoadSummary;
+        fn list(ImageListRequest) -> ImageListSummary;
+        fn prune(ImagePruneRequest) -> ImageListSummary;
+        fn remove(ImageRemoveRequest) -> ImageListSummary;
+        fn save(ImageSaveRequest) -> SaveStream;
+        fn pull(ImagePullRequest) -> PullStream;
+    }
+}
+
+impl ImagesApi {
     async fn load(&self, request: Request<Streaming<ImageLoadRequest>>) -> Result<Response<ImageLoadSummary>, Status> {
         let mut inbound = request.into_inner();
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
@@ -173,9 +189,7 @@ impl images_server::Images for ImagesApi {
         Ok(Response::new(self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await))
     }
 
-    type SaveStream = ReceiverStream<Result<ImageChunk, Status>>;
-
-    async fn save(&self, request: Request<ImageSaveRequest>) -> Result<Response<Self::SaveStream>, Status> {
+    async fn save(&self, request: Request<ImageSaveRequest>) -> Result<Response<SaveStream>, Status> {
         let request = request.into_inner();
         let (image, several) = match (request.image, request.images) {
             // A single image goes into the field `image`, which agents of all versions know.
@@ -214,9 +228,7 @@ impl images_server::Images for ImagesApi {
         Err(refused)
     }
 
-    type PullStream = ReceiverStream<Result<ImagePullNews, Status>>;
-
-    async fn pull(&self, request: Request<ImagePullRequest>) -> Result<Response<Self::PullStream>, Status> {
+    async fn pull(&self, request: Request<ImagePullRequest>) -> Result<Response<PullStream>, Status> {
         let request = request.into_inner();
         if request.image.is_empty() {
             return Err(ApiError::Invalid("image: empty; say which to pull".into()).into());

@@ -12,6 +12,7 @@ use minipod_apiserver_storage::{
 };
 use minipod_apiserver_tunnels::{Tunnels, servers};
 use minipod_apiserver_write::registry::Registry;
+use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
     v1::{
@@ -48,11 +49,19 @@ impl InspectionsApi {
     }
 }
 
-#[tonic::async_trait]
-impl Inspections for InspectionsApi {
-    type StoreStream = ReceiverStream<Result<StorePiece, Status>>;
+type StoreStream = ReceiverStream<Result<StorePiece, Status>>;
 
-    async fn store(&self, _: Request<InspectStoreRequest>) -> Result<Response<Self::StoreStream>, Status> {
+grpc_service! {
+    impl Inspections for InspectionsApi {
+        type StoreStream;
+        fn store(InspectStoreRequest) -> StoreStream;
+        fn members(InspectMembersRequest) -> MembersInspection;
+        fn node(InspectNodeRequest) -> NodeInspection;
+    }
+}
+
+impl InspectionsApi {
+    async fn store(&self, _: Request<InspectStoreRequest>) -> Result<Response<StoreStream>, Status> {
         let storage = self.registry.storage.clone();
         let revision = storage.revision().await.map_err(ApiError::from)?;
         let empty = StorePiece {

@@ -3,14 +3,20 @@
 use std::sync::Arc;
 
 use minipod_apiserver_auth::Access;
+use minipod_component_base::grpc_service;
 use minipod_proto::v1::{ReviewPageRequest, ReviewPageResponse, node_pages_server::NodePages};
 use tonic::{Code, Request, Response, Status};
 
 /// The service NodePages.
 pub struct NodePagesApi(pub Arc<Access>);
 
-#[tonic::async_trait]
-impl NodePages for NodePagesApi {
+grpc_service! {
+    impl NodePages for NodePagesApi {
+        fn review(ReviewPageRequest) -> ReviewPageResponse;
+    }
+}
+
+impl NodePagesApi {
     async fn review(&self, request: Request<ReviewPageRequest>) -> Result<Response<ReviewPageResponse>, Status> {
         let review = match self.0.review_page(request.get_ref()).await {
             Ok(()) => ReviewPageResponse { authenticated: true, allowed: true, reason: String::new() },

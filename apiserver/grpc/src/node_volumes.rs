@@ -8,6 +8,7 @@ use minipod_apiserver_nodes::volumes::{
 };
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
+use minipod_component_base::grpc_service;
 use minipod_controllers::volumes::attachments;
 use minipod_proto::{
     Kind, Resource,
@@ -105,8 +106,15 @@ impl NodeVolumesApi {
     }
 }
 
-#[tonic::async_trait]
-impl NodeVolumes for NodeVolumesApi {
+grpc_service! {
+    impl NodeVolumes for NodeVolumesApi {
+        fn describe(DescribeVolumeRequest) -> VolumeDescription;
+        fn report(NodeVolumesReport) -> NodeVolumesAnswer;
+        fn report_expansion(ExpansionReport) -> ExpansionAnswer;
+    }
+}
+
+impl NodeVolumesApi {
     async fn describe(&self, request: Request<DescribeVolumeRequest>) -> Result<Response<VolumeDescription>, Status> {
         let DescribeVolumeRequest { node, volume, await_attachment } = request.into_inner();
         let (pod, Described { mut volume, tokens, are_tokens_secrets }) =

@@ -13,6 +13,7 @@ use minipod_apiserver_nodes::{
 };
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
+use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
     v1::{
@@ -40,8 +41,13 @@ impl NodeAccessApi {
     }
 }
 
-#[tonic::async_trait]
-impl node_access_server::NodeAccess for NodeAccessApi {
+grpc_service! {
+    impl node_access_server::NodeAccess for NodeAccessApi {
+        fn accept(AcceptNodeRequest) -> AcceptNodeResponse;
+    }
+}
+
+impl NodeAccessApi {
     async fn accept(&self, request: Request<AcceptNodeRequest>) -> Result<Response<AcceptNodeResponse>, Status> {
         let request = request.into_inner();
         let node = keys::object_key(Kind::Node, "", &request.node)?;
@@ -83,11 +89,20 @@ impl NodesApi {
     }
 }
 
-#[tonic::async_trait]
-impl nodes_server::Nodes for NodesApi {
-    type SessionStream = Pin<Box<dyn Stream<Item = Result<ServerMessage, Status>> + Send>>;
-    type TunnelStream = ReceiverStream<Result<TunnelFrame, Status>>;
+type SessionStream = Pin<Box<dyn Stream<Item = Result<ServerMessage, Status>> + Send>>;
+type TunnelStream = ReceiverStream<Result<TunnelFrame, Status>>;
 
+grpc_service! {
+    impl nodes_server::Nodes for NodesApi {
+        type SessionStream;
+        type TunnelStream;
+        fn register(RegisterRequest) -> RegisterResponse;
+        fn session(Streaming<AgentMessage>) -> SessionStream;
+        fn tunnel(Streaming<TunnelFrame>) -> TunnelStream;
+    }
+}
+
+impl NodesApi {
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
         if let (Some(name), Some(given)) = (Caller::of(&request).user.node_name(), &request.get_ref().node) {
             let known = self.shared.registry.cache.get(Kind::Node, name);
@@ -99,10 +114,7 @@ impl nodes_server::Nodes for NodesApi {
         Ok(Response::new(RegisterResponse { api_servers: Some(self.shared.api_servers()), ..registered }))
     }
 
-    async fn session(
-        &self,
-        request: Request<Streaming<AgentMessage>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
+    async fn session(&self, request: Request<Streaming<AgentMessage>>) -> Result<Response<SessionStream>, Status> {
         let inbound = |message| Inbound::Decoded(Box::new(message));
         let request =
             request.map(|messages| Box::pin(messages.map(move |message| message.map(inbound))) as InboundStream);
@@ -110,7 +122,7 @@ impl nodes_server::Nodes for NodesApi {
         Ok(Response::new(Box::pin(messages.map(|message| wire::decoded(&message?)))))
     }
 
-    async fn tunnel(&self, request: Request<Streaming<TunnelFrame>>) -> Result<Response<Self::TunnelStream>, Status> {
+    async fn tunnel(&self, request: Request<Streaming<TunnelFrame>>) -> Result<Response<TunnelStream>, Status> {
         let caller = Caller::of(&request);
         Ok(Response::new(self.tunnels.arrive(request.into_inner(), caller.user.node_name()).await?))
     }

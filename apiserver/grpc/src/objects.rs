@@ -16,6 +16,7 @@ use minipod_apiserver_write::{
     registry::{Registry, Stored, delete::DeleteOptions},
     request::Operation,
 };
+use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind, manifest, names,
     v1::{
@@ -102,7 +103,7 @@ impl ObjectsApi {
     ///
     /// # Errors
     /// When there are too many objects for one call. Then none is created.
-    async fn create_many(
+    async fn create_each(
         &self,
         request: CreateManyRequest,
         params: &WriteParams,
@@ -366,10 +367,27 @@ impl Token {
     }
 }
 
-#[tonic::async_trait]
-impl objects_server::Objects for ObjectsApi {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
+type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
 
+grpc_service! {
+    impl objects_server::Objects for ObjectsApi {
+        type WatchStream;
+        fn create(CreateRequest) -> Object;
+        fn create_many(CreateManyRequest) -> CreateManyResponse;
+        fn get(GetRequest) -> Object;
+        fn list(ListRequest) -> ListResponse;
+        fn update(UpdateRequest) -> Object;
+        fn update_status(UpdateRequest) -> Object;
+        fn update_ephemeral_containers(UpdateRequest) -> Object;
+        fn patch(PatchRequest) -> Object;
+        fn resize(ResizeRequest) -> Object;
+        fn delete(DeleteRequest) -> DeleteResponse;
+        fn evict(EvictRequest) -> DeleteResponse;
+        fn watch(WatchRequest) -> WatchStream;
+    }
+}
+
+impl ObjectsApi {
     async fn create(&self, request: Request<CreateRequest>) -> Result<Response<Object>, Status> {
         let params = WriteParams::of(&request);
         Ok(Response::new(wire::decoded(&self.create_encoded(request.into_inner(), &params).await?)?))
@@ -377,7 +395,7 @@ impl objects_server::Objects for ObjectsApi {
 
     async fn create_many(&self, request: Request<CreateManyRequest>) -> Result<Response<CreateManyResponse>, Status> {
         let params = WriteParams::of(&request);
-        Ok(Response::new(self.create_many(request.into_inner(), &params).await?))
+        Ok(Response::new(self.create_each(request.into_inner(), &params).await?))
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Object>, Status> {
@@ -439,7 +457,7 @@ impl objects_server::Objects for ObjectsApi {
         Ok(Response::new(self.chain.evict(&user, request.into_inner()).await?))
     }
 
-    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchStream>, Status> {
         let events = self.open_watch(request.into_inner()).await?;
         Ok(Response::new(Box::pin(events.map(|event| wire::decoded(&event?)))))
     }

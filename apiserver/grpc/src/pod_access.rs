@@ -11,6 +11,7 @@ use minipod_apiserver_tunnels::streams::{FIRST_MESSAGE, Input, Output, READY, co
 use minipod_apiserver_tunnels::{Party, Tunnel, Tunnels};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
+use minipod_component_base::grpc_service;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
@@ -193,15 +194,29 @@ fn container_of(pod: &Pod, key: &str, wanted: &str) -> Result<String, ApiError> 
     }
 }
 
-#[tonic::async_trait]
-impl pod_access_server::PodAccess for PodAccessApi {
-    type LogsStream = ReceiverStream<Result<LogChunk, Status>>;
-    type ExecStream = ReceiverStream<Result<ExecFrame, Status>>;
-    type AttachStream = ReceiverStream<Result<ExecFrame, Status>>;
-    type CopyStream = ReceiverStream<Result<CopyFrame, Status>>;
-    type PortForwardStream = ReceiverStream<Result<PortFrame, Status>>;
+type LogsStream = ReceiverStream<Result<LogChunk, Status>>;
+type ExecStream = ReceiverStream<Result<ExecFrame, Status>>;
+type AttachStream = ReceiverStream<Result<ExecFrame, Status>>;
+type CopyStream = ReceiverStream<Result<CopyFrame, Status>>;
+type PortForwardStream = ReceiverStream<Result<PortFrame, Status>>;
 
-    async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
+grpc_service! {
+    impl pod_access_server::PodAccess for PodAccessApi {
+        type LogsStream;
+        type ExecStream;
+        type AttachStream;
+        type CopyStream;
+        type PortForwardStream;
+        fn logs(LogsRequest) -> LogsStream;
+        fn exec(Streaming<ExecFrame>) -> ExecStream;
+        fn attach(Streaming<ExecFrame>) -> AttachStream;
+        fn copy(Streaming<CopyFrame>) -> CopyStream;
+        fn port_forward(Streaming<PortFrame>) -> PortForwardStream;
+    }
+}
+
+impl PodAccessApi {
+    async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<LogsStream>, Status> {
         let party = Party::user(&Caller::of(&request).user);
         let mut request = request.into_inner();
         let (pod, node, container) = self.find(&request.namespace, &request.pod, &request.container).await?;
@@ -217,7 +232,7 @@ impl pod_access_server::PodAccess for PodAccessApi {
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
-    async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::ExecStream>, Status> {
+    async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<ExecStream>, Status> {
         let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
         let start: ExecStart = match first {
@@ -228,7 +243,7 @@ impl pod_access_server::PodAccess for PodAccessApi {
         Ok(Response::new(self.open_exec(&user, start, outputs, inbound).await?))
     }
 
-    async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::AttachStream>, Status> {
+    async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<AttachStream>, Status> {
         let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
         let start: AttachStart = match first {
@@ -239,7 +254,7 @@ impl pod_access_server::PodAccess for PodAccessApi {
         Ok(Response::new(self.open_attach(&user, start, outputs, Detach::Never, inbound).await?))
     }
 
-    async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<Self::CopyStream>, Status> {
+    async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<CopyStream>, Status> {
         let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
         let mut start: CopyStart = match first {
@@ -260,7 +275,7 @@ impl pod_access_server::PodAccess for PodAccessApi {
     async fn port_forward(
         &self,
         request: Request<Streaming<PortFrame>>,
-    ) -> Result<Response<Self::PortForwardStream>, Status> {
+    ) -> Result<Response<PortForwardStream>, Status> {
         let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
         let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
         let start: PortStart = match first {

@@ -10,6 +10,7 @@ use minipod_apiserver_write::{
     registry::{Verdict, delete::DeleteOptions},
     request::{Operation, WriteRequest},
 };
+use minipod_component_base::grpc_service;
 use minipod_identity::User;
 use minipod_proto::{
     Kind,
@@ -106,8 +107,15 @@ fn is_outdated(pod: &Pod, item: &Item) -> bool {
     !item.outdated_nomination.is_empty() && pod.status().nominated_node_name == item.outdated_nomination
 }
 
-#[tonic::async_trait]
-impl scheduling_server::Scheduling for SchedulingApi {
+grpc_service! {
+    impl scheduling_server::Scheduling for SchedulingApi {
+        fn bind_batch(BindBatchRequest) -> BindBatchResponse;
+        fn preempt(PreemptRequest) -> PreemptResponse;
+        fn report_unschedulable(ReportUnschedulableRequest) -> ReportUnschedulableResponse;
+    }
+}
+
+impl SchedulingApi {
     async fn bind_batch(&self, request: Request<BindBatchRequest>) -> Result<Response<BindBatchResponse>, Status> {
         let results = self.chain.binder.bind(request.into_inner()).await?;
         Ok(Response::new(BindBatchResponse { results }))

@@ -5,6 +5,7 @@ use std::{pin::Pin, sync::Arc};
 use minipod_apiserver_members::{Members, peers::OLDER};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
+use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
     StoreAddMemberRequest, StoreMembers, StoreRemoveMemberRequest, StoreSnapshotPiece, StoreSnapshotRequest,
     StoreStatus, StoreStatusRequest, store_admin_server::StoreAdmin, stores_server::Stores,
@@ -27,8 +28,13 @@ impl StoresApi {
     }
 }
 
-#[tonic::async_trait]
-impl Stores for StoresApi {
+grpc_service! {
+    impl Stores for StoresApi {
+        fn status(StoreStatusRequest) -> StoreStatus;
+    }
+}
+
+impl StoresApi {
     async fn status(&self, _: Request<StoreStatusRequest>) -> Result<Response<StoreStatus>, Status> {
         let kind = if self.members.is_own() { "embedded" } else { "etcd" }.to_owned();
         let mut store_status = StoreStatus { kind, members: self.members.report().await?, servers: Vec::new() };
@@ -42,11 +48,19 @@ impl Stores for StoresApi {
     }
 }
 
-#[tonic::async_trait]
-impl StoreAdmin for StoresApi {
-    type SnapshotStream = Pin<Box<dyn Stream<Item = Result<StoreSnapshotPiece, Status>> + Send>>;
+type SnapshotStream = Pin<Box<dyn Stream<Item = Result<StoreSnapshotPiece, Status>> + Send>>;
 
-    async fn snapshot(&self, _: Request<StoreSnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+grpc_service! {
+    impl StoreAdmin for StoresApi {
+        type SnapshotStream;
+        fn snapshot(StoreSnapshotRequest) -> SnapshotStream;
+        fn add_member(StoreAddMemberRequest) -> StoreMembers;
+        fn remove_member(StoreRemoveMemberRequest) -> StoreMembers;
+    }
+}
+
+impl StoresApi {
+    async fn snapshot(&self, _: Request<StoreSnapshotRequest>) -> Result<Response<SnapshotStream>, Status> {
         // The snapshot may come from a member that is behind the others. This read waits until such a member has caught
         // up, and fails if the member is cut off from the others.
         let warning = match self.registry.storage.revision().await {

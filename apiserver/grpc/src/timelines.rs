@@ -11,6 +11,7 @@ use std::{
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::Registry;
+use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
     v1::{PodStage, Timeline, TimelineRequest, open_stream, timelines_server, tunnel_frame::Frame},
@@ -72,8 +73,13 @@ impl TimelinesApi {
     }
 }
 
-#[tonic::async_trait]
-impl timelines_server::Timelines for TimelinesApi {
+grpc_service! {
+    impl timelines_server::Timelines for TimelinesApi {
+        fn get(TimelineRequest) -> Timeline;
+    }
+}
+
+impl TimelinesApi {
     async fn get(&self, request: Request<TimelineRequest>) -> Result<Response<Timeline>, Status> {
         Ok(Response::new(self.timeline(request.into_inner()).await?))
     }

@@ -7,6 +7,7 @@ use minipod_apiserver_cache::{Filter, entry::Entry};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::Registry;
+use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind,
     v1::{MeasureRequest, NodeUsage, UsageReport, UsageRequest, open_stream, tunnel_frame::Frame, usage_server::Usage},
@@ -70,8 +71,14 @@ impl UsageApi {
     }
 }
 
-#[tonic::async_trait]
-impl Usage for UsageApi {
+grpc_service! {
+    impl Usage for UsageApi {
+        fn nodes(UsageRequest) -> UsageReport;
+        fn pods(UsageRequest) -> UsageReport;
+    }
+}
+
+impl UsageApi {
     async fn nodes(&self, request: Request<UsageRequest>) -> Result<Response<UsageReport>, Status> {
         let nodes = self.selected(Kind::Node, request.get_ref()).await?;
         let nodes = self.measure(nodes.iter().map(|node| (node.key.clone(), Vec::new())).collect()).await;

@@ -1,13 +1,19 @@
 //! The service Versions: the version of this API server.
 
+use minipod_component_base::grpc_service;
 use minipod_proto::v1::{ServerVersion, VersionRequest, versions_server::Versions};
 use tonic::{Request, Response, Status};
 
 /// The service Versions.
 pub struct VersionsApi;
 
-#[tonic::async_trait]
-impl Versions for VersionsApi {
+grpc_service! {
+    impl Versions for VersionsApi {
+        fn get(VersionRequest) -> ServerVersion;
+    }
+}
+
+impl VersionsApi {
     async fn get(&self, _: Request<VersionRequest>) -> Result<Response<ServerVersion>, Status> {
         Ok(Response::new(ServerVersion { version: minipod_component_base::version::full().to_owned() }))
     }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use minipod_apiserver_tunnels::relay::Dialer;
+use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
     InspectMembersRequest, MemberHash, StoreMember, StoreMemberStatus, StorePeerStatusRequest,
     store_peers_client::StorePeersClient, store_peers_server::StorePeers,
@@ -91,8 +92,14 @@ pub async fn hash_of(member: &Remote, revision: i64) -> Result<MemberHash, Strin
 /// Answers other API servers with the status and the hash of the member in this process.
 pub struct PeersApi(pub Remote);
 
-#[tonic::async_trait]
-impl StorePeers for PeersApi {
+grpc_service! {
+    impl StorePeers for PeersApi {
+        fn status(StorePeerStatusRequest) -> StoreMember;
+        fn hash(InspectMembersRequest) -> MemberHash;
+    }
+}
+
+impl PeersApi {
     async fn status(&self, _: Request<StorePeerStatusRequest>) -> Result<Response<StoreMember>, Status> {
         let member_status = self.0.status().await.map_err(|error| Status::unavailable(with_causes(&error)))?;
         let id = member_status.member_id;

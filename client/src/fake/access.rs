@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
+use minipod_component_base::grpc_service;
 use minipod_proto::Kind;
 use minipod_proto::v1::images_server::Images;
 use minipod_proto::v1::pod_access_server::PodAccess;
@@ -22,16 +23,30 @@ use super::Shared;
 /// Maximum number of frames that wait to be sent to the client.
 const EXEC_QUEUE: usize = 4;
 
-#[tonic::async_trait]
-impl PodAccess for Shared {
-    type LogsStream = Pin<Box<dyn Stream<Item = Result<LogChunk, Status>> + Send>>;
-    type ExecStream = Pin<Box<dyn Stream<Item = Result<ExecFrame, Status>> + Send>>;
-    type AttachStream = Pin<Box<dyn Stream<Item = Result<ExecFrame, Status>> + Send>>;
-    type CopyStream = Pin<Box<dyn Stream<Item = Result<CopyFrame, Status>> + Send>>;
-    type PortForwardStream = Pin<Box<dyn Stream<Item = Result<PortFrame, Status>> + Send>>;
+type LogsStream = Pin<Box<dyn Stream<Item = Result<LogChunk, Status>> + Send>>;
+type ExecStream = Pin<Box<dyn Stream<Item = Result<ExecFrame, Status>> + Send>>;
+type AttachStream = Pin<Box<dyn Stream<Item = Result<ExecFrame, Status>> + Send>>;
+type CopyStream = Pin<Box<dyn Stream<Item = Result<CopyFrame, Status>> + Send>>;
+type PortForwardStream = Pin<Box<dyn Stream<Item = Result<PortFrame, Status>> + Send>>;
 
+grpc_service! {
+    impl PodAccess for Shared {
+        type LogsStream;
+        type ExecStream;
+        type AttachStream;
+        type CopyStream;
+        type PortForwardStream;
+        fn logs(LogsRequest) -> LogsStream;
+        fn port_forward(Streaming<PortFrame>) -> PortForwardStream;
+        fn copy(Streaming<CopyFrame>) -> CopyStream;
+        fn attach(Streaming<ExecFrame>) -> AttachStream;
+        fn exec(Streaming<ExecFrame>) -> ExecStream;
+    }
+}
+
+impl Shared {
     /// Sends the log that the test has set, in pieces of seven bytes.
-    async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
+    async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<LogsStream>, Status> {
         let request = request.into_inner();
         let mut state = self.call("logs")?;
         let key = format!("{}/{}/{}", request.namespace, request.pod, request.container);
@@ -50,7 +65,7 @@ impl PodAccess for Shared {
     async fn port_forward(
         &self,
         request: Request<Streaming<PortFrame>>,
-    ) -> Result<Response<Self::PortForwardStream>, Status> {
+    ) -> Result<Response<PortForwardStream>, Status> {
         let mut input = request.into_inner();
         drop(self.call("port_forward")?);
         let Some(PortFrame { frame: Some(port_frame::Frame::Start(start)) }) = input.message().await? else {
@@ -75,7 +90,7 @@ impl PodAccess for Shared {
 
     /// Records copies into containers, so that the test can inspect them. A copy out of a container returns the frames
     /// that the test has set, whatever the path.
-    async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<Self::CopyStream>, Status> {
+    async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<CopyStream>, Status> {
         let mut input = request.into_inner();
         let out = self.call("copy")?.copy_out.clone();
         let Some(CopyFrame { frame: Some(copy_frame::Frame::Start(start)) }) = input.message().await? else {
@@ -106,7 +121,7 @@ impl PodAccess for Shared {
 
     /// With input, every container acts as `cat`, and exits with code 5 at the end of its input. Without input, it
     /// prints `attached` and exits with code 4.
-    async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::AttachStream>, Status> {
+    async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<AttachStream>, Status> {
         let mut input = request.into_inner();
         drop(self.call("attach")?);
         let Some(ExecFrame { frame: Some(Frame::Attach(start)) }) = input.message().await? else {
@@ -127,7 +142,7 @@ impl PodAccess for Shared {
 
     /// Knows the commands `cat`, `exit N`, `echo TEXT` and `err TEXT`. `err` prints to stderr and exits with code 1.
     /// Any other command fails to start.
-    async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<Self::ExecStream>, Status> {
+    async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<ExecStream>, Status> {
         let mut input = request.into_inner();
         drop(self.call("exec")?);
         let Some(ExecFrame { frame: Some(Frame::Start(start)) }) = input.message().await? else {
@@ -179,8 +194,23 @@ fn frame(frame: Frame) -> ExecFrame {
     ExecFrame { frame: Some(frame) }
 }
 
-#[tonic::async_trait]
-impl Images for Shared {
+type SaveStream = ReceiverStream<Result<ImageChunk, Status>>;
+type PullStream = ReceiverStream<Result<ImagePullNews, Status>>;
+
+grpc_service! {
+    impl Images for Shared {
+        type SaveStream;
+        type PullStream;
+        fn load(Streaming<ImageLoadRequest>) -> ImageLoadSummary;
+        fn remove(ImageRemoveRequest) -> ImageListSummary;
+        fn save(ImageSaveRequest) -> SaveStream;
+        fn pull(ImagePullRequest) -> PullStream;
+        fn prune(ImagePruneRequest) -> ImageListSummary;
+        fn list(ImageListRequest) -> ImageListSummary = list_images;
+    }
+}
+
+impl Shared {
     async fn load(&self, request: Request<Streaming<ImageLoadRequest>>) -> Result<Response<ImageLoadSummary>, Status> {
         let mut input = request.into_inner();
         drop(self.call("load")?);
@@ -219,16 +249,12 @@ impl Images for Shared {
         Ok(Response::new(ImageListSummary::default()))
     }
 
-    type SaveStream = ReceiverStream<Result<ImageChunk, Status>>;
-
-    async fn save(&self, _: Request<ImageSaveRequest>) -> Result<Response<Self::SaveStream>, Status> {
+    async fn save(&self, _: Request<ImageSaveRequest>) -> Result<Response<SaveStream>, Status> {
         drop(self.call("save_image")?);
         Err(Status::not_found("the fake keeps no image"))
     }
 
-    type PullStream = ReceiverStream<Result<ImagePullNews, Status>>;
-
-    async fn pull(&self, _: Request<ImagePullRequest>) -> Result<Response<Self::PullStream>, Status> {
+    async fn pull(&self, _: Request<ImagePullRequest>) -> Result<Response<PullStream>, Status> {
         drop(self.call("pull_image")?);
         Err(Status::failed_precondition("the fake knows no registry"))
     }
@@ -239,7 +265,7 @@ impl Images for Shared {
         Ok(Response::new(ImageListSummary::default()))
     }
 
-    async fn list(&self, request: Request<ImageListRequest>) -> Result<Response<ImageListSummary>, Status> {
+    async fn list_images(&self, request: Request<ImageListRequest>) -> Result<Response<ImageListSummary>, Status> {
         let state = self.call("list_images")?;
         let wanted = request.into_inner().nodes;
         let nodes = state.objects.keys().filter(|(kind, _)| *kind == Kind::Node).map(|(_, key)| key.clone());

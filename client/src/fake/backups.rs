@@ -1,5 +1,6 @@
 //! The fake's service `ClaimData`. It has one list of backups for all repositories, and no nodes that have data.
 
+use minipod_component_base::grpc_service;
 use minipod_proto::v1::claim_data_server::ClaimData;
 use minipod_proto::v1::{
     BackupList, BackupName, BackupObject, BackupPassword, BackupSummary, DiscardCopiesRequest, DiscardedCopies,
@@ -18,10 +19,21 @@ impl Fake {
     }
 }
 
-#[tonic::async_trait]
-impl ClaimData for Shared {
-    type ReadBackupStream = tokio_stream::Iter<std::vec::IntoIter<Result<BackupObject, Status>>>;
+type ReadBackupStream = tokio_stream::Iter<std::vec::IntoIter<Result<BackupObject, Status>>>;
 
+grpc_service! {
+    impl ClaimData for Shared {
+        type ReadBackupStream;
+        fn measure(MeasureClaimsRequest) -> MeasuredClaims;
+        fn list_backups(BackupName) -> BackupList;
+        fn read_backup(BackupName) -> ReadBackupStream;
+        fn delete_backup(BackupName) -> BackupList;
+        fn password(BackupName) -> BackupPassword;
+        fn discard(DiscardCopiesRequest) -> DiscardedCopies;
+    }
+}
+
+impl Shared {
     async fn measure(&self, _: Request<MeasureClaimsRequest>) -> Answer<MeasuredClaims> {
         Ok(Response::new(MeasuredClaims::default()))
     }
@@ -34,7 +46,7 @@ impl ClaimData for Shared {
         Ok(Response::new(BackupList { backups }))
     }
 
-    async fn read_backup(&self, request: Request<BackupName>) -> Answer<Self::ReadBackupStream> {
+    async fn read_backup(&self, request: Request<BackupName>) -> Answer<ReadBackupStream> {
         let state = self.lock();
         let found = state.backups.iter().find(|(summary, _)| summary.name == request.get_ref().name);
         let (_, objects) = found.ok_or_else(|| Status::not_found("there is no such backup"))?;

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::time::SystemTime;
 
 use futures_util::Stream;
+use minipod_component_base::grpc_service;
 use minipod_proto::selector::{FieldSelector, LabelSelector};
 use minipod_proto::v1::objects_server::Objects;
 use minipod_proto::v1::scheduling_server::Scheduling;
@@ -153,10 +154,27 @@ impl Shared {
     }
 }
 
-#[tonic::async_trait]
-impl Objects for Shared {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
+type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
 
+grpc_service! {
+    impl Objects for Shared {
+        type WatchStream;
+        fn create(CreateRequest) -> Object;
+        fn create_many(CreateManyRequest) -> CreateManyResponse;
+        fn get(GetRequest) -> Object;
+        fn list(ListRequest) -> ListResponse;
+        fn update(UpdateRequest) -> Object;
+        fn update_status(UpdateRequest) -> Object;
+        fn resize(ResizeRequest) -> Object;
+        fn update_ephemeral_containers(UpdateRequest) -> Object;
+        fn patch(PatchRequest) -> Object;
+        fn delete(DeleteRequest) -> DeleteResponse;
+        fn evict(EvictRequest) -> DeleteResponse;
+        fn watch(WatchRequest) -> WatchStream;
+    }
+}
+
+impl Shared {
     async fn create(&self, request: Request<CreateRequest>) -> Answer<Object> {
         let request = request.into_inner();
         let state = self.call("create")?;
@@ -334,7 +352,7 @@ impl Objects for Shared {
         self.delete(Request::new(delete)).await
     }
 
-    async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
+    async fn watch(&self, request: Request<WatchRequest>) -> Answer<WatchStream> {
         let request = request.into_inner();
         let selection =
             Selection::new(&request.kind, &request.namespace, &request.label_selector, &request.field_selector)?;
@@ -403,8 +421,15 @@ fn event(kind: watch_event::Type, object: Option<&Object>, revision: i64) -> Wat
     WatchEvent { r#type: kind.into(), object: object.cloned(), revision }
 }
 
-#[tonic::async_trait]
-impl Scheduling for Shared {
+grpc_service! {
+    impl Scheduling for Shared {
+        fn bind_batch(BindBatchRequest) -> BindBatchResponse;
+        fn report_unschedulable(ReportUnschedulableRequest) -> ReportUnschedulableResponse;
+        fn preempt(PreemptRequest) -> PreemptResponse;
+    }
+}
+
+impl Shared {
     async fn bind_batch(&self, request: Request<BindBatchRequest>) -> Answer<BindBatchResponse> {
         let request = request.into_inner();
         let mut state = self.call("bind_batch")?;

@@ -2,13 +2,14 @@
 //! (`shutdown`), `/healthz` and `/metrics` (`http`, `metrics`), delays between retries (`backoff`), connections for
 //! many small calls (`coalesce`, `window`), the limit of open files (`open_file_limit`), the allocator
 //! (`memory`), the machine's clocks (`clock`), panics (`panics`), the texts of errors (`report`), byte streams for
-//! blocking code (`blocking_pipe`), and the program's version (`version`).
+//! blocking code (`blocking_pipe`), the traits of gRPC services (`grpc`), and the program's version (`version`).
 #![deny(unsafe_code)]
 
 pub mod backoff;
 pub mod blocking_pipe;
 pub mod clock;
 pub mod coalesce;
+pub mod grpc;
 pub mod http;
 #[allow(unsafe_code, reason = "an allocator is unsafe code")]
 pub mod memory;

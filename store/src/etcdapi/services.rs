@@ -6,6 +6,7 @@ use crate::refused::Refused;
 use crate::state::{Kind, number_command};
 use etcd_client::proto::*;
 use futures_util::{Stream, StreamExt};
+use minipod_component_base::grpc_service;
 use prost::Message;
 use sha2::{Digest, Sha256};
 use std::hash::{BuildHasher, RandomState};
@@ -52,8 +53,20 @@ fn random_id() -> i64 {
 #[derive(Debug)]
 pub struct LeaseService<R>(pub Arc<EtcdApi<R>>);
 
-#[tonic::async_trait]
-impl<R: Replicator> PbLeaseService for LeaseService<R> {
+type LeaseKeepAliveStream = Answers<PbLeaseKeepAliveResponse>;
+
+grpc_service! {
+    impl[R: Replicator] PbLeaseService for LeaseService<R> {
+        type LeaseKeepAliveStream;
+        fn lease_grant(PbLeaseGrantRequest) -> PbLeaseGrantResponse;
+        fn lease_revoke(PbLeaseRevokeRequest) -> PbLeaseRevokeResponse;
+        fn lease_keep_alive(Streaming<PbLeaseKeepAliveRequest>) -> LeaseKeepAliveStream;
+        fn lease_time_to_live(PbLeaseTimeToLiveRequest) -> PbLeaseTimeToLiveResponse;
+        fn lease_leases(PbLeaseLeasesRequest) -> PbLeaseLeasesResponse;
+    }
+}
+
+impl<R: Replicator> LeaseService<R> {
     async fn lease_grant(&self, request: Request<PbLeaseGrantRequest>) -> Answer<PbLeaseGrantResponse> {
         self.0.admit(request.metadata())?;
         self.0.check_quota(0).await?;
@@ -71,12 +84,10 @@ impl<R: Replicator> PbLeaseService for LeaseService<R> {
         Ok(Response::new(PbLeaseRevokeResponse { header: Some(self.0.header(revision)) }))
     }
 
-    type LeaseKeepAliveStream = Answers<PbLeaseKeepAliveResponse>;
-
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<PbLeaseKeepAliveRequest>>,
-    ) -> Answer<Self::LeaseKeepAliveStream> {
+    ) -> Answer<LeaseKeepAliveStream> {
         self.0.admit(request.metadata())?;
         let api = Arc::clone(&self.0);
         // Renew one lease at a time, so that the responses come in the order of the requests.
@@ -155,8 +166,17 @@ impl<R: Replicator> EtcdApi<R> {
     }
 }
 
-#[tonic::async_trait]
-impl<R: Replicator> PbClusterService for EtcdApi<R> {
+grpc_service! {
+    impl[R: Replicator] PbClusterService for EtcdApi<R> {
+        fn member_add(PbMemberAddRequest) -> PbMemberAddResponse;
+        fn member_remove(PbMemberRemoveRequest) -> PbMemberRemoveResponse;
+        fn member_update(PbMemberUpdateRequest) -> PbMemberUpdateResponse;
+        fn member_list(PbMemberListRequest) -> PbMemberListResponse;
+        fn member_promote(PbMemberPromoteRequest) -> PbMemberPromoteResponse;
+    }
+}
+
+impl<R: Replicator> EtcdApi<R> {
     async fn member_add(&self, request: Request<PbMemberAddRequest>) -> Answer<PbMemberAddResponse> {
         self.admit(request.metadata())?;
         let PbMemberAddRequest { peer_ur_ls: peer_urls, is_learner } = request.into_inner();
@@ -205,8 +225,23 @@ async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     tokio::task::spawn_blocking(work).await.map_err(|_| Refused::Stopped.into())
 }
 
-#[tonic::async_trait]
-impl<R: Replicator> PbMaintenanceService for EtcdApi<R> {
+type SnapshotStream = Answers<PbSnapshotResponse>;
+
+grpc_service! {
+    impl[R: Replicator] PbMaintenanceService for EtcdApi<R> {
+        type SnapshotStream;
+        fn alarm(PbAlarmRequest) -> PbAlarmResponse;
+        fn status(PbStatusRequest) -> PbStatusResponse;
+        fn defragment(PbDefragmentRequest) -> PbDefragmentResponse;
+        fn hash(PbHashRequest) -> PbHashResponse;
+        fn hash_kv(PbHashKvRequest) -> PbHashKvResponse;
+        fn snapshot(PbSnapshotRequest) -> SnapshotStream;
+        fn move_leader(PbMoveLeaderRequest) -> PbMoveLeaderResponse;
+        fn downgrade(PbDowngradeRequest) -> PbDowngradeResponse;
+    }
+}
+
+impl<R: Replicator> EtcdApi<R> {
     async fn alarm(&self, request: Request<PbAlarmRequest>) -> Answer<PbAlarmResponse> {
         self.admit(request.metadata())?;
         let PbAlarmRequest { action, member_id, alarm } = request.into_inner();
@@ -291,9 +326,7 @@ impl<R: Replicator> PbMaintenanceService for EtcdApi<R> {
         }))
     }
 
-    type SnapshotStream = Answers<PbSnapshotResponse>;
-
-    async fn snapshot(&self, request: Request<PbSnapshotRequest>) -> Answer<Self::SnapshotStream> {
+    async fn snapshot(&self, request: Request<PbSnapshotRequest>) -> Answer<SnapshotStream> {
         self.check_leader(request.metadata())?;
         let (exporting, revision) = {
             let store = self.shared.read();

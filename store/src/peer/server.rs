@@ -13,6 +13,7 @@ use crate::records::{ChangeRecord, MemberRecord};
 use crate::replica::run::Replica;
 use crate::snapshot::{SnapshotError, Snapshots};
 use crate::wal::Identity;
+use minipod_component_base::grpc_service;
 use prost::Message as _;
 use raft::eraftpb::{Message, MessageType};
 use raft_prost::Message as _;
@@ -134,8 +135,17 @@ fn decode(bytes: &[u8], from: u64) -> Result<Message, Status> {
     Ok(message)
 }
 
-#[tonic::async_trait]
-impl Peer for PeerService {
+grpc_service! {
+    impl Peer for PeerService {
+        fn talk(Streaming<Frames>) -> TalkEnd;
+        fn snapshot(Streaming<Piece>) -> SnapshotTaken;
+        fn introduce(IntroduceRequest) -> IntroduceReply;
+        fn change(ChangeRequest) -> ChangeReply;
+        fn replace(ReplaceRequest) -> ChangeReply;
+    }
+}
+
+impl PeerService {
     async fn talk(&self, request: Request<Streaming<Frames>>) -> Result<Response<TalkEnd>, Status> {
         let from = self.check(request.metadata())?;
         let mut frames = request.into_inner();

@@ -17,6 +17,7 @@ use minipod_apiserver_nodes::gateway::{GatewayTable, GatewayTables};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::chain::WriteChain;
+use minipod_component_base::grpc_service;
 use minipod_controllers::{SharedObject, View};
 use minipod_proto::{
     Kind,
@@ -70,8 +71,14 @@ impl GatewayApi {
     }
 }
 
-#[tonic::async_trait]
-impl Gateway for GatewayApi {
+grpc_service! {
+    impl Gateway for GatewayApi {
+        fn explain(ExplainRouteRequest) -> RouteExplanation;
+        fn access_log(AccessLogRequest) -> AccessLogResponse;
+    }
+}
+
+impl GatewayApi {
     async fn explain(&self, request: Request<ExplainRouteRequest>) -> Result<Response<RouteExplanation>, Status> {
         let user = Caller::of(&request).user;
         let ExplainRouteRequest { namespace, name, url, kind } = request.into_inner();
