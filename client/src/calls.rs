@@ -3,6 +3,10 @@
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
+// The private functions behind the most used calls return boxed futures. Otherwise each crate that awaits such a call
+// would compile the gRPC client and the retries again.
+
+use futures_util::future::BoxFuture;
 use minipod_proto::v1::explaining_client::ExplainingClient;
 use minipod_proto::v1::node_access_client::NodeAccessClient;
 use minipod_proto::v1::objects_client::ObjectsClient;
@@ -322,10 +326,22 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn get_object(&self, kind: Kind, namespace: &str, name: &str) -> Result<Object, ClientError> {
-        let operation = Operation::new("get", subject(kind, namespace, name));
-        let request =
-            GetRequest { kind: kind.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() };
-        self.objects(operation, Retry::Always, request, |mut api, request| async move { api.get(request).await }).await
+        self.send_get(kind, namespace, name).await
+    }
+
+    fn send_get<'a>(
+        &'a self,
+        kind: Kind,
+        namespace: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Object, ClientError>> {
+        Box::pin(async move {
+            let operation = Operation::new("get", subject(kind, namespace, name));
+            let request =
+                GetRequest { kind: kind.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() };
+            self.objects(operation, Retry::Always, request, |mut api, request| async move { api.get(request).await })
+                .await
+        })
     }
 
     /// As [`Client::list`], for a kind that is known at run time.
@@ -360,10 +376,16 @@ impl Client {
     /// # Errors
     /// As [`Client::create`].
     pub async fn create_object(&self, object: Object, dry_run: bool) -> Result<Object, ClientError> {
-        let operation = Operation::new("create", subject_of_object(&object));
-        let request = CreateRequest { object: Some(object), dry_run };
-        let call = |mut api: ObjectsClient<Transport>, request| async move { api.create(request).await };
-        self.objects(operation, Retry::NeverSent, request, call).await
+        self.send_create(object, dry_run).await
+    }
+
+    fn send_create(&self, object: Object, dry_run: bool) -> BoxFuture<'_, Result<Object, ClientError>> {
+        Box::pin(async move {
+            let operation = Operation::new("create", subject_of_object(&object));
+            let request = CreateRequest { object: Some(object), dry_run };
+            let call = |mut api: ObjectsClient<Transport>, request| async move { api.create(request).await };
+            self.objects(operation, Retry::NeverSent, request, call).await
+        })
     }
 
     /// Creates many objects with few calls. Returns one result for each object, in the same order. The server creates
@@ -388,37 +410,39 @@ impl Client {
     }
 
     /// Creates objects with one call.
-    async fn create_batch(&self, objects: Vec<Object>, dry_run: bool) -> Vec<Result<Created, ClientError>> {
-        let operations: Vec<Operation> =
-            objects.iter().map(|object| Operation::new("create", subject_of_object(object))).collect();
-        let request = CreateManyRequest { objects, dry_run };
-        let call = |mut api: ObjectsClient<Transport>, request| async move { api.create_many(request).await };
-        let all = Operation::new("create", format!("{} objects", operations.len()));
-        match self.objects(all, Retry::NeverSent, request.clone(), call).await {
-            Ok(answer) => {
-                let mut results = answer.results.into_iter();
-                let creation_outcome = |operation| match results.next() {
-                    Some(result) => creation_outcome(operation, result),
-                    None => {
-                        let message = "the server has not said what became of it".to_owned();
-                        Err(ClientError::Server { operation, code: Code::Internal, message })
-                    }
-                };
-                operations.into_iter().map(creation_outcome).collect()
-            }
-            // An older server may not have this call. Then each object is created by its own call.
-            Err(ClientError::Unsupported { .. }) => {
-                let mut results = Vec::with_capacity(operations.len());
-                for object in request.objects {
-                    results.push(self.create_object(object, dry_run).await.map(|object| {
-                        let ObjectMeta { namespace, name, uid, resource_version, .. } = object.meta().clone();
-                        Created { namespace, name, uid, resource_version }
-                    }));
+    fn create_batch(&self, objects: Vec<Object>, dry_run: bool) -> BoxFuture<'_, Vec<Result<Created, ClientError>>> {
+        Box::pin(async move {
+            let operations: Vec<Operation> =
+                objects.iter().map(|object| Operation::new("create", subject_of_object(object))).collect();
+            let request = CreateManyRequest { objects, dry_run };
+            let call = |mut api: ObjectsClient<Transport>, request| async move { api.create_many(request).await };
+            let all = Operation::new("create", format!("{} objects", operations.len()));
+            match self.objects(all, Retry::NeverSent, request.clone(), call).await {
+                Ok(answer) => {
+                    let mut results = answer.results.into_iter();
+                    let creation_outcome = |operation| match results.next() {
+                        Some(result) => creation_outcome(operation, result),
+                        None => {
+                            let message = "the server has not said what became of it".to_owned();
+                            Err(ClientError::Server { operation, code: Code::Internal, message })
+                        }
+                    };
+                    operations.into_iter().map(creation_outcome).collect()
                 }
-                results
+                // An older server may not have this call. Then each object is created by its own call.
+                Err(ClientError::Unsupported { .. }) => {
+                    let mut results = Vec::with_capacity(operations.len());
+                    for object in request.objects {
+                        results.push(self.create_object(object, dry_run).await.map(|object| {
+                            let ObjectMeta { namespace, name, uid, resource_version, .. } = object.meta().clone();
+                            Created { namespace, name, uid, resource_version }
+                        }));
+                    }
+                    results
+                }
+                Err(error) => operations.iter().map(|_| Err(error.clone())).collect(),
             }
-            Err(error) => operations.iter().map(|_| Err(error.clone())).collect(),
-        }
+        })
     }
 
     /// As [`Client::update`], for a kind that is known at run time; `dry_run` stores nothing.
@@ -426,10 +450,16 @@ impl Client {
     /// # Errors
     /// As [`Client::update`].
     pub async fn update_object(&self, object: Object, dry_run: bool) -> Result<Object, ClientError> {
-        let operation = Operation::new("update", subject_of_object(&object));
-        let request = UpdateRequest { object: Some(object), dry_run };
-        let call = |mut api: ObjectsClient<Transport>, request| async move { api.update(request).await };
-        self.objects(operation, Retry::NeverSent, request, call).await
+        self.send_update(object, dry_run).await
+    }
+
+    fn send_update(&self, object: Object, dry_run: bool) -> BoxFuture<'_, Result<Object, ClientError>> {
+        Box::pin(async move {
+            let operation = Operation::new("update", subject_of_object(&object));
+            let request = UpdateRequest { object: Some(object), dry_run };
+            let call = |mut api: ObjectsClient<Transport>, request| async move { api.update(request).await };
+            self.objects(operation, Retry::NeverSent, request, call).await
+        })
     }
 
     /// As [`Client::patch`], for a kind that is known at run time.
@@ -460,24 +490,26 @@ impl Client {
         self.send_patch(kind, namespace, name, merge_patch, true).await
     }
 
-    async fn send_patch(
-        &self,
+    fn send_patch<'a>(
+        &'a self,
         kind: Kind,
-        namespace: &str,
-        name: &str,
-        merge_patch: &str,
+        namespace: &'a str,
+        name: &'a str,
+        merge_patch: &'a str,
         status: bool,
-    ) -> Result<Object, ClientError> {
-        let operation = Operation::new("patch", subject(kind, namespace, name));
-        let request = PatchRequest {
-            kind: kind.name().to_owned(),
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-            merge_patch: merge_patch.as_bytes().to_vec().into(),
-            status,
-        };
-        let call = |mut api: ObjectsClient<Transport>, request| async move { api.patch(request).await };
-        self.objects(operation, Retry::NeverSent, request, call).await
+    ) -> BoxFuture<'a, Result<Object, ClientError>> {
+        Box::pin(async move {
+            let operation = Operation::new("patch", subject(kind, namespace, name));
+            let request = PatchRequest {
+                kind: kind.name().to_owned(),
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+                merge_patch: merge_patch.as_bytes().to_vec().into(),
+                status,
+            };
+            let call = |mut api: ObjectsClient<Transport>, request| async move { api.patch(request).await };
+            self.objects(operation, Retry::NeverSent, request, call).await
+        })
     }
 
     /// As [`Client::delete`], for a kind that is known at run time.
@@ -491,35 +523,54 @@ impl Client {
         name: &str,
         options: &DeleteOptions,
     ) -> Result<(Object, bool), ClientError> {
-        let operation = Operation::new("delete", subject(kind, namespace, name));
-        let request = DeleteRequest {
-            kind: kind.name().to_owned(),
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-            grace_period_seconds: options.grace_seconds,
-            uid: options.uid.clone(),
-            resource_version: options.resource_version.clone(),
-        };
-        let call = |mut api: ObjectsClient<Transport>, request| async move { api.delete(request).await };
-        let answer = self.objects(operation.clone(), Retry::NeverSent, request, call).await?;
-        let missing = || ClientError::Answer { operation, message: "it has no object".to_owned() };
-        Ok((answer.object.ok_or_else(missing)?, answer.gone))
+        self.send_delete(kind, namespace, name, options).await
+    }
+
+    fn send_delete<'a>(
+        &'a self,
+        kind: Kind,
+        namespace: &'a str,
+        name: &'a str,
+        options: &'a DeleteOptions,
+    ) -> BoxFuture<'a, Result<(Object, bool), ClientError>> {
+        Box::pin(async move {
+            let operation = Operation::new("delete", subject(kind, namespace, name));
+            let request = DeleteRequest {
+                kind: kind.name().to_owned(),
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+                grace_period_seconds: options.grace_seconds,
+                uid: options.uid.clone(),
+                resource_version: options.resource_version.clone(),
+            };
+            let call = |mut api: ObjectsClient<Transport>, request| async move { api.delete(request).await };
+            let answer = self.objects(operation.clone(), Retry::NeverSent, request, call).await?;
+            let missing = || ClientError::Answer { operation, message: "it has no object".to_owned() };
+            Ok((answer.object.ok_or_else(missing)?, answer.gone))
+        })
     }
 
     /// Reads one page of a list. `token`: the token of the page; empty for the first page.
-    pub(crate) async fn list_page(&self, kind: Kind, query: &Query, token: &str) -> Result<Page, ClientError> {
-        let request = ListRequest {
-            kind: kind.name().to_owned(),
-            namespace: query.namespace.clone(),
-            label_selector: query.labels.clone(),
-            field_selector: query.fields.clone(),
-            limit: PAGE,
-            r#continue: token.to_owned(),
-            allow_stale: query.allow_stale,
-        };
-        let call = |mut api: ObjectsClient<Transport>, request| async move { api.list(request).await };
-        let answer = self.objects(listing(kind, query), Retry::Always, request, call).await?;
-        Ok(Page { items: answer.items, revision: answer.revision, next: answer.r#continue })
+    pub(crate) fn list_page<'a>(
+        &'a self,
+        kind: Kind,
+        query: &'a Query,
+        token: &'a str,
+    ) -> BoxFuture<'a, Result<Page, ClientError>> {
+        Box::pin(async move {
+            let request = ListRequest {
+                kind: kind.name().to_owned(),
+                namespace: query.namespace.clone(),
+                label_selector: query.labels.clone(),
+                field_selector: query.fields.clone(),
+                limit: PAGE,
+                r#continue: token.to_owned(),
+                allow_stale: query.allow_stale,
+            };
+            let call = |mut api: ObjectsClient<Transport>, request| async move { api.list(request).await };
+            let answer = self.objects(listing(kind, query), Retry::Always, request, call).await?;
+            Ok(Page { items: answer.items, revision: answer.revision, next: answer.r#continue })
+        })
     }
 
     // --------------------------------------------------------------------------------------------------- scheduling

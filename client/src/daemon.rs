@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::BoxFuture;
 use minipod_component_base::backoff::Backoff;
 use minipod_identity::authority::signing_request;
 use minipod_identity::credentials::Credentials;
@@ -145,22 +146,24 @@ impl DaemonLogin {
         Kubeconfig::read(&self.path).and_then(|file| file.login(None, &self.path)).ok()
     }
 
-    async fn renew(&self, more_servers: &[String]) -> Result<(), JoinError> {
-        let (key, signing_request) = signing_request()?;
-        let mut last_error = Status::unavailable("the file names no API server");
-        for server in self.servers.iter().chain(more_servers) {
-            let mut api = IdentitiesClient::new(self.credentials.channel(server, with_timeouts)?);
-            match api.renew(RenewRequest { signing_request: signing_request.clone() }).await {
-                Ok(answer) => {
-                    let JoinResponse { certificate, authority, .. } = answer.into_inner();
-                    let own = KeyAndCertificate { certificate, key };
-                    write(&self.path, &Kubeconfig::new(&self.servers, &authority, "daemon", &own).to_yaml())?;
-                    return Ok(self.credentials.own.as_ref().map_or(Ok(()), |live| live.replace(&own))?);
+    fn renew<'a>(&'a self, more_servers: &'a [String]) -> BoxFuture<'a, Result<(), JoinError>> {
+        Box::pin(async move {
+            let (key, signing_request) = signing_request()?;
+            let mut last_error = Status::unavailable("the file names no API server");
+            for server in self.servers.iter().chain(more_servers) {
+                let mut api = IdentitiesClient::new(self.credentials.channel(server, with_timeouts)?);
+                match api.renew(RenewRequest { signing_request: signing_request.clone() }).await {
+                    Ok(answer) => {
+                        let JoinResponse { certificate, authority, .. } = answer.into_inner();
+                        let own = KeyAndCertificate { certificate, key };
+                        write(&self.path, &Kubeconfig::new(&self.servers, &authority, "daemon", &own).to_yaml())?;
+                        return Ok(self.credentials.own.as_ref().map_or(Ok(()), |live| live.replace(&own))?);
+                    }
+                    Err(status) => last_error = status,
                 }
-                Err(status) => last_error = status,
             }
-        }
-        Err(JoinError::Refused(last_error.message().to_owned()))
+            Err(JoinError::Refused(last_error.message().to_owned()))
+        })
     }
 }
 
@@ -242,20 +245,25 @@ async fn request_certificate(
 
 /// Sends a request to one API server of the token after the other, until one answers. The outer error is permanent. The
 /// inner error means that a later attempt may succeed; it has the problem of each server.
-async fn ask_each(token: &JoinToken, request: &JoinRequest) -> Result<Result<JoinResponse, Vec<String>>, JoinError> {
-    let credentials = Credentials::none(Trust::Fingerprint(token.authority));
-    let mut problems = Vec::new();
-    for server in urls(token) {
-        let channel: Channel = credentials.channel(&server, with_timeouts)?;
-        match IdentitiesClient::new(channel).join(request.clone()).await {
-            Ok(answer) => return Ok(Ok(answer.into_inner())),
-            Err(status) if is_transient(&status) => {
-                problems.push(format!("{server}: {}", crate::error::reason(&status)))
+fn ask_each<'a>(
+    token: &'a JoinToken,
+    request: &'a JoinRequest,
+) -> BoxFuture<'a, Result<Result<JoinResponse, Vec<String>>, JoinError>> {
+    Box::pin(async move {
+        let credentials = Credentials::none(Trust::Fingerprint(token.authority));
+        let mut problems = Vec::new();
+        for server in urls(token) {
+            let channel: Channel = credentials.channel(&server, with_timeouts)?;
+            match IdentitiesClient::new(channel).join(request.clone()).await {
+                Ok(answer) => return Ok(Ok(answer.into_inner())),
+                Err(status) if is_transient(&status) => {
+                    problems.push(format!("{server}: {}", crate::error::reason(&status)))
+                }
+                Err(status) => return Err(JoinError::Refused(status.message().to_owned())),
             }
-            Err(status) => return Err(JoinError::Refused(status.message().to_owned())),
         }
-    }
-    Ok(Err(problems))
+        Ok(Err(problems))
+    })
 }
 
 /// Whether the same request may succeed later. A server whose CA is not the token's belongs to another cluster, so a

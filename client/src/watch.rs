@@ -4,6 +4,7 @@
 
 use std::marker::PhantomData;
 
+use futures_util::future::BoxFuture;
 use minipod_proto::v1::{Object, WatchEvent, WatchRequest, watch_event};
 use minipod_proto::{Kind, Resource};
 use tonic::Streaming;
@@ -121,11 +122,21 @@ impl Client {
         convert: fn(Object, &Operation) -> Result<T, ClientError>,
     ) -> Result<Watch<T>, ClientError> {
         let operation = Operation::new("watch", kind.plural());
-        let call = |channel| {
-            let request = request.clone();
-            async move { objects_client(channel).watch(request).await }
-        };
-        let stream = self.call(operation.clone(), Retry::Always, call).await?;
+        let stream = self.send_watch(operation.clone(), request).await?;
         Ok(Watch { stream, operation, convert, kind: PhantomData })
+    }
+
+    fn send_watch(
+        &self,
+        operation: Operation,
+        request: WatchRequest,
+    ) -> BoxFuture<'_, Result<Streaming<WatchEvent>, ClientError>> {
+        Box::pin(async move {
+            let call = |channel| {
+                let request = request.clone();
+                async move { objects_client(channel).watch(request).await }
+            };
+            self.call(operation, Retry::Always, call).await
+        })
     }
 }

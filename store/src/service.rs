@@ -25,6 +25,7 @@ use crate::space::keep_space;
 use crate::state::{Shared, StateMachine};
 use crate::wal::{self, Identity, WalError};
 use crate::watch::Watches;
+use futures_util::future::BoxFuture;
 use minipod_component_base::coalesce::Coalesced;
 use minipod_component_base::metrics::Registry;
 use minipod_component_base::shutdown::{Shutdown, Trigger};
@@ -313,15 +314,17 @@ impl Store {
     ///
     /// # Errors
     /// When the client cannot be made.
-    pub async fn client(
+    pub fn client(
         &self,
         options: Option<etcd_client::ConnectOptions>,
-    ) -> Result<etcd_client::Client, etcd_client::Error> {
-        let routes = self.api.routes().prepare();
-        let routes =
-            ServiceExt::<http::Request<tonic::body::Body>>::map_err(routes, |never: Infallible| match never {});
-        let channel = etcd_client::Channel::Custom(BoxCloneSyncService::new(routes));
-        etcd_client::Client::from_channel(channel, options).await
+    ) -> BoxFuture<'_, Result<etcd_client::Client, etcd_client::Error>> {
+        Box::pin(async move {
+            let routes = self.api.routes().prepare();
+            let routes =
+                ServiceExt::<http::Request<tonic::body::Body>>::map_err(routes, |never: Infallible| match never {});
+            let channel = etcd_client::Channel::Custom(BoxCloneSyncService::new(routes));
+            etcd_client::Client::from_channel(channel, options).await
+        })
     }
 
     /// A handle with which code in this process executes transactions, without an etcd client.
@@ -428,18 +431,20 @@ pub struct PeerServer {
 
 impl PeerServer {
     /// Serves the other members and the services `others` on a listener, until the store ends.
-    pub async fn serve(self, listener: TcpListener, others: Routes) {
-        let Self { replica, member_state, tls, shutdown } = self;
-        let router = server().add_routes(others.add_service(PeerService::server(replica, member_state)));
-        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-        let shutdown_signal = async move { shutdown.asked().await };
-        let served = match tls {
-            Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), shutdown_signal).await,
-            None => router.serve_with_incoming_shutdown(incoming, shutdown_signal).await,
-        };
-        if let Err(error) = served {
-            tracing::error!(%error, "serve other members");
-        }
+    pub fn serve(self, listener: TcpListener, others: Routes) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Self { replica, member_state, tls, shutdown } = self;
+            let router = server().add_routes(others.add_service(PeerService::server(replica, member_state)));
+            let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+            let shutdown_signal = async move { shutdown.asked().await };
+            let served = match tls {
+                Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), shutdown_signal).await,
+                None => router.serve_with_incoming_shutdown(incoming, shutdown_signal).await,
+            };
+            if let Err(error) = served {
+                tracing::error!(%error, "serve other members");
+            }
+        })
     }
 }
 

@@ -231,7 +231,7 @@ pub async fn objects(
     };
     let mut objects: Vec<Object> = entries.iter().map(whole).collect();
     if let Some(served) = scope.resource.custom() {
-        Box::pin(extensions.convert(served, &mut objects)).await?;
+        extensions.convert(served, &mut objects).await?;
     }
     Ok(objects)
 }

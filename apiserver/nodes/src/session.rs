@@ -502,7 +502,7 @@ impl Session<'_> {
             let now = (ledger.map_or(0, |(_, revision)| revision), version);
             if now != last_attempt {
                 for key in resizes {
-                    match Box::pin(registry.grant_resize(&key)).await {
+                    match registry.grant_resize(&key).await {
                         Ok(true) => self.resizes.forget(&key),
                         Ok(false) => {}
                         Err(error) => tracing::debug!(node = self.node, key, %error, "a resize waits on"),

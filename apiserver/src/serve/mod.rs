@@ -29,6 +29,7 @@ mod upgrades;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::{
     Access,
     audit::AuditLog,
@@ -120,7 +121,12 @@ struct Parts {
 ///
 /// # Errors
 /// When the server cannot listen or cannot open its embedded store, or its configuration is invalid.
-pub async fn start(config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
+pub fn start(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<Running, StartError>> {
+    // Without the box, each crate that awaits the start would compile the start and its tasks again.
+    Box::pin(start_parts(config, shutdown))
+}
+
+async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
     let ports = Ports::bind(&config)?;
     let (audit, provider) = (AuditLog::open(&config.audit)?, Provider::new(&config.oidc)?);

@@ -65,12 +65,17 @@ pub mod space;
 pub mod taints;
 pub mod volumes;
 
+use futures_util::future::BoxFuture;
 use minipod_component_base::shutdown::Shutdown;
 
 /// Runs a task until the shutdown, which may drop the task at any `await`. So each write of the task must leave a
 /// consistent state on its own. A task that has to clean up gets the [`Shutdown`] and is started without this function.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static, shutdown: &Shutdown) {
-    let shutdown = shutdown.clone();
+    spawn_boxed(Box::pin(task), shutdown.clone());
+}
+
+/// Is not generic, so that tokio's code for a task is compiled once and not for each task.
+fn spawn_boxed(task: BoxFuture<'static, ()>, shutdown: Shutdown) {
     tokio::spawn(async move {
         tokio::select! {
             () = task => {}

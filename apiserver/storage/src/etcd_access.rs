@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use etcd_client::{Client, ConnectOptions};
+use futures_util::future::BoxFuture;
 use minipod_identity::{
     KeyAndCertificate, connect,
     credentials::Secret,
@@ -71,16 +72,22 @@ impl EtcdAccess {
     ///
     /// # Errors
     /// When the address is invalid or the login fails.
-    pub async fn client(&self, address: &str, mut options: ConnectOptions) -> Result<Client, etcd_client::Error> {
-        let url = self.url(address);
-        let channel = match self.tls.clone() {
-            Some(config) => connect::changing_channel(&url, move || config.current(), None, set_up)?,
-            None => set_up(Endpoint::from_shared(url)?).connect_lazy(),
-        };
-        if let Some((user, Secret(password))) = &self.login {
-            options = options.with_user(user, password).with_auto_token_refresh(true);
-        }
-        Client::from_channel(etcd_client::Channel::Tonic(channel), Some(options)).await
+    pub fn client<'a>(
+        &'a self,
+        address: &'a str,
+        mut options: ConnectOptions,
+    ) -> BoxFuture<'a, Result<Client, etcd_client::Error>> {
+        Box::pin(async move {
+            let url = self.url(address);
+            let channel = match self.tls.clone() {
+                Some(config) => connect::changing_channel(&url, move || config.current(), None, set_up)?,
+                None => set_up(Endpoint::from_shared(url)?).connect_lazy(),
+            };
+            if let Some((user, Secret(password))) = &self.login {
+                options = options.with_user(user, password).with_auto_token_refresh(true);
+            }
+            Client::from_channel(etcd_client::Channel::Tonic(channel), Some(options)).await
+        })
     }
 
     /// Opens a connection for HTTP/1 to the member at `host:port`.

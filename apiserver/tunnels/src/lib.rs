@@ -18,6 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
@@ -120,38 +121,40 @@ impl Tunnels {
     ///
     /// # Errors
     /// When the node has no session anywhere, or does not open a stream.
-    pub async fn open_for(
-        &self,
+    pub fn open_for<'a>(
+        &'a self,
         party: Party,
-        node: &str,
+        node: &'a str,
         request: open_stream::Request,
-        pod_uid: &str,
-    ) -> Result<Tunnel, ApiError> {
-        let begun = Instant::now();
-        let open = OpenStream {
-            stream_id: String::new(),
-            request: Some(request),
-            pod_uid: pod_uid.to_owned(),
-            party: party.0,
-        };
-        loop {
-            let missed = match self.sessions.locate(node) {
-                SessionLocation::Here => match self.open_here(node, open.clone()).await? {
-                    Some(tunnel) => return Ok(tunnel),
-                    None => "its session has just ended".to_owned(),
-                },
-                SessionLocation::There(record) => match self.dialer.relay(&record, node, open.clone()).await {
-                    Ok(tunnel) => return Ok(tunnel),
-                    Err(RelayError::Failed(status)) => return Err(ApiError::Relayed(Box::new(status))),
-                    Err(RelayError::Elsewhere(why)) => format!("its agent is not connected any more: {why}"),
-                },
-                SessionLocation::Nowhere => "its agent is not connected".to_owned(),
+        pod_uid: &'a str,
+    ) -> BoxFuture<'a, Result<Tunnel, ApiError>> {
+        Box::pin(async move {
+            let begun = Instant::now();
+            let open = OpenStream {
+                stream_id: String::new(),
+                request: Some(request),
+                pod_uid: pod_uid.to_owned(),
+                party: party.0,
             };
-            if begun.elapsed() >= self.session_wait(node) {
-                return Err(ApiError::Unavailable(format!("node {node} has no session: {missed}")));
+            loop {
+                let missed = match self.sessions.locate(node) {
+                    SessionLocation::Here => match self.open_here(node, open.clone()).await? {
+                        Some(tunnel) => return Ok(tunnel),
+                        None => "its session has just ended".to_owned(),
+                    },
+                    SessionLocation::There(record) => match self.dialer.relay(&record, node, open.clone()).await {
+                        Ok(tunnel) => return Ok(tunnel),
+                        Err(RelayError::Failed(status)) => return Err(ApiError::Relayed(Box::new(status))),
+                        Err(RelayError::Elsewhere(why)) => format!("its agent is not connected any more: {why}"),
+                    },
+                    SessionLocation::Nowhere => "its agent is not connected".to_owned(),
+                };
+                if begun.elapsed() >= self.session_wait(node) {
+                    return Err(ApiError::Unavailable(format!("node {node} has no session: {missed}")));
+                }
+                tokio::time::sleep(PAUSE).await;
             }
-            tokio::time::sleep(PAUSE).await;
-        }
+        })
     }
 
     /// The longest time to wait for a node's next session. There is no wait if the node's Ready condition is `Unknown`

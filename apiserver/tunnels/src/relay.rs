@@ -8,8 +8,10 @@
 
 use std::{pin::Pin, time::Duration};
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::SessionRecord;
 use minipod_apiserver_pki::PkiSlot;
+use minipod_component_base::grpc_service;
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_identity::{
     connect,
@@ -98,22 +100,24 @@ impl Dialer {
     }
 
     /// Connects to the API server at this address. The error is a text, because nobody acts on its kind.
-    pub async fn connect(&self, address: &str) -> Result<Channel, String> {
-        let describe = |error: tonic::transport::Error| with_causes(&error);
-        if !address.starts_with("https://") {
-            return set_up(Endpoint::from_shared(address.to_owned()).map_err(describe)?)
-                .connect()
-                .await
-                .map_err(describe);
-        }
-        if let Some(tls) = &self.tls {
-            let endpoint = Endpoint::from_shared(address.to_owned()).and_then(|endpoint| tls.dial(endpoint));
-            return set_up(endpoint.map_err(describe)?).connect().await.map_err(describe);
-        }
-        let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;
-        let trust = Trust::Authorities(pki.authority.certificate().to_owned());
-        let config = tls::client(&trust, Some(Arc::clone(&pki.own))).map_err(|error| error.to_string())?;
-        connect::channel(address, config, None, set_up).map_err(describe)
+    pub fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Channel, String>> {
+        Box::pin(async move {
+            let describe = |error: tonic::transport::Error| with_causes(&error);
+            if !address.starts_with("https://") {
+                return set_up(Endpoint::from_shared(address.to_owned()).map_err(describe)?)
+                    .connect()
+                    .await
+                    .map_err(describe);
+            }
+            if let Some(tls) = &self.tls {
+                let endpoint = Endpoint::from_shared(address.to_owned()).and_then(|endpoint| tls.dial(endpoint));
+                return set_up(endpoint.map_err(describe)?).connect().await.map_err(describe);
+            }
+            let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;
+            let trust = Trust::Authorities(pki.authority.certificate().to_owned());
+            let config = tls::client(&trust, Some(Arc::clone(&pki.own))).map_err(|error| error.to_string())?;
+            connect::channel(address, config, None, set_up).map_err(describe)
+        })
     }
 }
 
@@ -158,11 +162,17 @@ fn check(replica: &str, key: &str, own: &Identity) -> Result<(), Status> {
     Ok(())
 }
 
-#[tonic::async_trait]
-impl relays_server::Relays for RelayApi {
-    type RelayStream = Pin<Box<dyn Stream<Item = Result<TunnelFrame, Status>> + Send>>;
+type RelayStream = Pin<Box<dyn Stream<Item = Result<TunnelFrame, Status>> + Send>>;
 
-    async fn relay(&self, request: Request<Streaming<RelayFrame>>) -> Result<Response<Self::RelayStream>, Status> {
+grpc_service! {
+    impl relays_server::Relays for RelayApi {
+        type RelayStream;
+        fn relay(Streaming<RelayFrame>) -> RelayStream;
+    }
+}
+
+impl RelayApi {
+    async fn relay(&self, request: Request<Streaming<RelayFrame>>) -> Result<Response<RelayStream>, Status> {
         let mut inbound = request.into_inner();
         let first = tokio::time::timeout(ARRIVAL, inbound.message()).await;
         let Ok(Ok(Some(RelayFrame { frame: Some(Relayed::Start(mut start)) }))) = first else {
@@ -183,8 +193,14 @@ impl relays_server::Relays for RelayApi {
     }
 }
 
-#[tonic::async_trait]
-impl key_peers_server::KeyPeers for RelayApi {
+grpc_service! {
+    impl key_peers_server::KeyPeers for RelayApi {
+        fn shared_files(SharedFilesRequest) -> SharedFilesResponse;
+        fn key_state(SharedFilesRequest) -> KeyStateResponse;
+    }
+}
+
+impl RelayApi {
     async fn shared_files(
         &self,
         request: Request<SharedFilesRequest>,

@@ -3,6 +3,7 @@
 
 use crate::peer::tls::{PeerTls, TlsError};
 use etcd_client::{Client, SnapshotStreaming};
+use futures_util::future::BoxFuture;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -216,27 +217,29 @@ impl Remote {
     ///
     /// # Errors
     /// When the address is invalid or nobody answers there.
-    pub async fn new(endpoint: &str, tls: Option<&PeerTls>) -> Result<Self, RemoteError> {
-        let address = address_of(endpoint, tls.is_some())?;
-        let wrong = |error: tonic::transport::Error| RemoteError::Address {
-            endpoint: endpoint.to_owned(),
-            problem: crate::replica::run::with_causes(&error),
-        };
-        let dialled = Endpoint::from_shared(address.clone()).map_err(wrong)?;
-        let dialled = dialled.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true);
-        let dialled = match tls {
-            Some(tls) => tls.dial(dialled).map_err(wrong)?,
-            None => dialled,
-        };
-        // Connect right away. With a lazy channel the failure would only show in the first call, whose error hides the
-        // cause.
-        let channel = dialled.connect().await.map_err(|source| RemoteError::Connect {
-            operation: "connect",
-            endpoint: address.clone(),
-            source,
-        })?;
-        let made = Client::from_channel(etcd_client::Channel::Tonic(channel), None).await;
-        Ok(Self::with(made.map_err(|source| call_error("connect", &address, source))?, &address))
+    pub fn new<'a>(endpoint: &'a str, tls: Option<&'a PeerTls>) -> BoxFuture<'a, Result<Self, RemoteError>> {
+        Box::pin(async move {
+            let address = address_of(endpoint, tls.is_some())?;
+            let wrong = |error: tonic::transport::Error| RemoteError::Address {
+                endpoint: endpoint.to_owned(),
+                problem: crate::replica::run::with_causes(&error),
+            };
+            let dialled = Endpoint::from_shared(address.clone()).map_err(wrong)?;
+            let dialled = dialled.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true);
+            let dialled = match tls {
+                Some(tls) => tls.dial(dialled).map_err(wrong)?,
+                None => dialled,
+            };
+            // Connect right away. With a lazy channel the failure would only show in the first call, whose error hides the
+            // cause.
+            let channel = dialled.connect().await.map_err(|source| RemoteError::Connect {
+                operation: "connect",
+                endpoint: address.clone(),
+                source,
+            })?;
+            let made = Client::from_channel(etcd_client::Channel::Tonic(channel), None).await;
+            Ok(Self::with(made.map_err(|source| call_error("connect", &address, source))?, &address))
+        })
     }
 
     /// Waits for the future `client`, with which the caller makes its own connection. `endpoint` names the member in

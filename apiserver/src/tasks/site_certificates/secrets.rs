@@ -136,10 +136,10 @@ impl Site {
         let object = Object::from(secret.clone());
         let written = if old.is_some() {
             let request = WriteRequest::by_server(Operation::Update, Kind::Secret);
-            Box::pin(chain.update(&request, &object.key(), &|_| Ok(object.clone()))).await?
+            chain.update(&request, &object.key(), &|_| Ok(object.clone())).await?
         } else {
             let request = WriteRequest::by_server(Operation::Create, Kind::Secret);
-            Box::pin(chain.create(&request, object)).await?.object()?
+            chain.create(&request, object).await?.object()?
         };
         secret.metadata = Some(written.meta().clone());
 
@@ -181,7 +181,7 @@ pub(super) async fn delete(chain: &WriteChain, own: &Own) -> Result<(), ApiError
     let resource_version = own.secret.meta().resource_version.clone();
     let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
     let request = WriteRequest::by_server(Operation::Delete, Kind::Secret);
-    Box::pin(chain.delete(&request, &own.secret.key(), &options)).await.map(drop)
+    chain.delete(&request, &own.secret.key(), &options).await.map(drop)
 }
 
 /// Records an event about an object, if it exists. `what` has the event's type, reason and message.

@@ -34,6 +34,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::rules::{counter_cache::CounterCache, registered_rules::CONFLICT_KEYS};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
@@ -97,24 +98,26 @@ impl Binder {
     ///
     /// # Errors
     /// When the request is invalid, or the store cannot be reached and nothing was written.
-    pub async fn bind(&self, request: BindBatchRequest) -> Result<Vec<BindResult>, ApiError> {
-        let keys = check(&request)?;
-        let all = request.mode == Mode::All as i32;
-        let items: Vec<Arc<Item>> = request.items.into_iter().map(Arc::new).collect();
-        let results = self.execute(&items, keys, all).await?;
-        for (item, result) in items.iter().zip(&results) {
-            if result.code == Code::Bound as i32 {
-                self.recorder.scheduled(item, &request.scheduler);
+    pub fn bind(&self, request: BindBatchRequest) -> BoxFuture<'_, Result<Vec<BindResult>, ApiError>> {
+        Box::pin(async move {
+            let keys = check(&request)?;
+            let all = request.mode == Mode::All as i32;
+            let items: Vec<Arc<Item>> = request.items.into_iter().map(Arc::new).collect();
+            let results = self.execute(&items, keys, all).await?;
+            for (item, result) in items.iter().zip(&results) {
+                if result.code == Code::Bound as i32 {
+                    self.recorder.scheduled(item, &request.scheduler);
+                }
             }
-        }
-        for code in results.iter().map(|result| result.code).collect::<BTreeSet<i32>>() {
-            let count = results.iter().filter(|result| result.code == code).count();
-            let name = Code::try_from(code).map_or("UNKNOWN", |code| code.as_str_name());
-            self.metrics
-                .counter("minipod_binds_total", &[("code", name)], "Items of BindBatch by result.")
-                .add(count as u64);
-        }
-        Ok(results)
+            for code in results.iter().map(|result| result.code).collect::<BTreeSet<i32>>() {
+                let count = results.iter().filter(|result| result.code == code).count();
+                let name = Code::try_from(code).map_or("UNKNOWN", |code| code.as_str_name());
+                self.metrics
+                    .counter("minipod_binds_total", &[("code", name)], "Items of BindBatch by result.")
+                    .add(count as u64);
+            }
+            Ok(results)
+        })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Creates objects.
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::kind_of;
 use minipod_apiserver_storage::{Guard, error::ApiError};
 use minipod_component_base::trace::{self, PodName, Span};
@@ -21,33 +22,42 @@ impl WriteChain {
     /// # Errors
     /// When a step refuses the object, its namespace does not exist, or its name is taken. The name is checked last,
     /// so a dry run can tell whether an object could replace the existing one.
-    pub async fn create(&self, request: &WriteRequest<'_>, object: Object) -> Result<Stored, ApiError> {
-        let is_traced = !request.dry_run && request.resource.kind() == Kind::Pod;
-        let span = if is_traced { Span::first("create pod", request.traceparent) } else { Span::default() };
-        let traceparent = match (is_traced, span.is_on()) {
-            (false, _) => String::new(),
-            (true, false) => trace::passed_on(request.traceparent),
-            (true, true) => span.traceparent(),
-        };
-        let stored =
-            self.create_with_retries(request, object, &traceparent).await.inspect_err(|error| span.fail(error))?;
-        if span.is_on() {
-            let (namespace, name) = stored.key.split_once('/').unwrap_or_default();
-            span.set_pod(PodName { namespace, name, uid: &stored.uid });
-        }
-        self.until_in_effect(request).await;
-        Ok(stored)
+    pub fn create<'a>(
+        &'a self,
+        request: &'a WriteRequest<'_>,
+        object: Object,
+    ) -> BoxFuture<'a, Result<Stored, ApiError>> {
+        Box::pin(async move {
+            let is_traced = !request.dry_run && request.resource.kind() == Kind::Pod;
+            let span = if is_traced { Span::first("create pod", request.traceparent) } else { Span::default() };
+            let traceparent = match (is_traced, span.is_on()) {
+                (false, _) => String::new(),
+                (true, false) => trace::passed_on(request.traceparent),
+                (true, true) => span.traceparent(),
+            };
+            let stored =
+                self.create_with_retries(request, object, &traceparent).await.inspect_err(|error| span.fail(error))?;
+            if span.is_on() {
+                let (namespace, name) = stored.key.split_once('/').unwrap_or_default();
+                span.set_pod(PodName { namespace, name, uid: &stored.uid });
+            }
+            self.until_in_effect(request).await;
+            Ok(stored)
+        })
     }
 
     /// Creates the Node object for an agent.
     ///
     /// # Errors
     /// As [`WriteChain::create`], and [`ApiError::Stale`] if the key of `guard` has changed.
-    pub async fn create_node(&self, node: Node, guard: Guard) -> Result<Object, ApiError> {
-        let request = WriteRequest { origin: Origin::Node, ..WriteRequest::by_server(Operation::Create, Kind::Node) };
-        let mut node = Object::from(node);
-        Admission::begin(self, &request).await?.run_steps(None, &mut node).await?;
-        self.registry.insert(Kind::Node, &node.key(), node, Some(guard)).await?.object()
+    pub fn create_node(&self, node: Node, guard: Guard) -> BoxFuture<'_, Result<Object, ApiError>> {
+        Box::pin(async move {
+            let request =
+                WriteRequest { origin: Origin::Node, ..WriteRequest::by_server(Operation::Create, Kind::Node) };
+            let mut node = Object::from(node);
+            Admission::begin(self, &request).await?.run_steps(None, &mut node).await?;
+            self.registry.insert(Kind::Node, &node.key(), node, Some(guard)).await?.object()
+        })
     }
 
     /// A new object as the built-in steps would leave it. Unlike a dry run, this asks no webhook and no quota, and the
@@ -55,12 +65,14 @@ impl WriteChain {
     ///
     /// # Errors
     /// When a step refuses the object, or its namespace does not exist.
-    pub async fn preview(&self, mut object: Object) -> Result<Object, ApiError> {
-        let kind = kind_of(&object)?;
-        let request = WriteRequest::by_server(Operation::Create, kind).with_dry_run(true);
-        Admission::begin(self, &request).await?.run_steps(None, &mut object).await?;
-        self.registry.namespace_guard(kind, &object.key()).await?;
-        Ok(object)
+    pub fn preview(&self, mut object: Object) -> BoxFuture<'_, Result<Object, ApiError>> {
+        Box::pin(async move {
+            let kind = kind_of(&object)?;
+            let request = WriteRequest::by_server(Operation::Create, kind).with_dry_run(true);
+            Admission::begin(self, &request).await?.run_steps(None, &mut object).await?;
+            self.registry.namespace_guard(kind, &object.key()).await?;
+            Ok(object)
+        })
     }
 
     /// Begins again if the server's own choice of a name or an address turns out to be taken.

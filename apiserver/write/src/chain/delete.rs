@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
@@ -29,23 +30,25 @@ impl WriteChain {
     ///
     /// # Errors
     /// When the object does not exist or does not meet the preconditions, or a step refuses the deletion.
-    pub async fn delete(
-        &self,
-        request: &WriteRequest<'_>,
-        key: &str,
-        options: &DeleteOptions,
-    ) -> Result<DeleteResponse, ApiError> {
-        let deleted = self.delete_with_retries(request, key, options).await?;
-        minipod_apiserver_auth::lingering::warn(&deleted);
-        self.until_in_effect(request).await;
-        if let Some(node) =
-            deleted.object.as_ref().and_then(Object::as_node).filter(|_| deleted.gone && !request.dry_run)
-        {
-            let seconds = ORPHAN_GRACE.as_secs();
-            let message = format!("the Node object was deleted; its pods are removed after {seconds} s");
-            self.recorder.of_node(node.meta(), ("Warning", "NodeDeleted", message));
-        }
-        Ok(deleted)
+    pub fn delete<'a>(
+        &'a self,
+        request: &'a WriteRequest<'_>,
+        key: &'a str,
+        options: &'a DeleteOptions,
+    ) -> BoxFuture<'a, Result<DeleteResponse, ApiError>> {
+        Box::pin(async move {
+            let deleted = self.delete_with_retries(request, key, options).await?;
+            minipod_apiserver_auth::lingering::warn(&deleted);
+            self.until_in_effect(request).await;
+            if let Some(node) =
+                deleted.object.as_ref().and_then(Object::as_node).filter(|_| deleted.gone && !request.dry_run)
+            {
+                let seconds = ORPHAN_GRACE.as_secs();
+                let message = format!("the Node object was deleted; its pods are removed after {seconds} s");
+                self.recorder.of_node(node.meta(), ("Warning", "NodeDeleted", message));
+            }
+            Ok(deleted)
+        })
     }
 
     /// Deletes the object of a cache entry, and no later one of its name. It is no error if the object is gone.
@@ -87,36 +90,46 @@ impl WriteChain {
     ///
     /// # Errors
     /// As [`WriteChain::delete`].
-    pub async fn admit_deletion(
-        &self,
-        request: &WriteRequest<'_>,
-        key: &str,
-        options: &DeleteOptions,
-    ) -> Result<Option<String>, ApiError> {
-        if !self.has_admission_rules(request).await? {
-            return Ok(None);
-        }
-        let old = self.registry.get_by_key(request.resource.kind(), key).await?;
-        check_preconditions(&old, &options.uid, &options.resource_version)?;
-        self.run_steps_without_object(request, Payload::Deletion { old: &old, options }).await?;
-        Ok(Some(old.meta().resource_version.clone()))
+    pub fn admit_deletion<'a>(
+        &'a self,
+        request: &'a WriteRequest<'_>,
+        key: &'a str,
+        options: &'a DeleteOptions,
+    ) -> BoxFuture<'a, Result<Option<String>, ApiError>> {
+        Box::pin(async move {
+            if !self.has_admission_rules(request).await? {
+                return Ok(None);
+            }
+            let old = self.registry.get_by_key(request.resource.kind(), key).await?;
+            check_preconditions(&old, &options.uid, &options.resource_version)?;
+            self.run_steps_without_object(request, Payload::Deletion { old: &old, options }).await?;
+            Ok(Some(old.meta().resource_version.clone()))
+        })
     }
 
     /// Deletes a pod if its disruption budgets allow that.
     ///
     /// # Errors
     /// As [`WriteChain::delete`], and [`ApiError::Budget`].
-    pub async fn evict(&self, user: &User, eviction: EvictRequest) -> Result<DeleteResponse, ApiError> {
-        self.evict_as(WriteRequest::by_client(user, Operation::Create, Kind::Pod), eviction, EVICTION_REASON).await
+    pub fn evict<'a>(
+        &'a self,
+        user: &'a User,
+        eviction: EvictRequest,
+    ) -> BoxFuture<'a, Result<DeleteResponse, ApiError>> {
+        Box::pin(async move {
+            self.evict_as(WriteRequest::by_client(user, Operation::Create, Kind::Pod), eviction, EVICTION_REASON).await
+        })
     }
 
     /// Evicts a pod so that the data of its claims can change. If it has no controller, it is made again.
     ///
     /// # Errors
     /// As [`WriteChain::evict`].
-    pub async fn evict_for_data(&self, eviction: EvictRequest) -> Result<DeleteResponse, ApiError> {
-        let why = (minipod_proto::claim_data::EVICTION_REASON, "the data of its claims is being moved or restored");
-        self.evict_as(WriteRequest::by_controller(Operation::Create, Kind::Pod), eviction, why).await
+    pub fn evict_for_data(&self, eviction: EvictRequest) -> BoxFuture<'_, Result<DeleteResponse, ApiError>> {
+        Box::pin(async move {
+            let why = (minipod_proto::claim_data::EVICTION_REASON, "the data of its claims is being moved or restored");
+            self.evict_as(WriteRequest::by_controller(Operation::Create, Kind::Pod), eviction, why).await
+        })
     }
 
     async fn evict_as(
@@ -141,11 +154,18 @@ impl WriteChain {
     ///
     /// # Errors
     /// When a step refuses the request.
-    pub async fn admit_action(&self, request: &WriteRequest<'_>, key: &str, body: &Json) -> Result<(), ApiError> {
-        if !self.has_admission_rules(request).await? {
-            return Ok(());
-        }
-        let target = self.registry.get_by_key(request.resource.kind(), key).await?;
-        self.run_steps_without_object(request, Payload::Action { target: &target, body }).await
+    pub fn admit_action<'a>(
+        &'a self,
+        request: &'a WriteRequest<'_>,
+        key: &'a str,
+        body: &'a Json,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            if !self.has_admission_rules(request).await? {
+                return Ok(());
+            }
+            let target = self.registry.get_by_key(request.resource.kind(), key).await?;
+            self.run_steps_without_object(request, Payload::Action { target: &target, body }).await
+        })
     }
 }

@@ -3,6 +3,7 @@
 //! Many policies look only at the creation of pods. So a new version passes the steps as the dry run of a new pod, the
 //! *trial*. A change that ends a version or returns to one needs no trial, so that no broken webhook can prevent it.
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::pod::as_new;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_controllers::{
@@ -30,49 +31,55 @@ impl WriteChain {
     ///
     /// # Errors
     /// When admission refuses a new version, the node has no room, or the store fails.
-    pub async fn change_helper(
-        &self,
-        target: &ObjectRef,
+    pub fn change_helper<'a>(
+        &'a self,
+        target: &'a ObjectRef,
         mut change: HelperChange,
         dry_run: bool,
-    ) -> Result<(), Setback> {
-        let registry = &*self.registry;
-        let is_target = |pod: &&Pod| pod.meta().uid == target.uid && !pod.is_terminal() && !pod.is_terminating();
-        let cached = registry.cache.get(Kind::Pod, &target.key);
-        let Some(pod) = cached.as_ref().and_then(|entry| entry.object.as_pod()).filter(is_target) else {
-            return Ok(());
-        };
-        let revision = change.revision(pod);
-        let setback = |obstacle| Setback { revision, obstacle, blames_revision: false, at: registry.now() };
-        if let HelperChange::Install(version) = &mut change {
-            let blamed = |obstacle: Obstacle| Setback {
-                blames_revision: obstacle.reason == Reason::Refused,
-                ..setback(obstacle)
+    ) -> BoxFuture<'a, Result<(), Setback>> {
+        Box::pin(async move {
+            let registry = &*self.registry;
+            let is_target = |pod: &&Pod| pod.meta().uid == target.uid && !pod.is_terminal() && !pod.is_terminating();
+            let cached = registry.cache.get(Kind::Pod, &target.key);
+            let Some(pod) = cached.as_ref().and_then(|entry| entry.object.as_pod()).filter(is_target) else {
+                return Ok(());
             };
-            match self.admit_version(pod, version).await {
-                Ok(admitted) => **version = admitted,
-                // A pod may be older than the rule that refuses it. Then the revision is not to blame.
-                Err(obstacle) if obstacle.reason == Reason::Refused && self.trial(as_new(pod), "").await.is_err() => {
-                    return Err(setback(obstacle));
+            let revision = change.revision(pod);
+            let setback = |obstacle| Setback { revision, obstacle, blames_revision: false, at: registry.now() };
+            if let HelperChange::Install(version) = &mut change {
+                let blamed = |obstacle: Obstacle| Setback {
+                    blames_revision: obstacle.reason == Reason::Refused,
+                    ..setback(obstacle)
+                };
+                match self.admit_version(pod, version).await {
+                    Ok(admitted) => **version = admitted,
+                    // A pod may be older than the rule that refuses it. Then the revision is not to blame.
+                    Err(obstacle)
+                        if obstacle.reason == Reason::Refused && self.trial(as_new(pod), "").await.is_err() =>
+                    {
+                        return Err(setback(obstacle));
+                    }
+                    Err(obstacle) => return Err(blamed(obstacle)),
                 }
-                Err(obstacle) => return Err(blamed(obstacle)),
+                self.charge_change(pod, &change, dry_run).await.map_err(blamed)?;
             }
-            self.charge_change(pod, &change, dry_run).await.map_err(blamed)?;
-        }
-        if dry_run {
-            return Ok(());
-        }
-        let written = registry.modify(Kind::Pod, &target.key, |stored| {
-            // The change was made for the helpers in the cache. If they differ, the next plan decides again.
-            let is_as_planned = |old: &&Pod| change.source_versions(old).eq(change.source_versions(pod));
-            let Some(old) = stored.as_pod().filter(is_target).filter(is_as_planned) else { return Ok(Verdict::Keep) };
-            let new = change.apply(old, registry.now()).map_err(|obstacle| ApiError::Invalid(obstacle.message))?;
-            Ok(if new == *old { Verdict::Keep } else { Verdict::put(new) })
-        });
-        match written.await {
-            Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
-            Err(error) => Err(setback(obstacle_of(&error))),
-        }
+            if dry_run {
+                return Ok(());
+            }
+            let written = registry.modify(Kind::Pod, &target.key, |stored| {
+                // The change was made for the helpers in the cache. If they differ, the next plan decides again.
+                let is_as_planned = |old: &&Pod| change.source_versions(old).eq(change.source_versions(pod));
+                let Some(old) = stored.as_pod().filter(is_target).filter(is_as_planned) else {
+                    return Ok(Verdict::Keep);
+                };
+                let new = change.apply(old, registry.now()).map_err(|obstacle| ApiError::Invalid(obstacle.message))?;
+                Ok(if new == *old { Verdict::Keep } else { Verdict::put(new) })
+            });
+            match written.await {
+                Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
+                Err(error) => Err(setback(obstacle_of(&error))),
+            }
+        })
     }
 
     /// The version as admission leaves it.

@@ -161,8 +161,7 @@ impl<'a> Admission<'a> {
                 }
                 (Step::StorageVersion, _) => {
                     if let Some(custom) = request.resource.custom() {
-                        Box::pin(chain.extensions.convert(&custom.storage_version(), std::slice::from_mut(new)))
-                            .await?;
+                        chain.extensions.convert(&custom.storage_version(), std::slice::from_mut(new)).await?;
                     }
                 }
                 (Step::Quota, _) => self.charge_quotas(old, new).await?,

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_kinds::{self as kinds, Subresource, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
@@ -28,14 +29,22 @@ impl WriteChain {
     /// # Errors
     /// When the object does not exist, `edit` or a step fails, or the result of `edit` states another uid or
     /// resourceVersion than the stored object has.
-    pub async fn update(&self, request: &WriteRequest<'_>, key: &str, edit: Edit<'_>) -> Result<Object, ApiError> {
-        let mut update = Update { chain: self, request, key, edit, admission: Admission::begin(self, request).await? };
-        let written = match update.try_cached_state().await? {
-            Some(written) => written,
-            None => Box::pin(update.retry_with_stored_state()).await?,
-        };
-        self.until_in_effect(request).await;
-        self.extensions.convert_one(request.resource.custom(), written).await
+    pub fn update<'a>(
+        &'a self,
+        request: &'a WriteRequest<'_>,
+        key: &'a str,
+        edit: Edit<'a>,
+    ) -> BoxFuture<'a, Result<Object, ApiError>> {
+        Box::pin(async move {
+            let mut update =
+                Update { chain: self, request, key, edit, admission: Admission::begin(self, request).await? };
+            let written = match update.try_cached_state().await? {
+                Some(written) => written,
+                None => Box::pin(update.retry_with_stored_state()).await?,
+            };
+            self.until_in_effect(request).await;
+            self.extensions.convert_one(request.resource.custom(), written).await
+        })
     }
 }
 

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use hyper::body::{Body as _, Incoming};
 use minipod_apiserver_tunnels::Party;
 use minipod_identity::{User, tls::Trust, user::MASTERS};
@@ -109,32 +110,34 @@ impl Extensions {
     ///
     /// # Errors
     /// When the backend cannot be reached, or its certificate is wrong.
-    pub async fn forward(
-        &self,
-        backend: &Backend,
-        user: &User,
+    pub fn forward<'a>(
+        &'a self,
+        backend: &'a Backend,
+        user: &'a User,
         mut request: Request<Body>,
-    ) -> Result<Response<Incoming>, String> {
-        let Backend { namespace, service, port, trust, .. } = backend;
-        let (host, headers) = (format!("{service}.{namespace}.svc"), request.headers_mut());
-        // The caller must not be able to choose these headers.
-        dial::keep_headers(headers, |name| !name.starts_with("x-remote-"));
-        let value =
-            |text: &str| HeaderValue::try_from(text).map_err(|_| format!("{text:?} does not fit into a header"));
-        headers.insert(header::HOST, value(&host)?);
-        headers.insert(USER_HEADER, value(&user.name)?);
-        for group in &user.groups {
-            headers.append(GROUP_HEADER, value(group)?);
-        }
-        let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;
-        let own = pki.front_proxy(SystemTime::now()).map_err(|error| error.to_string())?;
-        let request = if request.method().is_safe() && request.body().is_end_stream() {
-            Outgoing::Repeatable(request.map(|_| Bytes::new()))
-        } else {
-            Outgoing::Once(request)
-        };
-        let endpoint = self.endpoint(namespace, service, port).await.map_err(|error| error.to_string())?;
-        let tls = dial::Tls { host: &host, trust, own: Some(own) };
-        self.send_to_pod(Party::user(user), &endpoint, tls, request).await
+    ) -> BoxFuture<'a, Result<Response<Incoming>, String>> {
+        Box::pin(async move {
+            let Backend { namespace, service, port, trust, .. } = backend;
+            let (host, headers) = (format!("{service}.{namespace}.svc"), request.headers_mut());
+            // The caller must not be able to choose these headers.
+            dial::keep_headers(headers, |name| !name.starts_with("x-remote-"));
+            let value =
+                |text: &str| HeaderValue::try_from(text).map_err(|_| format!("{text:?} does not fit into a header"));
+            headers.insert(header::HOST, value(&host)?);
+            headers.insert(USER_HEADER, value(&user.name)?);
+            for group in &user.groups {
+                headers.append(GROUP_HEADER, value(group)?);
+            }
+            let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;
+            let own = pki.front_proxy(SystemTime::now()).map_err(|error| error.to_string())?;
+            let request = if request.method().is_safe() && request.body().is_end_stream() {
+                Outgoing::Repeatable(request.map(|_| Bytes::new()))
+            } else {
+                Outgoing::Once(request)
+            };
+            let endpoint = self.endpoint(namespace, service, port).await.map_err(|error| error.to_string())?;
+            let tls = dial::Tls { host: &host, trust, own: Some(own) };
+            self.send_to_pod(Party::user(user), &endpoint, tls, request).await
+        })
     }
 }

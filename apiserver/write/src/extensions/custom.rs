@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_custom::{Converter, Definition, definition, is_undecodable, metadata_problems};
 use minipod_apiserver_kinds::has_same_content;
@@ -133,7 +134,7 @@ impl Extensions {
     /// As [`Extensions::convert`].
     pub async fn convert_one(&self, to: Option<&CustomVersion>, mut object: Object) -> Result<Object, ApiError> {
         if let Some(to) = to {
-            Box::pin(self.convert(to, std::slice::from_mut(&mut object))).await?;
+            self.convert(to, std::slice::from_mut(&mut object)).await?;
         }
         Ok(object)
     }
@@ -143,46 +144,52 @@ impl Extensions {
     ///
     /// # Errors
     /// When the kind's conversion webhook fails.
-    pub async fn convert(&self, to: &CustomVersion, objects: &mut [Object]) -> Result<(), ApiError> {
-        let (definition, wanted) = (&to.definition, &to.version().api_version);
-        let mut others: Vec<(&mut Document, Json)> = Vec::new();
-        for document in objects.iter_mut().filter_map(Object::as_document_mut) {
-            let mut json = document.to_json();
-            definition
-                .position(&document.api_version)
-                .into_iter()
-                .for_each(|own| definition.versions[own].complete(&mut json));
-            if document.api_version == *wanted { document.set_content(json) } else { others.push((document, json)) }
-        }
-        if let Some(converter) = definition.converter.as_ref().filter(|_| !others.is_empty()) {
-            let failed = |why| ApiError::Refused {
-                code: 500,
-                message: format!("conversion webhook for {} failed: {why}", to.name()),
-            };
-            let converted = self
-                .ask_converter(converter, wanted, others.iter().map(|(_, json)| json).collect())
-                .await
-                .map_err(failed)?;
-            for ((document, json), new) in others.iter_mut().zip(converted) {
-                // Of the metadata, a webhook may change only these two fields.
-                let [labels, annotations] =
-                    ["labels", "annotations"].map(|name| serde_json::from_value(new["metadata"][name].clone()));
-                let meta = document.meta_mut();
-                (meta.labels, meta.annotations, *json) =
-                    (labels.unwrap_or_default(), annotations.unwrap_or_default(), new);
+    pub fn convert<'a>(
+        &'a self,
+        to: &'a CustomVersion,
+        objects: &'a mut [Object],
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            let (definition, wanted) = (&to.definition, &to.version().api_version);
+            let mut others: Vec<(&mut Document, Json)> = Vec::new();
+            for document in objects.iter_mut().filter_map(Object::as_document_mut) {
+                let mut json = document.to_json();
+                definition
+                    .position(&document.api_version)
+                    .into_iter()
+                    .for_each(|own| definition.versions[own].complete(&mut json));
+                if document.api_version == *wanted { document.set_content(json) } else { others.push((document, json)) }
             }
-        }
-        for (document, mut json) in others {
-            // As in Kubernetes, a reader of another version gets only the defaults of the stored one.
-            if definition.versions[definition.stored].api_version == *wanted {
-                to.version().complete(&mut json);
-            } else {
-                to.version().prune(&mut json);
+            if let Some(converter) = definition.converter.as_ref().filter(|_| !others.is_empty()) {
+                let failed = |why| ApiError::Refused {
+                    code: 500,
+                    message: format!("conversion webhook for {} failed: {why}", to.name()),
+                };
+                let converted = self
+                    .ask_converter(converter, wanted, others.iter().map(|(_, json)| json).collect())
+                    .await
+                    .map_err(failed)?;
+                for ((document, json), new) in others.iter_mut().zip(converted) {
+                    // Of the metadata, a webhook may change only these two fields.
+                    let [labels, annotations] =
+                        ["labels", "annotations"].map(|name| serde_json::from_value(new["metadata"][name].clone()));
+                    let meta = document.meta_mut();
+                    (meta.labels, meta.annotations, *json) =
+                        (labels.unwrap_or_default(), annotations.unwrap_or_default(), new);
+                }
             }
-            document.api_version.clone_from(wanted);
-            document.set_content(json);
-        }
-        Ok(())
+            for (document, mut json) in others {
+                // As in Kubernetes, a reader of another version gets only the defaults of the stored one.
+                if definition.versions[definition.stored].api_version == *wanted {
+                    to.version().complete(&mut json);
+                } else {
+                    to.version().prune(&mut json);
+                }
+                document.api_version.clone_from(wanted);
+                document.set_content(json);
+            }
+            Ok(())
+        })
     }
 
     async fn ask_converter(

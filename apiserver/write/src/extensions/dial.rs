@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -191,32 +192,39 @@ impl Extensions {
     ///
     /// # Errors
     /// When the pod lacks the port, or its node cannot be reached.
-    pub async fn to_pod(&self, party: Party, pod: &Pod, port: &str) -> Result<PodConnection, ApiError> {
-        let mut ports = pod.spec().all_containers().flat_map(|container| &container.ports);
-        let declared = ports
-            .find(|one| port.is_empty() || one.name == port)
-            .and_then(|one| u16::try_from(one.container_port).ok());
-        let number = declared.or(port.parse().ok()).or(port.is_empty().then_some(80));
-        let number =
-            number.ok_or_else(|| ApiError::Invalid(format!("port: pod {} has no port {port:.64}", pod.key())))?;
-        let node =
-            pod.node_name().ok_or_else(|| ApiError::Unavailable(format!("pod {} has no node yet", pod.key())))?;
-        let start =
-            PortStart { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), port: number.into() };
-        let tunnel = self.tunnels.open_for(party, node, Opening::Port(start), pod.uid()).await?;
-        let (near, far) = tokio::io::duplex(2 * PIECE_BYTES);
-        let (from_near, to_near) = tokio::io::split(far);
-        // The sender lives as long as the near end sends. Its end also ends a pod's answer that nobody reads any more.
-        let (is_open, closed) = tokio::sync::oneshot::channel::<()>();
-        let input = futures_util::stream::unfold((from_near, is_open), async |(mut from_near, is_open)| {
-            let mut piece = BytesMut::with_capacity(PIECE_BYTES);
-            from_near.read_buf(&mut piece).await.ok().filter(|count| *count > 0)?;
-            Some((Ok(PortFrame { frame: Some(Frame::Data(piece.freeze())) }), (from_near, is_open)))
-        });
-        let failure = Arc::default();
-        let output = pass_on(connect(tunnel, Box::pin(input)), to_near, Arc::clone(&failure));
-        tokio::spawn(futures_util::future::select(Box::pin(output), closed));
-        Ok(PodConnection { stream: near, failure })
+    pub fn to_pod<'a>(
+        &'a self,
+        party: Party,
+        pod: &'a Pod,
+        port: &'a str,
+    ) -> BoxFuture<'a, Result<PodConnection, ApiError>> {
+        Box::pin(async move {
+            let mut ports = pod.spec().all_containers().flat_map(|container| &container.ports);
+            let declared = ports
+                .find(|one| port.is_empty() || one.name == port)
+                .and_then(|one| u16::try_from(one.container_port).ok());
+            let number = declared.or(port.parse().ok()).or(port.is_empty().then_some(80));
+            let number =
+                number.ok_or_else(|| ApiError::Invalid(format!("port: pod {} has no port {port:.64}", pod.key())))?;
+            let node =
+                pod.node_name().ok_or_else(|| ApiError::Unavailable(format!("pod {} has no node yet", pod.key())))?;
+            let start =
+                PortStart { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), port: number.into() };
+            let tunnel = self.tunnels.open_for(party, node, Opening::Port(start), pod.uid()).await?;
+            let (near, far) = tokio::io::duplex(2 * PIECE_BYTES);
+            let (from_near, to_near) = tokio::io::split(far);
+            // The sender lives as long as the near end sends. Its end also ends a pod's answer that nobody reads any more.
+            let (is_open, closed) = tokio::sync::oneshot::channel::<()>();
+            let input = futures_util::stream::unfold((from_near, is_open), async |(mut from_near, is_open)| {
+                let mut piece = BytesMut::with_capacity(PIECE_BYTES);
+                from_near.read_buf(&mut piece).await.ok().filter(|count| *count > 0)?;
+                Some((Ok(PortFrame { frame: Some(Frame::Data(piece.freeze())) }), (from_near, is_open)))
+            });
+            let failure = Arc::default();
+            let output = pass_on(connect(tunnel, Box::pin(input)), to_near, Arc::clone(&failure));
+            tokio::spawn(futures_util::future::select(Box::pin(output), closed));
+            Ok(PodConnection { stream: near, failure })
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 //! *ledger* of used resources. Otherwise the resize waits. The task that serves the node's agent calls `grant_resize`
 //! when the node has enough free resources.
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::entry::Entry;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
@@ -53,20 +54,22 @@ impl Registry {
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub async fn grant_resize(&self, key: &str) -> Result<bool, ApiError> {
-        let granted = self.modify(Kind::Pod, key, |old| {
-            let Some(pod) = old.as_pod().filter(|pod| resize::is_deferred(pod) && !pod.is_terminal()) else {
-                return Ok(Verdict::Keep);
-            };
-            let mut pod = pod.clone();
-            allocate(&mut pod);
-            Ok(Verdict::put(pod))
-        });
-        match granted.await {
-            Ok(_) | Err(ApiError::NotFound { .. }) => Ok(true),
-            Err(ApiError::NoRoom { .. }) => Ok(false),
-            Err(error) => Err(error),
-        }
+    pub fn grant_resize<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<bool, ApiError>> {
+        Box::pin(async move {
+            let granted = self.modify(Kind::Pod, key, |old| {
+                let Some(pod) = old.as_pod().filter(|pod| resize::is_deferred(pod) && !pod.is_terminal()) else {
+                    return Ok(Verdict::Keep);
+                };
+                let mut pod = pod.clone();
+                allocate(&mut pod);
+                Ok(Verdict::put(pod))
+            });
+            match granted.await {
+                Ok(_) | Err(ApiError::NotFound { .. }) => Ok(true),
+                Err(ApiError::NoRoom { .. }) => Ok(false),
+                Err(error) => Err(error),
+            }
+        })
     }
 }
 
