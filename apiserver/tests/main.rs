@@ -6,6 +6,7 @@ mod support;
 // Tests.
 mod api;
 mod binders;
+mod claim_decisions;
 mod claims;
 mod direct;
 mod evictions;

@@ -18,14 +18,14 @@
 //! | `standby` | renews the standby copies of some claims |
 //! | `destination` | opens the repositories of a BackupDestination |
 //! | `cluster`, `agent`, `setback` | the jobs' access to the store and to nodes, and their errors |
-//! | `decide` | the decisions, without I/O |
+//! | [`decide`] | the decisions, without I/O |
 #![forbid(unsafe_code)]
 
 mod agent;
 mod backup;
 mod change;
 mod cluster;
-mod decide;
+pub mod decide;
 mod destination;
 pub mod metrics;
 pub mod runner;

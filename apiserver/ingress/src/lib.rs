@@ -6,7 +6,7 @@
 //! | [`objects`] | the fields of Ingresses, Services and EndpointSlices |
 //! | [`settings`] | reads the administrator's settings |
 //! | [`annotations`] | reads the annotations of ingress-nginx |
-//! | `paths` | turns the path of a rule into a test, and ranks it |
+//! | [`paths`] | turns the path of a rule into a test, and ranks it |
 //! | [`ingress`] | checks one Ingress, without looking at other objects |
 //! | [`key_pair`], [`passwords`] | check the Secrets that Ingresses name |
 //! | [`hosts`] | decides which namespace has which host name |
@@ -27,7 +27,7 @@ pub mod key_pair;
 pub mod note;
 pub mod objects;
 pub mod passwords;
-mod paths;
+pub mod paths;
 pub mod ports;
 pub mod settings;
 pub mod sites;

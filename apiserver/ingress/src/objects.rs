@@ -82,10 +82,14 @@ pub(crate) struct HttpPath {
     pub backend: IngressBackend,
 }
 
+/// The field `pathType` of a rule's path.
 #[derive(Debug, Clone, Copy, Default, Deserialize, PartialEq, Eq)]
-pub(crate) enum PathType {
+pub enum PathType {
+    /// The whole path must be equal.
     Exact,
+    /// The first segments of the path must be equal.
     Prefix,
+    /// The gateway decides what the path means.
     #[default]
     #[serde(other)]
     ImplementationSpecific,

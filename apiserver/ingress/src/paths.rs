@@ -14,17 +14,23 @@ const PATTERN_SIGNS: [char; 12] = ['(', ')', '[', ']', '{', '}', '|', '*', '+', 
 
 /// The place of a path among those of its host. The smaller rank comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rank {
+pub enum Rank {
+    /// The redirect of `/` that the annotation `app-root` asks for.
     AppRoot,
+    /// A path of the type `Exact`.
     Exact,
     /// Prefixes and patterns, by the length of their text.
     Length(Reverse<usize>),
+    /// The route for all other requests.
     DefaultBackend,
 }
 
+/// The path of a rule, in the form that the gateway tests.
 #[derive(Debug)]
-pub(crate) struct Path {
+pub struct Path {
+    /// The test of a request's path.
     pub test: PathMatch,
+    /// The place among the paths of the host.
     pub rank: Rank,
     /// Each path that passes the test begins with this text. For a pattern, its case may differ.
     pub start: String,
@@ -37,10 +43,12 @@ impl Path {
         Path { test, rank, start: start.to_owned(), compiled: OnceLock::new() }
     }
 
+    /// The path of [`Rank::AppRoot`].
     pub fn app_root() -> Path {
         Path::new(PathMatch::Exact("/".to_owned()), Rank::AppRoot, "/")
     }
 
+    /// The path of [`Rank::DefaultBackend`].
     pub fn default_backend() -> Path {
         Path::new(PathMatch::default(), Rank::DefaultBackend, "/")
     }
@@ -90,6 +98,7 @@ impl Path {
         Path::new(PathMatch::Pattern(regex::escape(&start)), Rank::Length(Reverse(text.len())), &start)
     }
 
+    /// Whether the test is a regular expression.
     pub fn is_pattern(&self) -> bool {
         matches!(self.test, PathMatch::Pattern(_))
     }
@@ -169,40 +178,5 @@ fn pattern_problem(error: &regex::Error) -> String {
             format!("the pattern is invalid: {cause}")
         }
         _ => "the pattern is too large: write smaller repetitions, and [a-z0-9_] instead of \\w".to_owned(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use minipod_routing::{
-        matching::{Choice, Matcher},
-        route::{Action, Route},
-    };
-
-    use super::*;
-
-    #[test]
-    fn a_path_fits_exactly_when_the_gateway_chooses_it() {
-        let pieces = ["/", "/", "a", "A", "b", ".", "(", ")", "|", "?", "*", "[", "]", "\\", "$", "ä", "%61", ";"];
-        let requests = ["/", "/a", "/A", "/b", "/a/", "/a/b", "/ab", "/aa", "/a.", "/a(", "/%C3%A4", "/b/a"];
-        let types = [PathType::Exact, PathType::Prefix, PathType::ImplementationSpecific];
-        let mut random = fastrand::Rng::with_seed(1);
-        let mut fitting = 0;
-        for _ in 0..2_000 {
-            let rest: String = (0..random.usize(..6)).map(|_| pieces[random.usize(..pieces.len())]).collect();
-            let text = format!("/{rest}");
-            let path = Path::read(&text, types[random.usize(..3)], random.bool());
-            let path = path.and_then(|path| path.check_pattern().map(|()| path));
-            let path = path.unwrap_or_else(|_| Path::around_invalid(&text));
-            let route = Route { path: path.test.clone(), action: Action::Forward(Box::default()), ..Route::default() };
-            let matcher = Matcher::new(&[route]).expect("the gateway can compile every test");
-            for request in requests {
-                assert_eq!(path.fits(request), matcher.choose(request) == Choice::Route(0), "{path:?} {request}");
-                fitting += usize::from(path.fits(request));
-            }
-            let cookie = path.cookie_path();
-            assert!(cookie.starts_with('/') && cookie.is_ascii() && !cookie.contains(';'), "{path:?}");
-        }
-        assert!(fitting > 2_000, "{fitting}");
     }
 }

@@ -10,5 +10,6 @@ mod certificates;
 mod endpoints;
 mod gateways;
 mod hosts;
+mod paths;
 mod rules;
 mod settings;

@@ -36,12 +36,17 @@ pub const KINDS: [Kind; 6] = [
 /// One object, and what to do with it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Job {
+    /// The work to do.
     pub action: Action,
+    /// The object's kind.
     pub kind: Kind,
+    /// The object's key in the cache.
     pub key: String,
+    /// The object's uid. A new object of the same name gets another job.
     pub uid: String,
 }
 
+/// The work of a [`Job`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
     /// Performs a VolumeMove or a VolumeRestore.
@@ -50,8 +55,11 @@ pub enum Action {
     Expire,
     /// Writes the time of a plan's next backup.
     Schedule,
+    /// Makes a backup of a plan.
     Backup,
+    /// Reports that a plan's backup is overdue.
     ReportOverdue,
+    /// Brings the standby copy of a claim up to date.
     RenewStandby,
     /// Ends a hold that nobody needs, and retires or deletes spare copies.
     Tidy,
@@ -71,6 +79,7 @@ pub fn only_looks(action: Action) -> bool {
     matches!(action, Action::Drain | Action::FailOver)
 }
 
+/// All jobs that the objects of the cluster need, now or later.
 pub fn agenda(view: &dyn View) -> Vec<Due> {
     let mut all = Vec::new();
     let mut add = |action, kind, key: String, uid: &str, due_ms| {

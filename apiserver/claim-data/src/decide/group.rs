@@ -53,6 +53,7 @@ impl Group {
         self.pods.iter().filter(|pod| pod.node_name().is_some())
     }
 
+    /// The names of the claims, in order.
     pub fn names(&self) -> Vec<String> {
         self.claims.iter().map(|claim| claim.name().to_owned()).collect()
     }

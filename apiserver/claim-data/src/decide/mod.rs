@@ -6,5 +6,3 @@ pub mod proof;
 pub mod record;
 pub mod retention;
 pub mod target;
-#[cfg(test)]
-mod tests;

@@ -8,6 +8,7 @@ use minipod_proto::{
 /// The end of a move, a promotion or a restore.
 #[derive(Debug, Clone)]
 pub struct Commit<'a> {
+    /// The hold that the change has put on the claim.
     pub hold: &'a Hold,
     /// The new directory.
     pub path: &'a str,
@@ -15,6 +16,7 @@ pub struct Commit<'a> {
     pub former: Role,
     /// Whether the new directory is made from the standby copy.
     pub takes_standby: bool,
+    /// The time of the commit.
     pub now: Time,
 }
 

@@ -24,7 +24,9 @@ const NAMED_NODES: usize = 5;
 
 /// The question: which nodes can have this group?
 pub struct Search<'a> {
+    /// The objects of the cluster.
     pub view: &'a dyn View,
+    /// The claims and pods that need a node.
     pub group: &'a Group,
     /// The record of a node's resources. `None` skips the check of its room, as for a standby copy.
     pub ledger_of: &'a dyn Fn(&str) -> Option<Arc<Ledger>>,
@@ -39,7 +41,9 @@ pub struct Search<'a> {
 /// The nodes that fit, the best first, and the reasons against the others.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Ranking {
+    /// The names of the nodes that fit.
     pub nodes: Vec<String>,
+    /// The reasons against the other nodes, for a message.
     pub refusals: Vec<String>,
 }
 

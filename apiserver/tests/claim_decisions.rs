@@ -1,7 +1,15 @@
-//! Table tests of the decisions.
+//! Table tests of the decisions about claims' data.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use minipod_apiserver_claim_data::decide::{
+    agenda::{Action, agenda},
+    group::Group,
+    proof::{Proof, check_loss, proof},
+    record::{self, Commit},
+    retention,
+    target::{Search, check_disk},
+};
 use minipod_apiserver_storage::ledger::Ledger;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_controllers::{SharedObject, View};
@@ -12,15 +20,6 @@ use minipod_proto::{
     features, manifest, node_loss,
     selector::LabelSelector,
     v1::{Node, Object, PersistentVolumeClaim as Claim, Time},
-};
-
-use super::{
-    agenda::{Action, agenda},
-    group::Group,
-    proof::{Proof, check_loss, proof},
-    record::{self, Commit},
-    retention,
-    target::{Search, check_disk},
 };
 
 const AUTOMATIC: StandbyPolicy = StandbyPolicy { max_age_seconds: 10, is_automatic: true, max_loss_seconds: 60 };

@@ -1,0 +1,32 @@
+//! Compares the paths of rules with the gateway's choice of a route.
+
+use minipod_apiserver_ingress::{objects::PathType, paths::Path};
+use minipod_routing::{
+    matching::{Choice, Matcher},
+    route::{Action, Route},
+};
+
+#[test]
+fn a_path_fits_exactly_when_the_gateway_chooses_it() {
+    let pieces = ["/", "/", "a", "A", "b", ".", "(", ")", "|", "?", "*", "[", "]", "\\", "$", "ä", "%61", ";"];
+    let requests = ["/", "/a", "/A", "/b", "/a/", "/a/b", "/ab", "/aa", "/a.", "/a(", "/%C3%A4", "/b/a"];
+    let types = [PathType::Exact, PathType::Prefix, PathType::ImplementationSpecific];
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut fitting = 0;
+    for _ in 0..2_000 {
+        let rest: String = (0..random.usize(..6)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+        let text = format!("/{rest}");
+        let path = Path::read(&text, types[random.usize(..3)], random.bool());
+        let path = path.and_then(|path| path.check_pattern().map(|()| path));
+        let path = path.unwrap_or_else(|_| Path::around_invalid(&text));
+        let route = Route { path: path.test.clone(), action: Action::Forward(Box::default()), ..Route::default() };
+        let matcher = Matcher::new(&[route]).expect("the gateway can compile every test");
+        for request in requests {
+            assert_eq!(path.fits(request), matcher.choose(request) == Choice::Route(0), "{path:?} {request}");
+            fitting += usize::from(path.fits(request));
+        }
+        let cookie = path.cookie_path();
+        assert!(cookie.starts_with('/') && cookie.is_ascii() && !cookie.contains(';'), "{path:?}");
+    }
+    assert!(fitting > 2_000, "{fitting}");
+}
