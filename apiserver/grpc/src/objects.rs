@@ -81,7 +81,11 @@ impl ObjectsApi {
             Subresource::Status => Ok(with_stored_metadata(old, sent.clone())),
             _ => Ok(sent.clone()),
         };
-        Ok(Response::new(self.chain.update(&request, &key, &edit).await?))
+        match self.chain.update(&request, &key, &edit).await {
+            Err(error) if request.creates_after(&error) => {}
+            updated => return Ok(Response::new(updated?)),
+        }
+        Ok(Response::new(Box::pin(self.chain.create_missing(&request, sent)).await?.object()?))
     }
 
     async fn create_one(&self, object: Object, dry_run: bool, params: &WriteParams) -> Result<Stored, ApiError> {

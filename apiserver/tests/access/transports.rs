@@ -59,8 +59,24 @@ fn script(kind: Kind, sample: &Sample) -> Vec<(Verb, Json, Outcome)> {
     use {Outcome::*, Verb::*};
     let label = |value: &str| json!({"metadata": {"labels": {"b": value}}});
     let finalizers = |names: &[&str]| json!({"metadata": {"finalizers": names}});
-    let mut writes = vec![
-        (Update, json!({}), Refused(404)),
+    // As in Kubernetes, an update creates a missing object of these kinds.
+    let is_role = matches!(kind, Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding);
+    let is_created_by_update = is_role
+        || matches!(
+            kind,
+            Kind::Endpoints | Kind::Event | Kind::Lease | Kind::LimitRange | Kind::RuntimeClass | Kind::Service
+        );
+    let mut writes = if is_created_by_update {
+        vec![
+            (Update, json!({"metadata": {"uid": "deleted"}}), Refused(409)),
+            (UpdateDryRun, json!({}), Unchanged),
+            (Update, json!({}), Changed),
+            (Delete, json!({}), Changed),
+        ]
+    } else {
+        vec![(Update, json!({}), Refused(404))]
+    };
+    writes.extend([
         (Delete, json!({}), Refused(404)),
         (Create, label("no value"), Refused(422)),
         (CreateDryRun, json!({}), Unchanged),
@@ -71,17 +87,7 @@ fn script(kind: Kind, sample: &Sample) -> Vec<(Verb, Json, Outcome)> {
         (UpdateDryRun, label("c"), Unchanged),
         (Update, json!({"metadata": {"resourceVersion": "1"}}), Refused(409)),
         (Update, json!({"metadata": {"uid": "other"}}), Refused(409)),
-    ];
-    // Over HTTP, an update creates a missing object of these kinds.
-    let is_role = matches!(kind, Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding);
-    if is_role
-        || matches!(
-            kind,
-            Kind::Endpoints | Kind::Event | Kind::Lease | Kind::LimitRange | Kind::RuntimeClass | Kind::Service
-        )
-    {
-        writes.remove(0);
-    }
+    ]);
     if let Some(status) = &sample.status {
         writes.push((Update, json!({"status": status}), Unchanged));
         writes.push((UpdateStatus, json!({"status": status}), Changed));

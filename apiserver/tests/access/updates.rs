@@ -4,7 +4,7 @@ use minipod_client::DeleteOptions;
 use minipod_proto::Kind;
 use serde_json::{Value as Json, json};
 
-use super::{kubernetes::User, object, policies::expect};
+use super::{kubernetes::User, object, policies::expect, refused};
 use crate::identity::Secure;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -55,5 +55,24 @@ async fn the_namespaces_of_the_system_stay() {
     for name in ["kube-system", "kube-public"] {
         secure.add(object("ConfigMap", &format!("name: m, namespace: {name}"), "")).await;
         expect(&admin, format!("DELETE /api/v1/namespaces/{name}"), json!({}), 403).await;
+    }
+}
+
+#[tokio::test]
+async fn an_update_creates_only_with_the_right_to_create() {
+    const SERVICES: &str = "/api/v1/namespaces/default/services";
+    const SPEC: &str = "spec: {ports: [{port: 80}]}";
+    let secure = Secure::start().await;
+    for (role, verbs, code) in [("updater", "update", 403), ("creator", "update, create", 201)] {
+        let rules = format!("rules: [{{verbs: [{verbs}], apiGroups: [''], resources: [services]}}]");
+        secure.add(object("ClusterRole", &format!("name: {role}"), &rules)).await;
+        let user = User::with_role(&secure, role, "default").await;
+        user.expect(&format!("PUT {SERVICES}/a"), &format!("{{metadata: {{name: a}}, {SPEC}}}"), code).await;
+        let by_grpc = secure.bearer(&user.token).update_object(object("Service", "name: b", SPEC), false).await;
+        if code == 201 {
+            by_grpc.expect("the user may create it");
+        } else {
+            refused(by_grpc, "cannot create");
+        }
     }
 }
