@@ -82,7 +82,8 @@ impl ObjectsApi {
             _ => Ok(sent.clone()),
         };
         match self.chain.update(&request, &key, &edit).await {
-            Err(error) if request.creates_after(&error) => {}
+            // Clients of earlier versions learn from NOT_FOUND that the object which they have read is deleted.
+            Err(error) if request.creates_after(&error) && sent.meta().uid.is_empty() => {}
             updated => return Ok(Response::new(updated?)),
         }
         Ok(Response::new(Box::pin(self.chain.create_missing(&request, sent)).await?.object()?))

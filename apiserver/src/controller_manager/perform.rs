@@ -155,9 +155,9 @@ impl Controllers {
         }
         if observer.needs_dry_run {
             let dry_run = request.clone().with_dry_run(true);
-            check(&Box::pin(self.chain.create(&dry_run, wanted.clone())).await?.object()?)?;
+            check(&self.chain.create(&dry_run, wanted.clone()).await?.object()?)?;
         }
-        let stored = Box::pin(self.chain.create(&request, wanted.clone())).await?.object()?;
+        let stored = self.chain.create(&request, wanted.clone()).await?.object()?;
         observer.note(Effect::of_creation(&wanted, &stored, &observer.counting));
         check(&stored)
     }

@@ -67,12 +67,7 @@ fn script(kind: Kind, sample: &Sample) -> Vec<(Verb, Json, Outcome)> {
             Kind::Endpoints | Kind::Event | Kind::Lease | Kind::LimitRange | Kind::RuntimeClass | Kind::Service
         );
     let mut writes = if is_created_by_update {
-        vec![
-            (Update, json!({"metadata": {"uid": "deleted"}}), Refused(409)),
-            (UpdateDryRun, json!({}), Unchanged),
-            (Update, json!({}), Changed),
-            (Delete, json!({}), Changed),
-        ]
+        vec![(UpdateDryRun, json!({}), Unchanged), (Update, json!({}), Changed), (Delete, json!({}), Changed)]
     } else {
         vec![(Update, json!({}), Refused(404))]
     };

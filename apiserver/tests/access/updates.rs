@@ -76,3 +76,14 @@ async fn an_update_creates_only_with_the_right_to_create() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_update_with_a_uid_does_not_bring_a_deleted_object_back() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "default").await;
+    let line = "PUT /apis/rbac.authorization.k8s.io/v1/namespaces/default/roles/a";
+    admin.expect(line, "{metadata: {name: a, uid: deleted}}", 409).await;
+    let role = object("Role", "name: a, uid: deleted", "rules: []");
+    let error = secure.bearer(&admin.token).update_object(role, false).await.expect_err("nothing is created");
+    assert!(error.is_not_found(), "{error}");
+}
