@@ -37,3 +37,6 @@ pub mod target;
 pub mod wait;
 pub mod web;
 pub mod wire;
+
+// The module `registry` takes this limit from its parent.
+use wait::PATIENCE;

@@ -7,6 +7,13 @@ use std::time::{Duration, Instant};
 /// that pass need a fraction of it.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+
+/// The pause after an attempt that began at `began`. It grows with the attempt's duration: otherwise a test that waits
+/// by running minictl would take a whole core from the cluster for which it waits.
+fn pause_after(began: Instant) -> Duration {
+    (began.elapsed() * 3).clamp(PAUSE, MAX_PAUSE)
+}
 
 /// Repeats `attempt` until it succeeds and returns its value.
 ///
@@ -15,11 +22,12 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(what: &str, mut attempt: impl FnMut() -> F) -> T {
     let start = Instant::now();
     loop {
+        let began = Instant::now();
         match attempt().await {
             Ok(value) => return value,
             Err(last) => {
                 assert!(start.elapsed() < PATIENCE, "waited {} s for {what}; last: {last}", PATIENCE.as_secs());
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(pause_after(began)).await;
             }
         }
     }
@@ -32,13 +40,14 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(what: &str, 
 pub fn blocking<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let start = Instant::now();
     loop {
+        let began = Instant::now();
         match attempt() {
             Ok(value) => return value,
             Err(last) => {
                 assert!(start.elapsed() < PATIENCE, "waited {} s for {what}; last: {last}", PATIENCE.as_secs())
             }
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(pause_after(began));
     }
 }
 

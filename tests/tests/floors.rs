@@ -12,7 +12,8 @@ use std::process::Command;
 /// The page whose picture gives each crate its floor.
 const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
 
-/// Programs that have their parts in their folder. Only the program, its other parts and the tests may use a part.
+/// Programs that have their parts in their folder. Only the program, its other parts, the tests and the fuzz
+/// targets may use a part.
 const WITH_PARTS: &[&str] = &["apiserver", "nodeagent"];
 
 /// Crates that only the crates in the listed top folders may depend on, whatever their floors.
@@ -121,6 +122,28 @@ fn every_file_of_tests_is_compiled() {
         }
     }
     assert!(forgotten.is_empty(), "add `mod NAME;` to the crate's tests/main.rs for {forgotten:?}");
+}
+
+#[test]
+fn no_test_is_in_a_target_whose_tests_are_off() {
+    let mut lost = Vec::new();
+    for (name, package) in workspace() {
+        for target in package["targets"].as_array().expect("targets").iter().filter(|target| target["test"] == false) {
+            let source = PathBuf::from(text(&target["src_path"]));
+            let mut files = vec![source.clone()];
+            // Only a `main.rs` in `src` shares its folder with the library.
+            let dir = source.parent().expect("a folder");
+            if source.ends_with("lib.rs") || (source.ends_with("main.rs") && !dir.join("lib.rs").exists()) {
+                rust_files(dir, &mut files);
+            }
+            let has_test = |file: &PathBuf| {
+                let code = fs::read_to_string(file).expect("sources are readable");
+                code.contains("#[test]") || code.contains("#[tokio::test")
+            };
+            lost.extend(files.into_iter().filter(has_test).map(|file| (name.clone(), file)));
+        }
+    }
+    assert!(lost.is_empty(), "these crates have `test = false`, so move their tests into `tests`: {lost:?}");
 }
 
 #[test]
@@ -278,9 +301,9 @@ fn offence(name: &str, dependency: &str) -> Option<String> {
     }
     if let Some((program, _)) = dependency.split_once('/')
         && WITH_PARTS.contains(&program)
-        && ![program, "tests"].contains(&top)
+        && ![program, "tests", "fuzz"].contains(&top)
     {
-        return Some(format!("{name} -> {dependency}: only {program} and tests may use it"));
+        return Some(format!("{name} -> {dependency}: only {program}, tests and fuzz may use it"));
     }
     if STD_ONLY.contains(&name) {
         return Some(format!("{name} -> {dependency}: {name} uses the standard library only"));

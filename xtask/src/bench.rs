@@ -1,6 +1,7 @@
 //! `cargo xtask bench NAME`: runs a release binary that prints lines of `key value`, and makes a table and a JSON file
 //! of them.
 
+use crate::dist::Profile;
 use crate::platform::Platform;
 use crate::{dist, images, judge, run, setup};
 use std::fs;
@@ -15,6 +16,8 @@ struct Bench {
     /// The Debian packages of the programs with which the benchmark compares minipod.
     needs: &'static [setup::Need],
 }
+
+const QUICK_BUILD: &str = "--quick-build";
 
 const BENCHES: &[Bench] = &[
     Bench { name: "podstart", binary: "minipod-bench", arguments: &["podstart"], needs: setup::PODMAN },
@@ -46,11 +49,15 @@ pub fn names() -> String {
     BENCHES.iter().map(|bench| bench.name).collect::<Vec<_>>().join(", ")
 }
 
-/// Builds for release, runs one benchmark, prints a table and writes `target/bench/NAME.json`.
+/// Builds for release, runs one benchmark, prints a table and writes `target/bench/NAME.json`. The benchmark gets the
+/// arguments after its name, except `--quick-build`, which chooses the quick profile.
 ///
 /// # Errors
 /// When something cannot be installed or built, or the benchmark fails.
-pub fn run(name: &str, rest: &[&str]) -> Result<(), String> {
+pub fn run(arguments: &[&str]) -> Result<(), String> {
+    let profile = if arguments.contains(&QUICK_BUILD) { Profile::Quick } else { Profile::Release };
+    let mut rest = arguments.iter().copied().filter(|argument| *argument != QUICK_BUILD);
+    let name = rest.next().unwrap_or_default();
     let known = || format!("no benchmark {name:?}: there are {}", names());
     let bench = BENCHES.iter().find(|bench| bench.name == name).ok_or_else(known)?;
     setup::install(setup::BASE)?;
@@ -58,25 +65,28 @@ pub fn run(name: &str, rest: &[&str]) -> Result<(), String> {
     if name == "volumes" {
         setup::install(setup::CHAOS)?;
     }
-    let mut command = if name == "gateway" { in_own_network(&build_bench_target(bench)?) } else { prepare(bench)? };
+    let mut command =
+        if name == "gateway" { in_own_network(&build_bench_target(bench, profile)?) } else { prepare(bench, profile)? };
     command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
     run::step(&format!("measure {name}"));
     let done = command.stdin(Stdio::null()).output().map_err(|e| format!("start {}: {e}", run::shown(&command)))?;
-    let figures = figures(&String::from_utf8_lossy(&done.stdout))?;
+    let mut figures = figures(&String::from_utf8_lossy(&done.stdout))?;
     // The figures of a benchmark that has failed in a later part are still valid.
     if !figures.is_empty() {
+        // Nobody must take these figures for those of a release.
+        figures.extend((profile == Profile::Quick).then(|| ("quick_build".to_owned(), "1".to_owned())));
         report(name, &figures)?;
     }
     if done.status.success() { Ok(()) } else { Err(format!("{} failed: {}", run::shown(&command), done.status)) }
 }
 
 /// Builds minipod's programs and the benchmark's, and returns the command for the benchmark.
-fn prepare(bench: &Bench) -> Result<Command, String> {
-    dist::build_release(Platform::Native, &[bench.binary])?;
+fn prepare(bench: &Bench, profile: Profile) -> Result<Command, String> {
+    dist::build(Platform::Native, profile, &[bench.binary])?;
     images::build_base()?;
     // The benchmarks measure the programs as users have them: stripped, and all daemons in one file.
-    let programs = dist::install_programs(&run::target().join("bench/installed"))?;
-    let program = run::release_dir().join(bench.binary);
+    let programs = dist::install_programs(profile, &run::target().join("bench/installed"))?;
+    let program = Platform::Native.programs_dir(profile).join(bench.binary);
     let mut command = if bench.name == "apiserver" { in_own_network(&program) } else { Command::new(program) };
     command.env("MINIPOD_BIN_DIR", programs).env("MINIPOD_IMAGES", images::dir());
     if matches!(bench.name, "kubernetes-api" | "workloads") {
@@ -86,11 +96,13 @@ fn prepare(bench: &Bench) -> Result<Command, String> {
 }
 
 /// Builds a bench target of the gateway's crate, and returns its program. That program is also the gateway.
-fn build_bench_target(bench: &Bench) -> Result<PathBuf, String> {
-    run::step("build for release");
+fn build_bench_target(bench: &Bench, profile: Profile) -> Result<PathBuf, String> {
+    run::step(&format!("build with the profile {}", profile.name()));
     let mut cargo = run::cargo_command();
     cargo.args(["bench", "--locked", "--no-run", "--package=minipod-nodeagent-gateway", "--bench", bench.binary]);
-    let messages = run::output(cargo.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit()))?;
+    let messages = run::output(
+        cargo.args([profile.argument(), "--message-format=json-render-diagnostics"]).stderr(Stdio::inherit()),
+    )?;
     // Only cargo knows the hash in the program's name.
     let program = messages.rsplit_once(r#""executable":""#).and_then(|(_, rest)| rest.split_once('"'));
     program.map(|(path, _)| path.into()).ok_or_else(|| format!("{} has named no program", run::shown(&cargo)))

@@ -13,7 +13,7 @@ use std::sync::Mutex;
 pub const PROGRAM: &str = "chaos";
 /// Number of chaos tests that run at the same time, each with its own cluster. The clusters mostly wait for timers, so
 /// two cores are enough for them.
-pub const SIDE_BY_SIDE: usize = 4;
+const SIDE_BY_SIDE: usize = 4;
 /// The test whose fault sets the system clock. It runs in a virtual machine, so that this machine's clock stays right.
 const CLOCK: &str = "f20_clock_jumps";
 /// The faults that could make the cluster lose or duplicate something, by the prefixes of their names. They run with
@@ -81,8 +81,8 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
 }
 
 fn command(program: &Program, seed: u64) -> Command {
-    let mut command = run::outside_of_xtask(&program.executable);
-    command.current_dir(&program.dir).env("MINIPOD_CHAOS_SEED", seed.to_string());
+    let mut command = program.command();
+    command.env("MINIPOD_CHAOS_SEED", seed.to_string());
     command.env("MINIPOD_CHAOS_ROUNDS", ALL_ROUNDS);
     command
 }
@@ -92,10 +92,10 @@ type Results = BTreeMap<(String, u64), bool>;
 
 /// Runs each fault with each of its seeds, but skips the runs that have already passed at this commit.
 fn all(program: &Program) -> Result<(), String> {
-    let commit = run::output(Command::new("git").args(["rev-parse", "--short", "HEAD"]).current_dir(run::root()))?;
+    let commit = run::git(&["rev-parse", "--short", "HEAD"])?;
     let dir = run::target().join("chaos");
     images::make_dir(&dir)?;
-    let journal = dir.join(format!("{}.txt", commit.trim()));
+    let journal = dir.join(format!("{commit}.txt"));
     let read = || read_results(&std::fs::read_to_string(&journal).unwrap_or_default());
     let faults = program.tests(&["faults::f"])?;
     let missing = missing(&faults, &read());

@@ -30,12 +30,19 @@ const TARGETS: [(&str, Option<&str>); 17] = [
 /// The version of cargo-fuzz that the targets were written for.
 const CARGO_FUZZ: &str = "0.13.2";
 
-/// The arguments of cargo that compile all targets with clippy. This leaves out the fuzzer's engine, so it needs
-/// neither cargo-fuzz nor a compiler for C++. It fails when `fuzz/Cargo.lock` is out of date.
-pub const LINT: &[&str] = &["clippy", "--quiet", MANIFEST, "--locked", "--no-default-features", "--", "-D", "warnings"];
+/// The package of the targets.
+pub const PACKAGE: &str = "minipod-fuzz";
 
-/// The argument of cargo that names the workspace of the fuzz targets.
-pub const MANIFEST: &str = "--manifest-path=fuzz/Cargo.toml";
+/// The argument of clippy that adds the targets. It leaves out the fuzzer's engine, so it needs neither cargo-fuzz nor
+/// a compiler for C++.
+pub const FOR_LINTS: &str = "--features=minipod-fuzz/targets";
+
+/// The settings in which the targets' build differs from a release.
+const PROFILE: [(&str, &str); 3] = [
+    ("CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS", "true"),
+    ("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true"),
+    ("CARGO_PROFILE_RELEASE_LTO", "false"),
+];
 
 /// Runs a target for ten minutes, or as long as `--minutes N` says. The fuzzer writes each failing input to
 /// `fuzz/artifacts/NAME`.
@@ -57,8 +64,9 @@ pub fn run(name: &str, flags: &[&str]) -> Result<(), String> {
     let corpus = root.join("fuzz/corpus").join(name);
     std::fs::create_dir_all(&corpus).map_err(|e| format!("make {}: {e}", corpus.display()))?;
     let mut fuzz = run::cargo_command();
-    // cargo-fuzz looks for its workspace in the current directory.
-    fuzz.current_dir(root.join("fuzz")).args(["fuzz", "run", "--sanitizer", "none", name]).arg(&corpus);
+    // cargo-fuzz looks for its package in the current directory.
+    fuzz.current_dir(root.join("fuzz")).envs(PROFILE);
+    fuzz.args(["fuzz", "run", "--sanitizer=none", "--features=engine", name]).arg(&corpus);
     fuzz.args(seeds.iter().map(|seeds| root.join(seeds)));
     fuzz.env("CARGO_TARGET_DIR", run::target().join("fuzz"));
     // The time and memory limits are far above what one input should need. `-len_control=0` makes the fuzzer try long

@@ -16,6 +16,5 @@ pub fn run() -> Result<(), String> {
     install.args(["install", "--force", "--locked", "--git", &format!("file://{}", run::root().display())]);
     install.args(["minipod", "--root"]).arg(&installed);
     run::command(install.current_dir(std::env::temp_dir()))?;
-    let test = ["test", "--workspace", "--test", "install", "--", "--ignored"];
-    run::command(run::cargo_command().args(test).env("MINIPOD_CARGO_ROOT", installed))
+    run::command(crate::programs::build_one("install")?.command().arg("--ignored").env("MINIPOD_CARGO_ROOT", installed))
 }

@@ -60,10 +60,10 @@ pub fn install() -> Result<PathBuf, String> {
 pub fn run() -> Result<(), String> {
     let programs = install()?;
     setup::install(setup::BASE)?;
-    crate::programs::build_one("kubectl")?;
+    let program = crate::programs::build_one("kubectl")?;
     images::build_base()?;
-    let test = ["test", "--workspace", "--test", "kubectl", "--", "--include-ignored"];
-    run::command(run::cargo_command().args(test).env("MINIPOD_JUDGES", programs))?;
+    unpack_kubectl()?;
+    run::command(program.command().arg("--include-ignored").env("MINIPOD_JUDGES", programs))?;
     let page = std::fs::read_to_string(run::root().join("docs/kubectl.md"))
         .map_err(|e| format!("read docs/kubectl.md: {e}"))?;
     page.lines()

@@ -11,9 +11,7 @@ mod docker;
 mod fuzz;
 mod images;
 mod install_test;
-mod jobs;
 mod judge;
-mod lanes;
 mod platform;
 mod programs;
 mod run;
@@ -21,6 +19,7 @@ mod setup;
 mod suite;
 mod upgrade;
 mod vm;
+mod workspace;
 
 use std::process::ExitCode;
 
@@ -28,10 +27,16 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
   demo [--keep] [--fast]  set up, build, start a cluster on this machine, run the examples, take it down (--keep: leave it up)
-  test [STEP...]          everything CI runs, or these steps of it: format lints fuzz-targets unit demo compose
-                         compose-etcd crates node clusters clusters-etcd vm chaos. Only by name: rustdoc more-chaos
-  test FILTER             only the tests whose names contain FILTER
-  vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: CI's selection;
+  test NAME...            the tests whose names contain a NAME; builds only what they need
+  test --changed [COMMIT] format, clippy and the tests of what differs from the landed main, or from COMMIT
+  test [--third N]        what CI runs: all quick tests, and the third of the slowest ones that the commit chooses
+  test --all              every test that needs no release build
+  test STEP...            these steps: format lints unit crates node clusters demo compose chaos more-chaos vm
+                         clusters-etcd compose-etcd rustdoc long
+      each test command also takes --list, --nocapture, --test-threads N, --beside-load (keeps all cores busy)
+      and --save-costs (writes the measured times to xtask/costs.txt)
+  vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: both of
+                         --selection, the most telling tests, and --clock, the fault that sets the clock;
                          --power: one whose power is cut; --nfs: two nodes with an NFS share)
   arm-test [--release DIR]   install the release for arm64 in a virtual machine, and run pods there
   chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
@@ -45,7 +50,8 @@ usage: cargo xtask COMMAND
                          run Kubernetes' conformance suite from DIR against two new clusters (docs/conformance.md)
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
-  bench NAME              run a benchmark on release binaries; without a right NAME it says which there are
+  bench NAME [--quick-build]   run a benchmark on a release build, or on a build that is quicker to make;
+                         without a right NAME it says which there are
   fuzz NAME [--minutes N] throw inputs at a parser for 10 minutes; without a right NAME it says which there are
   compose up|test [--store embedded|etcd]   the cluster of deploy/compose.yaml, in containers
   compose chaos [--minutes N] [--seed S]    break and heal that cluster under load, and check it (10 minutes)
@@ -66,9 +72,9 @@ fn main() -> ExitCode {
         ["install-test"] => install_test::run(),
         ["judge"] => judge::run(),
         ["conformance", arguments @ ..] => conformance::run(arguments),
-        ["setup"] => setup::install(setup::BASE).and_then(|()| setup::install(setup::CHAOS)),
+        ["setup"] => [setup::BASE, setup::QUEUE, setup::CHAOS].into_iter().try_for_each(setup::install),
         ["images"] => setup::install(setup::BASE).and_then(|()| images::build_all()),
-        ["bench", name, rest @ ..] => bench::run(name, rest),
+        ["bench", arguments @ ..] => bench::run(arguments),
         ["fuzz", name, flags @ ..] => fuzz::run(name, flags),
         ["cases", directory] => cases(directory),
         ["compose", "down"] => compose::run("down", compose::Store::Embedded),
@@ -94,7 +100,7 @@ fn main() -> ExitCode {
 /// Runs the scheduler's test cases in `directory` and prints the result of each. `scheduler/testdata/README.md`
 /// describes such cases.
 fn cases(directory: &str) -> Result<(), String> {
-    run::cargo(&["build", "--workspace", "--bin", "minipod-scheduler-cases"])?;
+    programs::build_binaries(&["minipod-scheduler-cases"])?;
     run::command(std::process::Command::new(run::bin_dir().join("minipod-scheduler-cases")).arg(directory))
 }
 
@@ -107,7 +113,7 @@ pub(crate) fn demo(flags: &[&str]) -> Result<(), String> {
     }
     setup::install(setup::BASE)?;
     run::step("build the binaries");
-    programs::build_binaries()?;
+    programs::build_binaries(programs::OF_CLUSTER)?;
     images::build_base()?;
     let root = run::root();
     let mut demo = std::process::Command::new(run::bin_dir().join("minictl"));

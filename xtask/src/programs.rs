@@ -1,136 +1,180 @@
-//! Builds the workspace's test programs and lists them, so that xtask can run them without `cargo test`.
+//! Builds the workspace's programs and test programs, so that xtask can run the tests without `cargo test`.
 //!
-//! Every build for this machine is of the whole workspace: with `--package`, cargo would choose other features for the
-//! dependencies and build them again.
+//! Every debug build includes a test. Cargo then turns on the features of tests, so that all commands share one set of
+//! compiled crates (see `libs/test-features/Cargo.toml`).
 
+use crate::dist::{self, Profile};
 use crate::platform::Platform;
-use crate::{dist, run};
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use crate::run;
+use crate::workspace::{self, INTEGRATION, Target, TargetKind, text_after};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::OnceLock;
 
-/// The name of the program whose modules are a crate's integration tests.
-const INTEGRATION: &str = "integration";
+/// The variable with the path of [`Built::report`]. An xtask that runs as a job of `cargo xtask test` reads this file
+/// and builds nothing, because clippy may hold cargo's lock for minutes.
+pub const BUILT_VARIABLE: &str = "MINIPOD_XTASK_BUILT";
 
-/// The result of [`build_everything`], once this process has called it.
-static BUILT: OnceLock<Vec<Program>> = OnceLock::new();
+/// The smallest test program. A build of binaries includes it, to get the features of tests.
+const SMALLEST_TEST: &str = "--test=features";
 
-/// A compiled test program, or one module of a program with the name [`INTEGRATION`]. Such a module runs in a process
-/// of its own, so that a crash or a leak in another module does not affect it.
-#[derive(Clone)]
+/// The programs of a cluster on one machine.
+pub const OF_CLUSTER: &[&str] =
+    &["minipod-apiserver", "minipod-scheduler", "minipod-nodeagent", "minipod-podshim", "minipod-pause", "minictl"];
+
+/// The programs of other crates that integration tests start. Each row has the tests' folder, their program or module
+/// (empty: all), and the programs. Cargo builds the programs of the tests' own crate by itself.
+const STARTED_BY_TESTS: &[(&str, &str, &[&str])] = &[
+    ("nodeagent", "", &["minipod-podshim", "minipod-pause"]),
+    ("nodeagent", "accounts", OF_CLUSTER),
+    ("nodeagent/podshim", "", &["minipod-pause"]),
+    ("tests", "", OF_CLUSTER),
+    ("tests", "", &["minipod-store"]),
+    ("tests", "chaos", &["minipod-apiserver-failpoints", "minipod-nodeagent-failpoints"]),
+    ("tests", "install", &["minipod"]),
+    ("tests/operator", "", OF_CLUSTER),
+];
+
+/// A compiled test program.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Program {
-    /// The directory of its package. The tests expect to run there.
-    pub dir: PathBuf,
-    /// The name of its file in `tests/` or of its binary; empty for a library's own tests.
+    /// The folder of its crate. The tests expect to run there.
+    pub dir: String,
+    pub kind: TargetKind,
+    /// As [`Target::name`].
     pub name: String,
-    /// The compiled file.
     pub executable: PathBuf,
-    /// Whether the tests are those inside a library or a binary.
-    pub has_unit_tests: bool,
-    /// The beginning of the names of its tests: `MODULE::`, or nothing for a whole program.
-    prefix: String,
 }
 
 impl Program {
+    /// The command that starts the program, without arguments.
+    pub fn command(&self) -> Command {
+        let mut command = run::outside_of_xtask(&self.executable);
+        command.current_dir(run::root().join(&self.dir));
+        command
+    }
+
     /// The full names of the tests that these arguments of a test program choose.
     ///
     /// # Errors
     /// When the program cannot list its tests.
     pub fn tests(&self, arguments: &[&str]) -> Result<Vec<String>, String> {
-        let listed = run::output(run::outside_of_xtask(&self.executable).args(arguments).arg("--list"))?;
-        let names = listed.lines().filter_map(|line| line.strip_suffix(": test"));
-        Ok(names.filter(|name| name.starts_with(&self.prefix)).map(str::to_owned).collect())
-    }
-
-    /// The package's directory, relative to the root of the source tree.
-    pub fn package(&self) -> String {
-        self.dir.strip_prefix(run::root()).unwrap_or(&self.dir).display().to_string()
-    }
-
-    /// One part for each top-level module that has some of these tests.
-    fn modules(&self, tests: &[String]) -> Result<Vec<Program>, String> {
-        let mut modules = BTreeSet::new();
-        for test in tests {
-            let (module, _) = test
-                .split_once("::")
-                .ok_or_else(|| format!("{}: move the test {test} into a module", self.package()))?;
-            modules.insert(module);
-        }
-        let part = |module: &str| Program { name: module.to_owned(), prefix: format!("{module}::"), ..self.clone() };
-        Ok(modules.into_iter().map(part).collect())
+        let listed = run::output(self.command().args(arguments).arg("--list"))?;
+        Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
 }
 
-/// Builds the binaries, unless [`build_everything`] has built them.
+/// The result of one or more builds.
+#[derive(Default)]
+pub struct Built {
+    /// Cargo's messages, in JSON.
+    pub report: String,
+}
+
+impl Built {
+    /// The test programs, sorted by folder and name.
+    pub fn programs(&self) -> Vec<Program> {
+        let mut programs: Vec<Program> = self.report.lines().filter_map(program).collect();
+        programs.sort_by(|a, b| (&a.dir, &a.name).cmp(&(&b.dir, &b.name)));
+        programs.dedup();
+        programs
+    }
+
+    /// The test program with this name in the crate of the folder `dir`.
+    ///
+    /// # Errors
+    /// When the build has no such program.
+    pub fn program(&self, dir: &str, name: &str) -> Result<Program, String> {
+        let found = self.programs().into_iter().find(|program| program.dir == dir && program.name == name);
+        found.ok_or_else(|| format!("{dir} has no test program {name}"))
+    }
+
+    /// Runs cargo, and adds its messages to the report.
+    fn add(&mut self, cargo: &mut Command) -> Result<(), String> {
+        if let Some(file) = std::env::var_os(BUILT_VARIABLE) {
+            self.report = run::read(file.as_ref())?;
+            return Ok(());
+        }
+        cargo.arg("--message-format=json-render-diagnostics");
+        let built = cargo.stdin(Stdio::null()).stderr(Stdio::inherit()).output();
+        let built = built.map_err(|e| format!("start {}: {e}", run::shown(cargo)))?;
+        self.report.push_str(&String::from_utf8_lossy(&built.stdout));
+        if built.status.success() { Ok(()) } else { Err(format!("{} failed: {}", run::shown(cargo), built.status)) }
+    }
+}
+
+/// Builds the binaries with these names.
 ///
 /// # Errors
 /// When they do not compile.
-pub fn build_binaries() -> Result<(), String> {
-    if BUILT.get().is_some() { Ok(()) } else { run::cargo(&["build", "--workspace", "--bins"]) }
+pub fn build_binaries(names: &[&str]) -> Result<(), String> {
+    let binaries = names.iter().map(|name| format!("--bin={name}"));
+    Built::default().add(run::cargo_command().args(["build", "--workspace", SMALLEST_TEST]).args(binaries))
 }
 
-/// Builds the binaries and all tests, and lists the tests' programs. A second call does not start cargo.
+/// Builds all binaries and all tests.
 ///
 /// # Errors
 /// When they do not compile.
-pub fn build_everything() -> Result<&'static [Program], String> {
-    if let Some(built) = BUILT.get() {
-        return Ok(built);
-    }
-    let mut parts = Vec::new();
-    for program in build_with_binaries(&["--tests"])? {
-        if program.name == INTEGRATION {
-            parts.extend(program.modules(&program.tests(&[])?)?);
-        } else {
-            parts.push(program);
-        }
-    }
-    parts.sort_by(|a, b| (&a.dir, &a.name).cmp(&(&b.dir, &b.name)));
-    Ok(BUILT.get_or_init(|| parts))
+pub fn build_everything() -> Result<Built, String> {
+    let mut built = Built::default();
+    built.add(run::cargo_command().args(["build", "--workspace", "--bins", "--tests"]))?;
+    Ok(built)
 }
 
-/// Builds the binaries and the test program with this name.
+/// Builds test programs and the programs that they start. Each target comes with the modules whose tests will run.
+///
+/// # Errors
+/// When they do not compile.
+pub fn build(targets: &BTreeMap<Target, Vec<String>>) -> Result<Built, String> {
+    let binaries: Vec<&str> = targets.iter().flat_map(|(target, modules)| started_by(target, modules)).collect();
+    if !binaries.is_empty() {
+        build_binaries(&binaries)?;
+    }
+    // Cargo would apply each argument to all packages of a command.
+    let mut packages: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for target in targets.keys() {
+        packages.entry(target.argument()).or_default().push(format!("--package={}", target.package));
+    }
+    let mut built = Built::default();
+    for (argument, packages) in packages {
+        built.add(run::cargo_command().args(["test", "--no-run", &argument]).args(packages))?;
+    }
+    Ok(built)
+}
+
+/// Builds the test program with this name of the crate `tests`, and the programs that it starts.
 ///
 /// # Errors
 /// When they do not compile.
 pub fn build_one(name: &str) -> Result<Program, String> {
-    let built = build_with_binaries(&["--test", name])?;
-    built.into_iter().find(|program| program.name == name).ok_or_else(|| format!("there is no test program {name}"))
+    let targets = workspace::crates()?.into_iter().flat_map(|member| member.targets);
+    let chosen = targets.filter(|target| target.dir == "tests" && target.name == name);
+    build(&chosen.map(|target| (target, Vec::new())).collect())?.program("tests", name)
 }
 
-/// Builds the binaries and the chosen tests in one run. The tests turn on features such as `failpoints`, so two runs
-/// would compile many crates twice.
-fn build_with_binaries(choice: &[&str]) -> Result<Vec<Program>, String> {
-    build_tests(Platform::Native.cargo_build().args(["--workspace", "--bins"]).args(choice))
+/// The programs of other crates that these modules of a target start.
+fn started_by(target: &Target, modules: &[String]) -> Vec<&'static str> {
+    let is_chosen = |part: &str| part.is_empty() || part == target.name || modules.iter().any(|module| module == part);
+    let rows = STARTED_BY_TESTS.iter().filter(|(dir, part, _)| *dir == target.dir && is_chosen(part));
+    if target.kind == TargetKind::Test { rows.flat_map(|row| row.2).copied().collect() } else { Vec::new() }
 }
 
-/// Builds only the node's integration tests, and on request the programs of a release. Returns the path of these tests'
-/// program.
+/// Builds only the node's integration tests, and on request the programs of a release, with the quick profile. Returns
+/// the path of these tests' program.
 ///
 /// # Errors
 /// When they do not compile.
 pub fn build_node_tests(platform: Platform, needs_programs: bool) -> Result<PathBuf, String> {
     let mut build = platform.cargo_build();
-    build.args(["--package=minipod-nodeagent", "--test", INTEGRATION]);
+    build.args([Profile::Quick.argument(), "--package=minipod-nodeagent", "--test", INTEGRATION]);
     if needs_programs {
         build.args(["multicall", "podshim", "pause"].map(|name| format!("--package=minipod-{name}")));
         build.args(dist::PROGRAMS.map(|name| format!("--bin={name}")));
     }
-    let found = build_tests(&mut build)?.into_iter().find(|program| program.package() == "nodeagent");
-    found.map(|program| program.executable).ok_or_else(|| "cargo build names no tests of the node".to_owned())
-}
-
-/// Runs `cargo build`, and returns its test programs. There is at least one.
-fn build_tests(build: &mut Command) -> Result<Vec<Program>, String> {
-    build.args(["--message-format", "json-render-diagnostics"]);
-    let built = build.stdin(Stdio::null()).stderr(Stdio::inherit()).output();
-    let built = built.map_err(|e| format!("start cargo build: {e}"))?;
-    if !built.status.success() {
-        return Err(format!("building the tests failed: {}", built.status));
-    }
-    let programs: Vec<Program> = String::from_utf8_lossy(&built.stdout).lines().filter_map(program).collect();
-    if programs.is_empty() { Err("cargo build names no test program".to_owned()) } else { Ok(programs) }
+    let mut built = Built::default();
+    built.add(&mut build)?;
+    Ok(built.program("nodeagent", INTEGRATION)?.executable)
 }
 
 /// Reads a line of cargo's JSON report. Returns the test program that the line describes, if any.
@@ -140,38 +184,14 @@ fn program(line: &str) -> Option<Program> {
     if !line.contains(r#""reason":"compiler-artifact""#) || !profile.contains(r#""test":true"#) {
         return None;
     }
-    let target = &line[line.find(r#""target":{"#)?..];
-    let kind = text(target, r#""kind":[""#)?;
-    let name = if kind == "lib" { "" } else { text(target, r#""name":""#)? };
-    let dir = Path::new(text(line, r#""manifest_path":""#)?).parent()?.to_path_buf();
-    let executable = text(line, r#""executable":""#)?.into();
-    Some(Program { dir, name: name.to_owned(), executable, has_unit_tests: kind != "test", prefix: String::new() })
-}
-
-/// The text between `before` and the next quotation mark.
-fn text<'a>(line: &'a str, before: &str) -> Option<&'a str> {
-    line.split_once(before)?.1.split('"').next()
+    let (kind, name) = TargetKind::with_name(line.split_once(r#""target":{"kind":[""#)?.1)?;
+    let dir = workspace::folder_of(text_after(line, r#""manifest_path":""#)?)?;
+    Some(Program { dir, kind, name: name.to_owned(), executable: text_after(line, r#""executable":""#)?.into() })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Program, program};
-
-    #[test]
-    fn each_test_is_in_exactly_one_module() {
-        let executable = std::env::current_exe().expect("this program");
-        let whole =
-            Program { dir: "/w".into(), name: String::new(), executable, has_unit_tests: false, prefix: String::new() };
-        let mut all = whole.tests(&[]).expect("listed");
-        let modules = whole.modules(&all).expect("modules");
-        assert!(modules.iter().any(|module| module.name == "lanes"));
-        let mut of_modules: Vec<String> =
-            modules.iter().flat_map(|module| module.tests(&[]).expect("listed")).collect();
-        all.sort();
-        of_modules.sort();
-        assert_eq!(of_modules, all);
-        assert!(whole.modules(&["outside".to_owned()]).is_err());
-    }
+    use super::*;
 
     #[test]
     fn test_programs_are_found_in_cargos_report() {
@@ -182,11 +202,25 @@ mod tests {
         };
         let found = program(&line("test", "true")).map(|found| (found.dir, found.name, found.executable));
         assert_eq!(found, Some(("/w/store".into(), "crash".to_owned(), "/t/crash-1".into())));
-        assert_eq!(program(&line("lib", "true")).map(|found| found.name).as_deref(), Some(""));
+        assert_eq!(program(&line("lib", "true")).map(|found| found.name).as_deref(), Some("lib"));
         assert_eq!(program(&line("bin", "true")).map(|found| found.name).as_deref(), Some("crash"));
         for (kind, test) in [("bin", "false"), ("test", "false")] {
             assert!(program(&line(kind, test)).is_none(), "{kind} {test}");
         }
         assert!(program(r#"{"reason":"build-finished","success":true}"#).is_none());
+    }
+
+    #[test]
+    fn a_test_gets_only_the_programs_that_it_starts() {
+        let targets: Vec<Target> = workspace::crates().expect("crates").into_iter().flat_map(|c| c.targets).collect();
+        let started = |dir: &str, name: &str, module: &str| {
+            let target = targets.iter().find(|target| target.dir == dir && target.name == name).expect(name);
+            started_by(target, &[module.to_owned()])
+        };
+        assert_eq!(started("nodeagent", "lib", "pod"), [""; 0]);
+        assert_eq!(started("nodeagent", INTEGRATION, "life"), ["minipod-podshim", "minipod-pause"]);
+        assert!(started("nodeagent", INTEGRATION, "accounts").contains(&"minipod-apiserver"));
+        assert!(started("tests", "chaos", "faults").contains(&"minipod-apiserver-failpoints"));
+        assert!(!started("tests", INTEGRATION, "recovery").contains(&"minipod-apiserver-failpoints"));
     }
 }

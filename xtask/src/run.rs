@@ -25,11 +25,6 @@ pub fn bin_dir() -> PathBuf {
     }
 }
 
-/// The directory of cargo's release binaries.
-pub fn release_dir() -> PathBuf {
-    bin_dir().with_file_name("release")
-}
-
 /// The paths of a directory's entries.
 ///
 /// # Errors
@@ -97,11 +92,12 @@ pub fn cargo_command() -> Command {
     cargo
 }
 
-/// As [`cargo_command`], but cargo and the compiler get only the processor time that no other process wants.
-pub fn idle_cargo_command() -> Command {
-    let mut chrt = outside_of_xtask("chrt");
-    chrt.args(["--idle", "0"]).arg(cargo_command().get_program()).current_dir(root());
-    chrt
+/// Runs git in the root of the source tree, and returns its output without the last line break.
+///
+/// # Errors
+/// As [`output`].
+pub fn git(args: &[&str]) -> Result<String, String> {
+    output(Command::new("git").args(args).current_dir(root())).map(|text| text.trim_end_matches('\n').to_owned())
 }
 
 /// A command without the variables that cargo sets for xtask's own package.

@@ -42,6 +42,12 @@ pub const BASE: &[Need] = &[
     need("ca-certificates", "/etc/ssl/certs/ca-certificates.crt", "the authorities that nodes trust"),
 ];
 
+/// Packages that `cargo xtask test` needs to run its jobs.
+pub const QUEUE: &[Need] = &[
+    need("tini", "tini", "adopts the orphans of a test, so that their CPU time counts"),
+    need("procps", "kill", "ends a test that hangs"),
+];
+
 /// Packages that are needed to create a clean Debian root directory.
 pub const DEBOOTSTRAP: &[Need] = &[
     need("debootstrap", "debootstrap", "makes the machines that run docs/install.md"),

@@ -23,7 +23,8 @@ const RELEASES: [Release; 2] = [
 /// When a build or a test fails.
 pub fn test() -> Result<(), String> {
     setup::install(setup::BASE)?;
-    let mut test = run::cargo_command();
+    run::step("build the binaries");
+    let mut test = crate::programs::build_one("upgrade")?.command();
     for release in &RELEASES {
         let Release { variable, .. } = release;
         let programs = match std::env::var_os(variable).map(PathBuf::from) {
@@ -32,11 +33,9 @@ pub fn test() -> Result<(), String> {
         };
         test.env(variable, programs);
     }
-    run::step("build the binaries");
-    crate::programs::build_one("upgrade")?;
     images::build_base()?;
     run::step("upgrade");
-    run::command(test.args(["test", "--workspace", "--test", "upgrade", "--", "--include-ignored"]))
+    run::command(test.arg("--include-ignored"))
 }
 
 /// Builds a release in `target/releases/VERSION`. Returns the directory of its programs.

@@ -121,7 +121,7 @@ impl Cluster {
 
     fn up(&self) -> Result<(), String> {
         run::step("build the binaries");
-        crate::programs::build_binaries()?;
+        crate::programs::build_binaries(crate::programs::OF_CLUSTER)?;
         images::build_base()?;
         build_images()?;
         logins::make_certificates(&SERVERS)?;

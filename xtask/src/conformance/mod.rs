@@ -33,8 +33,8 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     }
     setup::install(setup::BASE)?;
     if options.bin_dir.is_none() {
-        dist::build_release(Platform::Native, &[])?;
-        dist::install_programs(&installation())?;
+        dist::build(Platform::Native, dist::Profile::Release, &[])?;
+        dist::install_programs(dist::Profile::Release, &installation())?;
     }
     let own = std::env::current_exe().map_err(|e| format!("find xtask: {e}"))?;
     let mut unshare = Command::new("unshare");

@@ -19,6 +19,29 @@ const INSTALLED_BYTES_AIM: u64 = 60_000_000;
 /// A larger release is an error.
 const MAX_INSTALLED_BYTES: u64 = 100_000_000;
 
+/// An optimised profile of the root's `Cargo.toml`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Profile {
+    Release,
+    /// For comparing before and after a change. It compiles faster, and its programs are slower.
+    Quick,
+}
+
+impl Profile {
+    /// The argument of cargo that chooses the profile.
+    pub fn argument(self) -> &'static str {
+        match self {
+            Self::Release => "--profile=release",
+            Self::Quick => "--profile=quick",
+        }
+    }
+
+    /// The profile's name, which is also that of its directory.
+    pub fn name(self) -> &'static str {
+        self.argument().trim_start_matches("--profile=")
+    }
+}
+
 /// The command line of `dist`.
 #[derive(Debug, Default)]
 struct Request {
@@ -62,7 +85,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let platform = request.platform;
     platform.prepare()?;
     if request.programs.is_none() {
-        build_release(platform, &[])?;
+        build(platform, Profile::Release, &[])?;
     }
     images::build_small(platform)?;
     let to = request.to.unwrap_or_else(|| run::target().join("dist"));
@@ -70,7 +93,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let work = to.join("work");
     let version = request.version.map_or_else(version_of_commit, Ok)?;
     let is_quick = request.programs.is_some();
-    let programs = request.programs.unwrap_or_else(|| platform.release_dir());
+    let programs = request.programs.unwrap_or_else(|| platform.programs_dir(Profile::Release));
     let release = Release { platform, programs, version, to, work, is_quick };
     // An earlier run may have left the directory.
     let _ = fs::remove_dir_all(&release.work);
@@ -83,21 +106,21 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
 ///
 /// # Errors
 /// When the build fails.
-pub fn build_release(platform: Platform, more: &[&str]) -> Result<(), String> {
-    run::step("build for release");
+pub fn build(platform: Platform, profile: Profile, more: &[&str]) -> Result<(), String> {
+    run::step(&format!("build with the profile {}", profile.name()));
     // With fewer packages than the workspace, cargo would choose other features for the dependencies.
     let programs = PROGRAMS.iter().chain(more).flat_map(|name| ["--bin", name]);
-    run::command(platform.cargo_build().args(["--release", "--locked", "--workspace"]).args(programs))
+    run::command(platform.cargo_build().args([profile.argument(), "--locked", "--workspace"]).args(programs))
 }
 
-/// Installs the programs of a release build below `prefix`, with their symbolic links and the examples. Returns the
+/// Installs the programs of an optimised build below `prefix`, with their symbolic links and the examples. Returns the
 /// directory of the programs.
 ///
 /// # Errors
 /// When a file cannot be written.
-pub fn install_programs(prefix: &Path) -> Result<PathBuf, String> {
+pub fn install_programs(profile: Profile, prefix: &Path) -> Result<PathBuf, String> {
     let _ = fs::remove_dir_all(prefix);
-    tree::programs(Platform::Native, &run::release_dir(), prefix, None)?;
+    tree::programs(Platform::Native, &Platform::Native.programs_dir(profile), prefix, None)?;
     tree::examples(Platform::Native, prefix)?;
     Ok(prefix.join("bin"))
 }

@@ -6,6 +6,7 @@
 mod compiler;
 pub mod packages;
 
+use crate::dist::Profile;
 use crate::{images, run, setup};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -78,11 +79,11 @@ impl Platform {
         self.dir().join("images")
     }
 
-    /// The directory of cargo's release binaries.
-    pub fn release_dir(self) -> PathBuf {
+    /// The directory of cargo's binaries of a profile.
+    pub fn programs_dir(self, profile: Profile) -> PathBuf {
         match self {
-            Self::Native => run::release_dir(),
-            Self::CrossArm64 => self.dir().join(ARM64_TARGET).join("release"),
+            Self::Native => run::bin_dir().with_file_name(profile.name()),
+            Self::CrossArm64 => self.dir().join(ARM64_TARGET).join(profile.name()),
         }
     }
 

@@ -12,8 +12,9 @@ mod nfs;
 use crate::{
     chaos, images,
     platform::Platform,
-    programs::{self, Program},
+    programs::{self, Built, Program},
     run, setup,
+    workspace::{INTEGRATION, LIBRARY},
 };
 use machine::Time;
 use std::fmt::Write as _;
@@ -39,7 +40,7 @@ const NODEAGENT: &str = "nodeagent";
 struct Suite {
     /// The package's directory.
     dir: &'static str,
-    /// The name of a file in `tests/`; empty for the library's own tests.
+    /// The name of a test program, or of a module of the integration tests.
     program: &'static str,
     /// Arguments of the test program: filters, and tests to skip.
     arguments: &'static [&'static str],
@@ -52,7 +53,7 @@ const fn suite(dir: &'static str, program: &'static str, arguments: &'static [&'
 /// The suites of a full run: tests that depend on cgroups, mounts or namespaces. Tests that need cargo, runc or a
 /// registry are not among them, because the virtual machine has none of these.
 const ALL: &[Suite] = &[
-    suite(PODSHIM, "", &["cgroup::"]),
+    suite(PODSHIM, LIBRARY, &["cgroup::"]),
     suite(PODSHIM, "containers", &[]),
     suite(PODSHIM, "containers_of_spares", &["--skip", "exchanged_for_a_link"]),
     suite(PODSHIM, "spare", &[]),
@@ -60,7 +61,7 @@ const ALL: &[Suite] = &[
     suite(PODSHIM, "exec", &[]),
     suite(PODSHIM, "attach", &[]),
     suite(PODSHIM, "users", &[]),
-    suite(NODEAGENT, "", &["freezer::"]),
+    suite(NODEAGENT, LIBRARY, &["freezer::"]),
     suite(NODEAGENT, "life", &[]),
     suite(NODEAGENT, "spare", &[]),
     suite(NODEAGENT, "change", &[]),
@@ -79,10 +80,10 @@ const ALL: &[Suite] = &[
     suite("tests", "node_pages", &[]),
 ];
 
-/// The suites of `--quick`. They show early whether cgroup version 2 works: limits, running out of memory, kills and
+/// The suites of `--selection`. They show early whether cgroup version 2 works: limits, running out of memory, kills and
 /// cleaning up.
 const SELECTION: &[Suite] = &[
-    suite(PODSHIM, "", &["cgroup::"]),
+    suite(PODSHIM, LIBRARY, &["cgroup::"]),
     // The skipped test exchanges links for half a minute, and does not depend on the cgroup version.
     suite(PODSHIM, "containers", &["--skip", "exchanged_for_a_link"]),
     suite(PODSHIM, "life", &[]),
@@ -99,28 +100,21 @@ const NFS: Suite = suite("tests", "nfs", &["--ignored", "--nocapture"]);
 /// The test of a node that loses its power several times.
 const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapture"])];
 
-/// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs the selection of
-/// `cargo xtask test`. `--power` runs the test during which the machine loses its power, and `--nfs` that of NFS.
+/// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs `--selection`
+/// and the chaos test `--clock`. `--power` runs the test during which the machine loses its power, and `--nfs` that of NFS.
 ///
 /// # Errors
 /// When something is missing, a test fails in the machine, or the machine does not end in time.
 pub fn test(filters: &[&str]) -> Result<(), String> {
     match filters {
-        ["--quick"] => return quick(),
+        ["--quick"] => return test(&["--selection"]).and(test(&["--clock"])),
+        ["--selection"] => return suites(SELECTION, &[], QUICK),
+        ["--clock"] => return suites(&[CLOCK], &[], Boot { time: Time::Counted, ..QUICK }),
         ["--power"] => return suites(POWER, &[], Boot { has_power_cuts: true, ..FULL }),
         ["--nfs"] => return suites(&[NFS], &[], FULL),
         _ => {}
     }
     suites(ALL, filters, FULL)
-}
-
-/// Runs the selection that is part of every `cargo xtask test`.
-///
-/// # Errors
-/// As [`test()`].
-pub fn quick() -> Result<(), String> {
-    let node = suites(SELECTION, &[], Boot { time_limit: QUICK_TIME_LIMIT, ..FULL });
-    node.and(suites(&[CLOCK], &[], Boot { time_limit: QUICK_TIME_LIMIT, time: Time::Counted, ..FULL }))
 }
 
 /// Installs qemu and fetches the machine's kernel, if they are missing.
@@ -129,6 +123,7 @@ pub fn quick() -> Result<(), String> {
 /// When no package archive can be reached.
 pub fn install() -> Result<(), String> {
     setup::install(setup::MACHINE)?;
+    setup::install(setup::NFS_LIBRARIES)?;
     disk::Kernel::fetched(Platform::Native).map(drop)
 }
 
@@ -150,6 +145,7 @@ struct Boot {
 }
 
 const FULL: Boot = Boot { time_limit: FULL_TIME_LIMIT, has_power_cuts: false, chaos_seed: 1, time: Time::Real };
+const QUICK: Boot = Boot { time_limit: QUICK_TIME_LIMIT, ..FULL };
 
 /// Runs suites in a new machine.
 fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> {
@@ -162,9 +158,10 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     // misleading.
     let mut chosen = Vec::new();
     for suite in suites {
-        let program = find(suite, built)?;
+        let (program, prefix) = find(suite, &built)?;
         let arguments = if filters.is_empty() { suite.arguments } else { filters };
-        let tests = program.tests(arguments)?;
+        let mut tests = program.tests(arguments)?;
+        tests.retain(|test| test.starts_with(&prefix));
         if !tests.is_empty() {
             // With `--exact`, only the full names choose tests. The flags among the arguments keep their effect.
             let arguments = arguments.iter().copied().chain(["--exact"]).map(str::to_owned).chain(tests);
@@ -178,7 +175,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     }
     let mut script = format!("status=0\nexport MINIPOD_CHAOS_SEED={chaos_seed}\n");
     for (suite, program, arguments) in &chosen {
-        let name = format!("{} {}", suite.dir, if suite.program.is_empty() { "(library)" } else { suite.program });
+        let name = format!("{} {}", suite.dir, suite.program);
         let _ = writeln!(script, "echo '==> in the machine: {name}'");
         let _ = writeln!(script, "cd {}", quoted(&run::root().join(suite.dir).to_string_lossy()));
         let arguments: Vec<String> = arguments.iter().map(|argument| quoted(argument)).collect();
@@ -216,10 +213,12 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     })
 }
 
-/// The test program of a suite.
-fn find<'a>(suite: &Suite, built: &'a [Program]) -> Result<&'a Program, String> {
-    let found = built.iter().find(|program| program.package() == suite.dir && program.name == suite.program);
-    found.ok_or_else(|| format!("{} has no test program {:?}", suite.dir, suite.program))
+/// The test program of a suite, and the beginning of the names of the suite's tests.
+fn find(suite: &Suite, built: &Built) -> Result<(Program, String), String> {
+    match built.program(suite.dir, suite.program) {
+        Ok(program) => Ok((program, String::new())),
+        Err(_) => Ok((built.program(suite.dir, INTEGRATION)?, format!("{}::", suite.program))),
+    }
 }
 
 fn quoted(argument: &str) -> String {

@@ -21,7 +21,7 @@ const FILES_DISK: &str = "1G";
 const BOOTS: [(&str, &str); 2] =
     [(include_str!("board.sh"), "cgroup_disable=memory"), (include_str!("cluster.sh"), "")];
 
-/// Tests the release of `--release DIR`, or else a package with the programs of a debug build.
+/// Tests the release of `--release DIR`, or else a package with the programs of the quick profile.
 ///
 /// # Errors
 /// When something cannot be fetched or built, or a script fails.

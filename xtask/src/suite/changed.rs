@@ -1,0 +1,184 @@
+//! `cargo xtask test --changed`: decides which crates and tests a change concerns.
+
+use crate::run;
+use crate::workspace::{Crate, INTEGRATION, Target};
+use std::collections::BTreeSet;
+
+/// The tests of whole clusters that concern a file. Each row has the beginning of a path, and modules or programs of
+/// the crate `tests`. The longest beginning that fits counts.
+const CLUSTER_TESTS: &[(&str, &str)] = &[
+    ("README.md", "manual"),
+    ("apiserver/", "recovery replicas shutdown workloads"),
+    ("apiserver/auth/", "logins secrets"),
+    ("apiserver/cache/", "recovery replicas schedulers"),
+    ("apiserver/certificates/", "gateway"),
+    ("apiserver/claim-data/", "claim_data lost_claims"),
+    ("apiserver/controllers/", "workloads sidecars sleep storage"),
+    ("apiserver/custom/", "kubectl operator"),
+    ("apiserver/grpc/", "access bad_input check top"),
+    ("apiserver/ingress/", "gateway"),
+    ("apiserver/kinds/", "bad_input kubectl"),
+    ("apiserver/kubernetes/", "kubectl operator node_pages"),
+    ("apiserver/members/", "replicas secrets store"),
+    ("apiserver/nodes/", "lost_nodes recovery storage"),
+    ("apiserver/pki/", "logins secrets"),
+    ("apiserver/spdy/", "kubectl"),
+    ("apiserver/storage/", "recovery secrets secure_etcd upgrade"),
+    ("apiserver/tunnels/", "access replicas"),
+    ("apiserver/write/", "bad_input gangs_and_preemption kubectl resize schedulers"),
+    ("client/", "recovery replicas"),
+    ("deploy/examples/", "examples"),
+    ("deploy/package/", "install"),
+    ("docs/", "manual"),
+    ("docs/install.md", "install"),
+    ("libs/backup/", "claim_data"),
+    ("libs/columns/", "kubectl"),
+    ("libs/component-base/", "shutdown tracing"),
+    ("libs/identity/", "logins"),
+    ("libs/kube-schema/", "kubectl operator"),
+    ("libs/routing/", "gateway"),
+    ("libs/transfer/", "access"),
+    ("libs/tree-copy/", "claim_data"),
+    ("libs/volume-binding/", "storage"),
+    ("minictl/", "access check manual top"),
+    ("minictl/src/local/", "local_network recovery"),
+    ("minictl/src/services/", "install"),
+    ("multicall/", "install"),
+    ("nodeagent/", "examples lost_nodes resize shutdown"),
+    ("nodeagent/dns/", "local_network workloads"),
+    ("nodeagent/gateway/", "gateway"),
+    ("nodeagent/network/", "local_network sleep workloads"),
+    ("nodeagent/src/claim_data/", "claim_data"),
+    ("nodeagent/storage/", "storage"),
+    ("proto/", "bad_input examples upgrade"),
+    ("scheduler/", "gangs_and_preemption schedule_e2e schedulers"),
+    ("store/", "recovery replicas store upgrade"),
+    ("tests/src/", "check examples schedule_e2e"),
+    ("tests/tests/support/", "secrets store"),
+];
+
+/// The module that checks the layout of the sources. Any change concerns it.
+const FLOORS: &str = "floors";
+/// Files that concern every crate.
+const SETTINGS: [&str; 4] = ["Cargo.toml", ".cargo/", "clippy.toml", "rustfmt.toml"];
+
+/// The checks of a change.
+#[derive(Debug)]
+pub struct Concerns<'a> {
+    /// The crates with a changed file, which get the lints.
+    pub crates: Vec<&'a Crate>,
+    /// The crates whose tests run: the changed ones, and the programs of which they are parts.
+    tested: BTreeSet<&'a str>,
+    /// Modules and programs of the tests of whole clusters.
+    pub cluster_tests: BTreeSet<String>,
+}
+
+impl<'a> Concerns<'a> {
+    pub fn of(files: &[String], crates: &'a [Crate]) -> Concerns<'a> {
+        let is_changed = |member: &&Crate| {
+            let is_setting = |file: &str| SETTINGS.iter().any(|setting| file.starts_with(setting));
+            files.iter().any(|file| is_setting(file) || owner(file, crates) == Some(member))
+        };
+        let changed: Vec<&Crate> = crates.iter().filter(is_changed).collect();
+        let tested = changed.iter().flat_map(|member| [&member.dir, member.dir.split('/').next().unwrap_or_default()]);
+        let cluster_tests = files.iter().flat_map(|file| cluster_tests(file)).chain([FLOORS]).map(str::to_owned);
+        Concerns { tested: tested.collect(), crates: changed, cluster_tests: cluster_tests.collect() }
+    }
+
+    pub fn includes(&self, target: &Target, test: &str) -> bool {
+        if !is_of_clusters(target) {
+            return self.tested.contains(target.dir.as_str());
+        }
+        let part = if target.name == INTEGRATION { test.split("::").next().unwrap_or(test) } else { &target.name };
+        self.cluster_tests.contains(part)
+    }
+}
+
+fn is_of_clusters(target: &Target) -> bool {
+    target.kind == crate::workspace::TargetKind::Test && target.dir.split('/').next() == Some("tests")
+}
+
+/// The innermost crate whose folder has the file.
+fn owner<'a>(file: &str, crates: &'a [Crate]) -> Option<&'a Crate> {
+    let around = crates.iter().filter(|member| file.starts_with(&format!("{}/", member.dir)));
+    around.max_by_key(|member| member.dir.len())
+}
+
+fn cluster_tests(file: &str) -> Vec<&str> {
+    let row = CLUSTER_TESTS.iter().filter(|(start, _)| file.starts_with(start)).max_by_key(|(start, _)| start.len());
+    if let Some((_, parts)) = row {
+        return parts.split(' ').collect();
+    }
+    // A changed test concerns itself.
+    let below = file.strip_prefix("tests/tests/").or_else(|| file.strip_prefix("tests/"));
+    below.and_then(|path| path.split(['/', '.']).next()).into_iter().collect()
+}
+
+/// The files that differ from the commit `since`, or else from the landed main. New and uncommitted files count too.
+///
+/// # Errors
+/// When git does not know the commit.
+pub fn files(since: Option<&str>) -> Result<Vec<String>, String> {
+    let base = since.map_or_else(landed_main, |commit| Ok(commit.to_owned()))?;
+    let described = run::git(&["log", "-1", "--format=%h (%s)", &base, "--"])
+        .map_err(|_| format!("test --changed {base:?}: want a commit, such as HEAD or origin/main"))?;
+    let differing = run::git(&["diff", "--name-only", "--no-renames", "-z", &base, "--"])?;
+    let new = run::git(&["ls-files", "--others", "--exclude-standard", "-z"])?;
+    let files: Vec<String> = (differing + &new).split_terminator('\0').map(str::to_owned).collect();
+    run::step(&format!("{} files differ from {described}", files.len()));
+    Ok(files)
+}
+
+/// The last commit that this checkout shares with `origin/main`, or on another branch with `main`. A checkout of `main`
+/// without a remote takes the commit at which it began.
+fn landed_main() -> Result<String, String> {
+    let is_on_main = run::git(&["branch", "--show-current"])? == "main";
+    let first = run::git(&["reflog", "--format=%H"]).ok().and_then(|log| log.lines().last().map(str::to_owned));
+    let local = if is_on_main { first.as_deref() } else { Some("main") };
+    let mut candidates = ["origin/main"].into_iter().chain(local);
+    let base = candidates.find_map(|commit| run::git(&["merge-base", "HEAD", commit]).ok());
+    base.ok_or_else(|| "git knows no landed main: want `cargo xtask test --changed COMMIT`".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::sources;
+    use super::*;
+    use crate::workspace;
+
+    #[test]
+    fn a_change_concerns_its_crate_its_program_and_some_clusters() {
+        let crates = workspace::crates().expect("crates");
+        let chosen = |file: &str| {
+            let concerns = Concerns::of(&[file.to_owned()], &crates);
+            let linted: Vec<&str> = concerns.crates.iter().map(|member| member.dir.as_str()).collect();
+            let (tested, clusters) = (Vec::from_iter(concerns.tested), Vec::from_iter(concerns.cluster_tests));
+            format!("{}; {}; {}", linted.join(" "), tested.join(" "), clusters.join(" "))
+        };
+        assert_eq!(
+            chosen("nodeagent/gateway/src/a.rs"),
+            "nodeagent/gateway; nodeagent nodeagent/gateway; floors gateway"
+        );
+        assert_eq!(chosen("tests/tests/sleep/stop.rs"), "tests; tests; floors sleep");
+        assert_eq!(chosen("tests/operator/operator.rs"), "tests/operator; tests tests/operator; floors operator");
+        assert_eq!(chosen("docs/install.md"), "; ; floors install");
+        assert_eq!(Concerns::of(&["Cargo.toml".to_owned()], &crates).crates.len(), crates.len());
+    }
+
+    #[test]
+    fn the_table_names_real_paths_and_every_test_of_clusters() {
+        let targets = workspace::crates().expect("crates").into_iter().flat_map(|member| member.targets);
+        let mut existing = BTreeSet::new();
+        for target in targets.filter(is_of_clusters) {
+            let tests = sources::tests_of(&target).expect("its sources");
+            let modules = tests.iter().filter_map(|test| Some(test.split_once("::")?.0.to_owned()));
+            existing.extend(if target.name == INTEGRATION { modules.collect() } else { vec![target.name] });
+        }
+        // The chaos tests and the test of NFS are too slow for this command.
+        let named = CLUSTER_TESTS.iter().flat_map(|(_, parts)| parts.split(' ')).chain([FLOORS, "chaos", "nfs"]);
+        assert_eq!(named.map(str::to_owned).collect::<BTreeSet<_>>(), existing);
+        for (path, _) in CLUSTER_TESTS {
+            assert!(run::root().join(path).exists(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The jobs of `cargo xtask test`. A job is one test in a process of its own, or one command, such as clippy.
+
+use super::costs::{Cost, Costs};
+use super::steps::Step;
+use crate::programs::Program;
+use crate::workspace::{INTEGRATION, TargetKind};
+use crate::{chaos, fuzz, run};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::process::Command;
+use std::time::Duration;
+
+/// The tests of whole clusters that run a second time, with `MINIPOD_TEST_STORE=etcd`. They depend on the store's
+/// transactions, size limits, watches or restarts. Each entry is the beginning of the names of some tests.
+const ALSO_ON_ETCD: &[&str] = &[
+    "bad_input::",
+    "gangs_and_preemption::gangs_are_never_partial",
+    "recovery::a_killed_control_plane",
+    "recovery::an_api_server_with_an_empty_store",
+    "replicas::any_api_server_may_die",
+    "schedule_e2e::",
+    "schedulers::six_schedulers",
+    "schedulers::ten_schedulers",
+    "secrets::a_server_without_the_key",
+];
+
+/// The chaos tests of every run, by the beginning of their names. They kill each daemon, cut a node off, and show that
+/// the checks can fail. The other chaos tests are the step `more-chaos`.
+const CHAOS_OF_EVERY_RUN: &[&str] = &[
+    "faults::f01",
+    "faults::f02",
+    "faults::f03",
+    "faults::f12",
+    "faults::f15",
+    "mix::a_seed_decides",
+    "planted::an_agent_that_forgets",
+];
+
+/// The tests with the attribute `ignore`, by the beginning of their names, and the command of [`commands`] that runs
+/// each. Only `install-test` is not among these commands, because it needs a release build.
+const RUN_BY_COMMANDS: &[(&str, &str, &str)] = &[
+    ("nodeagent", "power_cut::", "vm-test --power"),
+    ("tests", "nfs::", "vm-test --nfs"),
+    ("tests chaos", "faults::f20", "vm-test --clock"),
+    ("tests chaos", "faults::outage", "chaos outage"),
+    ("tests install", "", "install-test"),
+    ("tests kubectl", "", "judge"),
+    ("tests upgrade", "", "upgrade-test"),
+];
+
+/// The only tests that run a second time after a failure, each as its crate's folder and its module or program. They
+/// check no invariant, and they depend on the timing of a terminal, of a foreign program or of a measurement.
+const MAY_REPEAT: &[(&str, &str)] = &[
+    ("minictl", "terminal"),
+    ("store", "etcdctl"),
+    ("store", "etcdctl_binary"),
+    ("tests", "top"),
+    ("tests", "tracing"),
+    ("tests/operator", "operator"),
+];
+
+/// The commands of xtask that are jobs.
+const OF_XTASK: &[(Step, &str)] = &[
+    (Step::Demo, "demo --fast"),
+    (Step::Compose, "compose test"),
+    (Step::ComposeOnEtcd, "compose test --store etcd"),
+    (Step::Vm, "vm-test --selection"),
+    (Step::Vm, "vm-test --clock"),
+    (Step::Vm, "vm-test --nfs"),
+    (Step::Long, "vm-test"),
+    (Step::Long, "vm-test --power"),
+    (Step::Long, "chaos outage"),
+    // This command runs all rounds of these faults, and the step `more-chaos` only the first ones.
+    (Step::Long, "chaos f38"),
+    (Step::Long, "chaos f39"),
+    (Step::Long, "chaos f40"),
+    (Step::Long, "chaos f41"),
+    (Step::Long, "upgrade-test"),
+    (Step::Long, "judge"),
+];
+
+/// A test that runs longer hangs. The slowest takes a quarter of this time.
+const TEST_TIME_LIMIT: Duration = Duration::from_secs(20 * 60);
+/// The same for commands, of which some compile with idle CPU time only.
+const COMMAND_TIME_LIMIT: Duration = Duration::from_secs(120 * 60);
+
+pub struct Job {
+    /// Unique among all jobs.
+    pub name: String,
+    pub step: Step,
+    pub work: Work,
+    pub command: Command,
+    /// What the job is expected to take.
+    pub cost: Cost,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    Test { may_repeat: bool },
+    Command,
+}
+
+/// A thing that only one job at a time can use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lock {
+    CargosDirectory,
+    /// The names of the containers in `deploy/compose.yaml`.
+    Containers,
+}
+
+impl Job {
+    fn new(name: String, step: Step, work: Work, command: Command, costs: &Costs) -> Job {
+        Job { cost: costs.of(&name, step), name, step, work, command }
+    }
+
+    /// A job that runs a shell script, which is also its name.
+    #[cfg(test)]
+    pub fn script(step: Step, script: &str) -> Job {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        Job::new(script.to_owned(), step, Work::Command, command, &Costs::default())
+    }
+
+    /// Whether the job has no timer, so that it can do with the CPU time that no other job wants.
+    pub fn is_idle(&self) -> bool {
+        self.lock() == Some(Lock::CargosDirectory)
+    }
+
+    pub fn lock(&self) -> Option<Lock> {
+        match self.step {
+            Step::Lints | Step::Rustdoc => Some(Lock::CargosDirectory),
+            Step::Compose | Step::ComposeOnEtcd => Some(Lock::Containers),
+            _ => None,
+        }
+    }
+
+    /// An estimate of the cores that the job keeps busy with processes that are not its descendants.
+    pub fn unmeasured_cores(&self) -> f64 {
+        if self.lock() == Some(Lock::Containers) { 0.6 } else { 0.0 }
+    }
+
+    pub fn time_limit(&self) -> Duration {
+        if self.work == Work::Command { COMMAND_TIME_LIMIT } else { TEST_TIME_LIMIT }
+    }
+
+    /// The name of the job's log. The hash tells apart names that differ only in signs, or after the cut.
+    pub fn file_name(&self) -> String {
+        let words = self.name.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+        let mut name = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+        name.truncate(160);
+        let mut hasher = DefaultHasher::new();
+        self.name.hash(&mut hasher);
+        format!("{name}.{:08x}.log", hasher.finish() >> 32)
+    }
+}
+
+/// The jobs that run rustfmt, clippy and rustdoc on these packages. Without packages, they check the whole workspace.
+pub fn lints(packages: &[&str], costs: &Costs) -> [Job; 3] {
+    let chosen: Vec<String> = packages.iter().map(|package| format!("--package={package}")).collect();
+    let cargo = |verb: &str, whole: &str, arguments: &[&str]| {
+        let mut cargo = run::cargo_command();
+        cargo.arg(verb).args(&chosen).args(chosen.is_empty().then_some(whole)).args(arguments);
+        cargo
+    };
+    let format = cargo("fmt", "--all", &["--check"]);
+    let mut clippy = cargo("clippy", "--workspace", &["--quiet", "--all-targets", "--keep-going"]);
+    clippy.args((packages.is_empty() || packages.contains(&fuzz::PACKAGE)).then_some(fuzz::FOR_LINTS));
+    clippy.args(["--", "-D", "warnings"]);
+    // rustdoc finds broken links. Private items are included, because public docs link to them.
+    let mut doc = cargo("doc", "--workspace", &["--quiet", "--keep-going", "--no-deps", "--document-private-items"]);
+    doc.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private-intra-doc-links");
+    [("rustfmt", Step::Format, format), ("clippy", Step::Lints, clippy), ("rustdoc", Step::Rustdoc, doc)]
+        .map(|(name, step, command)| Job::new(name.to_owned(), step, Work::Command, command, costs))
+}
+
+/// The jobs that are commands of xtask.
+pub fn commands(costs: &Costs) -> Vec<Job> {
+    let job = |&(step, line): &(Step, &str)| {
+        let mut xtask = run::outside_of_xtask(run::bin_dir().join("xtask"));
+        xtask.args(line.split(' ')).env(crate::programs::BUILT_VARIABLE, super::built_file());
+        Job::new(format!("cargo xtask {line}"), step, Work::Command, xtask, costs)
+    };
+    OF_XTASK.iter().map(job).collect()
+}
+
+/// The jobs of one test: one on the default store, and for some tests another on etcd.
+pub fn of_test(program: &Program, test: &str, costs: &Costs) -> Vec<Job> {
+    let step = step_of(program, test);
+    let part = if program.name == INTEGRATION { test.split("::").next().unwrap_or(test) } else { &program.name };
+    let work = Work::Test { may_repeat: MAY_REPEAT.contains(&(&program.dir, part)) };
+    let job = |step: Step, suffix: &str, store: Option<&str>| {
+        let mut command = program.command();
+        command.args(["--exact", test, "--include-ignored", "--nocapture"]);
+        command.envs(store.map(|store| ("MINIPOD_TEST_STORE", store)));
+        Job::new(format!("{} {test}{suffix}", title(program)), step, work, command, costs)
+    };
+    let mut jobs = vec![job(step, "", None)];
+    if step == Step::Clusters && begins_with_one_of(test, ALSO_ON_ETCD) {
+        jobs.push(job(Step::ClustersOnEtcd, " on etcd", Some("etcd")));
+    }
+    jobs
+}
+
+/// The command of xtask that runs a test with the attribute `ignore`.
+///
+/// # Errors
+/// When no command runs it.
+pub fn command_for_ignored(program: &Program, test: &str) -> Result<&'static str, String> {
+    let row = RUN_BY_COMMANDS.iter().find(|(owner, start, _)| *owner == title(program) && test.starts_with(start));
+    let advice = "add the command that runs it to RUN_BY_COMMANDS in xtask/src/suite/jobs.rs";
+    row.map(|row| row.2).ok_or_else(|| format!("the test {} {test} is ignored: {advice}", title(program)))
+}
+
+/// The crate's folder, and the program's name unless it is the usual one.
+fn title(program: &Program) -> String {
+    if program.name == INTEGRATION { program.dir.clone() } else { format!("{} {}", program.dir, program.name) }
+}
+
+fn step_of(program: &Program, test: &str) -> Step {
+    match program.dir.split('/').next() {
+        _ if program.kind != TargetKind::Test => Step::Unit,
+        // These tests only read the sources.
+        Some("xtask") => Step::Unit,
+        Some("tests") if test.starts_with("floors::") => Step::Unit,
+        Some("tests") if program.name != chaos::PROGRAM => Step::Clusters,
+        Some("tests") if begins_with_one_of(test, CHAOS_OF_EVERY_RUN) => Step::Chaos,
+        Some("tests") => Step::MoreChaos,
+        Some("nodeagent") => Step::Node,
+        _ => Step::Crates,
+    }
+}
+
+fn begins_with_one_of(test: &str, beginnings: &[&str]) -> bool {
+    beginnings.iter().any(|start| test.starts_with(start))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::sources;
+    use super::*;
+    use crate::workspace;
+
+    fn program(dir: &str, name: &str) -> Program {
+        let kind = if name == workspace::LIBRARY { TargetKind::Library } else { TargetKind::Test };
+        Program { dir: dir.to_owned(), kind, name: name.to_owned(), executable: "/program".into() }
+    }
+
+    fn assert_found(name: &str, beginnings: &[&str]) {
+        let mut targets = workspace::crates().expect("crates").into_iter().flat_map(|member| member.targets);
+        let target = targets.find(|target| target.dir == "tests" && target.name == name).expect("the program");
+        let tests = sources::tests_of(&target).expect("its sources");
+        for start in beginnings {
+            assert!(tests.iter().any(|test| test.starts_with(start)), "no test's name begins with {start}");
+        }
+    }
+
+    #[test]
+    fn no_program_of_an_invariant_is_repeated() {
+        let page = include_str!("../../../ARCHITECTURE.md");
+        let (_, table) = page.split_once("## Invariants").expect("the section");
+        for (package, name) in MAY_REPEAT {
+            let files = [format!("tests/{name}.rs"), format!("{name}.rs")];
+            assert!(files.iter().any(|file| run::root().join(package).join(file).is_file()), "{package} has no {name}");
+            assert!(!table.contains(&format!("{name}.rs`")), "{name} checks an invariant");
+        }
+        let work = |test| of_test(&program("tests", INTEGRATION), test, &Costs::default())[0].work;
+        assert_eq!(["top::a", "recovery::top"].map(work), [true, false].map(|may_repeat| Work::Test { may_repeat }));
+    }
+
+    #[test]
+    fn the_tests_for_etcd_exist() {
+        assert_found(INTEGRATION, ALSO_ON_ETCD);
+    }
+
+    #[test]
+    fn the_chaos_tests_of_every_run_exist() {
+        assert_found(chaos::PROGRAM, CHAOS_OF_EVERY_RUN);
+    }
+
+    #[test]
+    fn an_ignored_test_needs_a_command_that_is_a_job() {
+        for (_, _, command) in RUN_BY_COMMANDS.iter().filter(|row| row.2 != "install-test") {
+            assert!(OF_XTASK.iter().any(|(_, line)| line == command), "{command}");
+        }
+        assert_eq!(command_for_ignored(&program("tests", INTEGRATION), "nfs::a"), Ok("vm-test --nfs"));
+        assert!(command_for_ignored(&program("tests", INTEGRATION), "recovery::a").is_err());
+    }
+
+    #[test]
+    fn a_program_runs_in_the_step_of_its_package() {
+        for (dir, name, test, steps) in [
+            ("tests", INTEGRATION, "floors::a", &[Step::Unit][..]),
+            ("tests", INTEGRATION, "bad_input::a", &[Step::Clusters, Step::ClustersOnEtcd]),
+            ("tests", "chaos", "faults::f01_a", &[Step::Chaos]),
+            ("tests", "chaos", "faults::f17_a", &[Step::MoreChaos]),
+            ("tests/operator", "operator", "a", &[Step::Clusters]),
+            ("nodeagent/podshim", INTEGRATION, "life::a", &[Step::Node]),
+            ("minictl", INTEGRATION, "kubectl::a", &[Step::Crates]),
+        ] {
+            let jobs = of_test(&program(dir, name), test, &Costs::default());
+            assert_eq!(jobs.iter().map(|job| job.step).collect::<Vec<_>>(), steps, "{dir} {test}");
+            assert_eq!(step_of(&program(dir, workspace::LIBRARY), test), Step::Unit);
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! `cargo xtask test`: builds what the chosen tests need, and runs them in one queue. `docs/testing.md` describes it.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `request.rs`, `steps.rs` | the command line, and the groups of jobs that it can name |
+//! | `plan.rs` | builds and lists the tests, with `sources.rs` for a name and `changed.rs` for a change |
+//! | `jobs.rs`, `turns.rs` | the jobs, and the third of the slowest ones that a plain run takes |
+//! | `queue.rs`, `process.rs` | run and measure the jobs, with the weights of `costs.rs` |
+//! | `report.rs` | the times and the failures |
+
+mod changed;
+mod costs;
+mod jobs;
+mod plan;
+mod process;
+mod queue;
+mod report;
+mod request;
+mod sources;
+mod steps;
+mod turns;
+
+use crate::{images, run, setup};
+use costs::{Cost, Costs};
+use jobs::{Job, Work};
+use queue::Capacity;
+use report::{Outcome, Report};
+use request::{Request, Scope};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+use steps::{Frequency, STEPS, Step};
+
+/// Maximum number of failed tests that run a second time. More failures mean that the code is broken.
+const MAX_REPEATED: usize = 5;
+/// In a run with more jobs, only slow and failed jobs get a line of their own.
+const FEW_JOBS: usize = 50;
+const SLOW_SECONDS: f64 = 10.0;
+
+/// Runs the command.
+///
+/// # Errors
+/// When the arguments are wrong, the build fails, or a job fails.
+pub fn test(arguments: &[&str]) -> Result<(), String> {
+    let request = request::parse(arguments)?;
+    let start = Instant::now();
+    let so_far = || Cost { wall_seconds: start.elapsed().as_secs_f64(), cpu_seconds: process::own_cpu_seconds() };
+    setup::install(setup::BASE)?;
+    setup::install(setup::QUEUE)?;
+    images::make_dir(&dir())?;
+    let mut costs = Costs::load()?;
+    let planned = plan(&request.scope, &costs)?;
+    let (jobs, turn) = choose(&request.scope, &planned);
+    if request.only_lists {
+        jobs.iter().for_each(|job| println!("{}\t{}", job.step.name(), job.name));
+        return Ok(());
+    }
+    eprint!("{turn}");
+    let build = so_far();
+    let (outcomes, unsteady) = run_jobs(&jobs, &request)?;
+    let report = Report { build, total: so_far(), outcomes, unsteady };
+    let table = dir().join("times.tsv");
+    images::write(&table, &report.table())?;
+    if request.saves_costs {
+        update(&mut costs, &report, &planned);
+        costs.save()?;
+    }
+    println!("\n{turn}==> the times of all jobs are in {}\n{}", table.display(), report.summary());
+    let failed = report.failed();
+    if failed.is_empty() { Ok(()) } else { Err(format!("these jobs have failed:\n  {}", failed.join("\n  "))) }
+}
+
+fn plan(scope: &Scope<'_>, costs: &Costs) -> Result<Vec<Job>, String> {
+    match scope {
+        Scope::Plain { .. } => {
+            let steps = STEPS.iter().map(|(_, step)| *step).filter(|step| step.frequency() != Frequency::OnRequest);
+            plan::all(&steps.collect::<Vec<_>>(), costs)
+        }
+        Scope::Steps(steps) => plan::all(steps, costs),
+        Scope::Named { names, flags } => plan::named(names, flags, costs),
+        Scope::Changed { since } => plan::changed(*since, costs),
+    }
+}
+
+/// The planned jobs that run. A plain run also gets a text that says which third it has.
+fn choose<'a>(scope: &Scope<'_>, planned: &'a [Job]) -> (Vec<&'a Job>, String) {
+    match scope {
+        Scope::Plain { third } => {
+            let third = third.unwrap_or_else(turns::of_commit);
+            let jobs = turns::plain(planned, third);
+            let in_turn = jobs.iter().filter(|job| job.step.frequency() == Frequency::InTurns);
+            let names: String = in_turn.map(|job| format!("    {}\n", job.name)).collect();
+            (jobs, format!("==> of the slowest jobs, this run has the third {third} (`--third {third}`):\n{names}"))
+        }
+        Scope::Steps(steps) => (planned.iter().filter(|job| steps.contains(&job.step)).collect(), String::new()),
+        Scope::Named { .. } | Scope::Changed { .. } => (planned.iter().collect(), String::new()),
+    }
+}
+
+/// Runs the jobs. Returns their outcomes, and the names of the tests that passed only when they were repeated.
+fn run_jobs<'a>(jobs: &[&'a Job], request: &Request<'_>) -> Result<(Vec<Outcome<'a>>, Vec<&'a str>), String> {
+    let logs = dir().join("logs");
+    images::make_dir(&logs)?;
+    run::step(&format!("run {} jobs, with their output in {}", jobs.len(), logs.display()));
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut ended = 0;
+    let print = |end: &Outcome<'_>| {
+        ended += 1;
+        if jobs.len() <= FEW_JOBS || end.problem.is_some() || end.cost.wall_seconds >= SLOW_SECONDS {
+            println!("{ended:4}/{} {}", jobs.len(), end.line());
+        }
+        if request.shows_output {
+            print!("{}", end.output());
+        }
+    };
+    let capacity = Capacity { cores, max_jobs: request.max_jobs.unwrap_or(usize::MAX) };
+    let busy_threads = if request.has_load { cores } else { 0 };
+    let mut outcomes = beside_load(busy_threads, || queue::run(jobs, capacity, &logs, print))?;
+    let unsteady = repeat(&mut outcomes, &logs)?;
+    Ok((outcomes, unsteady))
+}
+
+/// Runs failed tests once more, alone, if all of them may be repeated. Returns the names of those that pass now.
+///
+/// Any other failure fails the run, because it can be a real race.
+fn repeat<'a>(outcomes: &mut [Outcome<'a>], logs: &Path) -> Result<Vec<&'a str>, String> {
+    let failed: Vec<&mut Outcome<'a>> = outcomes.iter_mut().filter(|end| end.problem.is_some()).collect();
+    // A test that has crashed or hung is broken, and not just unlucky.
+    let may_repeat = |end: &Outcome<'_>| {
+        end.job.work == Work::Test { may_repeat: true } && end.output().contains("test result: FAILED")
+    };
+    if failed.len() > MAX_REPEATED || !failed.iter().all(|end| may_repeat(end)) {
+        return Ok(Vec::new());
+    }
+    let (logs, mut unsteady) = (logs.join("repeated"), Vec::new());
+    images::make_dir(&logs)?;
+    for first in failed {
+        let second = queue::run(&[first.job], Capacity { cores: 1, max_jobs: 1 }, &logs, |_| {})?;
+        if second.iter().all(|end| end.problem.is_none()) {
+            first.problem = None;
+            unsteady.push(first.job.name.as_str());
+        }
+    }
+    Ok(unsteady)
+}
+
+/// Does `work` while this many threads compute without a pause.
+fn beside_load<T>(threads: usize, work: impl FnOnce() -> T) -> T {
+    static IS_DONE: AtomicBool = AtomicBool::new(false);
+    for _ in 0..threads {
+        std::thread::spawn(|| while !std::hint::black_box(&IS_DONE).load(Ordering::Relaxed) {});
+    }
+    let result = work();
+    IS_DONE.store(true, Ordering::Relaxed);
+    result
+}
+
+/// Takes the times of the jobs that have passed. If `planned` has all jobs, this forgets those that no longer exist.
+fn update(costs: &mut Costs, report: &Report<'_>, planned: &[Job]) {
+    for end in report.outcomes.iter().filter(|end| end.problem.is_none()) {
+        costs.set(&end.job.name, end.cost);
+    }
+    if planned.iter().any(|job| job.step == Step::Long) {
+        let names: BTreeSet<&str> = planned.iter().map(|job| job.name.as_str()).collect();
+        costs.retain(|name| names.contains(name));
+    }
+}
+
+/// The directory of the report and the logs.
+fn dir() -> PathBuf {
+    run::target().join("test")
+}
+
+/// The file from which jobs that are commands of xtask learn what is built.
+fn built_file() -> PathBuf {
+    dir().join("built.json")
+}
+
+/// An empty directory for the logs of a test of this module.
+#[cfg(test)]
+fn test_logs(name: &str) -> PathBuf {
+    let logs = dir().join("own-tests").join(name);
+    let _ = std::fs::remove_dir_all(&logs);
+    images::make_dir(&logs).expect("a directory");
+    logs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FAILS: &str = "echo 'test result: FAILED'; exit 101";
+    const PASSES: &str = "echo 'test result: ok. 1 passed;'";
+
+    /// Runs tests, each given by its first run, its second run, and whether it may be repeated. Returns the numbers of
+    /// failed and of unsteady tests.
+    fn failed_and_unsteady(name: &str, tests: &[(&str, &str, bool)]) -> (usize, usize) {
+        let logs = test_logs(name);
+        let job = |(number, &(first, second, may_repeat))| {
+            let script = format!("if mkdir '{}/{number}'; then {first}; else {second}; fi", logs.display());
+            Job { work: Work::Test { may_repeat }, ..Job::script(Step::Unit, &script) }
+        };
+        let jobs: Vec<Job> = tests.iter().enumerate().map(job).collect();
+        let capacity = Capacity { cores: 2, max_jobs: 2 };
+        let mut outcomes = queue::run(&jobs.iter().collect::<Vec<_>>(), capacity, &logs, |_| {}).expect("started");
+        let unsteady = repeat(&mut outcomes, &logs).expect("started");
+        (outcomes.iter().filter(|end| end.problem.is_some()).count(), unsteady.len())
+    }
+
+    #[test]
+    fn what_fails_once_is_run_again_and_what_fails_twice_fails() {
+        let unlucky = (FAILS, PASSES, true);
+        assert_eq!(failed_and_unsteady("once", &[(PASSES, FAILS, true), unlucky]), (0, 1));
+        assert_eq!(failed_and_unsteady("twice", &[(FAILS, FAILS, true)]), (1, 0));
+        for broken in ["exit 101", "true", "echo 'test c::d ... FAILED'; exit 101"] {
+            assert_eq!(failed_and_unsteady("broken", &[unlucky, (broken, PASSES, true)]), (2, 0), "{broken}");
+        }
+        assert_eq!(failed_and_unsteady("many", &[unlucky; MAX_REPEATED + 1]), (MAX_REPEATED + 1, 0));
+    }
+
+    #[test]
+    fn a_repeat_needs_the_jobs_permission_and_is_named() {
+        assert_eq!(failed_and_unsteady("allowed", &[(FAILS, PASSES, true)]), (0, 1));
+        assert_eq!(failed_and_unsteady("strict", &[(FAILS, PASSES, false)]), (1, 0));
+    }
+}

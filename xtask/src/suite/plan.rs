@@ -1,0 +1,133 @@
+//! Turns a request into jobs: installs and builds what they need, and lists the tests.
+
+use super::changed::{self, Concerns};
+use super::costs::Costs;
+use super::jobs::{self, Job};
+use super::sources;
+use super::steps::Step;
+use crate::programs::{self, Program};
+use crate::workspace::{self, Crate, Target, TargetKind};
+use crate::{compose, images, run, setup, vm};
+use std::collections::BTreeMap;
+
+/// All jobs that exist. Unless the `steps` only read the sources, this builds everything.
+///
+/// # Errors
+/// When a build or a download fails, or a test is one that no command would run or find.
+pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
+    let mut all = Vec::from(jobs::lints(&[], costs));
+    if steps.iter().all(|step| step.only_reads()) {
+        return Ok(all);
+    }
+    let built = beside(|| download(steps), programs::build_everything)?;
+    images::write(&super::built_file(), &built.report)?;
+    all.extend(jobs::commands(costs));
+    for target in workspace::crates()?.iter().flat_map(|member| &member.targets) {
+        let program = built.program(&target.dir, &target.name)?;
+        let (in_sources, ignored) = (sources::tests_of(target)?, program.tests(&["--ignored"])?);
+        for test in program.tests(&[])? {
+            if !in_sources.contains(&test) {
+                return Err(format!("xtask/src/suite/sources.rs does not find the test {test} of {}", target.dir));
+            }
+            if ignored.contains(&test) {
+                jobs::command_for_ignored(&program, &test)?;
+            } else {
+                all.extend(jobs::of_test(&program, &test, costs));
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// The tests whose names contain one of `names`, on the default store.
+///
+/// # Errors
+/// When no test has such a name, or a build fails.
+pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, String> {
+    let matches = |_: &Target, test: &str| names.is_empty() || names.iter().any(|name| test.contains(name));
+    let takes_ignored = flags.iter().any(|flag| flag.ends_with("-ignored"));
+    let (mut jobs, mut advice) = (Vec::new(), String::new());
+    for (_, program) in build_matching(&workspace::crates()?, matches)? {
+        let ignored = if takes_ignored { Vec::new() } else { program.tests(&["--ignored"])? };
+        for test in program.tests(&[names, flags].concat())? {
+            if ignored.contains(&test) {
+                advice += &format!("\n{test} runs with `cargo xtask {}`", jobs::command_for_ignored(&program, &test)?);
+            } else {
+                jobs.extend(jobs::of_test(&program, &test, costs).into_iter().take(1));
+            }
+        }
+    }
+    if jobs.is_empty() {
+        return Err(format!(
+            "no test that runs here has {} in its name, and no step has that name{advice}",
+            names.join(" or ")
+        ));
+    }
+    eprint!("{advice}{}", if advice.is_empty() { "" } else { "\n" });
+    Ok(jobs)
+}
+
+/// Format, lints and tests of what differs from a commit.
+///
+/// # Errors
+/// When git does not know the commit, or a build fails.
+pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
+    let (files, crates) = (changed::files(since)?, workspace::crates()?);
+    if files.is_empty() {
+        return Ok(Vec::new());
+    }
+    let concerns = Concerns::of(&files, &crates);
+    let packages: Vec<&str> = concerns.crates.iter().map(|member| member.package.as_str()).collect();
+    run::step(&format!("changed crates: {packages:?}; tests of clusters: {:?}", concerns.cluster_tests));
+    let mut jobs = Vec::new();
+    if !packages.is_empty() {
+        jobs.extend(jobs::lints(&packages, costs).into_iter().filter(|job| job.step != Step::Rustdoc));
+    }
+    for (target, program) in build_matching(&crates, |target, test| concerns.includes(target, test))? {
+        let ignored = program.tests(&["--ignored"])?;
+        for test in
+            program.tests(&[])?.iter().filter(|test| concerns.includes(&target, test) && !ignored.contains(test))
+        {
+            jobs.extend(jobs::of_test(&program, test, costs).into_iter().take(1));
+        }
+    }
+    Ok(jobs)
+}
+
+/// Builds only the test programs whose sources have a test that `matches`, and what these tests need.
+fn build_matching(crates: &[Crate], matches: impl Fn(&Target, &str) -> bool) -> Result<Vec<(Target, Program)>, String> {
+    let mut chosen: BTreeMap<Target, Vec<String>> = BTreeMap::new();
+    for target in crates.iter().flat_map(|member| &member.targets) {
+        for test in sources::tests_of(target)?.iter().filter(|test| matches(target, test)) {
+            chosen.entry(target.clone()).or_default().extend(test.split("::").next().map(str::to_owned));
+        }
+    }
+    let needs_images = chosen.keys().any(|target| {
+        target.kind == TargetKind::Test && matches!(target.dir.split('/').next(), Some("tests" | "nodeagent"))
+    });
+    let built = beside(|| if needs_images { download(&[]) } else { Ok(()) }, || programs::build(&chosen))?;
+    chosen.into_keys().map(|target| built.program(&target.dir, &target.name).map(|program| (target, program))).collect()
+}
+
+/// Installs the packages of the tests and of these steps, and builds the images. Jobs cannot do that themselves,
+/// because only one apt can run at a time.
+fn download(steps: &[Step]) -> Result<(), String> {
+    setup::install(setup::CHAOS)?;
+    images::build_all()?;
+    if steps.contains(&Step::Compose) || steps.contains(&Step::ComposeOnEtcd) {
+        compose::install()?;
+    }
+    if steps.contains(&Step::Vm) || steps.contains(&Step::Long) { vm::install() } else { Ok(()) }
+}
+
+/// Runs the downloads, which mostly wait, beside the build.
+fn beside<T>(
+    download: impl FnOnce() -> Result<(), String> + Send,
+    build: impl FnOnce() -> Result<T, String>,
+) -> Result<T, String> {
+    std::thread::scope(|scope| {
+        let downloads = scope.spawn(download);
+        let built = build()?;
+        downloads.join().expect("the downloads have panicked").map(|()| built)
+    })
+}

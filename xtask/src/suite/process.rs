@@ -1,0 +1,125 @@
+//! Runs one job as a process, and measures it.
+//!
+//! The job runs below tini. The kernel gives tini the job's orphans, such as the supervisors of pods, so tini's CPU
+//! time includes theirs. It does not include the containers of Docker, whose daemon is no descendant.
+
+use super::costs::Cost;
+use crate::run;
+use std::fs::File;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The unit of times in `/proc` (USER_HZ). It is the same on all architectures that minipod runs on.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+/// A job's process, from its start until its result is taken.
+pub struct Process {
+    tini: Child,
+    start: Instant,
+    is_stopped: bool,
+}
+
+/// How a process has ended.
+pub struct End {
+    /// Why the job has failed, if it has.
+    pub problem: Option<String>,
+    pub cost: Cost,
+}
+
+impl Process {
+    /// Starts `command` with its output in the file `log`. An idle process gets only the CPU time that no other wants.
+    ///
+    /// # Errors
+    /// When the log cannot be written, or tini does not start.
+    pub fn start(command: &Command, is_idle: bool, log: &Path) -> Result<Process, String> {
+        let mut tini = Command::new("tini");
+        // `-s` adopts orphans. `-g` passes signals on to the job's process group. `-p` sends one when xtask ends.
+        tini.args(["-s", "-g", "-p", "SIGTERM", "--"]);
+        if is_idle {
+            tini.args(["chrt", "--idle", "0"]);
+        }
+        tini.arg(command.get_program()).args(command.get_args());
+        for (name, value) in command.get_envs() {
+            match value {
+                Some(value) => tini.env(name, value),
+                None => tini.env_remove(name),
+            };
+        }
+        tini.current_dir(command.get_current_dir().map_or_else(run::root, Path::to_owned));
+        let files = File::create(log).and_then(|file| Ok((file.try_clone()?, file)));
+        let (output, errors) = files.map_err(|e| format!("write {}: {e}", log.display()))?;
+        let tini = tini.stdin(Stdio::null()).stdout(output).stderr(errors).spawn();
+        Ok(Process { tini: tini.map_err(|e| format!("start tini: {e}"))?, start: Instant::now(), is_stopped: false })
+    }
+
+    pub fn age(&self) -> Duration {
+        self.start.elapsed()
+    }
+
+    /// The result, if the process has ended. Stops a process that is older than `time_limit`.
+    pub fn poll(&mut self, time_limit: Duration) -> Option<End> {
+        // Only a process that has ended and is not yet reaped shows its final times.
+        let (state, cpu_seconds) = status(&self.tini.id().to_string()).unwrap_or(('Z', 0.0));
+        if state != 'Z' {
+            if !self.is_stopped && self.age() > time_limit {
+                self.is_stopped = true;
+                // tini passes this signal on, and no test handles it.
+                let _ = run::output(Command::new("kill").args(["-ALRM", &self.tini.id().to_string()]));
+            }
+            return None;
+        }
+        let problem = match self.tini.wait() {
+            _ if self.is_stopped => Some(format!("it hangs: no end after {} s", time_limit.as_secs())),
+            Ok(status) => (!status.success()).then(|| status.to_string()),
+            Err(error) => Some(format!("wait for it: {error}")),
+        };
+        Some(End { problem, cost: Cost { wall_seconds: self.age().as_secs_f64(), cpu_seconds } })
+    }
+}
+
+/// The CPU time of xtask and of the processes that it has waited for.
+pub fn own_cpu_seconds() -> f64 {
+    status("self").map_or(0.0, |(_, seconds)| seconds)
+}
+
+/// The state of a process, and its CPU time with that of the children that it has waited for (proc_pid_stat(5)).
+fn status(pid: &str) -> Option<(char, f64)> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    let ticks: f64 = fields.get(11..15)?.iter().filter_map(|field| field.parse::<f64>().ok()).sum();
+    Some((fields.first()?.chars().next()?, ticks / TICKS_PER_SECOND))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run_script(script: &str, time_limit: Duration) -> End {
+        let mut command = Command::new("bash");
+        let mut process = Process::start(command.args(["-c", script]), false, "/dev/null".as_ref()).expect("started");
+        loop {
+            match process.poll(time_limit) {
+                Some(end) => return end,
+                None => std::thread::sleep(Duration::from_millis(10)),
+            }
+        }
+    }
+
+    #[test]
+    fn the_cpu_time_includes_that_of_orphans() {
+        // The orphan works until it has used 20 ticks. The job waits until tini has reaped the orphan.
+        let orphan = "until read -a stat </proc/$BASHPID/stat; ((stat[13] + stat[14] >= 20)); do :; done";
+        let job = format!("pid=$({{ {orphan}; }} >&- & echo $!); while [ -e /proc/$pid ]; do sleep 0.1; done");
+        let end = run_script(&job, Duration::MAX);
+        assert_eq!(end.problem, None);
+        assert!(end.cost.cpu_seconds >= 0.18, "{:?}", end.cost);
+    }
+
+    #[test]
+    fn a_failure_and_a_hang_are_problems() {
+        assert_eq!(run_script("exit 101", Duration::MAX).problem.as_deref(), Some("exit status: 101"));
+        let hang = run_script("sleep 1000", Duration::from_millis(100)).problem;
+        assert!(hang.is_some_and(|problem| problem.contains("hangs")));
+    }
+}

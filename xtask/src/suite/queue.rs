@@ -1,0 +1,155 @@
+//! One queue for all jobs, which keeps the machine neither idle nor overloaded.
+//!
+//! Most tests wait for processes and timers, and some compute. A job's *weight* is the number of cores that it keeps
+//! busy. The longest jobs start first, as long as the weights of the running jobs leave room. The lints have no weight:
+//! they get only the CPU time that no test wants.
+//!
+//! cargo-nextest has weights too. But it measures no CPU time, its jobs must be tests, and a new machine would have to
+//! compile it first.
+
+use super::jobs::{Job, Work};
+use super::process::{End, Process};
+use super::report::Outcome;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Another job starts while the running ones weigh less than this part of the cores. The rest is for their peaks.
+const FULL: f64 = 0.75;
+/// The weight of a job that only waits. It bounds the number of clusters.
+const MIN_WEIGHT: f64 = 0.12;
+/// A test computes most while it starts its servers. So a job has at least this weight for this long.
+const START: (f64, Duration) = (0.5, Duration::from_secs(2));
+const POLL_PAUSE: Duration = Duration::from_millis(10);
+
+/// How much may run at the same time.
+#[derive(Debug, Clone, Copy)]
+pub struct Capacity {
+    pub cores: usize,
+    pub max_jobs: usize,
+}
+
+struct Running<'a> {
+    job: &'a Job,
+    process: Process,
+    log: PathBuf,
+}
+
+/// Runs all jobs, with their output in the directory `logs`. `on_end` gets each outcome at once. A failure stops no
+/// other job.
+///
+/// # Errors
+/// When no process can be started.
+pub fn run<'a>(
+    jobs: &[&'a Job],
+    capacity: Capacity,
+    logs: &Path,
+    mut on_end: impl FnMut(&Outcome<'a>),
+) -> Result<Vec<Outcome<'a>>, String> {
+    let mut waiting = jobs.to_vec();
+    waiting.sort_by(|a, b| b.cost.wall_seconds.total_cmp(&a.cost.wall_seconds));
+    let (mut running, mut outcomes): (Vec<Running<'a>>, _) = (Vec::new(), Vec::new());
+    while !waiting.is_empty() || !running.is_empty() {
+        let ages: Vec<(&Job, Duration)> = running.iter().map(|run| (run.job, run.process.age())).collect();
+        if let Some(index) = next(&waiting, &ages, capacity) {
+            let job = waiting.remove(index);
+            let log = logs.join(job.file_name());
+            running.push(Running { job, process: Process::start(&job.command, job.is_idle(), &log)?, log });
+            continue;
+        }
+        std::thread::sleep(POLL_PAUSE);
+        running.retain_mut(|Running { job, process, log }| {
+            let Some(end) = process.poll(job.time_limit()) else { return true };
+            let outcome = judge(job, end, log);
+            on_end(&outcome);
+            outcomes.push(outcome);
+            false
+        });
+    }
+    Ok(outcomes)
+}
+
+/// The position of the waiting job that starts now, if one does. `running` has each running job with its age.
+fn next(waiting: &[&Job], running: &[(&Job, Duration)], capacity: Capacity) -> Option<usize> {
+    if running.len() >= capacity.max_jobs {
+        return None;
+    }
+    let load: f64 = running.iter().map(|(job, age)| weight(job, *age)).sum();
+    let has_room = load < FULL * capacity.cores as f64;
+    let is_free = |job: &Job| job.lock().is_none() || running.iter().all(|(other, _)| other.lock() != job.lock());
+    waiting.iter().position(|job| (has_room || job.is_idle()) && is_free(job))
+}
+
+fn weight(job: &Job, age: Duration) -> f64 {
+    match job.cost.cores() {
+        _ if job.is_idle() => 0.0,
+        cores if age < START.1 => cores.max(START.0),
+        cores => cores.max(job.unmeasured_cores()).max(MIN_WEIGHT),
+    }
+}
+
+fn judge<'a>(job: &'a Job, end: End, log: &Path) -> Outcome<'a> {
+    let mut outcome = Outcome { job, cost: end.cost, problem: end.problem, log: log.to_owned() };
+    // A test program also succeeds if it has run nothing, or if the test has called `exit`.
+    let is_test = matches!(job.work, Work::Test { .. });
+    if outcome.problem.is_none() && is_test && !outcome.output().contains("test result: ok. 1 passed;") {
+        outcome.problem = Some("the program ended without a valid result".to_owned());
+    }
+    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::costs::Cost;
+    use super::super::steps::Step;
+    use super::*;
+
+    const TWO_CORES: Capacity = Capacity { cores: 2, max_jobs: usize::MAX };
+    const OLD: Duration = Duration::from_secs(60);
+
+    fn job(step: Step, cores: f64) -> Job {
+        Job { cost: Cost { wall_seconds: 1.0, cpu_seconds: cores }, ..Job::script(step, "true") }
+    }
+
+    /// The number of jobs like `job` that run side by side, if all have this age.
+    fn side_by_side(job: &Job, age: Duration, capacity: Capacity) -> usize {
+        (0..100).find(|&count| next(&[job], &vec![(job, age); count], capacity).is_none()).expect("a bound")
+    }
+
+    #[test]
+    fn weights_decide_how_many_jobs_run() {
+        assert_eq!(side_by_side(&job(Step::Unit, 1.0), OLD, TWO_CORES), 2);
+        assert_eq!(side_by_side(&job(Step::Chaos, 0.4), OLD, TWO_CORES), 4);
+        assert_eq!(side_by_side(&job(Step::Clusters, 0.0), OLD, TWO_CORES), 13);
+        assert_eq!(side_by_side(&job(Step::Clusters, 0.0), Duration::ZERO, TWO_CORES), 3);
+        assert_eq!(side_by_side(&job(Step::Unit, 9.0), OLD, TWO_CORES), 1);
+        assert_eq!(side_by_side(&job(Step::Unit, 1.0), OLD, Capacity { cores: 8, ..TWO_CORES }), 6);
+        assert_eq!(side_by_side(&job(Step::Unit, 0.1), OLD, Capacity { max_jobs: 1, ..TWO_CORES }), 1);
+    }
+
+    #[test]
+    fn lints_need_no_room_and_jobs_with_one_lock_take_turns() {
+        let [heavy, lints, rustdoc] = [Step::Unit, Step::Lints, Step::Rustdoc].map(|step| job(step, 2.0));
+        assert_eq!(next(&[&heavy, &lints], &[(&heavy, OLD)], TWO_CORES), Some(1));
+        assert_eq!(next(&[&rustdoc, &heavy], &[(&lints, OLD)], TWO_CORES), Some(1));
+        let [compose, on_etcd] = [Step::Compose, Step::ComposeOnEtcd].map(|step| job(step, 0.1));
+        assert_eq!(next(&[&on_etcd], &[(&compose, OLD)], TWO_CORES), None);
+    }
+
+    #[test]
+    fn the_longest_job_is_first_and_a_failure_stops_no_other() {
+        let scripts = ["exit 101", "true", "echo 'test result: ok. 0 passed;'", "echo 'test result: ok. 1 passed;'"];
+        let jobs: Vec<Job> = (1..)
+            .zip(scripts)
+            .map(|(seconds, script)| Job {
+                cost: Cost { wall_seconds: 10.0 / f64::from(seconds), cpu_seconds: 1.0 },
+                work: Work::Test { may_repeat: false },
+                ..Job::script(Step::Unit, script)
+            })
+            .collect();
+        let logs = super::super::test_logs("queue");
+        let one_by_one = Capacity { max_jobs: 1, ..TWO_CORES };
+        let outcomes = run(&jobs.iter().rev().collect::<Vec<_>>(), one_by_one, &logs, |_| {}).expect("started");
+        let results: Vec<_> = outcomes.iter().map(|end| (end.job.name.as_str(), end.problem.is_none())).collect();
+        assert_eq!(results, [(scripts[0], false), (scripts[1], false), (scripts[2], false), (scripts[3], true)]);
+    }
+}

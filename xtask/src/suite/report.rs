@@ -1,0 +1,128 @@
+//! The results of a run: a line for each job while it goes on, a file with all times, and the end of the output.
+
+use super::costs::Cost;
+use super::jobs::Job;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::PathBuf;
+
+/// The number of jobs that the summary names as the dearest.
+const DEAREST: usize = 10;
+/// The most lines of a failed job's output that the summary repeats. The log has all.
+const FAILURE_LINES: usize = 40;
+
+/// The result of one job.
+pub struct Outcome<'a> {
+    pub job: &'a Job,
+    pub cost: Cost,
+    /// Why the job has failed, if it has.
+    pub problem: Option<String>,
+    /// The file with the job's output.
+    pub log: PathBuf,
+}
+
+impl Outcome<'_> {
+    pub fn output(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    /// The result, the times and the name.
+    pub fn line(&self) -> String {
+        format!("{:6} {}", self.verdict(), row(self.cost, &self.job.name))
+    }
+
+    fn verdict(&self) -> &'static str {
+        if self.problem.is_some() { "FAILED" } else { "ok" }
+    }
+
+    /// The problem with the most telling lines of the output: those from the first panic on, or else the last ones.
+    fn failure(&self) -> Option<String> {
+        let (problem, output) = (self.problem.as_ref()?, self.output());
+        let lines: Vec<&str> = output.lines().collect();
+        let panic = lines.iter().position(|line| line.contains(" panicked at "));
+        let first = panic.unwrap_or(lines.len().saturating_sub(FAILURE_LINES));
+        let shown: Vec<&str> = lines.into_iter().skip(first).take(FAILURE_LINES).collect();
+        Some(format!("==> FAILED {} ({problem}), see {}\n{}\n", self.job.name, self.log.display(), shown.join("\n")))
+    }
+}
+
+/// A whole run.
+pub struct Report<'a> {
+    pub build: Cost,
+    pub total: Cost,
+    pub outcomes: Vec<Outcome<'a>>,
+    /// The names of the tests that passed only when they were repeated.
+    pub unsteady: Vec<&'a str>,
+}
+
+impl Report<'_> {
+    /// The names of the jobs that have failed.
+    pub fn failed(&self) -> Vec<&str> {
+        self.outcomes.iter().filter(|end| end.problem.is_some()).map(|end| end.job.name.as_str()).collect()
+    }
+
+    /// All jobs, the dearest first, as values that tabs separate.
+    pub fn table(&self) -> String {
+        let mut table = "cpu_seconds\twall_seconds\tresult\tstep\tname\n".to_owned();
+        for end in self.dearest_first() {
+            let (Cost { cpu_seconds, wall_seconds }, Job { step, name, .. }) = (end.cost, end.job);
+            let _ = writeln!(table, "{cpu_seconds:.2}\t{wall_seconds:.2}\t{}\t{}\t{name}", end.verdict(), step.name());
+        }
+        table
+    }
+
+    /// The failures, the sums of the steps, the dearest jobs, and the counts.
+    pub fn summary(&self) -> String {
+        let mut lines: Vec<String> = self.outcomes.iter().filter_map(Outcome::failure).collect();
+        let mut steps: BTreeMap<_, (Cost, usize)> = BTreeMap::new();
+        for end in &self.outcomes {
+            let (sum, count) = steps.entry(end.job.step).or_default();
+            sum.wall_seconds += end.cost.wall_seconds;
+            sum.cpu_seconds += end.cost.cpu_seconds;
+            *count += 1;
+        }
+        lines.extend(["==> the sums of the steps, whose jobs overlap".to_owned(), row(self.build, "the build")]);
+        lines.extend(steps.iter().map(|(step, (sum, count))| row(*sum, &format!("{} ({count})", step.name()))));
+        lines.extend([row(self.total, "the whole run"), "==> the dearest jobs".to_owned()]);
+        lines.extend(self.dearest_first().iter().take(DEAREST).map(|end| row(end.cost, &end.job.name)));
+        lines.extend(self.unsteady.iter().map(|name| format!("UNSTEADY, passed only when repeated: {name}")));
+        let failed = self.failed().len();
+        lines.push(format!("{} passed, {failed} failed", self.outcomes.len() - failed));
+        lines.join("\n")
+    }
+
+    fn dearest_first(&self) -> Vec<&Outcome<'_>> {
+        let mut sorted: Vec<&Outcome<'_>> = self.outcomes.iter().collect();
+        sorted.sort_by(|a, b| b.cost.cpu_seconds.total_cmp(&a.cost.cpu_seconds));
+        sorted
+    }
+}
+
+fn row(cost: Cost, name: &str) -> String {
+    format!("{:7.1} s wall {:7.1} s CPU  {name}", cost.wall_seconds, cost.cpu_seconds)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::steps::Step;
+    use super::*;
+
+    #[test]
+    fn the_summary_ends_with_the_ten_dearest_and_the_table_has_all() {
+        let jobs: Vec<Job> = (0..12).map(|number| Job::script(Step::Unit, &format!("job-{number}"))).collect();
+        let outcomes = (0..).zip(&jobs).map(|(number, job)| Outcome {
+            job,
+            cost: Cost { wall_seconds: 20.0, cpu_seconds: f64::from(number) },
+            problem: (number == 0).then(|| "exit status: 101".to_owned()),
+            log: "/no/log".into(),
+        });
+        let (build, total) = (Cost::default(), Cost::default());
+        let report = Report { build, total, outcomes: outcomes.collect(), unsteady: Vec::new() };
+        let summary = report.summary();
+        assert!(summary.starts_with("==> FAILED job-0 (exit status: 101), see /no/log\n"), "{summary}");
+        assert!(summary.contains("  240.0 s wall    66.0 s CPU  unit (12)\n"), "{summary}");
+        let dearest: Vec<&str> = summary.split_once("dearest jobs\n").expect("the list").1.lines().collect();
+        assert_eq!((dearest[0], dearest[10]), ("   20.0 s wall    11.0 s CPU  job-11", "11 passed, 1 failed"));
+        assert_eq!(report.table().lines().nth(12), Some("0.00\t20.00\tFAILED\tunit\tjob-0"));
+    }
+}

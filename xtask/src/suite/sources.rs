@@ -1,0 +1,111 @@
+//! Finds the names of tests in the sources, so that `cargo xtask test NAME` builds only the programs that have one.
+//!
+//! The search may find a name that is no test, which costs only time. It must find every test: each run of the steps
+//! compares it with the lists of the compiled programs.
+
+use crate::run;
+use crate::workspace::Target;
+use std::path::Path;
+
+/// The full names of the tests that a target may have.
+///
+/// # Errors
+/// When the file of a module cannot be read.
+pub fn tests_of(target: &Target) -> Result<Vec<String>, String> {
+    let mut names = Vec::new();
+    search(&target.source, true, "", &mut names)?;
+    Ok(names)
+}
+
+/// Adds the tests of a file and of its child modules to `names`. `prefix` is the file's module path. The child modules
+/// of a file that `owns_folder` are beside it, and those of other files are in a folder with the file's name.
+fn search(file: &Path, owns_folder: bool, prefix: &str, names: &mut Vec<String>) -> Result<(), String> {
+    let Outline { tests, modules } = Outline::of(&run::read(file)?);
+    names.extend(tests.iter().map(|test| format!("{prefix}{test}")));
+    let beside = file.parent().unwrap_or(file);
+    let folder = if owns_folder { beside.to_owned() } else { file.with_extension("") };
+    for (module, path) in modules {
+        let (prefix, place) = (format!("{prefix}{module}::"), folder.join(module.replace("::", "/")));
+        match path {
+            Some(path) => search(&beside.join(path), true, &prefix, names)?,
+            None if place.with_extension("rs").is_file() => search(&place.with_extension("rs"), false, &prefix, names)?,
+            None => search(&place.join("mod.rs"), true, &prefix, names)?,
+        }
+    }
+    Ok(())
+}
+
+/// The tests and the child modules of one file, each with its path within the file.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Outline {
+    tests: Vec<String>,
+    /// The modules that have their own files, with the value of their attribute `path`.
+    modules: Vec<(String, Option<String>)>,
+}
+
+impl Outline {
+    /// Reads a file as rustfmt lays it out.
+    fn of(source: &str) -> Outline {
+        let mut outline = Outline::default();
+        // The inline modules around the present line, with their indentation.
+        let mut open: Vec<(&str, usize)> = Vec::new();
+        let (mut path, mut is_test, mut has_macro_of_tests) = (None, false, false);
+        for line in source.lines() {
+            let code = line.trim_start();
+            let indentation = line.len() - code.len();
+            let within = |name: &str| open.iter().map(|(module, _)| format!("{module}::")).collect::<String>() + name;
+            let item = code.strip_prefix("pub").and_then(|rest| Some(rest.split_once(' ')?.1)).unwrap_or(code);
+            if let Some(value) = code.strip_prefix("#[path = \"") {
+                path = value.split('"').next().map(str::to_owned);
+            } else if code.starts_with("#[test]") || code.starts_with("#[tokio::test") {
+                is_test = true;
+            } else if let Some(module) = item.strip_prefix("mod ") {
+                if let Some(name) = module.strip_suffix(" {") {
+                    open.push((name, indentation));
+                } else if let Some(name) = module.strip_suffix(';') {
+                    outline.modules.push((within(name), path.take()));
+                }
+            } else if code == "}" && open.last().is_some_and(|(_, depth)| *depth == indentation) {
+                open.pop();
+            } else if is_test && let Some(function) = item.trim_start_matches("async ").strip_prefix("fn ") {
+                is_test = false;
+                has_macro_of_tests |= function.starts_with('$');
+                outline.tests.extend(words(function).next().filter(|_| !function.starts_with('$')).map(within));
+            } else if has_macro_of_tests {
+                // Any word after such a macro may be the name of a test.
+                outline.tests.extend(words(code).map(within));
+            }
+        }
+        outline
+    }
+}
+
+fn words(code: &str) -> impl Iterator<Item = &str> {
+    code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').filter(|word| !word.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outline_has_tests_and_modules_with_their_paths() {
+        let source = "pub(crate) mod a;\n#[path = \"x/y.rs\"]\nmod b;\nfn helper() {\n}\nmod inner {\n    mod c;\n    \
+                      #[tokio::test(start_paused = true)]\n    #[ignore]\n    async fn one() {\n    }\n}\n#[test]\nfn two() {}";
+        let modules = [("a", None), ("b", Some("x/y.rs")), ("inner::c", None)];
+        let modules = modules.map(|(name, path)| (name.to_owned(), path.map(str::to_owned))).into();
+        assert_eq!(Outline::of(source), Outline { tests: vec!["inner::one".into(), "two".into()], modules });
+    }
+
+    #[test]
+    fn the_tests_of_this_program_and_of_a_macro_are_found() {
+        let targets: Vec<Target> =
+            crate::workspace::crates().expect("crates").into_iter().flat_map(|member| member.targets).collect();
+        let found = |name: &str| tests_of(targets.iter().find(|target| target.name == name).expect(name)).expect(name);
+        assert!(
+            found("xtask")
+                .contains(&"suite::sources::tests::the_tests_of_this_program_and_of_a_macro_are_found".into())
+        );
+        assert!(found("chaos").contains(&"faults::f12_kill_leader".into()));
+    }
+}

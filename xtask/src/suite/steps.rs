@@ -1,0 +1,78 @@
+//! The steps of `cargo xtask test`: groups of jobs that a user can name, and how often each runs.
+
+/// A part of `cargo xtask test` that can run alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    Format,
+    Lints,
+    Unit,
+    Crates,
+    Node,
+    Clusters,
+    Demo,
+    Compose,
+    Chaos,
+    MoreChaos,
+    Vm,
+    ClustersOnEtcd,
+    ComposeOnEtcd,
+    Rustdoc,
+    Long,
+}
+
+/// All steps, with their names on the command line.
+pub const STEPS: [(&str, Step); 15] = [
+    ("format", Step::Format),
+    ("lints", Step::Lints),
+    ("unit", Step::Unit),
+    ("crates", Step::Crates),
+    ("node", Step::Node),
+    ("clusters", Step::Clusters),
+    ("demo", Step::Demo),
+    ("compose", Step::Compose),
+    ("chaos", Step::Chaos),
+    ("more-chaos", Step::MoreChaos),
+    ("vm", Step::Vm),
+    ("clusters-etcd", Step::ClustersOnEtcd),
+    ("compose-etcd", Step::ComposeOnEtcd),
+    ("rustdoc", Step::Rustdoc),
+    ("long", Step::Long),
+];
+
+/// How often the plain command runs a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Frequency {
+    Always,
+    /// At one commit in three.
+    InTurns,
+    /// Only with `--all`, or by the name of the step.
+    OnRequest,
+}
+
+/// The step that a word of the command line names.
+pub fn named(word: &str) -> Option<Step> {
+    // The lints include the fuzz targets.
+    let word = if word == "fuzz-targets" { "lints" } else { word };
+    STEPS.iter().find(|(name, _)| *name == word).map(|(_, step)| *step)
+}
+
+impl Step {
+    pub fn name(self) -> &'static str {
+        STEPS.iter().find(|(_, step)| *step == self).map_or("", |(name, _)| name)
+    }
+
+    pub fn frequency(self) -> Frequency {
+        match self {
+            Self::MoreChaos | Self::Vm | Self::ClustersOnEtcd | Self::ComposeOnEtcd | Self::Rustdoc => {
+                Frequency::InTurns
+            }
+            Self::Long => Frequency::OnRequest,
+            _ => Frequency::Always,
+        }
+    }
+
+    /// Whether the step only reads the sources, and needs no compiled program.
+    pub fn only_reads(self) -> bool {
+        matches!(self, Self::Format | Self::Lints | Self::Rustdoc)
+    }
+}
