@@ -65,8 +65,8 @@ const OF_XTASK: &[(Step, &str)] = &[
     (Step::ComposeOnEtcd, "compose test --store etcd"),
     (Step::Vm, "vm-test --selection"),
     (Step::Vm, "vm-test --clock"),
-    (Step::Vm, "vm-test --nfs"),
     (Step::Long, "vm-test"),
+    (Step::Long, "vm-test --nfs"),
     (Step::Long, "vm-test --power"),
     (Step::Long, "chaos outage"),
     // This command runs all rounds of these faults, and the step `more-chaos` only the first ones.
@@ -133,9 +133,15 @@ impl Job {
         }
     }
 
-    /// An estimate of the cores that the job keeps busy with processes that are not its descendants.
-    pub fn unmeasured_cores(&self) -> f64 {
-        if self.lock() == Some(Lock::Containers) { 0.6 } else { 0.0 }
+    /// The least weight of the job, whatever its measured CPU time is.
+    pub fn min_cores(&self) -> f64 {
+        match self.step {
+            // Docker's processes are not the job's descendants.
+            Step::Compose | Step::ComposeOnEtcd => 0.6,
+            // Emulated tests miss their deadlines if qemu has to share its core.
+            Step::Vm | Step::Long => 1.2,
+            _ => 0.0,
+        }
     }
 
     pub fn time_limit(&self) -> Duration {

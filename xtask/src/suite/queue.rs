@@ -80,11 +80,8 @@ fn next(waiting: &[&Job], running: &[(&Job, Duration)], capacity: Capacity) -> O
 }
 
 fn weight(job: &Job, age: Duration) -> f64 {
-    match job.cost.cores() {
-        _ if job.is_idle() => 0.0,
-        cores if age < START.1 => cores.max(START.0),
-        cores => cores.max(job.unmeasured_cores()).max(MIN_WEIGHT),
-    }
+    let least = if age < START.1 { START.0 } else { MIN_WEIGHT };
+    if job.is_idle() { 0.0 } else { job.cost.cores().max(job.min_cores()).max(least) }
 }
 
 fn judge<'a>(job: &'a Job, end: End, log: &Path) -> Outcome<'a> {
@@ -121,6 +118,7 @@ mod tests {
         assert_eq!(side_by_side(&job(Step::Chaos, 0.4), OLD, TWO_CORES), 4);
         assert_eq!(side_by_side(&job(Step::Clusters, 0.0), OLD, TWO_CORES), 13);
         assert_eq!(side_by_side(&job(Step::Clusters, 0.0), Duration::ZERO, TWO_CORES), 3);
+        assert_eq!(side_by_side(&job(Step::Vm, 0.3), Duration::ZERO, TWO_CORES), 2);
         assert_eq!(side_by_side(&job(Step::Unit, 9.0), OLD, TWO_CORES), 1);
         assert_eq!(side_by_side(&job(Step::Unit, 1.0), OLD, Capacity { cores: 8, ..TWO_CORES }), 6);
         assert_eq!(side_by_side(&job(Step::Unit, 0.1), OLD, Capacity { max_jobs: 1, ..TWO_CORES }), 1);

@@ -111,7 +111,7 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
         ["--selection"] => return suites(SELECTION, &[], QUICK),
         ["--clock"] => return suites(&[CLOCK], &[], Boot { time: Time::Counted, ..QUICK }),
         ["--power"] => return suites(POWER, &[], Boot { has_power_cuts: true, ..FULL }),
-        ["--nfs"] => return suites(&[NFS], &[], FULL),
+        ["--nfs"] => return suites(&[NFS], &[], Boot { time: Time::Counted, ..FULL }),
         _ => {}
     }
     suites(ALL, filters, FULL)
