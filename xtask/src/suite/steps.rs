@@ -63,10 +63,8 @@ impl Step {
 
     pub fn frequency(self) -> Frequency {
         match self {
-            Self::MoreChaos | Self::Vm | Self::ClustersOnEtcd | Self::ComposeOnEtcd | Self::Rustdoc => {
-                Frequency::InTurns
-            }
-            Self::Long => Frequency::OnRequest,
+            Self::MoreChaos | Self::Vm | Self::ClustersOnEtcd | Self::ComposeOnEtcd => Frequency::InTurns,
+            Self::Rustdoc | Self::Long => Frequency::OnRequest,
             _ => Frequency::Always,
         }
     }
