@@ -78,7 +78,7 @@ const OF_XTASK: &[(Step, &str)] = &[
     (Step::Long, "judge"),
 ];
 
-/// A test that runs longer hangs. The slowest takes a quarter of this time.
+/// A test that runs longer hangs. The slowest takes about a third of this time.
 const TEST_TIME_LIMIT: Duration = Duration::from_secs(20 * 60);
 /// The same for commands, of which some compile with idle CPU time only.
 const COMMAND_TIME_LIMIT: Duration = Duration::from_secs(120 * 60);
