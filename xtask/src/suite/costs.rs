@@ -13,7 +13,7 @@ const HEADER: &str = "\
 /// Jobs that end sooner get no line.
 const MIN_SAVED_SECONDS: f64 = 1.0;
 
-/// What a job takes.
+/// The times of one job.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Cost {
     pub wall_seconds: f64,

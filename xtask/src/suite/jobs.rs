@@ -89,7 +89,7 @@ pub struct Job {
     pub step: Step,
     pub work: Work,
     pub command: Command,
-    /// What the job is expected to take.
+    /// The expected times, from an earlier run or from an estimate.
     pub cost: Cost,
 }
 

@@ -2,7 +2,7 @@
 
 use super::steps::{self, STEPS, Step};
 
-/// What the user wants to run, and how.
+/// The chosen tests, and the flags of the run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Request<'a> {
     pub scope: Scope<'a>,

@@ -101,7 +101,7 @@ const NFS: Suite = suite("tests", "nfs", &["--ignored", "--nocapture"]);
 const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapture"])];
 
 /// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs `--selection`
-/// and the chaos test `--clock`. `--power` runs the test during which the machine loses its power, and `--nfs` that of NFS.
+/// and the chaos test `--clock`. `--power` runs the test of power cuts, and `--nfs` that of NFS.
 ///
 /// # Errors
 /// When something is missing, a test fails in the machine, or the machine does not end in time.
