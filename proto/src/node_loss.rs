@@ -28,6 +28,8 @@ pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 pub const DEADLINES: &str = "PodDeadlines";
 /// The reason in the conditions, container states and events of a node whose machine shuts down, and of its pods.
 pub const SHUTDOWN: &str = "NodeShutdown";
+/// The reason that the API server gives the condition Ready of a pod whose node is silent.
+pub const NODE_NOT_READY: &str = "NodeNotReady";
 
 /// The containers of a movable pod get SIGTERM this long after the node's grace period has ended. That period
 /// (`--node-grace`) begins at the last confirmed heartbeat.
@@ -80,6 +82,11 @@ fn has_shared_claims(pod: &Pod) -> bool {
 /// Whether the pod runs with a deadline, and moves when its node is lost.
 pub fn is_movable(pod: &Pod) -> bool {
     pod.condition_true(MOVABLE)
+}
+
+/// Whether the pod's status is older than a silence of its node. It stays so for a moment after the node is back.
+pub fn has_stale_status(pod: &Pod) -> bool {
+    pod.condition("Ready").is_some_and(|ready| ready.reason == NODE_NOT_READY)
 }
 
 /// Whether at least half of the nodes send heartbeats. Only then do silent nodes count as lost: otherwise the fault is

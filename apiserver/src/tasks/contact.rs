@@ -23,7 +23,7 @@ use minipod_apiserver_write::{
 use minipod_component_base::shutdown::Shutdown;
 use minipod_proto::{
     Kind,
-    node_loss::{self, is_marked_silent},
+    node_loss::{self, NODE_NOT_READY, is_marked_silent},
     v1::{Node, Object, Pod},
 };
 use prost::Message;
@@ -345,7 +345,7 @@ async fn mark_pods(
             }
             let mut pod = pod.clone();
             let message = format!("node {node} is silent");
-            let changed = pod.status_mut().set_condition("Ready", "False", "NodeNotReady", &message, registry.now());
+            let changed = pod.status_mut().set_condition("Ready", "False", NODE_NOT_READY, &message, registry.now());
             Ok(if changed { Verdict::put(pod) } else { Verdict::Keep })
         });
         match marked.await {

@@ -1,13 +1,12 @@
 //! The columns READY, STATUS and RESTARTS of a pod, computed as in kubectl (kubernetes/kubernetes,
 //! pkg/printers/internalversion, printPod).
 
+use minipod_proto::node_loss;
 use minipod_proto::sleep::Depth;
 use minipod_proto::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodHelper, Time};
 
 use super::age;
 
-/// The reason that the API server gives the condition Ready of a pod whose node is silent.
-const NODE_NOT_READY: &str = "NodeNotReady";
 const CRASH_LOOP: &str = "CrashLoopBackOff";
 
 /// The values of the three columns.
@@ -65,10 +64,9 @@ pub fn summary(pod: &Pod) -> Summary {
         summary.status = "Sleeping".to_owned();
     }
     // The states of the containers are those of the node's last report. Unlike kubectl, the columns do not trust them.
-    let is_on_silent_node = pod.condition("Ready").is_some_and(|ready| ready.reason == NODE_NOT_READY);
-    if is_on_silent_node && !pod.is_terminal() {
+    if node_loss::has_stale_status(pod) && !pod.is_terminal() {
         summary.ready = 0;
-        summary.status = NODE_NOT_READY.to_owned();
+        summary.status = node_loss::NODE_NOT_READY.to_owned();
     }
     // For the user, the eviction is more important than how the containers ended.
     if status.reason == "Evicted" {

@@ -74,7 +74,9 @@ async fn release_with_crashes(cluster: &mut Cluster, team: &Team, sidecar: &Side
             cluster.local.restart(daemon).expect("killed and started");
         }
         sidecar.until("the step's end", |it| it.step_done_at.is_some() || it.phase != Phase::Progressing).await;
-        assert_eq!(Processes::of(&pods).count(version), UPDATED[step], "after step {step}");
+        let count = Processes::of(&pods).count(version);
+        let events = || text(&cluster.minictl(&["get", "events", "-A", "--field-selector=type=Warning"]).stdout);
+        assert_eq!(count, UPDATED[step], "after step {step}\n{}", events());
     }
     sidecar.until_ended(Phase::Complete).await;
 }

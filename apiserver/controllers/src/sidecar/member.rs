@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use minipod_proto::{
     Kind, Phase, Resource, features,
     helpers::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
+    node_loss,
     sidecars::{Attach, Revision, Sidecar},
     v1::{Pod, PodHelper, PodHelperStatus, Time},
 };
@@ -55,8 +56,8 @@ pub(super) struct Member<'a> {
     pub pod: &'a Pod,
     pub current: Option<&'a PodHelper>,
     pub state: State,
-    /// Whether the pod's node is ready and knows helpers. Otherwise its status says nothing.
-    is_reachable: bool,
+    /// Whether the pod's node is ready, knows helpers, and has reported the pod. Otherwise its status says nothing.
+    pub is_reachable: bool,
 }
 
 impl<'a> Member<'a> {
@@ -200,6 +201,9 @@ pub(super) fn node_obstacle(pod: &Pod, view: &dyn View) -> Option<Obstacle> {
     let Some(node) = object.as_ref().and_then(|object| object.as_node()).filter(|node| node.is_ready()) else {
         return Some(Reason::NodeNotReady.because(format!("node {name} is not ready")));
     };
+    if node_loss::has_stale_status(pod) {
+        return Some(Reason::NodeNotReady.because(format!("node {name} is back, and has not reported the pod yet")));
+    }
     let knows_helpers = node.status().declared_features.iter().any(|feature| feature == features::HELPERS);
     (!knows_helpers).then(|| Reason::NodeTooOld.because(format!("the agent of node {name} needs an upgrade")))
 }

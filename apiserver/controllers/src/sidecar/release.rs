@@ -216,7 +216,14 @@ impl<'a> Release<'a> {
         let is_last = step == steps.len();
         let reached = self.trying().filter(|member| was_ready(member)).count();
         let left = self.members.iter().filter(|member| member.must_change() && member.is_running()).count();
-        let size_of = |step: usize| steps[step - 1].of(reached + left);
+        let unreachable = self.members.iter().filter(|member| !member.is_reachable && member.is_running());
+        let all = reached + left + unreachable.clone().count();
+        let away = unreachable.filter(|member| matches!(member.state, State::Updated) && was_ready(member)).count();
+        // A step does not grow when its pods are on a node that falls silent. It only needs one pod that can be watched.
+        let size_of = |step: usize| {
+            let step = &steps[step - 1];
+            step.of(reached + left).min(step.of(all).saturating_sub(away).max(1))
+        };
         self.choose_pods(if is_last { usize::MAX } else { size_of(step).saturating_sub(reached) }, is_under_way);
         let is_filled = if is_last { !self.members.iter().any(Member::must_change) } else { reached >= size_of(step) };
         let has_proof = self.trying().any(works);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minipod_kube_schema::defaults;
 use minipod_proto::{
-    Resource, features, manifest, resize,
+    Resource, features, manifest, node_loss, resize,
     sidecars::{Handover, Spec},
     v1::{Document, Node, PinnedImage, PodHelper, PodHelperStatus, Time},
 };
@@ -79,7 +79,7 @@ impl World {
 
     /// Lets the node report, and performs one plan. Returns whether that had anything to do.
     fn step(&mut self) -> bool {
-        self.pods.iter_mut().for_each(|pod| report(pod, self.now));
+        self.pods.iter_mut().filter(|pod| !node_loss::has_stale_status(pod)).for_each(|pod| report(pod, self.now));
         let Sidecar { kind, metadata, spec, status } = &self.sidecar;
         let document = Document::from_json(json!({"kind": kind, "metadata": metadata, "spec": spec, "status": status}));
         let others = [Object::from(document.expect("an object")), self.node.clone().into()];
@@ -293,6 +293,31 @@ fn a_release_waits_for_room_and_for_nodes() {
         assert_eq!(world.sidecar.status.problems[0].reason, reason);
         (world.node, world.cramped) = (healthy, Vec::new());
         assert!(world.run(15) == Phase::Complete && world.has_only("better"), "{reason}");
+    }
+}
+
+#[test]
+fn a_step_does_not_grow_when_a_node_falls_silent_and_comes_back() {
+    // The step has 3 of the 30 pods. If the silent node has all 3, one other pod is watched in their place.
+    for (updated_there, updated) in [(0, 3), (2, 3), (3, 4)] {
+        let mut world = World::new(30);
+        world.edit(|spec| spec.rollout.pause_seconds = 3600);
+        world.release("better");
+        world.run(1);
+        world.sidecar.status.step = 2;
+        world.run(1);
+        let (new, old): (Vec<usize>, Vec<usize>) = (0..30).partition(|&at| image_of(&world.pods[at]) == "better");
+        let there = [&new[..updated_there], &old[..6]].concat();
+        for node in ["silent", "node"] {
+            for &at in &there {
+                world.pods[at].spec_mut().node_name = node.into();
+                world.pods[at].status_mut().set_condition("Ready", "False", node_loss::NODE_NOT_READY, "", world.now);
+            }
+            assert_eq!((world.run(5), world.sidecar.status.updated_pods), (Phase::Progressing, updated), "{node}");
+        }
+        world.pods.iter_mut().for_each(|pod| report(pod, world.now));
+        world.edit(|spec| spec.rollout.pause_seconds = 0);
+        assert!(world.run(5) == Phase::Complete && world.has_only("better"));
     }
 }
 
