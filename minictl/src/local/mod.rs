@@ -8,7 +8,7 @@
 //!   machines. [`site_ports`] lets a browser on this machine reach the nodes' gateways.
 //! - [`servers`] computes the flags of one or several API servers. [`logins`] makes the certificates of all daemons.
 //! - [`saved`] marks a cluster's data as saved, so that the data stays when the cluster is removed.
-//! - [`process`] starts, stops and finds processes.
+//! - [`process`] starts, stops and finds processes. [`port`] reserves their ports.
 //! - [`mod@remove`] removes the cluster. It uses only files and the kernel's state, so it also works after a crash and
 //!   from another process.
 //!
@@ -20,6 +20,7 @@ mod error;
 mod logins;
 mod network;
 mod options;
+mod port;
 mod process;
 mod remove;
 mod saved;

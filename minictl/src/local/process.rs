@@ -2,12 +2,10 @@
 //! finds free ports. A process is identified by its PID and start time together, because the kernel gives a PID to a
 //! new process some time after the old one has ended.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -187,16 +185,7 @@ pub(super) fn all() -> Vec<(u32, String)> {
 
 /// A TCP port of 127.0.0.1 that is free now.
 pub(super) fn free_port() -> Result<u16, LocalError> {
-    /// Ports that this function has already returned. The caller may not have bound them yet, so the kernel could offer
-    /// them again.
-    static RETURNED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let bound = std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let port = bound.map_err(LocalError::file("find a free port on", "127.0.0.1"))?.port();
-        if RETURNED.lock().unwrap_or_else(PoisonError::into_inner).insert(port) {
-            return Ok(port);
-        }
-    }
+    super::port::reserve().map_err(LocalError::file("find a free port on", "127.0.0.1"))
 }
 
 /// Runs a command and waits for its end. An error calls the command `shown`, and contains the command's standard error.
