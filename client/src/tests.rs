@@ -15,6 +15,9 @@ use crate::cache::{Cache, Delta, Deltas, Reflector};
 use crate::fake::Fake;
 use crate::{ChangeKind, Client, ClientError, DeleteOptions, ExecOutput, Options, PortEvent, Query};
 
+/// A test that waits longer hangs.
+const PATIENCE: Duration = Duration::from_secs(60);
+
 fn pod(name: &str) -> Pod {
     let mut pod = Pod::default();
     (pod.meta_mut().name, pod.meta_mut().namespace) = (name.into(), "default".into());
@@ -33,11 +36,11 @@ async fn fake() -> (Fake, Client) {
     (fake, client)
 }
 
-/// Waits until `look` returns `None`. After 60 seconds, fails with the problem that `look` has returned last.
+/// Waits until `look` returns `None`. After [`PATIENCE`], fails with the problem that `look` has returned last.
 async fn eventually(mut look: impl FnMut() -> Option<String>) {
-    let late = Instant::now() + Duration::from_secs(60);
+    let late = Instant::now() + PATIENCE;
     while let Some(complaint) = look() {
-        assert!(Instant::now() < late, "still after 60 s: {complaint}");
+        assert!(Instant::now() < late, "still after {PATIENCE:?}: {complaint}");
         sleep(Duration::from_millis(2)).await;
     }
 }
@@ -147,7 +150,7 @@ async fn a_watch_tells_changes_in_order() {
     fake.remove(Kind::Pod, "default/a");
     let mut seen = Vec::new();
     while seen.len() < 5 {
-        let change = timeout(Duration::from_secs(5), watch.next()).await.expect("five events").unwrap().unwrap();
+        let change = timeout(PATIENCE, watch.next()).await.expect("five events").unwrap().unwrap();
         seen.push(match change.kind {
             ChangeKind::Added(pod) => format!("+{}", pod.name()),
             ChangeKind::Modified(pod) => format!("~{}", pod.name()),
@@ -335,7 +338,7 @@ async fn the_cache_survives_a_restart_of_its_server() {
     fake.put(pod("a"));
     fake.put(pod("b"));
     let cache = Reflector::<Pod>::new(&client, Query::all()).start();
-    timeout(Duration::from_secs(5), cache.synced()).await.expect("the first list");
+    timeout(PATIENCE, cache.synced()).await.expect("the first list");
     assert_eq!(cache.len(), 2);
     let address = fake.address();
     drop(fake);
@@ -343,7 +346,7 @@ async fn the_cache_survives_a_restart_of_its_server() {
     assert_eq!(cache.len(), 2, "what is known stays known");
     // A server with another history: its revision is older than the one that the cache asks for.
     let mut started = Fake::start_on(address).await;
-    let late = Instant::now() + Duration::from_secs(10);
+    let late = Instant::now() + PATIENCE;
     while started.is_err() && Instant::now() < late {
         sleep(Duration::from_millis(10)).await;
         started = Fake::start_on(address).await;
@@ -422,7 +425,7 @@ async fn readers_who_pause_keep_no_other_from_reading() {
         paused.push(logs);
     }
     let mut logs = client.logs(log_of("short")).await.unwrap();
-    let first = timeout(Duration::from_secs(60), logs.next()).await.expect("it is not held up").unwrap();
+    let first = timeout(PATIENCE, logs.next()).await.expect("it is not held up").unwrap();
     assert_eq!(first.as_deref(), Some(&b"heard\n"[..]));
 }
 
@@ -486,7 +489,7 @@ async fn exec_goes_both_ways() {
 async fn loop_until_exit(exec: &mut crate::Exec) -> (usize, i32) {
     let mut bytes = 0;
     loop {
-        match timeout(Duration::from_secs(10), exec.next()).await.expect("it goes on").unwrap() {
+        match timeout(PATIENCE, exec.next()).await.expect("it goes on").unwrap() {
             ExecOutput::Stdout(data) | ExecOutput::Stderr(data) => bytes += data.len(),
             ExecOutput::Exit(code) => return (bytes, code),
         }

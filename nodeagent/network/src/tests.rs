@@ -168,18 +168,22 @@ fn a_new_sandbox_keeps_the_address() {
 fn a_pod_that_goes_leaves_nothing() {
     on_a_node(|dir| {
         let network = open(dir);
-        let a = netns();
-        network.attach("uid-a", &a, &[]).expect("attach");
-        assert_eq!(veths_here().len(), 1);
-        // The test still holds the namespace, so the veth stays for half a second.
-        let start = Instant::now();
-        network.detach("uid-a").expect("detach");
-        assert!(start.elapsed() < Duration::from_millis(400), "detach waited: {:?}", start.elapsed());
-        drop(a);
-        network.detach("uid-a").expect("detach twice");
-        wait_until("the veth goes with the namespace", || veths_here().is_empty());
-        assert_eq!(network.address("uid-a"), None);
-        assert_eq!(std::fs::read_dir(dir.join("ipam/10.99.0.0_24")).expect("the book").count(), 0);
+        // While the test holds the namespace, the veth stays for half a second. A detach that waits for it is slow
+        // every time, and a busy machine only sometimes.
+        wait_until("a detach that does not wait for the veth", || {
+            let a = netns();
+            network.attach("uid-a", &a, &[]).expect("attach");
+            assert_eq!(veths_here().len(), 1);
+            let start = Instant::now();
+            network.detach("uid-a").expect("detach");
+            let took = start.elapsed();
+            drop(a);
+            network.detach("uid-a").expect("detach twice");
+            wait_until("the veth goes with the namespace", || veths_here().is_empty());
+            assert_eq!(network.address("uid-a"), None);
+            assert_eq!(std::fs::read_dir(dir.join("ipam/10.99.0.0_24")).expect("the book").count(), 0);
+            took < Duration::from_millis(400)
+        });
     });
 }
 

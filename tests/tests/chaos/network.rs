@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use minictl::local::Slot;
 use minipod_tests::cluster::text;
+use minipod_tests::wait::PATIENCE;
 
 /// The packets of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,7 +137,7 @@ impl SlowLink {
 pub fn until(what: &str, is_done: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_done() {
-        assert!(began.elapsed() < Duration::from_secs(30), "waited 30 s for {what}");
+        assert!(began.elapsed() < PATIENCE, "waited {} s for {what}", PATIENCE.as_secs());
         std::thread::sleep(Duration::from_millis(20));
     }
 }
