@@ -3,7 +3,7 @@
 
 use crate::dist::Profile;
 use crate::platform::Platform;
-use crate::{dist, images, judge, run, setup};
+use crate::{dist, images, judge, run, setup, workspace};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -104,8 +104,8 @@ fn build_bench_target(bench: &Bench, profile: Profile) -> Result<PathBuf, String
         cargo.args([profile.argument(), "--message-format=json-render-diagnostics"]).stderr(Stdio::inherit()),
     )?;
     // Only cargo knows the hash in the program's name.
-    let program = messages.rsplit_once(r#""executable":""#).and_then(|(_, rest)| rest.split_once('"'));
-    program.map(|(path, _)| path.into()).ok_or_else(|| format!("{} has named no program", run::shown(&cargo)))
+    let program = messages.lines().rev().find_map(|line| workspace::text_after(line, r#""executable":""#));
+    program.map(PathBuf::from).ok_or_else(|| format!("{} has named no program", run::shown(&cargo)))
 }
 
 /// Prints the table, and writes the JSON file.

@@ -62,6 +62,17 @@ impl Program {
         let listed = run::output(self.command().args(arguments).arg("--list"))?;
         Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
+
+    /// As [`Program::tests`], in two lists: the tests that run with these arguments, and those that are ignored.
+    ///
+    /// # Errors
+    /// When the program cannot list its tests.
+    pub fn active_and_ignored(&self, arguments: &[&str]) -> Result<(Vec<String>, Vec<String>), String> {
+        let takes_ignored =
+            arguments.iter().any(|argument| argument.ends_with("-ignored") && argument.starts_with("--"));
+        let ignored = if takes_ignored { Vec::new() } else { self.tests(&["--ignored"])? };
+        Ok(self.tests(arguments)?.into_iter().partition(|test| !ignored.contains(test)))
+    }
 }
 
 /// The result of one or more builds.

@@ -62,6 +62,11 @@ impl Target {
     }
 }
 
+/// The short name of the group that a test belongs to: its module in the program [`INTEGRATION`], or else its program.
+pub fn group_of<'a>(program: &'a str, test: &'a str) -> &'a str {
+    if program == INTEGRATION { test.split("::").next().unwrap_or(test) } else { program }
+}
+
 /// Asks cargo for the crates.
 ///
 /// # Errors

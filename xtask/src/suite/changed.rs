@@ -1,7 +1,7 @@
 //! `cargo xtask test --changed`: decides which crates and tests a change concerns.
 
 use crate::run;
-use crate::workspace::{Crate, INTEGRATION, Target};
+use crate::workspace::{Crate, Target, group_of};
 use std::collections::BTreeSet;
 
 /// The tests of whole clusters that concern a file. Each row has the beginning of a path, and modules or programs of
@@ -89,8 +89,7 @@ impl<'a> Concerns<'a> {
         if !is_of_clusters(target) {
             return self.tested.contains(target.dir.as_str());
         }
-        let part = if target.name == INTEGRATION { test.split("::").next().unwrap_or(test) } else { &target.name };
-        self.cluster_tests.contains(part)
+        self.cluster_tests.contains(group_of(&target.name, test))
     }
 }
 
@@ -172,7 +171,11 @@ mod tests {
         for target in targets.filter(is_of_clusters) {
             let tests = sources::tests_of(&target).expect("its sources");
             let modules = tests.iter().filter_map(|test| Some(test.split_once("::")?.0.to_owned()));
-            existing.extend(if target.name == INTEGRATION { modules.collect() } else { vec![target.name] });
+            existing.extend(if target.name == crate::workspace::INTEGRATION {
+                modules.collect()
+            } else {
+                vec![target.name]
+            });
         }
         // The chaos tests and the test of NFS are too slow for this command.
         let named = CLUSTER_TESTS.iter().flat_map(|(_, parts)| parts.split(' ')).chain([FLOORS, "chaos", "nfs"]);

@@ -3,7 +3,7 @@
 use super::costs::{Cost, Costs};
 use super::steps::Step;
 use crate::programs::Program;
-use crate::workspace::{INTEGRATION, TargetKind};
+use crate::workspace::{INTEGRATION, TargetKind, group_of};
 use crate::{chaos, fuzz, run};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::process::Command;
@@ -191,8 +191,7 @@ pub fn commands(costs: &Costs) -> Vec<Job> {
 /// The jobs of one test: one on the default store, and for some tests another on etcd.
 pub fn of_test(program: &Program, test: &str, costs: &Costs) -> Vec<Job> {
     let step = step_of(program, test);
-    let part = if program.name == INTEGRATION { test.split("::").next().unwrap_or(test) } else { &program.name };
-    let work = Work::Test { may_repeat: MAY_REPEAT.contains(&(&program.dir, part)) };
+    let work = Work::Test { may_repeat: MAY_REPEAT.contains(&(&program.dir, group_of(&program.name, test))) };
     let job = |step: Step, suffix: &str, store: Option<&str>| {
         let mut command = program.command();
         command.args(["--exact", test, "--include-ignored", "--nocapture"]);

@@ -24,17 +24,12 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
     all.extend(jobs::commands(costs));
     for target in workspace::crates()?.iter().flat_map(|member| &member.targets) {
         let program = built.program(&target.dir, &target.name)?;
-        let (in_sources, ignored) = (sources::tests_of(target)?, program.tests(&["--ignored"])?);
-        for test in program.tests(&[])? {
-            if !in_sources.contains(&test) {
-                return Err(format!("xtask/src/suite/sources.rs does not find the test {test} of {}", target.dir));
-            }
-            if ignored.contains(&test) {
-                jobs::command_for_ignored(&program, &test)?;
-            } else {
-                all.extend(jobs::of_test(&program, &test, costs));
-            }
+        let (in_sources, (active, ignored)) = (sources::tests_of(target)?, program.active_and_ignored(&[])?);
+        if let Some(test) = active.iter().chain(&ignored).find(|test| !in_sources.contains(test)) {
+            return Err(format!("xtask/src/suite/sources.rs does not find the test {test} of {}", target.dir));
         }
+        ignored.iter().try_for_each(|test| jobs::command_for_ignored(&program, test).map(drop))?;
+        all.extend(active.iter().flat_map(|test| jobs::of_test(&program, test, costs)));
     }
     Ok(all)
 }
@@ -45,17 +40,13 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
 /// When no test has such a name, or a build fails.
 pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, String> {
     let matches = |_: &Target, test: &str| names.is_empty() || names.iter().any(|name| test.contains(name));
-    let takes_ignored = flags.iter().any(|flag| flag.ends_with("-ignored"));
     let (mut jobs, mut advice) = (Vec::new(), String::new());
     for (_, program) in build_matching(&workspace::crates()?, matches)? {
-        let ignored = if takes_ignored { Vec::new() } else { program.tests(&["--ignored"])? };
-        for test in program.tests(&[names, flags].concat())? {
-            if ignored.contains(&test) {
-                advice += &format!("\n{test} runs with `cargo xtask {}`", jobs::command_for_ignored(&program, &test)?);
-            } else {
-                jobs.extend(jobs::of_test(&program, &test, costs).into_iter().take(1));
-            }
+        let (active, ignored) = program.active_and_ignored(&[names, flags].concat())?;
+        for test in ignored {
+            advice += &format!("\n{test} runs with `cargo xtask {}`", jobs::command_for_ignored(&program, &test)?);
         }
+        jobs.extend(active.iter().flat_map(|test| jobs::of_test(&program, test, costs).into_iter().take(1)));
     }
     if jobs.is_empty() {
         return Err(format!(
@@ -84,10 +75,8 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
         jobs.extend(jobs::lints(&packages, costs).into_iter().filter(|job| job.step != Step::Rustdoc));
     }
     for (target, program) in build_matching(&crates, |target, test| concerns.includes(target, test))? {
-        let ignored = program.tests(&["--ignored"])?;
-        for test in
-            program.tests(&[])?.iter().filter(|test| concerns.includes(&target, test) && !ignored.contains(test))
-        {
+        let (active, _) = program.active_and_ignored(&[])?;
+        for test in active.iter().filter(|test| concerns.includes(&target, test)) {
             jobs.extend(jobs::of_test(&program, test, costs).into_iter().take(1));
         }
     }
