@@ -35,9 +35,28 @@ struct Known {
     reserved: ReservedAddresses,
     /// The changes of `services` that the followers do not have yet.
     changes: ServiceChanges,
+    /// The Services as the packet rules have them. On a busy machine they are seconds behind `services`.
+    loaded: BTreeMap<String, Arc<ServiceRoute>>,
 }
 
 impl Known {
+    fn note_loaded(&mut self, changes: ServiceChanges) {
+        for (key, service) in changes {
+            match service {
+                Some(service) => self.loaded.insert(key, service),
+                None => self.loaded.remove(&key),
+            };
+        }
+    }
+
+    fn is_endpoint(&self, ip: &str, counts_ending: bool) -> bool {
+        let services = self.services.values().chain(self.loaded.values());
+        services.filter(|service| service.cluster_ip != "None").any(|service| {
+            let found = service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip));
+            found.is_ok_and(|at| counts_ending || !service.endpoints[at].is_ending)
+        })
+    }
+
     fn take(&mut self, message: NetworkRules) {
         let mut removed = message.removed_services;
         if message.is_complete {
@@ -161,15 +180,11 @@ impl NodeServices {
         known.iter().flat_map(|known| known.services.range(keys.clone())).map(|(_, it)| Arc::clone(it)).collect()
     }
 
-    /// Whether this address is an endpoint of a Service. With `counts_ending` it may be one that is about to stop.
+    /// Whether this address is an endpoint of a Service, or still is one in the packet rules. With `counts_ending` it
+    /// may be one that is about to stop.
     #[must_use]
     pub fn is_endpoint(&self, ip: &str, counts_ending: bool) -> bool {
-        let known = lock(&self.known);
-        let services = known.iter().flat_map(|known| known.services.values());
-        services.filter(|service| service.cluster_ip != "None").any(|service| {
-            let found = service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip));
-            found.is_ok_and(|at| counts_ending || !service.endpoints[at].is_ending)
-        })
+        lock(&self.known).as_ref().is_some_and(|known| known.is_endpoint(ip, counts_ending))
     }
 
     /// Whether this node can serve the connections to a Service's moving address.
@@ -224,6 +239,8 @@ impl NodeServices {
             None => return,
         };
         let outcome = self.follow_with_rules(network, followers, changes.clone(), &reserved);
+        // Rules that fail to load do not get better if pods wait for them.
+        lock(&self.known).get_or_insert_default().note_loaded(changes.clone());
         self.network.problems.note(Part::Services, outcome);
         let saved = self.save(followers, changes, reserved);
         let outcome = self.follow_with_names(network, followers, saved);
@@ -313,5 +330,23 @@ mod tests {
         let changes: Vec<_> = known.changes.iter().map(|(key, now)| (key.as_str(), now.is_some())).collect();
         assert_eq!(changes, [("changed", true), ("gone", false), ("new", true)]);
         assert_eq!(known.services.keys().collect::<Vec<_>>(), ["changed", "new", "same"]);
+    }
+
+    #[test]
+    fn an_endpoint_ends_only_when_the_packet_rules_have_changed() {
+        let mut known = Known::default();
+        // Whether the address is an endpoint before and after the rules are loaded.
+        for (is_ending, wanted) in [(Some(false), [true, true]), (Some(true), [true, false]), (None, [false, false])] {
+            let mut service = ServiceRoute { key: "web".into(), cluster_ip: "1".into(), ..Default::default() };
+            if let Some(is_ending) = is_ending {
+                let endpoint = service.endpoints.push_mut(Default::default());
+                (endpoint.ip, endpoint.is_ending) = ("10.0.0.1".into(), is_ending);
+            }
+            known.take(NetworkRules { services: vec![service], ..Default::default() });
+            let before = known.is_endpoint("10.0.0.1", false);
+            let changes = std::mem::take(&mut known.changes);
+            known.note_loaded(changes);
+            assert_eq!([before, known.is_endpoint("10.0.0.1", false)], wanted, "{is_ending:?}");
+        }
     }
 }

@@ -76,9 +76,8 @@ impl Worker {
         self.note_sleep_settings(false);
     }
 
-    /// Extends the drain time, and so delays SIGTERM, while this node still lists the deleted pod as a ready endpoint.
-    /// Other nodes then probably still list the pod too. Returns the time of the next check, or `None` if no check is
-    /// needed.
+    /// Extends the drain time, and so delays SIGTERM, while this node still sends new connections to the deleted pod.
+    /// Other nodes then probably do so too. Returns the time of the next check, or `None` if no check is needed.
     pub(super) fn keep_draining(&mut self, now_ms: u64) -> Option<u64> {
         let deletion = self.spec.deletion.as_mut().filter(|deletion| deletion.drain_ms > 0)?;
         let passed_ms = now_ms.saturating_sub(deletion.since_ms);
