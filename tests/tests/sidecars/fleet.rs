@@ -1,9 +1,10 @@
 //! Releases a helper to 200 pods of Deployments, a StatefulSet and a Job, with and without crashes of the daemons.
 
+use minictl::local::{NodeOptions, Options};
 use minipod_client::Query;
 use minipod_proto::sidecars::Phase;
 use minipod_proto::{Kind, Resource};
-use minipod_tests::cluster::{Cluster, text};
+use minipod_tests::cluster::{Cluster, bin_dir, text};
 use minipod_tests::wait;
 
 use super::processes::Processes;
@@ -74,16 +75,17 @@ async fn release_with_crashes(cluster: &mut Cluster, team: &Team, sidecar: &Side
             cluster.local.restart(daemon).expect("killed and started");
         }
         sidecar.until("the step's end", |it| it.step_done_at.is_some() || it.phase != Phase::Progressing).await;
-        let count = Processes::of(&pods).count(version);
-        let events = || text(&cluster.minictl(&["get", "events", "-A", "--field-selector=type=Warning"]).stdout);
-        assert_eq!(count, UPDATED[step], "after step {step}\n{}", events());
+        assert_eq!(Processes::of(&pods).count(version), UPDATED[step], "after step {step}");
     }
     sidecar.until_ended(Phase::Complete).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_changes_every_helper_and_no_app() {
-    let mut cluster = Cluster::start(&NODES.map(|node| (node, "4Gi"))).await;
+    let nodes = NODES.map(|name| NodeOptions::with_memory(name, "4Gi")).into();
+    // A release waits for silent nodes, and the frozen agents must not count as such.
+    let apiserver_flags = vec!["--node-grace=1h".to_owned()];
+    let mut cluster = Cluster::start_with(Options { apiserver_flags, ..Options::new(bin_dir(), nodes) }).await;
     let team = Team::new(&cluster, "fleet").await;
     let sidecar = team.add_sidecar(STEPS).await;
     add_workloads(&team).await;
