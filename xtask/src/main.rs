@@ -31,7 +31,7 @@ usage: cargo xtask COMMAND
   test --changed [COMMIT] format, clippy and the tests of what differs from the landed main, or from COMMIT
   test [--third N]        what CI runs: all quick tests, and the third of the slowest ones that the commit chooses
   test --all              every test that needs no release build
-  test STEP...            these steps: format lints unit crates node clusters demo compose chaos more-chaos vm
+  test STEP...            these steps: format lints unit crates node clusters demo compose chaos more-chaos heavy vm
                          clusters-etcd compose-etcd rustdoc long
       each test command also takes --list, --nocapture, --test-threads N, --beside-load (keeps all cores busy)
       and --save-costs (writes the measured times to xtask/costs.txt)

@@ -32,7 +32,7 @@ impl Cost {
         let (wall_seconds, cores) = match step {
             Step::Format | Step::Unit | Step::Crates | Step::Node => (0.5, 0.5),
             Step::Clusters | Step::ClustersOnEtcd => (0.9, 0.4),
-            Step::Chaos | Step::MoreChaos => (60.0, 0.55),
+            Step::Chaos | Step::MoreChaos | Step::Heavy => (60.0, 0.55),
             Step::Demo | Step::Compose | Step::ComposeOnEtcd => (120.0, 0.5),
             Step::Lints | Step::Rustdoc | Step::Vm | Step::Long => (300.0, 1.0),
         };

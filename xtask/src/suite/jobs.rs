@@ -35,6 +35,16 @@ const CHAOS_OF_EVERY_RUN: &[&str] = &[
     "planted::an_agent_that_forgets",
 ];
 
+/// The step `heavy`, each test with its program and the beginning of its name. These tests are slow by their size: six
+/// machines, 100,000 requests or clusters, 200 pods.
+const HEAVY: &[(&str, &str)] = &[
+    ("scheduler", "fuzz::the_fast_core_decides"),
+    ("tests", "examples::overlap::overlap_loses_none"),
+    ("tests", "gateway::continuity::none_of_100_000"),
+    ("tests", "sidecars::fleet::"),
+    ("tests install", "the_commands_of_the_installation"),
+];
+
 /// The tests with the attribute `ignore`, by the beginning of their names, and the command of [`commands`] that runs
 /// each. Only `install-test` is not among these commands, because it needs a release build.
 const RUN_BY_COMMANDS: &[(&str, &str, &str)] = &[
@@ -223,6 +233,7 @@ fn title(program: &Program) -> String {
 fn step_of(program: &Program, test: &str) -> Step {
     match program.dir.split('/').next() {
         _ if program.kind != TargetKind::Test => Step::Unit,
+        _ if HEAVY.iter().any(|(owner, start)| *owner == title(program) && test.starts_with(start)) => Step::Heavy,
         // These tests only read the sources.
         Some("xtask") => Step::Unit,
         Some("tests") if test.starts_with("floors::") => Step::Unit,
@@ -249,9 +260,9 @@ mod tests {
         Program { dir: dir.to_owned(), kind, name: name.to_owned(), executable: "/program".into() }
     }
 
-    fn assert_found(name: &str, beginnings: &[&str]) {
+    fn assert_found(dir: &str, name: &str, beginnings: &[&str]) {
         let mut targets = workspace::crates().expect("crates").into_iter().flat_map(|member| member.targets);
-        let target = targets.find(|target| target.dir == "tests" && target.name == name).expect("the program");
+        let target = targets.find(|target| target.dir == dir && target.name == name).expect("the program");
         let tests = sources::tests_of(&target).expect("its sources");
         for start in beginnings {
             assert!(tests.iter().any(|test| test.starts_with(start)), "no test's name begins with {start}");
@@ -273,12 +284,20 @@ mod tests {
 
     #[test]
     fn the_tests_for_etcd_exist() {
-        assert_found(INTEGRATION, ALSO_ON_ETCD);
+        assert_found("tests", INTEGRATION, ALSO_ON_ETCD);
     }
 
     #[test]
     fn the_chaos_tests_of_every_run_exist() {
-        assert_found(chaos::PROGRAM, CHAOS_OF_EVERY_RUN);
+        assert_found("tests", chaos::PROGRAM, CHAOS_OF_EVERY_RUN);
+    }
+
+    #[test]
+    fn the_heavy_tests_exist() {
+        for (owner, start) in HEAVY {
+            let (dir, name) = owner.split_once(' ').unwrap_or((owner, INTEGRATION));
+            assert_found(dir, name, &[start]);
+        }
     }
 
     #[test]
@@ -297,6 +316,7 @@ mod tests {
             ("tests", INTEGRATION, "bad_input::a", &[Step::Clusters, Step::ClustersOnEtcd]),
             ("tests", "chaos", "faults::f01_a", &[Step::Chaos]),
             ("tests", "chaos", "faults::f17_a", &[Step::MoreChaos]),
+            ("tests", INTEGRATION, "sidecars::fleet::a", &[Step::Heavy]),
             ("tests/operator", "operator", "a", &[Step::Clusters]),
             ("nodeagent/podshim", INTEGRATION, "life::a", &[Step::Node]),
             ("minictl", INTEGRATION, "kubectl::a", &[Step::Crates]),

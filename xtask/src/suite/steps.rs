@@ -13,6 +13,7 @@ pub enum Step {
     Compose,
     Chaos,
     MoreChaos,
+    Heavy,
     Vm,
     ClustersOnEtcd,
     ComposeOnEtcd,
@@ -21,7 +22,7 @@ pub enum Step {
 }
 
 /// All steps, with their names on the command line.
-pub const STEPS: [(&str, Step); 15] = [
+pub const STEPS: [(&str, Step); 16] = [
     ("format", Step::Format),
     ("lints", Step::Lints),
     ("unit", Step::Unit),
@@ -32,6 +33,7 @@ pub const STEPS: [(&str, Step); 15] = [
     ("compose", Step::Compose),
     ("chaos", Step::Chaos),
     ("more-chaos", Step::MoreChaos),
+    ("heavy", Step::Heavy),
     ("vm", Step::Vm),
     ("clusters-etcd", Step::ClustersOnEtcd),
     ("compose-etcd", Step::ComposeOnEtcd),
@@ -63,7 +65,7 @@ impl Step {
 
     pub fn frequency(self) -> Frequency {
         match self {
-            Self::MoreChaos | Self::Vm | Self::ClustersOnEtcd | Self::ComposeOnEtcd => Frequency::InTurns,
+            Self::MoreChaos | Self::Heavy | Self::Vm | Self::ClustersOnEtcd | Self::ComposeOnEtcd => Frequency::InTurns,
             Self::Rustdoc | Self::Long => Frequency::OnRequest,
             _ => Frequency::Always,
         }
