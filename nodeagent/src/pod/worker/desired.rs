@@ -20,7 +20,15 @@ use crate::security::sysctls;
 /// so that all nodes can first stop sending connections to the pod.
 const DRAIN_MS: u64 = 2_000;
 /// The longest drain time. The drain time grows up to this if the cluster is slow to remove the endpoint.
-const LONGEST_DRAIN_MS: u64 = 10_000;
+const LONGEST_DRAIN_MS: u64 = 15_000;
+/// How often a draining pod looks whether it is still an endpoint.
+const DRAIN_CHECK_MS: u64 = 500;
+
+/// The drain time of a pod that is still an endpoint of its own node after `passed_ms`. The slower this node is, the
+/// further the others can be behind it. So they get the same time once more.
+fn drain_ms(passed_ms: u64, grace_ms: u64) -> u64 {
+    (passed_ms + passed_ms.max(DRAIN_MS)).min(LONGEST_DRAIN_MS).min(grace_ms / 2)
+}
 
 impl Worker {
     /// Reads the newest desired pod, and updates the planner's input `self.spec` from it.
@@ -47,7 +55,7 @@ impl Worker {
         }
         let deletion = deletion_of(&self.pod, desired.is_deleted, now_ms).map(|mut deletion| {
             if old.deletion.is_none() && self.host.services.is_endpoint(&self.pod.status().pod_ip, true) {
-                deletion.drain_ms = DRAIN_MS.min(deletion.grace_ms / 2);
+                deletion.drain_ms = drain_ms(0, deletion.grace_ms);
             }
             deletion
         });
@@ -84,8 +92,8 @@ impl Worker {
         if !self.host.services.is_endpoint(&self.pod.status().pod_ip, false) {
             return None;
         }
-        deletion.drain_ms = (passed_ms + DRAIN_MS).min(LONGEST_DRAIN_MS).min(deletion.grace_ms / 2);
-        (passed_ms < deletion.drain_ms).then_some(now_ms + DRAIN_MS / 2)
+        deletion.drain_ms = drain_ms(passed_ms, deletion.grace_ms);
+        (passed_ms < deletion.drain_ms).then_some(now_ms + DRAIN_CHECK_MS)
     }
 
     /// Records the event about the machine's shutdown. Returns the end of the containers' grace period: the pod's own
@@ -192,5 +200,16 @@ fn earlier_deletion(old: Option<Deletion>, new: Option<Deletion>) -> Option<Dele
         (Some(old), Some(new)) if ends_ms(new) < ends_ms(old) => Some(new),
         (Some(old), _) => Some(old),
         (None, new) => new,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_node_drains_longer_within_half_of_the_grace_period() {
+        assert_eq!([0, 500, 3_000, 9_000].map(|passed_ms| drain_ms(passed_ms, 60_000)), [2_000, 2_500, 6_000, 15_000]);
+        assert_eq!([0, 3_000].map(|passed_ms| drain_ms(passed_ms, 3_000)), [1_500, 1_500]);
     }
 }
