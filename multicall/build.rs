@@ -6,6 +6,8 @@ use std::process::Command;
 /// The environment variable that names the commit. It is for builds without a git repository, such as from a source
 /// archive.
 const COMMIT: &str = "MINIPOD_COMMIT";
+/// With an older C library, a program with packed relocations crashes at its start.
+const GLIBC_WITH_PACKED_RELOCATIONS: (u32, u32) = (2, 36);
 
 /// Passes the commit to the program in the compile-time variable `BUILT_FROM`, and sets the linker's options.
 pub fn main() {
@@ -16,7 +18,19 @@ pub fn main() {
     // would add to the memory use of every daemon.
     if variable("PROFILE") == "release" && links_with_lld() {
         println!("cargo:rustc-link-arg-bins=-Wl,--icf=all");
+        // The usual table of relocations takes 24 bytes for each pointer in the program's data, and the packed one a bit.
+        if glibc_version().is_some_and(|version| version >= GLIBC_WITH_PACKED_RELOCATIONS) {
+            println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+        }
     }
+}
+
+/// The version of the C library that becomes part of the program. Unknown in a build for another architecture.
+fn glibc_version() -> Option<(u32, u32)> {
+    let output = Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?;
+    let text = String::from_utf8(output.stdout).ok().filter(|_| variable("HOST") == variable("TARGET"))?;
+    let mut numbers = text.trim().strip_prefix("glibc ")?.split('.').map(|number| number.parse().ok());
+    numbers.next()?.zip(numbers.next()?)
 }
 
 /// Whether rustc links with its bundled lld for this target. GNU's linker cannot merge identical functions.
