@@ -14,10 +14,9 @@ use std::process::Command;
 
 /// The programs of a release.
 pub const PROGRAMS: [&str; 3] = ["minipod", "minipod-podshim", "minipod-pause"];
-/// The aim for the size of an installed release, in bytes. A larger one gets a warning.
-const INSTALLED_BYTES_AIM: u64 = 60_000_000;
-/// A larger release is an error.
-const MAX_INSTALLED_BYTES: u64 = 100_000_000;
+/// The limit of an installed release's size, just above the present one. A new capability may raise it by its measured
+/// size.
+const MAX_INSTALLED_BYTES: u64 = 78_000_000;
 
 /// An optimised profile of the root's `Cargo.toml`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,10 +160,8 @@ impl Release {
         tree::documents(self.platform, &prefix, &sbom)?;
         let bytes = tree::bytes(&prefix)?;
         if bytes > MAX_INSTALLED_BYTES && !self.is_quick {
-            return Err(format!("an installation would have {bytes} bytes, and the limit is {MAX_INSTALLED_BYTES}"));
-        }
-        if bytes > INSTALLED_BYTES_AIM && !self.is_quick {
-            eprintln!("warning: an installation has {bytes} bytes, and the aim is {INSTALLED_BYTES_AIM}");
+            let place = "MAX_INSTALLED_BYTES in xtask/src/dist/mod.rs";
+            return Err(format!("an installation would have {bytes} bytes, and {place} allows {MAX_INSTALLED_BYTES}"));
         }
         self.debian_package(&prefix, &name, bytes)?;
         tree::for_archive(&prefix)?;
