@@ -219,7 +219,8 @@ impl<'a> Release<'a> {
         let unreachable = self.members.iter().filter(|member| !member.is_reachable && member.is_running());
         let all = reached + left + unreachable.clone().count();
         let away = unreachable.filter(|member| matches!(member.state, State::Updated) && was_ready(member)).count();
-        // A step does not grow when its pods are on a node that falls silent. It only needs one pod that can be watched.
+        // Updated pods on unreachable nodes count for the step, so the controller updates no others in their place.
+        // But at least one updated pod must be reachable, to show that the revision works.
         let size_of = |step: usize| {
             let step = &steps[step - 1];
             step.of(reached + left).min(step.of(all).saturating_sub(away).max(1))
