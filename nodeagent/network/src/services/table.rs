@@ -46,6 +46,9 @@ impl Group {
     }
 
     /// The commands that add the map and the chains to the table.
+    ///
+    /// A change between a packet's two lookups can remove the number that the packet draws. The chain then drops the
+    /// packet, and the client repeats it. Otherwise it would be refused, as if the Service had no backend.
     fn commands(self, table: &str) -> String {
         let key = if self.has_address { "ip daddr . meta l4proto . th dport" } else { "meta l4proto . th dport" };
         let map = self.map();
@@ -60,7 +63,7 @@ impl Group {
             let _ = writeln!(
                 text,
                 "    chain {} {{\n        meta mark set meta mark | {MARK} meta l4proto {{ tcp, udp, sctp }} \
-                 dnat ip to {key} . {number} map @{map}\n    }}",
+                 dnat ip to {key} . {number} map @{map}\n        drop\n    }}",
                 self.chain(count)
             );
         }
@@ -325,15 +328,21 @@ pub(super) fn failover(place: &Place) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind;
+    use std::net::{SocketAddrV4, TcpStream};
+    use std::process::Command;
+    use std::time::Duration;
+
     use nix::sched::{CloneFlags, unshare};
 
     use super::super::frontends::Routing;
     use super::super::testing::{random_changes, random_machine};
     use super::*;
+    use crate::Protocol;
 
     /// The words of all elements in the kernel's table, in a fixed order.
     fn elements() -> Vec<String> {
-        let listed = std::process::Command::new("nft").args(["list", "ruleset"]).output().expect("install nftables");
+        let listed = Command::new("nft").args(["list", "ruleset"]).output().expect("install nftables");
         let text = String::from_utf8_lossy(&listed.stdout).into_owned();
         let lists = text.split("elements = {").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
         let mut all: Vec<String> =
@@ -343,12 +352,39 @@ mod tests {
     }
 
     /// Needs root. The network namespace ends with the test's thread.
-    #[test]
-    fn changes_leave_the_same_elements_as_a_new_table() {
-        let test = || {
+    fn in_own_network(test: fn(Place)) {
+        let thread = std::thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("this test needs root");
             let range = |text: &str| text.parse().expect("a range");
-            let place = Place { bridge: "mp0".into(), pods: range("10.42.0.0/24"), cluster: range("10.42.0.0/16") };
+            test(Place { bridge: "mp0".into(), pods: range("10.42.0.0/24"), cluster: range("10.42.0.0/16") });
+        });
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    }
+
+    #[test]
+    fn a_packet_between_two_versions_of_the_table_is_not_refused() {
+        in_own_network(|place| {
+            for arguments in ["link set lo up", "address add 10.43.0.9/32 dev lo"] {
+                assert!(Command::new("ip").args(arguments.split(' ')).status().expect("install iproute2").success());
+            }
+            let address = Ipv4Addr::new(10, 43, 0, 9);
+            let frontend = Frontend { address: Some(address), protocol: Protocol::Tcp, port: 80 };
+            let target = Target { backends: vec![SocketAddrV4::new(address, 8080)], is_sticky: false };
+            let map = Group::of(&frontend, &target).map();
+            let all =
+                Frontends { targets: [(frontend, target)].into(), cluster_ips: [address].into(), ..Default::default() };
+            let (_, commands) = Table::after(None, &place, &all, &Delta::default());
+            firewall::nft(&format!("{commands}flush map ip {} {map}\n", place.table())).expect(&commands);
+            let connect =
+                |port, limit| TcpStream::connect_timeout(&(address, port).into(), limit).map_err(|e| e.kind());
+            assert_eq!(connect(81, Duration::from_secs(60)).err(), Some(ErrorKind::ConnectionRefused));
+            assert_eq!(connect(80, Duration::from_millis(200)).err(), Some(ErrorKind::TimedOut));
+        });
+    }
+
+    #[test]
+    fn changes_leave_the_same_elements_as_a_new_table() {
+        in_own_network(|place| {
             let mut routing = Routing::new("a");
             let mut old = None;
             let mut changes = 0;
@@ -370,7 +406,6 @@ mod tests {
                 old = Some(fresh);
             }
             assert!(changes > 25, "only a table's first Service makes it anew: {changes}");
-        };
-        std::thread::spawn(test).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        });
     }
 }
