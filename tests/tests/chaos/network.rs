@@ -2,11 +2,10 @@
 //! that: their packets are just lost or late.
 
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use minictl::local::Slot;
 use minipod_tests::cluster::text;
-use minipod_tests::wait::PATIENCE;
+use minipod_tests::wait;
 
 /// The packets of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,9 +134,5 @@ impl SlowLink {
 
 /// Blocks until a helper process is ready.
 pub fn until(what: &str, is_done: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_done() {
-        assert!(began.elapsed() < PATIENCE, "waited {} s for {what}", PATIENCE.as_secs());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::blocking(what, || if is_done() { Ok(()) } else { Err("not yet".to_owned()) });
 }
