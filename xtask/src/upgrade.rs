@@ -25,17 +25,22 @@ pub fn test() -> Result<(), String> {
     setup::install(setup::BASE)?;
     run::step("build the binaries");
     let mut test = crate::programs::build_one("upgrade")?.command();
-    for release in &RELEASES {
-        let Release { variable, .. } = release;
-        let programs = match std::env::var_os(variable).map(PathBuf::from) {
-            Some(dir) => dir.canonicalize().map_err(|e| format!("{variable}={}: {e}", dir.display()))?,
-            None => build(release)?,
-        };
-        test.env(variable, programs);
-    }
+    test.envs(earlier_programs()?);
     images::build_base()?;
     run::step("upgrade");
     run::command(test.arg("--include-ignored"))
+}
+
+/// The directory with the programs of each earlier release, and the variable that names it. Builds what is missing.
+///
+/// # Errors
+/// When a variable names no directory, or a build fails.
+pub fn earlier_programs() -> Result<Vec<(&'static str, PathBuf)>, String> {
+    let programs = |release @ Release { variable, .. }: &Release| match std::env::var_os(variable).map(PathBuf::from) {
+        Some(dir) => dir.canonicalize().map_err(|e| format!("{variable}={}: {e}", dir.display())),
+        None => build(release),
+    };
+    RELEASES.iter().map(|release| Ok((release.variable, programs(release)?))).collect()
 }
 
 /// Builds a release in `target/releases/VERSION`. Returns the directory of its programs.
@@ -55,6 +60,8 @@ fn build(Release { version, commit, variable }: &Release) -> Result<PathBuf, Str
     if !dir.join(".cargo/rustc").exists() {
         cargo.env("RUSTC_WORKSPACE_WRAPPER", "");
     }
+    // These sources never change, and no test reads their backtraces.
+    cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
     run::command(cargo.args(build).current_dir(&dir))?;
     let mut built = run::entries(&dir.join("target"))?.into_iter().map(|platform| platform.join("debug"));
     built

@@ -34,7 +34,8 @@ impl Cost {
             Step::Clusters | Step::ClustersOnEtcd => (0.9, 0.4),
             Step::Chaos | Step::MoreChaos | Step::Heavy => (60.0, 0.55),
             Step::Demo | Step::Compose | Step::ComposeOnEtcd => (120.0, 0.5),
-            Step::Lints | Step::Rustdoc | Step::Vm | Step::Long => (300.0, 1.0),
+            Step::Long => (300.0, 0.55),
+            Step::Lints | Step::Rustdoc | Step::Vm => (300.0, 1.0),
         };
         Cost { wall_seconds, cpu_seconds: wall_seconds * cores }
     }

@@ -149,7 +149,7 @@ impl Job {
             // Docker's processes are not the job's descendants.
             Step::Compose | Step::ComposeOnEtcd => 0.6,
             // Emulated tests miss their deadlines if qemu has to share its core.
-            Step::Vm | Step::Long => 1.2,
+            _ if self.command.get_args().next().is_some_and(|verb| verb == "vm-test") => 1.2,
             _ => 0.0,
         }
     }

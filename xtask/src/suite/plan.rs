@@ -7,7 +7,7 @@ use super::sources;
 use super::steps::Step;
 use crate::programs::{self, Program};
 use crate::workspace::{self, Crate, Target, TargetKind};
-use crate::{compose, images, run, setup, vm};
+use crate::{compose, images, run, setup, upgrade, vm};
 use std::collections::BTreeMap;
 
 /// All jobs that exist. Unless the `steps` only read the sources, this builds everything.
@@ -20,6 +20,10 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
         return Ok(all);
     }
     let built = beside(|| download(steps), programs::build_everything)?;
+    if steps.contains(&Step::Long) {
+        // Within the queue, this build would take all cores from the other jobs.
+        upgrade::earlier_programs()?;
+    }
     images::write(&super::built_file(), &built.report)?;
     all.extend(jobs::commands(costs));
     for target in workspace::crates()?.iter().flat_map(|member| &member.targets) {

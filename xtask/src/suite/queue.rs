@@ -96,7 +96,8 @@ fn judge<'a>(job: &'a Job, end: End, log: &Path) -> Outcome<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::costs::Cost;
+    use super::super::costs::{Cost, Costs};
+    use super::super::jobs;
     use super::super::steps::Step;
     use super::*;
 
@@ -118,7 +119,9 @@ mod tests {
         assert_eq!(side_by_side(&job(Step::Chaos, 0.4), OLD, TWO_CORES), 4);
         assert_eq!(side_by_side(&job(Step::Clusters, 0.0), OLD, TWO_CORES), 13);
         assert_eq!(side_by_side(&job(Step::Clusters, 0.0), Duration::ZERO, TWO_CORES), 3);
-        assert_eq!(side_by_side(&job(Step::Vm, 0.3), Duration::ZERO, TWO_CORES), 2);
+        let vm = jobs::commands(&Costs::default()).into_iter().find(|job| job.step == Step::Vm).expect("a job");
+        let waiting_vm = Job { cost: Cost { wall_seconds: 1.0, cpu_seconds: 0.3 }, ..vm };
+        assert_eq!(side_by_side(&waiting_vm, OLD, TWO_CORES), 2);
         assert_eq!(side_by_side(&job(Step::Unit, 9.0), OLD, TWO_CORES), 1);
         assert_eq!(side_by_side(&job(Step::Unit, 1.0), OLD, Capacity { cores: 8, ..TWO_CORES }), 6);
         assert_eq!(side_by_side(&job(Step::Unit, 0.1), OLD, Capacity { max_jobs: 1, ..TWO_CORES }), 1);
