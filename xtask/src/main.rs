@@ -28,6 +28,7 @@ usage: cargo xtask COMMAND
 
   demo [--keep] [--fast]  set up, build, start a cluster on this machine, run the examples, take it down (--keep: leave it up)
   test NAME...            the tests whose names contain a NAME; builds only what they need
+                         (--exact, --skip PART, --ignored and --include-ignored: as in `cargo test`)
   test --changed [COMMIT] format, clippy and the tests of what differs from the landed main, or from COMMIT
   test [--third N]        what CI runs: all quick tests, and the third of the slowest ones that the commit chooses
   test --all              every test that needs no release build
@@ -63,7 +64,15 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let done = match args.as_slice() {
         ["demo", flags @ ..] => demo(flags),
+        [] | ["help" | "-h" | "--help"] | ["test", "-h" | "--help"] => {
+            run::print(USAGE);
+            Ok(())
+        }
         ["test", arguments @ ..] => suite::test(arguments),
+        [suite::sweeper::COMMAND, id] => {
+            suite::sweeper::sweep(id);
+            Ok(())
+        }
         ["vm-test", filters @ ..] => vm::test(filters),
         ["arm-test", arguments @ ..] => vm::arm::test(arguments),
         ["chaos", arguments @ ..] => chaos::run(arguments),
@@ -81,10 +90,6 @@ fn main() -> ExitCode {
         ["compose", "chaos", flags @ ..] => compose::chaos::run(flags),
         ["compose", verb @ ("up" | "test"), flags @ ..] => {
             compose::Store::of(flags).and_then(|store| compose::run(verb, store))
-        }
-        [] | ["help" | "-h" | "--help"] => {
-            println!("{USAGE}");
-            return ExitCode::SUCCESS;
         }
         other => Err(format!("no such command: {}\n\n{USAGE}", other.join(" "))),
     };

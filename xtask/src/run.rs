@@ -1,5 +1,6 @@
 //! Functions that run other programs, and the paths of the project's directories.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -44,7 +45,12 @@ pub fn read(file: &Path) -> Result<String, String> {
 
 /// Prints the name of a step on standard error.
 pub fn step(text: &str) {
-    eprintln!("==> {text}");
+    let _ = writeln!(std::io::stderr(), "==> {text}");
+}
+
+/// Prints on standard output. Unlike `print!`, it does not panic when the reader has gone, as `head` does.
+pub fn print(text: &str) {
+    let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
 /// The full path of a program. It also searches the `sbin` directories, which PATH may lack.

@@ -29,6 +29,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("client/", "recovery replicas"),
     ("deploy/examples/", "examples"),
     ("deploy/package/", "install"),
+    ("deploy/systemd/", "install"),
     ("docs/", "manual"),
     ("docs/install.md", "install"),
     ("libs/backup/", "claim_data"),
@@ -54,13 +55,15 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("scheduler/", "gangs_and_preemption schedule_e2e schedulers"),
     ("store/", "recovery replicas store upgrade"),
     ("tests/src/", "check examples schedule_e2e"),
-    ("tests/tests/support/", "secrets store"),
+    ("tests/testdata/0.1.0/", "upgrade"),
+    ("tests/tests/support/", "secrets store upgrade"),
 ];
 
 /// The module that checks the layout of the sources. Any change concerns it.
 const FLOORS: &str = "floors";
 /// Files that concern every crate.
-const SETTINGS: [&str; 4] = ["Cargo.toml", ".cargo/", "clippy.toml", "rustfmt.toml"];
+const SETTINGS: &[&str] =
+    &["Cargo.toml", "Cargo.lock", ".cargo/", "clippy.toml", "rustfmt.toml", "libs/test-features/"];
 
 /// The checks of a change.
 #[derive(Debug)]
@@ -110,6 +113,7 @@ fn cluster_tests(file: &str) -> Vec<&str> {
     }
     // A changed test concerns itself.
     let below = file.strip_prefix("tests/tests/").or_else(|| file.strip_prefix("tests/"));
+    let below = below.filter(|path| !path.starts_with("testdata/"));
     below.and_then(|path| path.split(['/', '.']).next()).into_iter().collect()
 }
 
@@ -126,6 +130,25 @@ pub fn files(since: Option<&str>) -> Result<Vec<String>, String> {
     let files: Vec<String> = (differing + &new).split_terminator('\0').map(str::to_owned).collect();
     run::step(&format!("{} files differ from {described}", files.len()));
     Ok(files)
+}
+
+/// The files, and the sources that read one of them as data, such as a test that runs the commands of a page.
+pub fn with_readers(mut files: Vec<String>) -> Vec<String> {
+    // A source names a file by a relative path, which ends with the file's folder and name.
+    let pattern = |file: &String| {
+        let start = file.rmatch_indices('/').nth(1).map_or(0, |(slash, _)| slash + 1);
+        format!("-e/{}\"", &file[start..])
+    };
+    let patterns: Vec<String> = files.iter().filter(|file| !file.ends_with(".rs")).map(pattern).collect();
+    if patterns.is_empty() {
+        return files;
+    }
+    let mut search = vec!["grep", "--untracked", "--files-with-matches", "--fixed-strings", "-z"];
+    search.extend(patterns.iter().map(String::as_str).chain(["--", "*.rs"]));
+    // git also fails if it finds nothing.
+    let readers = run::git(&search).unwrap_or_default();
+    files.extend(readers.split_terminator('\0').map(str::to_owned));
+    files
 }
 
 /// The last commit that this checkout shares with `origin/main`, or on another branch with `main`. A checkout of `main`
@@ -149,7 +172,7 @@ mod tests {
     fn a_change_concerns_its_crate_its_program_and_some_clusters() {
         let crates = workspace::crates().expect("crates");
         let chosen = |file: &str| {
-            let concerns = Concerns::of(&[file.to_owned()], &crates);
+            let concerns = Concerns::of(&with_readers(vec![file.to_owned()]), &crates);
             let linted: Vec<&str> = concerns.crates.iter().map(|member| member.dir.as_str()).collect();
             let (tested, clusters) = (Vec::from_iter(concerns.tested), Vec::from_iter(concerns.cluster_tests));
             format!("{}; {}; {}", linted.join(" "), tested.join(" "), clusters.join(" "))
@@ -160,8 +183,13 @@ mod tests {
         );
         assert_eq!(chosen("tests/tests/sleep/stop.rs"), "tests; tests; floors sleep");
         assert_eq!(chosen("tests/operator/operator.rs"), "tests/operator; tests tests/operator; floors operator");
-        assert_eq!(chosen("docs/install.md"), "; ; floors install");
-        assert_eq!(Concerns::of(&["Cargo.toml".to_owned()], &crates).crates.len(), crates.len());
+        assert_eq!(chosen("docs/install.md"), "tests; tests; floors install");
+        assert_eq!(chosen("docs/access.md"), "tests; tests; floors logins manual");
+        assert!(chosen("tests/testdata/logins.md").ends_with("; floors logins"));
+        assert!(chosen("docs/kubernetes-differences.md").starts_with("proto; proto; "));
+        for setting in ["Cargo.toml", "Cargo.lock"] {
+            assert_eq!(Concerns::of(&[setting.to_owned()], &crates).crates.len(), crates.len());
+        }
     }
 
     #[test]
@@ -169,7 +197,7 @@ mod tests {
         let targets = workspace::crates().expect("crates").into_iter().flat_map(|member| member.targets);
         let mut existing = BTreeSet::new();
         for target in targets.filter(is_of_clusters) {
-            let tests = sources::tests_of(&target).expect("its sources");
+            let tests = sources::tests_of(&target);
             let modules = tests.iter().filter_map(|test| Some(test.split_once("::")?.0.to_owned()));
             existing.extend(if target.name == crate::workspace::INTEGRATION {
                 modules.collect()
@@ -177,7 +205,7 @@ mod tests {
                 vec![target.name]
             });
         }
-        // The chaos tests and the test of NFS are too slow for this command.
+        // Only a change of their own files chooses chaos tests, and the test of NFS needs `vm-test`.
         let named = CLUSTER_TESTS.iter().flat_map(|(_, parts)| parts.split(' ')).chain([FLOORS, "chaos", "nfs"]);
         assert_eq!(named.map(str::to_owned).collect::<BTreeSet<_>>(), existing);
         for (path, _) in CLUSTER_TESTS {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 const HEADER: &str = "\
 # Wall time and CPU time of each job that takes a second or more, in seconds. `cargo xtask test --save-costs` writes
-# this file. A missing or wrong line makes a run slower, and changes no result.
+# this file. It decides the order of the jobs, their weights, and the thirds. A job without a line gets an estimate.
 ";
 /// Jobs that end sooner get no line.
 const MIN_SAVED_SECONDS: f64 = 1.0;
@@ -49,7 +49,8 @@ impl Costs {
     /// # Errors
     /// When the file cannot be read, or has a wrong line.
     pub fn load() -> Result<Costs, String> {
-        Costs::parse(&run::read(&file())?).map_err(|problem| format!("{}: {problem}", file().display()))
+        let text = if file().exists() { run::read(&file())? } else { String::new() };
+        Costs::parse(&text).map_err(|problem| format!("{}: {problem}", file().display()))
     }
 
     fn parse(text: &str) -> Result<Costs, String> {

@@ -177,7 +177,7 @@ pub fn lints(packages: &[&str], costs: &Costs) -> [Job; 3] {
         cargo.arg(verb).args(&chosen).args(chosen.is_empty().then_some(whole)).args(arguments);
         cargo
     };
-    let format = cargo("fmt", "--all", &["--check"]);
+    let format = cargo("fmt", "--all", &["--check", "--", "--color=never"]);
     let mut clippy = cargo("clippy", "--workspace", &["--quiet", "--all-targets", "--keep-going"]);
     clippy.args((packages.is_empty() || packages.contains(&fuzz::PACKAGE)).then_some(fuzz::FOR_LINTS));
     clippy.args(["--", "-D", "warnings"]);
@@ -263,7 +263,7 @@ mod tests {
     fn assert_found(dir: &str, name: &str, beginnings: &[&str]) {
         let mut targets = workspace::crates().expect("crates").into_iter().flat_map(|member| member.targets);
         let target = targets.find(|target| target.dir == dir && target.name == name).expect("the program");
-        let tests = sources::tests_of(&target).expect("its sources");
+        let tests = sources::tests_of(&target);
         for start in beginnings {
             assert!(tests.iter().any(|test| test.starts_with(start)), "no test's name begins with {start}");
         }

@@ -6,6 +6,7 @@
 //! | `plan.rs` | builds and lists the tests, with `sources.rs` for a name and `changed.rs` for a change |
 //! | `jobs.rs`, `turns.rs` | the jobs, and the third of the slowest ones that a plain run takes |
 //! | `queue.rs`, `process.rs` | run and measure the jobs, with the weights of `costs.rs` |
+//! | `sweeper.rs` | ends what the jobs have left behind |
 //! | `report.rs` | the times and the failures |
 
 mod changed;
@@ -18,19 +19,22 @@ mod report;
 mod request;
 mod sources;
 mod steps;
+pub mod sweeper;
 mod turns;
 
-use crate::{images, run, setup};
+use crate::{images, run, setup, upgrade};
 use costs::{Cost, Costs};
 use jobs::{Job, Work};
 use queue::Capacity;
 use report::{Outcome, Report};
 use request::{Request, Scope};
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 use steps::{Frequency, STEPS, Step};
+use sweeper::Sweeper;
 
 /// Maximum number of failed tests that run a second time. More failures mean that the code is broken.
 const MAX_REPEATED: usize = 5;
@@ -44,31 +48,50 @@ const SLOW_SECONDS: f64 = 10.0;
 /// When the arguments are wrong, the build fails, or a job fails.
 pub fn test(arguments: &[&str]) -> Result<(), String> {
     let request = request::parse(arguments)?;
+    images::make_dir(&dir())?;
+    let _lock = lock(&dir().join("lock"))?;
     let start = Instant::now();
     let so_far = || Cost { wall_seconds: start.elapsed().as_secs_f64(), cpu_seconds: process::own_cpu_seconds() };
     setup::install(setup::BASE)?;
     setup::install(setup::QUEUE)?;
-    images::make_dir(&dir())?;
     let mut costs = Costs::load()?;
     let planned = plan(&request.scope, &costs)?;
     let (jobs, turn) = choose(&request.scope, &planned);
     if request.only_lists {
-        jobs.iter().for_each(|job| println!("{}\t{}", job.step.name(), job.name));
+        jobs.iter().for_each(|job| run::print(&format!("{}\t{}\n", job.step.name(), job.name)));
         return Ok(());
     }
-    eprint!("{turn}");
-    let build = so_far();
+    if jobs.iter().any(|job| job.step == Step::Long) {
+        // Within the queue, this build would take all cores from the other jobs.
+        upgrade::earlier_programs()?;
+    }
+    run::print(&turn);
+    let (build, table) = (so_far(), dir().join("times.tsv"));
+    // After an interruption, nobody must take the last run's table for this one's.
+    let _ = std::fs::remove_file(&table);
     let (outcomes, unsteady) = run_jobs(&jobs, &request)?;
     let report = Report { build, total: so_far(), outcomes, unsteady };
-    let table = dir().join("times.tsv");
     images::write(&table, &report.table())?;
     if request.saves_costs {
         update(&mut costs, &report, &planned);
         costs.save()?;
     }
-    println!("\n{turn}==> the times of all jobs are in {}\n{}", table.display(), report.summary());
+    run::print(&format!("\n{turn}==> the times of all jobs are in {}\n{}\n", table.display(), report.summary()));
     let failed = report.failed();
     if failed.is_empty() { Ok(()) } else { Err(format!("these jobs have failed:\n  {}", failed.join("\n  "))) }
+}
+
+/// Waits until no other run uses this checkout, whose programs and logs each run replaces. The lock ends with the file.
+fn lock(path: &Path) -> Result<File, String> {
+    let locked = File::options().create(true).append(true).open(path).and_then(|file| {
+        if file.try_lock().is_err() {
+            let other = run::read(path).unwrap_or_default();
+            run::step(&format!("wait for the other `cargo xtask test` in this checkout, process {other}"));
+            file.lock()?;
+        }
+        std::fs::write(path, std::process::id().to_string()).map(|()| file)
+    });
+    locked.map_err(|e| format!("lock {}: {e}", path.display()))
 }
 
 fn plan(scope: &Scope<'_>, costs: &Costs) -> Result<Vec<Job>, String> {
@@ -108,14 +131,15 @@ fn run_jobs<'a>(jobs: &[&'a Job], request: &Request<'_>) -> Result<(Vec<Outcome<
     let print = |end: &Outcome<'_>| {
         ended += 1;
         if jobs.len() <= FEW_JOBS || end.problem.is_some() || end.cost.wall_seconds >= SLOW_SECONDS {
-            println!("{ended:4}/{} {}", jobs.len(), end.line());
+            run::print(&format!("{ended:4}/{} {}\n", jobs.len(), end.line()));
         }
         if request.shows_output {
-            print!("{}", end.output());
+            run::print(&end.output());
         }
     };
     let capacity = Capacity { cores, max_jobs: request.max_jobs.unwrap_or(usize::MAX) };
     let busy_threads = if request.has_load { cores } else { 0 };
+    let _sweeper = Sweeper::start()?;
     let mut outcomes = beside_load(busy_threads, || queue::run(jobs, capacity, &logs, print))?;
     let unsteady = repeat(&mut outcomes, &logs)?;
     Ok((outcomes, unsteady))
@@ -206,6 +230,16 @@ mod tests {
         let mut outcomes = queue::run(&jobs.iter().collect::<Vec<_>>(), capacity, &logs, |_| {}).expect("started");
         let unsteady = repeat(&mut outcomes, &logs).expect("started");
         (outcomes.iter().filter(|end| end.problem.is_some()).count(), unsteady.len())
+    }
+
+    #[test]
+    fn a_run_holds_the_lock_until_its_end() {
+        let path = test_logs("lock").join("lock");
+        let held = lock(&path).expect("locked");
+        assert!(File::open(&path).expect("the file").try_lock().is_err());
+        assert_eq!(run::read(&path), Ok(std::process::id().to_string()));
+        drop(held);
+        lock(&path).expect("locked again");
     }
 
     #[test]

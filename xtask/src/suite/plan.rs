@@ -7,7 +7,7 @@ use super::sources;
 use super::steps::Step;
 use crate::programs::{self, Program};
 use crate::workspace::{self, Crate, Target, TargetKind};
-use crate::{compose, images, run, setup, upgrade, vm};
+use crate::{compose, images, run, setup, vm};
 use std::collections::BTreeMap;
 
 /// All jobs that exist. Unless the `steps` only read the sources, this builds everything.
@@ -20,15 +20,11 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
         return Ok(all);
     }
     let built = beside(|| download(steps), programs::build_everything)?;
-    if steps.contains(&Step::Long) {
-        // Within the queue, this build would take all cores from the other jobs.
-        upgrade::earlier_programs()?;
-    }
     images::write(&super::built_file(), &built.report)?;
     all.extend(jobs::commands(costs));
     for target in workspace::crates()?.iter().flat_map(|member| &member.targets) {
         let program = built.program(&target.dir, &target.name)?;
-        let (in_sources, (active, ignored)) = (sources::tests_of(target)?, program.active_and_ignored(&[])?);
+        let (in_sources, (active, ignored)) = (sources::tests_of(target), program.active_and_ignored(&[])?);
         if let Some(test) = active.iter().chain(&ignored).find(|test| !in_sources.contains(test)) {
             return Err(format!("xtask/src/suite/sources.rs does not find the test {test} of {}", target.dir));
         }
@@ -41,11 +37,16 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
 /// The tests whose names contain one of `names`, on the default store.
 ///
 /// # Errors
-/// When no test has such a name, or a build fails.
+/// When one of the names fits no test, no test is left to run, or a build fails.
 pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, String> {
     let matches = |_: &Target, test: &str| names.is_empty() || names.iter().any(|name| test.contains(name));
+    let crates = workspace::crates()?;
+    let tests: Vec<String> = crates.iter().flat_map(|member| &member.targets).flat_map(sources::tests_of).collect();
+    if let Some(name) = names.iter().find(|name| !tests.iter().any(|test| test.contains(**name))) {
+        return Err(format!("no test has {name:?} in its name, and no step has that name"));
+    }
     let (mut jobs, mut advice) = (Vec::new(), String::new());
-    for (_, program) in build_matching(&workspace::crates()?, matches)? {
+    for (_, program) in build_matching(&crates, matches)? {
         let (active, ignored) = program.active_and_ignored(&[names, flags].concat())?;
         for test in ignored {
             advice += &format!("\n{test} runs with `cargo xtask {}`", jobs::command_for_ignored(&program, &test)?);
@@ -53,10 +54,7 @@ pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, 
         jobs.extend(active.iter().flat_map(|test| jobs::of_test(&program, test, costs).into_iter().take(1)));
     }
     if jobs.is_empty() {
-        return Err(format!(
-            "no test that runs here has {} in its name, and no step has that name{advice}",
-            names.join(" or ")
-        ));
+        return Err(format!("test {}: this chooses no test that runs here{advice}", [names, flags].concat().join(" ")));
     }
     eprint!("{advice}{}", if advice.is_empty() { "" } else { "\n" });
     Ok(jobs)
@@ -71,7 +69,7 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
     if files.is_empty() {
         return Ok(Vec::new());
     }
-    let concerns = Concerns::of(&files, &crates);
+    let concerns = Concerns::of(&changed::with_readers(files), &crates);
     let packages: Vec<&str> = concerns.crates.iter().map(|member| member.package.as_str()).collect();
     run::step(&format!("changed crates: {packages:?}; tests of clusters: {:?}", concerns.cluster_tests));
     let mut jobs = Vec::new();
@@ -84,6 +82,8 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
             jobs.extend(jobs::of_test(&program, test, costs).into_iter().take(1));
         }
     }
+    // These would take most of an hour.
+    jobs.retain(|job| job.step != Step::MoreChaos);
     Ok(jobs)
 }
 
@@ -91,7 +91,7 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
 fn build_matching(crates: &[Crate], matches: impl Fn(&Target, &str) -> bool) -> Result<Vec<(Target, Program)>, String> {
     let mut chosen: BTreeMap<Target, Vec<String>> = BTreeMap::new();
     for target in crates.iter().flat_map(|member| &member.targets) {
-        for test in sources::tests_of(target)?.iter().filter(|test| matches(target, test)) {
+        for test in sources::tests_of(target).iter().filter(|test| matches(target, test)) {
             chosen.entry(target.clone()).or_default().extend(test.split("::").next().map(str::to_owned));
         }
     }
@@ -123,4 +123,15 @@ fn beside<T>(
         let built = build()?;
         downloads.join().expect("the downloads have panicked").map(|()| built)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelt_name_is_refused_also_beside_a_right_one() {
+        let problem = named(&["a_misspelt_name", "a_mispelt_name"], &[], &Costs::default()).err();
+        assert!(problem.is_some_and(|problem| problem.contains("no test has \"a_mispelt_name\"")));
+    }
 }

@@ -4,6 +4,7 @@
 //! time includes theirs. It does not include the containers of Docker, whose daemon is no descendant.
 
 use super::costs::Cost;
+use super::sweeper::{self, signal};
 use crate::run;
 use std::fs::File;
 use std::path::Path;
@@ -12,11 +13,17 @@ use std::time::{Duration, Instant};
 
 /// The unit of times in `/proc` (USER_HZ). It is the same on all architectures that minipod runs on.
 const TICKS_PER_SECOND: f64 = 100.0;
+/// A job that is still there this long after its time limit is given up, and left to the sweeper.
+const GRACE: Duration = Duration::from_secs(2);
+/// A longer gap between two polls means that the user has suspended the run.
+const MAX_GAP: Duration = Duration::from_secs(5);
 
 /// A job's process, from its start until its result is taken.
 pub struct Process {
     tini: Child,
-    start: Instant,
+    /// The time that the process has run until `last_poll`.
+    age: Duration,
+    last_poll: Instant,
     is_stopped: bool,
 }
 
@@ -46,26 +53,31 @@ impl Process {
                 None => tini.env_remove(name),
             };
         }
+        tini.env(sweeper::VARIABLE, std::process::id().to_string());
         tini.current_dir(command.get_current_dir().map_or_else(run::root, Path::to_owned));
         let files = File::create(log).and_then(|file| Ok((file.try_clone()?, file)));
         let (output, errors) = files.map_err(|e| format!("write {}: {e}", log.display()))?;
         let tini = tini.stdin(Stdio::null()).stdout(output).stderr(errors).spawn();
-        Ok(Process { tini: tini.map_err(|e| format!("start tini: {e}"))?, start: Instant::now(), is_stopped: false })
+        let tini = tini.map_err(|e| format!("start tini: {e}"))?;
+        Ok(Process { tini, age: Duration::ZERO, last_poll: Instant::now(), is_stopped: false })
     }
 
     pub fn age(&self) -> Duration {
-        self.start.elapsed()
+        self.age
     }
 
     /// The result, if the process has ended. Stops a process that is older than `time_limit`.
     pub fn poll(&mut self, time_limit: Duration) -> Option<End> {
+        self.age += std::mem::replace(&mut self.last_poll, Instant::now()).elapsed().min(MAX_GAP);
         // Only a process that has ended and is not yet reaped shows its final times.
         let (state, cpu_seconds) = status(&self.tini.id().to_string()).unwrap_or(('Z', 0.0));
         if state != 'Z' {
-            if !self.is_stopped && self.age() > time_limit {
+            if !self.is_stopped && self.age > time_limit {
                 self.is_stopped = true;
-                // tini passes this signal on, and no test handles it.
-                let _ = run::output(Command::new("kill").args(["-ALRM", &self.tini.id().to_string()]));
+                // tini passes these signals on. No test handles the first, and a stopped test needs the second.
+                ["ALRM", "CONT"].into_iter().for_each(|name| signal(name, &[self.tini.id()]));
+            } else if self.age > time_limit.saturating_add(GRACE) {
+                let _ = self.tini.kill();
             }
             return None;
         }
@@ -74,7 +86,7 @@ impl Process {
             Ok(status) => (!status.success()).then(|| status.to_string()),
             Err(error) => Some(format!("wait for it: {error}")),
         };
-        Some(End { problem, cost: Cost { wall_seconds: self.age().as_secs_f64(), cpu_seconds } })
+        Some(End { problem, cost: Cost { wall_seconds: self.age.as_secs_f64(), cpu_seconds } })
     }
 }
 
@@ -119,7 +131,18 @@ mod tests {
     #[test]
     fn a_failure_and_a_hang_are_problems() {
         assert_eq!(run_script("exit 101", Duration::MAX).problem.as_deref(), Some("exit status: 101"));
-        let hang = run_script("sleep 1000", Duration::from_millis(100)).problem;
-        assert!(hang.is_some_and(|problem| problem.contains("hangs")));
+        let ignores_signals = "trap '' ALRM; while [ -e /proc/$PPID ]; do sleep 0.1; done";
+        for script in ["sleep 1000", "kill -STOP $$", ignores_signals] {
+            let hang = run_script(script, Duration::from_millis(200)).problem;
+            assert!(hang.is_some_and(|problem| problem.contains("hangs")), "{script}");
+        }
+    }
+
+    #[test]
+    fn the_time_of_a_suspended_run_is_no_hang() {
+        let mut process = Process::start(Command::new("sleep").arg("1"), false, "/dev/null".as_ref()).expect("started");
+        process.last_poll -= 4 * MAX_GAP;
+        process.poll(2 * MAX_GAP);
+        assert_eq!((process.age(), process.is_stopped), (MAX_GAP, false));
     }
 }

@@ -26,9 +26,10 @@ impl Outcome<'_> {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// The result, the times and the name.
+    /// The result, the times and the name, and the log of a failure.
     pub fn line(&self) -> String {
-        format!("{:6} {}", self.verdict(), row(self.cost, &self.job.name))
+        let log = if self.problem.is_some() { format!(", see {}", self.log.display()) } else { String::new() };
+        format!("{:6} {}{log}", self.verdict(), row(self.cost, &self.job.name))
     }
 
     fn verdict(&self) -> &'static str {

@@ -43,6 +43,7 @@ impl Default for Scope<'_> {
     }
 }
 
+const WITH_VALUE: [&str; 4] = ["--changed", "--third", "--test-threads", "--skip"];
 const WANTED: &str = "want one of NAME..., STEP..., --changed [COMMIT], --all and --third N; see `cargo xtask help`";
 
 /// Reads the arguments after `cargo xtask test`.
@@ -52,7 +53,9 @@ const WANTED: &str = "want one of NAME..., STEP..., --changed [COMMIT], --all an
 pub fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
     let mut request = Request::default();
     let (mut words, mut flags, mut scopes) = (Vec::new(), Vec::new(), Vec::new());
-    let mut rest = arguments.iter().flat_map(|&argument| argument.splitn(2, '=')).peekable();
+    let takes_value = |argument: &str| WITH_VALUE.iter().any(|flag| argument.starts_with(flag));
+    let parts = |&argument: &&'a str| argument.splitn(if takes_value(argument) { 2 } else { 1 }, '=');
+    let mut rest = arguments.iter().flat_map(parts).peekable();
     while let Some(argument) = rest.next() {
         match argument {
             "--all" => scopes.push(Scope::Steps(STEPS.map(|(_, step)| step).into())),
@@ -71,8 +74,11 @@ pub fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
         }
     }
     let steps: Vec<Step> = words.iter().filter_map(|word| steps::named(word)).collect();
+    if let Some(flag) = flags.first().filter(|_| !steps.is_empty() || !scopes.is_empty()) {
+        return Err(format!("test {flag}: this flag chooses among the tests of a NAME; want NAME... {flag}"));
+    }
     if !steps.is_empty() {
-        if let Some(other) = words.iter().chain(&flags).find(|word| steps::named(word).is_none()) {
+        if let Some(other) = words.iter().find(|word| steps::named(word).is_none()) {
             return Err(format!("there is no step {other:?}; there are {}", STEPS.map(|(name, _)| name).join(", ")));
         }
         scopes.push(Scope::Steps(steps));
@@ -116,6 +122,9 @@ mod tests {
         for (wrong, part) in [
             ("unit lint", "no step \"lint\""),
             ("--al", "no such flag"),
+            ("--list=yes", "no such flag"),
+            ("unit --skip a", "want NAME... --skip"),
+            ("--all --exact", "want NAME... --exact"),
             ("--third 4", "from 1 to 3"),
             ("--all recovery::", "want one of"),
             ("--save-costs --beside-load", "falsify"),

@@ -8,31 +8,28 @@ use crate::workspace::Target;
 use std::path::Path;
 
 /// The full names of the tests that a target may have.
-///
-/// # Errors
-/// When the file of a module cannot be read.
-pub fn tests_of(target: &Target) -> Result<Vec<String>, String> {
+pub fn tests_of(target: &Target) -> Vec<String> {
     let mut names = Vec::new();
-    search(&target.source, true, "", &mut names)?;
-    Ok(names)
+    search(&target.source, true, "", &mut names);
+    names
 }
 
 /// Adds the tests of a file and of its child modules to `names`. `prefix` is the file's module path. The child modules
 /// of a file that `owns_folder` are beside it, and those of other files are in a folder with the file's name.
-fn search(file: &Path, owns_folder: bool, prefix: &str, names: &mut Vec<String>) -> Result<(), String> {
-    let Outline { tests, modules } = Outline::of(&run::read(file)?);
+fn search(file: &Path, owns_folder: bool, prefix: &str, names: &mut Vec<String>) {
+    // A missing file is left to the compiler, so that it does not stop the tests of other crates.
+    let Outline { tests, modules } = Outline::of(&run::read(file).unwrap_or_default());
     names.extend(tests.iter().map(|test| format!("{prefix}{test}")));
     let beside = file.parent().unwrap_or(file);
     let folder = if owns_folder { beside.to_owned() } else { file.with_extension("") };
     for (module, path) in modules {
         let (prefix, place) = (format!("{prefix}{module}::"), folder.join(module.replace("::", "/")));
         match path {
-            Some(path) => search(&beside.join(path), true, &prefix, names)?,
-            None if place.with_extension("rs").is_file() => search(&place.with_extension("rs"), false, &prefix, names)?,
-            None => search(&place.join("mod.rs"), true, &prefix, names)?,
+            Some(path) => search(&beside.join(path), true, &prefix, names),
+            None if place.with_extension("rs").is_file() => search(&place.with_extension("rs"), false, &prefix, names),
+            None => search(&place.join("mod.rs"), true, &prefix, names),
         }
     }
-    Ok(())
 }
 
 /// The tests and the child modules of one file, each with its path within the file.
@@ -53,12 +50,13 @@ impl Outline {
         for line in source.lines() {
             let code = line.trim_start();
             let indentation = line.len() - code.len();
+            is_test |= code.starts_with("#[test]") || code.starts_with("#[tokio::test");
+            // Before rustfmt has run, a function may be on the line of its attribute.
+            let code = code.strip_prefix("#[").and_then(|rest| Some(rest.split_once("] ")?.1)).unwrap_or(code);
             let within = |name: &str| open.iter().map(|(module, _)| format!("{module}::")).collect::<String>() + name;
             let item = code.strip_prefix("pub").and_then(|rest| Some(rest.split_once(' ')?.1)).unwrap_or(code);
             if let Some(value) = code.strip_prefix("#[path = \"") {
                 path = value.split('"').next().map(str::to_owned);
-            } else if code.starts_with("#[test]") || code.starts_with("#[tokio::test") {
-                is_test = true;
             } else if let Some(module) = item.strip_prefix("mod ") {
                 if let Some(name) = module.strip_suffix(" {") {
                     open.push((name, indentation));
@@ -91,7 +89,7 @@ mod tests {
     #[test]
     fn an_outline_has_tests_and_modules_with_their_paths() {
         let source = "pub(crate) mod a;\n#[path = \"x/y.rs\"]\nmod b;\nfn helper() {\n}\nmod inner {\n    mod c;\n    \
-                      #[tokio::test(start_paused = true)]\n    #[ignore]\n    async fn one() {\n    }\n}\n#[test]\nfn two() {}";
+                      #[tokio::test(start_paused = true)]\n    #[ignore]\n    async fn one() {\n    }\n}\n#[test] fn two() {}";
         let modules = [("a", None), ("b", Some("x/y.rs")), ("inner::c", None)];
         let modules = modules.map(|(name, path)| (name.to_owned(), path.map(str::to_owned))).into();
         assert_eq!(Outline::of(source), Outline { tests: vec!["inner::one".into(), "two".into()], modules });
@@ -101,7 +99,7 @@ mod tests {
     fn the_tests_of_this_program_and_of_a_macro_are_found() {
         let targets: Vec<Target> =
             crate::workspace::crates().expect("crates").into_iter().flat_map(|member| member.targets).collect();
-        let found = |name: &str| tests_of(targets.iter().find(|target| target.name == name).expect(name)).expect(name);
+        let found = |name: &str| tests_of(targets.iter().find(|target| target.name == name).expect(name));
         assert!(
             found("xtask")
                 .contains(&"suite::sources::tests::the_tests_of_this_program_and_of_a_macro_are_found".into())

@@ -45,7 +45,7 @@ pub const STEPS: [(&str, Step); 16] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Frequency {
     Always,
-    /// At one commit in three.
+    /// At a third of the commits.
     InTurns,
     /// Only with `--all`, or by the name of the step.
     OnRequest,

@@ -1,0 +1,114 @@
+//! Ends what the jobs of a run have left behind, also after Ctrl-C, a hang or a crash of xtask.
+//!
+//! A test that a signal ends removes nothing, and its daemons have process groups of their own. So each run starts a
+//! second xtask, which waits for the end of a pipe from the first. It knows the run's processes by a variable that they
+//! have inherited.
+
+use crate::run;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The command of xtask that is the sweeper. It is not for users.
+pub const COMMAND: &str = "sweep-after-tests";
+/// Each job has this variable, with the process id of the run's xtask.
+pub const VARIABLE: &str = "XTASK_TEST_RUN";
+/// The time between TERM and KILL. Docker needs ten seconds for a container that ignores TERM.
+const GRACE: Duration = Duration::from_secs(15);
+/// minictl's directory of the clusters on this machine. A cluster with the file `kept` is meant to have no owner.
+const CLUSTERS: &str = "/run/mp";
+
+/// The sweeper of this run. Dropping it waits until it has done its work.
+pub struct Sweeper(Child);
+
+impl Sweeper {
+    /// # Errors
+    /// When the process does not start.
+    pub fn start() -> Result<Sweeper, String> {
+        let mut xtask = Command::new(run::bin_dir().join("xtask"));
+        // In a group of its own, it does not get the terminal's Ctrl-C.
+        xtask.args([COMMAND, &std::process::id().to_string()]).process_group(0);
+        xtask.stdin(Stdio::piped()).spawn().map(Sweeper).map_err(|e| format!("start {}: {e}", run::shown(&xtask)))
+    }
+}
+
+impl Drop for Sweeper {
+    fn drop(&mut self) {
+        // `wait` closes the pipe first.
+        let _ = self.0.wait();
+    }
+}
+
+/// Waits for the end of standard input, and then ends the processes of the run `id` and the clusters without an owner.
+pub fn sweep(id: &str) {
+    let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+    let names = end_processes(id, GRACE);
+    if !names.is_empty() {
+        run::step(&format!("ended the processes that jobs had left: {}", names.join(" ")));
+    }
+    for cluster in run::entries(Path::new(CLUSTERS)).unwrap_or_default() {
+        let mut down = Command::new(run::bin_dir().join("minictl"));
+        down.arg("down").args(cluster.file_name());
+        // minictl refuses a cluster whose owner runs, such as one of another checkout's tests.
+        if !cluster.join("kept").exists() && run::output(&mut down).is_ok() {
+            run::step(&format!("removed the cluster {}, which had no owner", cluster.display()));
+        }
+    }
+}
+
+/// Ends the processes of a run, and returns their names.
+fn end_processes(id: &str, grace: Duration) -> Vec<String> {
+    let found = processes_of(id);
+    let name = |pid| Some(run::read(format!("/proc/{pid}/comm").as_ref()).ok()?.trim_end().escape_debug().to_string());
+    let names = found.iter().filter_map(name).collect();
+    signal("TERM", &found);
+    // A stopped process takes no signal but KILL until it goes on.
+    signal("CONT", &found);
+    let start = Instant::now();
+    while !processes_of(id).is_empty() && start.elapsed() < grace {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    signal("KILL", &processes_of(id));
+    names
+}
+
+fn processes_of(id: &str) -> Vec<u32> {
+    let mark = format!("{VARIABLE}={id}");
+    let marked = |dir: &Path| {
+        let pid = dir.file_name()?.to_str()?.parse().ok()?;
+        let variables = std::fs::read(dir.join("environ")).ok()?;
+        variables.split(|&byte| byte == 0).any(|variable| variable == mark.as_bytes()).then_some(pid)
+    };
+    run::entries(Path::new("/proc")).unwrap_or_default().iter().filter_map(|dir| marked(dir)).collect()
+}
+
+/// Sends a signal to those of the processes that still exist.
+pub fn signal(name: &str, pids: &[u32]) {
+    if !pids.is_empty() {
+        let _ = run::output(Command::new("kill").args(["-s", name]).args(pids.iter().map(u32::to_string)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read as _;
+    use std::os::unix::process::ExitStatusExt as _;
+
+    #[test]
+    fn only_the_processes_of_the_run_end_also_if_they_ignore_term() {
+        let start = |id: &str| {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", "trap '' TERM; echo; read line; exit 0"]).env(VARIABLE, id).process_group(0);
+            let mut child = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("started");
+            child.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("ready");
+            child
+        };
+        let id = format!("test-{}", std::process::id());
+        let (mut ours, mut other) = (start(&id), start(&format!("{id}0")));
+        assert_eq!(end_processes(&id, Duration::from_millis(100)), ["sh"]);
+        assert_eq!(ours.wait().expect("ended").signal(), Some(9));
+        assert_eq!(other.wait().expect("ended").code(), Some(0));
+    }
+}
