@@ -242,6 +242,8 @@ fn programs(root: &Path) -> Result<(), String> {
         let place = root.join("bin").join(name);
         fs::copy(&path, &place).map_err(|e| format!("copy {} to {}: {e}", path.display(), place.display()))?;
     }
+    // The agent compiles its AppArmor profile for these features.
+    copy_into(root, "/etc/apparmor.d/abi/3.0".as_ref())?;
     write(&root.join("etc/passwd"), "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n")?;
     write(&root.join("etc/group"), "root:x:0:\nnogroup:x:65534:\n")?;
     write(&root.join("etc/hosts"), "127.0.0.1 localhost\n")

@@ -21,6 +21,9 @@ pub const REFUSAL_REASON: &str = "AppArmor";
 /// The name of the profile for RuntimeDefault.
 pub const DEFAULT_PROFILE: &str = "minipod-default";
 const DEFAULT_TEXT: &str = include_str!("minipod-default");
+/// The parser's description of the features of AppArmor 3. Without one, the parser drops the rules for sockets, unless
+/// the distribution has set other features for all profiles. AppArmor 2 has no such file.
+const FEATURES: &str = "/etc/apparmor.d/abi/3.0";
 /// Paths where the kernel describes its AppArmor support. The second one exists only if securityfs is mounted.
 const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
 const POLICY: &str = "/sys/kernel/security/apparmor";
@@ -169,8 +172,9 @@ fn load() -> Result<(), String> {
         io::ErrorKind::NotFound => format!("{PARSER} is not installed (Debian: the package apparmor)"),
         _ => describe("start", error),
     })?;
+    let features = if Path::new(FEATURES).is_file() { format!("abi \"{FEATURES}\",\n") } else { String::new() };
     // The profile fits in the pipe's buffer, so this does not wait for the parser.
-    let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(DEFAULT_TEXT.as_bytes()));
+    let written = child.stdin.take().map_or(Ok(()), |mut stdin| write!(stdin, "{features}{DEFAULT_TEXT}"));
     let deadline = Instant::now() + PARSER_TIMEOUT;
     while child.try_wait().map_err(|error| describe("wait for", error))?.is_none() {
         if Instant::now() > deadline {
