@@ -42,7 +42,9 @@ spec:
         - name: app
           image: minipod.local/busybox:latest
           imagePullPolicy: IfNotPresent
-          command: [sh, -c, 'hostname >> /data/guests; cat /data/guests; exec sleep infinity']
+          command: [sh, -c, 'hostname >> /data/guests; cat /data/guests; touch /signed; exec sleep infinity']
+          # The next pod starts when this one has signed. On NFS, two nodes that append at once can lose a line.
+          startupProbe: {exec: {command: [test, -e, /signed]}, periodSeconds: 1, failureThreshold: 300}
           volumeMounts:
             - {name: data, mountPath: /data}
       volumes:
