@@ -86,8 +86,9 @@ fn containers_may_open_as_many_files_as_the_agent_was_given() {
             .expect("written");
         // Another process writes the program. A child of a parallel test could inherit this process's descriptor for
         // writing, and the kernel refuses to run a file that is open for writing.
-        let installed = std::process::Command::new("install").arg(&text).arg(&wrapper).status();
-        assert!(installed.expect("install runs").success());
+        let copy = r#"cp "$0" "$1" && chmod +x "$1""#;
+        let copied = std::process::Command::new("sh").args(["-c", copy]).arg(&text).arg(&wrapper).status();
+        assert!(copied.expect("a shell").success());
         node.program = wrapper;
         node.start(&[]);
         let uid = "uid-files";

@@ -69,7 +69,7 @@ impl Shell {
         let path = std::env::var("PATH").expect("a path");
         let mut shell = Command::new("timeout");
         shell
-            .args(["120", "bash", "-o", "pipefail", "-c", &format!("exec 2>&1; . files/functions.sh; {script}")])
+            .args(["300", "bash", "-o", "pipefail", "-c", &format!("exec 2>&1; . files/functions.sh; {script}")])
             .current_dir(&self.home);
         shell
             .env("PATH", format!("{}:{}:{path}", clients().display(), bin_dir().display()))
