@@ -181,7 +181,8 @@ async fn the_facts_of_the_schema_are_those_of_kubernetes() {
     let [real, ours] = [&*real, &ours].map(|text| text.lines().collect::<BTreeSet<_>>());
     let server = Rest::to(kubernetes.admin()).expect("a login");
     let (_, version) = server.send("GET", "/version", JSON, String::new()).await.expect("its version");
-    let is_older = serde_json::from_slice::<Json>(&version).expect("a version")["minor"] != MINOR.to_string();
+    let version: Json = serde_json::from_slice(&version).expect("a version");
+    let is_older = version["minor"].as_str().and_then(|minor| minor.parse::<u32>().ok()).expect("a number") < MINOR;
     // An older server lacks the newer fields, so only its own lines can be compared.
     let (different, wanted): (Vec<_>, _) = match is_older {
         true => (real.difference(&ours).copied().collect(), CHANGED_SINCE_1_33),

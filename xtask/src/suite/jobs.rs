@@ -1,6 +1,7 @@
 //! The jobs of `cargo xtask test`. A job is one test in a process of its own, or one command, such as clippy.
 
 use super::costs::{Cost, Costs};
+use super::process::Priority;
 use super::steps::Step;
 use crate::programs::Program;
 use crate::workspace::{INTEGRATION, TargetKind, group_of};
@@ -115,6 +116,8 @@ pub enum Lock {
     CargosDirectory,
     /// The names of the containers in `deploy/compose.yaml`.
     Containers,
+    /// The core that qemu has to itself. With two of them, the other jobs would get no CPU time.
+    EmulatorsCore,
 }
 
 impl Job {
@@ -130,26 +133,35 @@ impl Job {
         Job::new(script.to_owned(), step, Work::Command, command, &Costs::default())
     }
 
-    /// Whether the job has no timer, so that it can do with the CPU time that no other job wants.
+    pub fn priority(&self) -> Priority {
+        match self.lock() {
+            // The lints have no timer.
+            Some(Lock::CargosDirectory) => Priority::Idle,
+            // qemu has one busy thread. Beside the many of a cluster it would get half a core, and miss its deadlines.
+            Some(Lock::EmulatorsCore) => Priority::High,
+            _ => Priority::Normal,
+        }
+    }
+
     pub fn is_idle(&self) -> bool {
-        self.lock() == Some(Lock::CargosDirectory)
+        self.priority() == Priority::Idle
     }
 
     pub fn lock(&self) -> Option<Lock> {
         match self.step {
             Step::Lints | Step::Rustdoc => Some(Lock::CargosDirectory),
             Step::Compose | Step::ComposeOnEtcd => Some(Lock::Containers),
+            _ if self.command.get_args().next().is_some_and(|verb| verb == "vm-test") => Some(Lock::EmulatorsCore),
             _ => None,
         }
     }
 
     /// The least weight of the job, whatever its measured CPU time is.
     pub fn min_cores(&self) -> f64 {
-        match self.step {
+        match self.lock() {
             // Docker's processes are not the job's descendants.
-            Step::Compose | Step::ComposeOnEtcd => 0.6,
-            // Emulated tests miss their deadlines if qemu has to share its core.
-            _ if self.command.get_args().next().is_some_and(|verb| verb == "vm-test") => 1.2,
+            Some(Lock::Containers) => 0.6,
+            Some(Lock::EmulatorsCore) => 1.0,
             _ => 0.0,
         }
     }

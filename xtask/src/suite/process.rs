@@ -27,6 +27,16 @@ pub struct Process {
     is_stopped: bool,
 }
 
+/// The claim of a process to CPU time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Priority {
+    /// It gets only the time that no other process wants.
+    Idle,
+    Normal,
+    /// Each of its threads gets a whole core. Without the capability CAP_SYS_NICE, this is the same as `Normal`.
+    High,
+}
+
 /// How a process has ended.
 pub struct End {
     /// Why the job has failed, if it has.
@@ -35,17 +45,19 @@ pub struct End {
 }
 
 impl Process {
-    /// Starts `command` with its output in the file `log`. An idle process gets only the CPU time that no other wants.
+    /// Starts `command` with its output in the file `log`.
     ///
     /// # Errors
     /// When the log cannot be written, or tini does not start.
-    pub fn start(command: &Command, is_idle: bool, log: &Path) -> Result<Process, String> {
+    pub fn start(command: &Command, priority: Priority, log: &Path) -> Result<Process, String> {
         let mut tini = Command::new("tini");
         // `-s` adopts orphans. `-g` passes signals on to the job's process group. `-p` sends one when xtask ends.
         tini.args(["-s", "-g", "-p", "SIGTERM", "--"]);
-        if is_idle {
-            tini.args(["chrt", "--idle", "0"]);
-        }
+        tini.args(match priority {
+            Priority::Idle => &["chrt", "--idle", "0"][..],
+            Priority::Normal => &[],
+            Priority::High => &["nice", "-n", "-15"],
+        });
         tini.arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
             match value {
@@ -109,7 +121,8 @@ mod tests {
 
     fn run_script(script: &str, time_limit: Duration) -> End {
         let mut command = Command::new("bash");
-        let mut process = Process::start(command.args(["-c", script]), false, "/dev/null".as_ref()).expect("started");
+        let mut process =
+            Process::start(command.args(["-c", script]), Priority::Normal, "/dev/null".as_ref()).expect("started");
         loop {
             match process.poll(time_limit) {
                 Some(end) => return end,
@@ -140,7 +153,8 @@ mod tests {
 
     #[test]
     fn the_time_of_a_suspended_run_is_no_hang() {
-        let mut process = Process::start(Command::new("sleep").arg("1"), false, "/dev/null".as_ref()).expect("started");
+        let mut process =
+            Process::start(Command::new("sleep").arg("1"), Priority::Normal, "/dev/null".as_ref()).expect("started");
         process.last_poll -= 4 * MAX_GAP;
         process.poll(2 * MAX_GAP);
         assert_eq!((process.age(), process.is_stopped), (MAX_GAP, false));

@@ -53,7 +53,7 @@ pub fn run<'a>(
         if let Some(index) = next(&waiting, &ages, capacity) {
             let job = waiting.remove(index);
             let log = logs.join(job.file_name());
-            running.push(Running { job, process: Process::start(&job.command, job.is_idle(), &log)?, log });
+            running.push(Running { job, process: Process::start(&job.command, job.priority(), &log)?, log });
             continue;
         }
         std::thread::sleep(POLL_PAUSE);
@@ -98,6 +98,7 @@ fn judge<'a>(job: &'a Job, end: End, log: &Path) -> Outcome<'a> {
 mod tests {
     use super::super::costs::{Cost, Costs};
     use super::super::jobs;
+    use super::super::process::Priority;
     use super::super::steps::Step;
     use super::*;
 
@@ -119,9 +120,6 @@ mod tests {
         assert_eq!(side_by_side(&job(Step::Chaos, 0.4), OLD, TWO_CORES), 4);
         assert_eq!(side_by_side(&job(Step::Clusters, 0.0), OLD, TWO_CORES), 13);
         assert_eq!(side_by_side(&job(Step::Clusters, 0.0), Duration::ZERO, TWO_CORES), 3);
-        let vm = jobs::commands(&Costs::default()).into_iter().find(|job| job.step == Step::Vm).expect("a job");
-        let waiting_vm = Job { cost: Cost { wall_seconds: 1.0, cpu_seconds: 0.3 }, ..vm };
-        assert_eq!(side_by_side(&waiting_vm, OLD, TWO_CORES), 2);
         assert_eq!(side_by_side(&job(Step::Unit, 9.0), OLD, TWO_CORES), 1);
         assert_eq!(side_by_side(&job(Step::Unit, 1.0), OLD, Capacity { cores: 8, ..TWO_CORES }), 6);
         assert_eq!(side_by_side(&job(Step::Unit, 0.1), OLD, Capacity { max_jobs: 1, ..TWO_CORES }), 1);
@@ -134,6 +132,14 @@ mod tests {
         assert_eq!(next(&[&rustdoc, &heavy], &[(&lints, OLD)], TWO_CORES), Some(1));
         let [compose, on_etcd] = [Step::Compose, Step::ComposeOnEtcd].map(|step| job(step, 0.1));
         assert_eq!(next(&[&on_etcd], &[(&compose, OLD)], TWO_CORES), None);
+    }
+
+    #[test]
+    fn qemu_has_one_core_to_itself_and_leaves_the_other() {
+        let vm = jobs::commands(&Costs::default()).into_iter().find(|job| job.step == Step::Vm).expect("a job");
+        let vm = Job { cost: Cost { wall_seconds: 1.0, cpu_seconds: 0.3 }, ..vm };
+        assert_eq!((vm.priority(), weight(&vm, OLD)), (Priority::High, 1.0));
+        assert_eq!(next(&[&vm, &job(Step::Chaos, 0.5)], &[(&vm, OLD)], TWO_CORES), Some(1));
     }
 
     #[test]
