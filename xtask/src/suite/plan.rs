@@ -41,12 +41,12 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
 pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, String> {
     let matches = |_: &Target, test: &str| names.is_empty() || names.iter().any(|name| test.contains(name));
     let crates = workspace::crates()?;
-    let tests: Vec<String> = crates.iter().flat_map(|member| &member.targets).flat_map(sources::tests_of).collect();
-    if let Some(name) = names.iter().find(|name| !tests.iter().any(|test| test.contains(**name))) {
+    let tests = tests_in_sources(&crates);
+    if let Some(name) = names.iter().find(|name| !tests.iter().any(|(_, test)| test.contains(**name))) {
         return Err(format!("no test has {name:?} in its name, and no step has that name"));
     }
     let (mut jobs, mut advice) = (Vec::new(), String::new());
-    for (_, program) in build_matching(&crates, matches)? {
+    for (_, program) in build_matching(&tests, matches)? {
         let (active, ignored) = program.active_and_ignored(&[names, flags].concat())?;
         for test in ignored {
             advice += &format!("\n{test} runs with `cargo xtask {}`", jobs::command_for_ignored(&program, &test)?);
@@ -76,7 +76,8 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
     if !packages.is_empty() {
         jobs.extend(jobs::lints(&packages, costs).into_iter().filter(|job| job.step != Step::Rustdoc));
     }
-    for (target, program) in build_matching(&crates, |target, test| concerns.includes(target, test))? {
+    for (target, program) in build_matching(&tests_in_sources(&crates), |target, test| concerns.includes(target, test))?
+    {
         let (active, _) = program.active_and_ignored(&[])?;
         for test in active.iter().filter(|test| concerns.includes(&target, test)) {
             jobs.extend(jobs::of_test(&program, test, costs).into_iter().take(1));
@@ -87,13 +88,20 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
     Ok(jobs)
 }
 
+/// Each test that the sources have, with its target.
+fn tests_in_sources(crates: &[Crate]) -> Vec<(&Target, String)> {
+    let targets = crates.iter().flat_map(|member| &member.targets);
+    targets.flat_map(|target| sources::tests_of(target).into_iter().map(move |test| (target, test))).collect()
+}
+
 /// Builds only the test programs whose sources have a test that `matches`, and what these tests need.
-fn build_matching(crates: &[Crate], matches: impl Fn(&Target, &str) -> bool) -> Result<Vec<(Target, Program)>, String> {
+fn build_matching(
+    tests: &[(&Target, String)],
+    matches: impl Fn(&Target, &str) -> bool,
+) -> Result<Vec<(Target, Program)>, String> {
     let mut chosen: BTreeMap<Target, Vec<String>> = BTreeMap::new();
-    for target in crates.iter().flat_map(|member| &member.targets) {
-        for test in sources::tests_of(target).iter().filter(|test| matches(target, test)) {
-            chosen.entry(target.clone()).or_default().extend(test.split("::").next().map(str::to_owned));
-        }
+    for (target, test) in tests.iter().filter(|(target, test)| matches(target, test)) {
+        chosen.entry((*target).clone()).or_default().extend(test.split("::").next().map(str::to_owned));
     }
     let needs_images = chosen.keys().any(|target| {
         target.kind == TargetKind::Test && matches!(target.dir.split('/').next(), Some("tests" | "nodeagent"))
