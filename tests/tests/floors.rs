@@ -125,28 +125,6 @@ fn every_file_of_tests_is_compiled() {
 }
 
 #[test]
-fn no_test_is_in_a_target_whose_tests_are_off() {
-    let mut lost = Vec::new();
-    for (name, package) in workspace() {
-        for target in package["targets"].as_array().expect("targets").iter().filter(|target| target["test"] == false) {
-            let source = PathBuf::from(text(&target["src_path"]));
-            let mut files = vec![source.clone()];
-            // Only a `main.rs` in `src` shares its folder with the library.
-            let dir = source.parent().expect("a folder");
-            if source.ends_with("lib.rs") || (source.ends_with("main.rs") && !dir.join("lib.rs").exists()) {
-                rust_files(dir, &mut files);
-            }
-            let has_test = |file: &PathBuf| {
-                let code = fs::read_to_string(file).expect("sources are readable");
-                code.contains("#[test]") || code.contains("#[tokio::test")
-            };
-            lost.extend(files.into_iter().filter(has_test).map(|file| (name.clone(), file)));
-        }
-    }
-    assert!(lost.is_empty(), "these crates have `test = false`, so move their tests into `tests`: {lost:?}");
-}
-
-#[test]
 fn no_banned_crate_is_locked() {
     let lock = fs::read_to_string(root().join("Cargo.lock")).expect("Cargo.lock is committed");
     let locked = lock.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));

@@ -64,7 +64,7 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let done = match args.as_slice() {
         ["demo", flags @ ..] => demo(flags),
-        [] | ["help" | "-h" | "--help"] | ["test", "-h" | "--help"] => {
+        [] | ["help" | "-h" | "--help"] | ["test", .., "-h" | "--help"] => {
             run::print(USAGE);
             Ok(())
         }

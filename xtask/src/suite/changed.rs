@@ -55,6 +55,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("scheduler/", "gangs_and_preemption schedule_e2e schedulers"),
     ("store/", "recovery replicas store upgrade"),
     ("tests/src/", "check examples schedule_e2e"),
+    ("tests/testdata/", "logins"),
     ("tests/testdata/0.1.0/", "upgrade"),
     ("tests/tests/support/", "secrets store upgrade"),
 ];
@@ -113,7 +114,6 @@ fn cluster_tests(file: &str) -> Vec<&str> {
     }
     // A changed test concerns itself.
     let below = file.strip_prefix("tests/tests/").or_else(|| file.strip_prefix("tests/"));
-    let below = below.filter(|path| !path.starts_with("testdata/"));
     below.and_then(|path| path.split(['/', '.']).next()).into_iter().collect()
 }
 
@@ -132,25 +132,6 @@ pub fn files(since: Option<&str>) -> Result<Vec<String>, String> {
     Ok(files)
 }
 
-/// The files, and the sources that read one of them as data, such as a test that runs the commands of a page.
-pub fn with_readers(mut files: Vec<String>) -> Vec<String> {
-    // A source names a file by a relative path, which ends with the file's folder and name.
-    let pattern = |file: &String| {
-        let start = file.rmatch_indices('/').nth(1).map_or(0, |(slash, _)| slash + 1);
-        format!("-e/{}\"", &file[start..])
-    };
-    let patterns: Vec<String> = files.iter().filter(|file| !file.ends_with(".rs")).map(pattern).collect();
-    if patterns.is_empty() {
-        return files;
-    }
-    let mut search = vec!["grep", "--untracked", "--files-with-matches", "--fixed-strings", "-z"];
-    search.extend(patterns.iter().map(String::as_str).chain(["--", "*.rs"]));
-    // git also fails if it finds nothing.
-    let readers = run::git(&search).unwrap_or_default();
-    files.extend(readers.split_terminator('\0').map(str::to_owned));
-    files
-}
-
 /// The last commit that this checkout shares with `origin/main`, or on another branch with `main`. A checkout of `main`
 /// without a remote takes the commit at which it began.
 fn landed_main() -> Result<String, String> {
@@ -164,7 +145,7 @@ fn landed_main() -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sources;
+    use super::super::{readers::with_readers, sources};
     use super::*;
     use crate::workspace;
 
@@ -186,6 +167,7 @@ mod tests {
         assert_eq!(chosen("docs/install.md"), "tests; tests; floors install");
         assert_eq!(chosen("docs/access.md"), "tests; tests; floors logins manual");
         assert!(chosen("tests/testdata/logins.md").ends_with("; floors logins"));
+        assert!(chosen("tests/testdata/kubeconfigs.sh").contains(" logins"));
         assert!(chosen("docs/kubernetes-differences.md").starts_with("proto; proto; "));
         for setting in ["Cargo.toml", "Cargo.lock"] {
             assert_eq!(Concerns::of(&[setting.to_owned()], &crates).crates.len(), crates.len());

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `request.rs`, `steps.rs` | the command line, and the groups of jobs that it can name |
 //! | `plan.rs` | builds and lists the tests, with `sources.rs` for a name and `changed.rs` for a change |
+//! | `readers.rs` | finds the sources that read or include a changed file |
+//! | `lost.rs` | finds tests that no job would run |
 //! | `jobs.rs`, `turns.rs` | the jobs, and the third of the slowest ones that a plain run takes |
 //! | `queue.rs`, `process.rs` | run and measure the jobs, with the weights of `costs.rs` |
 //! | `sweeper.rs` | ends what the jobs have left behind |
@@ -12,9 +14,11 @@
 mod changed;
 mod costs;
 mod jobs;
+mod lost;
 mod plan;
 mod process;
 mod queue;
+mod readers;
 mod report;
 mod request;
 mod sources;
@@ -50,8 +54,15 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     let request = request::parse(arguments)?;
     images::make_dir(&dir())?;
     let _lock = lock(&dir().join("lock"))?;
-    let start = Instant::now();
-    let so_far = || Cost { wall_seconds: start.elapsed().as_secs_f64(), cpu_seconds: process::own_cpu_seconds() };
+    // This process was cargo before, so it has the CPU time of xtask's own build.
+    let (start, cpu_before) = (Instant::now(), process::own_cpu_seconds());
+    let so_far =
+        || Cost { wall_seconds: start.elapsed().as_secs_f64(), cpu_seconds: process::own_cpu_seconds() - cpu_before };
+    let table = dir().join("times.tsv");
+    if !request.only_lists {
+        // After a failed build or an interruption, nobody must take the last run's table for this one's.
+        let _ = std::fs::remove_file(&table);
+    }
     setup::install(setup::BASE)?;
     setup::install(setup::QUEUE)?;
     let mut costs = Costs::load()?;
@@ -66,9 +77,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
         upgrade::earlier_programs()?;
     }
     run::print(&turn);
-    let (build, table) = (so_far(), dir().join("times.tsv"));
-    // After an interruption, nobody must take the last run's table for this one's.
-    let _ = std::fs::remove_file(&table);
+    let build = so_far();
     let (outcomes, unsteady) = run_jobs(&jobs, &request)?;
     let report = Report { build, total: so_far(), outcomes, unsteady };
     images::write(&table, &report.table())?;
@@ -151,9 +160,7 @@ fn run_jobs<'a>(jobs: &[&'a Job], request: &Request<'_>) -> Result<(Vec<Outcome<
 fn repeat<'a>(outcomes: &mut [Outcome<'a>], logs: &Path) -> Result<Vec<&'a str>, String> {
     let failed: Vec<&mut Outcome<'a>> = outcomes.iter_mut().filter(|end| end.problem.is_some()).collect();
     // A test that has crashed or hung is broken, and not just unlucky.
-    let may_repeat = |end: &Outcome<'_>| {
-        end.job.work == Work::Test { may_repeat: true } && end.output().contains("test result: FAILED")
-    };
+    let may_repeat = |end: &Outcome<'_>| end.job.work == Work::Test { may_repeat: true } && end.reports(0, 1);
     if failed.len() > MAX_REPEATED || !failed.iter().all(|end| may_repeat(end)) {
         return Ok(Vec::new());
     }
@@ -182,7 +189,8 @@ fn beside_load<T>(threads: usize, work: impl FnOnce() -> T) -> T {
 
 /// Takes the times of the jobs that have passed. If `planned` has all jobs, this forgets those that no longer exist.
 fn update(costs: &mut Costs, report: &Report<'_>, planned: &[Job]) {
-    for end in report.outcomes.iter().filter(|end| end.problem.is_none()) {
+    // The time of the lints depends on the chosen crates, and on what cargo has checked before.
+    for end in report.outcomes.iter().filter(|end| end.problem.is_none() && !end.job.step.only_reads()) {
         costs.set(&end.job.name, end.cost);
     }
     if planned.iter().any(|job| job.step == Step::Long) {
@@ -214,8 +222,8 @@ fn test_logs(name: &str) -> PathBuf {
 mod tests {
     use super::*;
 
-    const FAILS: &str = "echo 'test result: FAILED'; exit 101";
-    const PASSES: &str = "echo 'test result: ok. 1 passed;'";
+    const FAILS: &str = "echo 'test result: FAILED. 0 passed; 1 failed;'; exit 101";
+    const PASSES: &str = "echo 'test result: ok. 1 passed; 0 failed;'";
 
     /// Runs tests, each given by its first run, its second run, and whether it may be repeated. Returns the numbers of
     /// failed and of unsteady tests.
@@ -230,6 +238,16 @@ mod tests {
         let mut outcomes = queue::run(&jobs.iter().collect::<Vec<_>>(), capacity, &logs, |_| {}).expect("started");
         let unsteady = repeat(&mut outcomes, &logs).expect("started");
         (outcomes.iter().filter(|end| end.problem.is_some()).count(), unsteady.len())
+    }
+
+    #[test]
+    fn the_costs_of_lints_are_not_saved() {
+        let jobs = [Job::script(Step::Lints, "clippy"), Job::script(Step::Unit, "a test")];
+        let cost = Cost { wall_seconds: 7.0, cpu_seconds: 3.0 };
+        let outcomes = jobs.iter().map(|job| Outcome { job, cost, problem: None, log: PathBuf::new() }).collect();
+        let mut costs = Costs::default();
+        update(&mut costs, &Report { build: cost, total: cost, outcomes, unsteady: Vec::new() }, &jobs);
+        assert_eq!(jobs.map(|job| costs.of(&job.name, job.step) == cost), [false, true]);
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use super::changed::{self, Concerns};
 use super::costs::Costs;
 use super::jobs::{self, Job};
-use super::sources;
 use super::steps::Step;
+use super::{lost, readers, sources};
 use crate::programs::{self, Program};
 use crate::workspace::{self, Crate, Target, TargetKind};
 use crate::{compose, images, run, setup, vm};
@@ -19,19 +19,31 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
     if steps.iter().all(|step| step.only_reads()) {
         return Ok(all);
     }
+    let crates = workspace::crates()?;
+    lost::check(&crates)?;
     let built = beside(|| download(steps), programs::build_everything)?;
     images::write(&super::built_file(), &built.report)?;
     all.extend(jobs::commands(costs));
-    for target in workspace::crates()?.iter().flat_map(|member| &member.targets) {
+    for target in crates.iter().flat_map(|member| &member.targets) {
         let program = built.program(&target.dir, &target.name)?;
-        let (in_sources, (active, ignored)) = (sources::tests_of(target), program.active_and_ignored(&[])?);
-        if let Some(test) = active.iter().chain(&ignored).find(|test| !in_sources.contains(test)) {
-            return Err(format!("xtask/src/suite/sources.rs does not find the test {test} of {}", target.dir));
-        }
-        ignored.iter().try_for_each(|test| jobs::command_for_ignored(&program, test).map(drop))?;
+        let active = active_tests(target, &program)?;
         all.extend(active.iter().flat_map(|test| jobs::of_test(&program, test, costs)));
     }
     Ok(all)
+}
+
+/// The tests of a program that are not ignored.
+///
+/// # Errors
+/// When the program has a test that no command would run or find.
+fn active_tests(target: &Target, program: &Program) -> Result<Vec<String>, String> {
+    let (in_sources, (active, ignored)) = (sources::tests_of(target), program.active_and_ignored(&[])?);
+    if let Some(test) = active.iter().chain(&ignored).find(|test| !in_sources.contains(test)) {
+        let advice = "a macro that makes tests must be in the file that uses it";
+        return Err(format!("xtask/src/suite/sources.rs does not find the test {test} of {}: {advice}", target.dir));
+    }
+    ignored.iter().try_for_each(|test| jobs::command_for_ignored(program, test).map(drop))?;
+    Ok(active)
 }
 
 /// The tests whose names contain one of `names`, on the default store.
@@ -39,11 +51,14 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
 /// # Errors
 /// When one of the names fits no test, no test is left to run, or a build fails.
 pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, String> {
-    let matches = |_: &Target, test: &str| names.is_empty() || names.iter().any(|name| test.contains(name));
+    let is_exact = flags.contains(&"--exact");
+    let fits = |test: &str, name: &str| if is_exact { test == name } else { test.contains(name) };
+    let matches = |_: &Target, test: &str| names.is_empty() || names.iter().any(|name| fits(test, name));
     let crates = workspace::crates()?;
     let tests = tests_in_sources(&crates);
-    if let Some(name) = names.iter().find(|name| !tests.iter().any(|(_, test)| test.contains(**name))) {
-        return Err(format!("no test has {name:?} in its name, and no step has that name"));
+    if let Some(name) = names.iter().find(|name| !tests.iter().any(|(_, test)| fits(test, name))) {
+        let place = if is_exact { "as its whole name, with its modules" } else { "in its name" };
+        return Err(format!("no test has {name:?} {place}, and no step has that name"));
     }
     let (mut jobs, mut advice) = (Vec::new(), String::new());
     for (_, program) in build_matching(&tests, matches)? {
@@ -69,7 +84,8 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
     if files.is_empty() {
         return Ok(Vec::new());
     }
-    let concerns = Concerns::of(&changed::with_readers(files), &crates);
+    lost::check(&crates)?;
+    let concerns = Concerns::of(&readers::with_readers(files), &crates);
     let packages: Vec<&str> = concerns.crates.iter().map(|member| member.package.as_str()).collect();
     run::step(&format!("changed crates: {packages:?}; tests of clusters: {:?}", concerns.cluster_tests));
     let mut jobs = Vec::new();
@@ -78,8 +94,7 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
     }
     for (target, program) in build_matching(&tests_in_sources(&crates), |target, test| concerns.includes(target, test))?
     {
-        let (active, _) = program.active_and_ignored(&[])?;
-        for test in active.iter().filter(|test| concerns.includes(&target, test)) {
+        for test in active_tests(&target, &program)?.iter().filter(|test| concerns.includes(&target, test)) {
             jobs.extend(jobs::of_test(&program, test, costs).into_iter().take(1));
         }
     }
@@ -141,5 +156,7 @@ mod tests {
     fn a_misspelt_name_is_refused_also_beside_a_right_one() {
         let problem = named(&["a_misspelt_name", "a_mispelt_name"], &[], &Costs::default()).err();
         assert!(problem.is_some_and(|problem| problem.contains("no test has \"a_mispelt_name\"")));
+        let problem = named(&["a_misspelt_name"], &["--exact"], &Costs::default()).err();
+        assert!(problem.is_some_and(|problem| problem.contains("as its whole name")));
     }
 }

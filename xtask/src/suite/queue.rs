@@ -88,7 +88,7 @@ fn judge<'a>(job: &'a Job, end: End, log: &Path) -> Outcome<'a> {
     let mut outcome = Outcome { job, cost: end.cost, problem: end.problem, log: log.to_owned() };
     // A test program also succeeds if it has run nothing, or if the test has called `exit`.
     let is_test = matches!(job.work, Work::Test { .. });
-    if outcome.problem.is_none() && is_test && !outcome.output().contains("test result: ok. 1 passed;") {
+    if outcome.problem.is_none() && is_test && !outcome.reports(1, 0) {
         outcome.problem = Some("the program ended without a valid result".to_owned());
     }
     outcome
@@ -144,7 +144,8 @@ mod tests {
 
     #[test]
     fn the_longest_job_is_first_and_a_failure_stops_no_other() {
-        let scripts = ["exit 101", "true", "echo 'test result: ok. 0 passed;'", "echo 'test result: ok. 1 passed;'"];
+        let passes_beside_a_daemon = r"printf 'test result: log\noklog\n. 1 passed; 0 failed;'";
+        let scripts = ["exit 101", "true", "echo 'test result: ok. 0 passed; 0 failed;'", passes_beside_a_daemon];
         let jobs: Vec<Job> = (1..)
             .zip(scripts)
             .map(|(seconds, script)| Job {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// The number of jobs that the summary names as the dearest.
 const DEAREST: usize = 10;
-/// The most lines of a failed job's output that the summary repeats. The log has all.
+/// The most lines that the summary repeats from one place in a failed job's output. The log has all.
 const FAILURE_LINES: usize = 40;
 
 /// The result of one job.
@@ -26,6 +26,12 @@ impl Outcome<'_> {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
+    /// Whether the test program has printed these counts. It writes them in one piece, but the output of its daemons
+    /// can land between the words before them.
+    pub fn reports(&self, passed: usize, failed: usize) -> bool {
+        self.output().contains(&format!(". {passed} passed; {failed} failed;"))
+    }
+
     /// The result, the times and the name, and the log of a failure.
     pub fn line(&self) -> String {
         let log = if self.problem.is_some() { format!(", see {}", self.log.display()) } else { String::new() };
@@ -36,15 +42,23 @@ impl Outcome<'_> {
         if self.problem.is_some() { "FAILED" } else { "ok" }
     }
 
-    /// The problem with the most telling lines of the output: those from the first panic on, or else the last ones.
+    /// The problem with the most telling lines of the output.
     fn failure(&self) -> Option<String> {
         let (problem, output) = (self.problem.as_ref()?, self.output());
-        let lines: Vec<&str> = output.lines().collect();
-        let panic = lines.iter().position(|line| line.contains(" panicked at "));
-        let first = panic.unwrap_or(lines.len().saturating_sub(FAILURE_LINES));
-        let shown: Vec<&str> = lines.into_iter().skip(first).take(FAILURE_LINES).collect();
+        let shown = telling_lines(&output);
         Some(format!("==> FAILED {} ({problem}), see {}\n{}\n", self.job.name, self.log.display(), shown.join("\n")))
     }
+}
+
+/// The lines after the first panic and after the last one, because the test may have expected the first. Without a
+/// panic, the last lines.
+fn telling_lines(output: &str) -> Vec<&str> {
+    let lines: Vec<&str> = output.lines().collect();
+    let mut panics = (0..lines.len()).filter(|&number| lines[number].contains(" panicked at "));
+    let first = panics.next().unwrap_or(lines.len().saturating_sub(FAILURE_LINES));
+    let parts = [first, panics.next_back().unwrap_or(first)].map(|start| start..start + FAILURE_LINES);
+    let shown = (0..lines.len()).filter(|number| parts.iter().any(|part| part.contains(number)));
+    shown.map(|number| lines[number]).collect()
 }
 
 /// A whole run.
@@ -107,6 +121,14 @@ fn row(cost: Cost, name: &str) -> String {
 mod tests {
     use super::super::steps::Step;
     use super::*;
+
+    #[test]
+    fn an_early_panic_does_not_hide_the_last_one() {
+        let log = "log\n".repeat(2 * FAILURE_LINES);
+        let output = format!("{log}a panicked at x\n{log}b panicked at y\nthe cause");
+        let shown = telling_lines(&output);
+        assert_eq!((shown[0], &shown[FAILURE_LINES..]), ("a panicked at x", &["b panicked at y", "the cause"][..]));
+    }
 
     #[test]
     fn the_summary_ends_with_the_ten_dearest_and_the_table_has_all() {

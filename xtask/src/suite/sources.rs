@@ -5,29 +5,46 @@
 
 use crate::run;
 use crate::workspace::Target;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The full names of the tests that a target may have.
 pub fn tests_of(target: &Target) -> Vec<String> {
-    let mut names = Vec::new();
-    search(&target.source, true, "", &mut names);
-    names
+    contents_of(target).tests
 }
 
-/// Adds the tests of a file and of its child modules to `names`. `prefix` is the file's module path. The child modules
+/// The files of a target, and the full names of their tests.
+#[derive(Default)]
+pub struct TargetContents {
+    pub files: Vec<PathBuf>,
+    pub tests: Vec<String>,
+}
+
+pub fn contents_of(target: &Target) -> TargetContents {
+    let mut found = TargetContents::default();
+    search(&target.source, true, "", &mut found);
+    found
+}
+
+/// Whether a line begins with the attribute of a test.
+pub fn marks_test(line: &str) -> bool {
+    ["#[test]", "#[tokio::test"].iter().any(|attribute| line.trim_start().starts_with(attribute))
+}
+
+/// Adds a file, its child modules and their tests to `found`. `prefix` is the file's module path. The child modules
 /// of a file that `owns_folder` are beside it, and those of other files are in a folder with the file's name.
-fn search(file: &Path, owns_folder: bool, prefix: &str, names: &mut Vec<String>) {
+fn search(file: &Path, owns_folder: bool, prefix: &str, found: &mut TargetContents) {
     // A missing file is left to the compiler, so that it does not stop the tests of other crates.
     let Outline { tests, modules } = Outline::of(&run::read(file).unwrap_or_default());
-    names.extend(tests.iter().map(|test| format!("{prefix}{test}")));
+    found.files.extend(file.canonicalize());
+    found.tests.extend(tests.iter().map(|test| format!("{prefix}{test}")));
     let beside = file.parent().unwrap_or(file);
     let folder = if owns_folder { beside.to_owned() } else { file.with_extension("") };
     for (module, path) in modules {
         let (prefix, place) = (format!("{prefix}{module}::"), folder.join(module.replace("::", "/")));
         match path {
-            Some(path) => search(&beside.join(path), true, &prefix, names),
-            None if place.with_extension("rs").is_file() => search(&place.with_extension("rs"), false, &prefix, names),
-            None => search(&place.join("mod.rs"), true, &prefix, names),
+            Some(path) => search(&beside.join(path), true, &prefix, found),
+            None if place.with_extension("rs").is_file() => search(&place.with_extension("rs"), false, &prefix, found),
+            None => search(&place.join("mod.rs"), true, &prefix, found),
         }
     }
 }
@@ -50,7 +67,8 @@ impl Outline {
         for line in source.lines() {
             let code = line.trim_start();
             let indentation = line.len() - code.len();
-            is_test |= code.starts_with("#[test]") || code.starts_with("#[tokio::test");
+            let code = code.split(" //").next().unwrap_or(code).trim_end();
+            is_test |= marks_test(code);
             // Before rustfmt has run, a function may be on the line of its attribute.
             let code = code.strip_prefix("#[").and_then(|rest| Some(rest.split_once("] ")?.1)).unwrap_or(code);
             let within = |name: &str| open.iter().map(|(module, _)| format!("{module}::")).collect::<String>() + name;
@@ -88,7 +106,7 @@ mod tests {
 
     #[test]
     fn an_outline_has_tests_and_modules_with_their_paths() {
-        let source = "pub(crate) mod a;\n#[path = \"x/y.rs\"]\nmod b;\nfn helper() {\n}\nmod inner {\n    mod c;\n    \
+        let source = "pub(crate) mod a; // b\n#[path = \"x/y.rs\"]\nmod b;\nfn helper() {\n}\nmod inner {\n    mod c;\n    \
                       #[tokio::test(start_paused = true)]\n    #[ignore]\n    async fn one() {\n    }\n}\n#[test] fn two() {}";
         let modules = [("a", None), ("b", Some("x/y.rs")), ("inner::c", None)];
         let modules = modules.map(|(name, path)| (name.to_owned(), path.map(str::to_owned))).into();
