@@ -267,14 +267,17 @@ impl Cache {
     /// Waits until the cache has all changes up to a revision.
     ///
     /// # Errors
-    /// When it takes longer than 5 s.
+    /// When it takes longer than 5 s. The message tells a slow feed from one that stands still.
     pub async fn reach(&self, revision: i64) -> Result<(), ApiError> {
-        let mut known = self.revision.subscribe();
+        let (before, mut known) = (self.revision(), self.revision.subscribe());
         let reached = tokio::time::timeout(CATCH_UP, known.wait_for(|known| *known >= revision)).await;
         match reached {
             Ok(Ok(_)) => Ok(()),
             _ => {
-                let why = self.trouble().unwrap_or_else(|| "the cache is behind".into());
+                let why = self.trouble().unwrap_or_else(|| match self.revision() {
+                    now if now == before => format!("the cache is behind, and stands still at revision {now}"),
+                    now => format!("the cache is behind, and has only come from revision {before} to {now}"),
+                });
                 Err(ApiError::Unavailable(format!("revision {revision} was not reached within 5 s: {why}")))
             }
         }

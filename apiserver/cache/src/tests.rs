@@ -580,3 +580,15 @@ async fn a_watch_can_skip_the_changes_that_mean_nothing_to_a_scheduler() {
         assert_eq!(events_after(change).await, format!("~a@{revision}>{revision}"));
     }
 }
+
+#[tokio::test]
+async fn a_cache_that_is_behind_says_whether_it_moves() {
+    let [stuck, slow] = [(); 2].map(|()| cache(Limits::default()));
+    stuck.set_trouble(None);
+    slow.set_trouble(None);
+    let one_change = async { slow.apply(vec![put(11, "a", "", "web")], 11) };
+    let (stuck, slow, ()) = tokio::join!(biased; stuck.reach(12), slow.reach(12), one_change);
+    let [stuck, slow] = [stuck, slow].map(|result| result.expect_err("revision 12 never comes").to_string());
+    assert!(stuck.contains("stands still at revision 10"), "{stuck}");
+    assert!(slow.contains("from revision 10 to 11"), "{slow}");
+}
