@@ -46,7 +46,7 @@ pub fn run<'a>(
     mut on_end: impl FnMut(&Outcome<'a>),
 ) -> Result<Vec<Outcome<'a>>, String> {
     let mut waiting = jobs.to_vec();
-    waiting.sort_by(|a, b| b.cost.wall_seconds.total_cmp(&a.cost.wall_seconds));
+    sort(&mut waiting);
     let (mut running, mut outcomes): (Vec<Running<'a>>, _) = (Vec::new(), Vec::new());
     while !waiting.is_empty() || !running.is_empty() {
         let ages: Vec<(&Job, Duration)> = running.iter().map(|run| (run.job, run.process.age())).collect();
@@ -68,7 +68,13 @@ pub fn run<'a>(
     Ok(outcomes)
 }
 
-/// The position of the waiting job that starts now, if one does. `running` has each running job with its age.
+/// Puts the jobs that need no room first, and then the longest ones.
+fn sort(jobs: &mut [&Job]) {
+    jobs.sort_by(|a, b| b.is_idle().cmp(&a.is_idle()).then(b.cost.wall_seconds.total_cmp(&a.cost.wall_seconds)));
+}
+
+/// The position of the waiting job that starts now, if one does. `waiting` has the order of [`sort`], and `running` has
+/// each running job with its age.
 fn next(waiting: &[&Job], running: &[(&Job, Duration)], capacity: Capacity) -> Option<usize> {
     if running.len() >= capacity.max_jobs {
         return None;
@@ -76,7 +82,8 @@ fn next(waiting: &[&Job], running: &[(&Job, Duration)], capacity: Capacity) -> O
     let load: f64 = running.iter().map(|(job, age)| weight(job, *age)).sum();
     let has_room = load < FULL * capacity.cores as f64;
     let is_free = |job: &Job| job.lock().is_none() || running.iter().all(|(other, _)| other.lock() != job.lock());
-    waiting.iter().position(|job| (has_room || job.is_idle()) && is_free(job))
+    // This runs at each poll, so a full queue must not look at its thousands of jobs.
+    waiting.iter().take_while(|job| has_room || job.is_idle()).position(|job| is_free(job))
 }
 
 fn weight(job: &Job, age: Duration) -> f64 {
@@ -128,7 +135,9 @@ mod tests {
     #[test]
     fn lints_need_no_room_and_jobs_with_one_lock_take_turns() {
         let [heavy, lints, rustdoc] = [Step::Unit, Step::Lints, Step::Rustdoc].map(|step| job(step, 2.0));
-        assert_eq!(next(&[&heavy, &lints], &[(&heavy, OLD)], TWO_CORES), Some(1));
+        let mut waiting = [&heavy, &lints];
+        sort(&mut waiting);
+        assert_eq!(next(&waiting, &[(&heavy, OLD)], TWO_CORES).map(|index| waiting[index].step), Some(Step::Lints));
         assert_eq!(next(&[&rustdoc, &heavy], &[(&lints, OLD)], TWO_CORES), Some(1));
         let [compose, on_etcd] = [Step::Compose, Step::ComposeOnEtcd].map(|step| job(step, 0.1));
         assert_eq!(next(&[&on_etcd], &[(&compose, OLD)], TWO_CORES), None);
