@@ -87,12 +87,7 @@ fn who_takes_too_much_disk_is_evicted_and_nobody_else() {
 #[test]
 fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
     on_a_node(|| async {
-        // With this threshold, the memory always counts as short, because some is always in use. The interval is long,
-        // so that all three pods run before the first check, even on a slow machine.
-        let mut node = Node::new().await;
-        node.flags.retain(|flag| flag != "--eviction-hard=");
-        let flags = ["--eviction-hard=memory.available<100%", "--housekeeping-interval-ms=15000"];
-        node.flags.extend(flags.map(str::to_owned));
+        let mut node = Node::with_agent().await;
         let with_request = |uid: &str, memory: &str, priority: i32| {
             let mut pod = scripts(uid, "Always", 30, &[("a:app", "sleep 1000")]);
             pod.spec_mut().priority = Some(priority);
@@ -101,7 +96,7 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
             pod.spec_mut().containers[0].resources = Some(resources);
             pod
         };
-        // The agent gets all pods before its first check, so that only the rules decide the order of eviction.
+        // All pods run before the memory is short, so that only the rules decide the order of eviction.
         for pod in [
             with_request("uid-modest", "512Mi", 0),
             with_request("uid-over", "4Ki", 100),
@@ -109,6 +104,15 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
         ] {
             node.api.put(pod).await;
         }
+        for uid in ["uid-modest", "uid-over", "uid-critical"] {
+            node.wait_running(uid).await;
+        }
+        node.end(Signal::SIGTERM);
+        // With this threshold, the memory always counts as short, because some is always in use. The interval is long,
+        // so that the new agent has adopted the pods before its first check.
+        node.flags.retain(|flag| flag != "--eviction-hard=");
+        let flags = ["--eviction-hard=memory.available<100%", "--housekeeping-interval-ms=15000"];
+        node.flags.extend(flags.map(str::to_owned));
         node.start(&[]);
         let first = wait_evicted(&node, "uid-over").await;
         let start = "The node was low on resource: memory. Threshold quantity: ";
@@ -123,11 +127,11 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
         let second = wait_evicted(&node, "uid-modest").await;
         assert!(!second.message.contains("Container app"), "{}", second.message);
         let has_pressure = || {
-            let status = node.api.node_status()?;
+            let status = node.api.latest_node_status()?;
             let short = status.conditions.iter().find(|condition| condition.r#type == "MemoryPressure")?;
             (short.status == "True").then_some(())
         };
-        node.api.wait_for("MemoryPressure", has_pressure, || format!("{:?}", node.api.node_status())).await;
+        node.api.wait_for("MemoryPressure", has_pressure, || format!("{:?}", node.api.latest_node_status())).await;
         assert_eq!(node.api.status("uid-critical").expect("known").phase, "Running");
         for uid in ["uid-modest", "uid-over", "uid-critical"] {
             node.api.delete(uid, 1).await;

@@ -27,6 +27,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Maximum number of messages that wait to be sent to the agent. Tests send few.
 const QUEUE: usize = 256;
+/// The agent ends its session after three silent intervals, and an emulated machine can stand still for five seconds.
+const HEARTBEAT_INTERVAL_MS: i64 = 3000;
 
 #[derive(Default)]
 struct State {
@@ -37,11 +39,11 @@ struct State {
     finished: Vec<String>,
     reports: Vec<PodStatusReport>,
     events: Vec<EventReport>,
-    node_status: Option<NodeStatus>,
     /// The node's status from the last registration or report.
     latest_node_status: Option<NodeStatus>,
     session: Option<mpsc::Sender<Result<ServerMessage, Status>>>,
-    tunnels: HashMap<String, oneshot::Sender<Tunnel>>,
+    /// The requests that wait for their tunnels. Each new session gets them again, because the last may have lost them.
+    tunnels: HashMap<String, (OpenStream, oneshot::Sender<Tunnel>)>,
     sessions: usize,
     next_stream: usize,
 }
@@ -140,11 +142,6 @@ impl FakeApi {
             .await;
     }
 
-    /// The node's last status report since its registration.
-    pub fn node_status(&self) -> Option<NodeStatus> {
-        self.state.lock().expect("lock").node_status.clone()
-    }
-
     /// The node's status in its last registration or report.
     pub fn latest_node_status(&self) -> Option<NodeStatus> {
         self.state.lock().expect("lock").latest_node_status.clone()
@@ -220,20 +217,15 @@ impl FakeApi {
     /// As [`Self::open`], with the party whose share of the node's streams the request uses.
     pub async fn open_for(&self, party: &str, pod_uid: &str, request: open_stream::Request) -> Tunnel {
         let (sender, receiver) = oneshot::channel();
-        let stream_id = {
+        let open = {
             let mut state = self.state.lock().expect("lock");
             state.next_stream += 1;
-            let id = format!("stream-{}", state.next_stream);
-            state.tunnels.insert(id.clone(), sender);
-            id
+            let stream_id = format!("stream-{}", state.next_stream);
+            let open = OpenStream { stream_id, pod_uid: pod_uid.into(), request: Some(request), party: party.into() };
+            state.tunnels.insert(open.stream_id.clone(), (open.clone(), sender));
+            open
         };
-        self.send_to_agent(ToAgent::OpenStream(OpenStream {
-            stream_id,
-            pod_uid: pod_uid.into(),
-            request: Some(request),
-            party: party.into(),
-        }))
-        .await;
+        self.send_to_agent(ToAgent::OpenStream(open)).await;
         // In an emulated machine, the agent can need seconds to connect while sixty programs start.
         tokio::time::timeout(super::PATIENCE, receiver).await.expect("a tunnel in time").expect("tunnel")
     }
@@ -282,8 +274,7 @@ impl FakeApi {
                 None
             }
             FromAgent::NodeStatus(status) => {
-                state.latest_node_status = Some(status.clone());
-                state.node_status = Some(status);
+                state.latest_node_status = Some(status);
                 None
             }
             FromAgent::Hello(_) | FromAgent::LeaseRequest(_) => None,
@@ -305,7 +296,7 @@ impl Nodes for FakeApi {
         Ok(Response::new(RegisterResponse {
             node,
             pod_cidr: self.pod_cidr.clone(),
-            heartbeat_interval_ms: 1000,
+            heartbeat_interval_ms: HEARTBEAT_INTERVAL_MS,
             ..RegisterResponse::default()
         }))
     }
@@ -318,17 +309,17 @@ impl Nodes for FakeApi {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let mut incoming = request.into_inner();
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let (sources, items) = {
+        let first_messages: Vec<ToAgent> = {
             let mut state = self.state.lock().expect("lock");
             state.session = Some(sender.clone());
             state.sessions += 1;
-            (state.sources.values().cloned().collect::<Vec<_>>(), state.pods.values().cloned().collect())
+            let snapshot = PodList { items: state.pods.values().cloned().collect(), ..PodList::default() };
+            let requests = state.tunnels.values().map(|(open, _)| ToAgent::OpenStream(open.clone()));
+            state.sources.values().cloned().chain([ToAgent::Snapshot(snapshot)]).chain(requests).collect()
         };
-        for source in sources {
-            let _ = sender.send(Ok(ServerMessage { message: Some(source) })).await;
+        for message in first_messages {
+            let _ = sender.send(Ok(ServerMessage { message: Some(message) })).await;
         }
-        let snapshot = ToAgent::Snapshot(PodList { items, ..PodList::default() });
-        let _ = sender.send(Ok(ServerMessage { message: Some(snapshot) })).await;
         let api = self.clone();
         tokio::spawn(async move {
             while let Ok(Some(message)) = incoming.message().await {
@@ -350,7 +341,7 @@ impl Nodes for FakeApi {
         };
         let (sender, receiver) = mpsc::channel(16);
         let waiting = self.state.lock().expect("lock").tunnels.remove(&id);
-        let waiting = waiting.ok_or_else(|| Status::not_found("nobody waits for this stream"))?;
+        let (_, waiting) = waiting.ok_or_else(|| Status::not_found("nobody waits for this stream"))?;
         let _ = waiting.send(Tunnel { incoming, sender });
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
