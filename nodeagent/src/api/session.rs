@@ -262,9 +262,9 @@ impl Sessions {
         sender: mpsc::Sender<AgentMessage>,
         heartbeat_ms: u64,
     ) -> Result<Infallible, SessionError> {
-        let mut heartbeats = super::heartbeats::every(Duration::from_millis(heartbeat_ms));
-        let patience = Duration::from_millis(heartbeat_ms * 3).max(Duration::from_secs(3));
-        let mut last_heard = Instant::now();
+        let period = Duration::from_millis(heartbeat_ms);
+        let mut heartbeats = super::heartbeats::every(period);
+        let mut silence = super::heartbeats::Silence::new(period, Instant::now());
         let mut sequence = 0;
         self.leases.begin_session();
         loop {
@@ -273,7 +273,7 @@ impl Sessions {
                 message = incoming.message() => {
                     let message = message.map_err(call("session"))?;
                     let ended = || tonic::Status::unavailable("the API server ended the session");
-                    last_heard = Instant::now();
+                    silence.end(Instant::now());
                     handler.receive(server, message.ok_or_else(ended).map_err(call("session"))?).await;
                 }
                 // Cancel safe, as the trait demands.
@@ -294,8 +294,8 @@ impl Sessions {
                 }
                 // Cancel safe: a tick that was not taken comes again.
                 _ = heartbeats.tick() => {
-                    if last_heard.elapsed() > patience {
-                        return Err(SessionError::Silent(last_heard.elapsed().as_millis()));
+                    if let Some(too_long) = silence.count_heartbeat(Instant::now()) {
+                        return Err(SessionError::Silent(too_long.as_millis()));
                     }
                     if !self.leases.heartbeat(crate::clock::boot_ms()) {
                         return Err(SessionError::NoLease);
