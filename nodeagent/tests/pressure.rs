@@ -2,7 +2,7 @@
 //! the agent evicts or refuses, and the messages.
 
 use crate::support::*;
-use minipod_proto::v1::{Pod, PodStatus, ResourceRequirements};
+use minipod_proto::v1::{NodeStatus, Pod, PodStatus, ResourceRequirements};
 use nix::sys::signal::Signal;
 
 const FAST_HOUSEKEEPING: &str = "--housekeeping-interval-ms=300";
@@ -22,6 +22,14 @@ async fn wait_evicted(node: &Node, uid: &str) -> PodStatus {
     assert_eq!((condition.reason.as_str(), &condition.message), ("TerminationByKubelet", &status.message));
     node.wait_event(uid, "Evicted").await;
     status
+}
+
+async fn wait_memory_pressure(node: &Node, status: impl Fn() -> Option<NodeStatus>) {
+    let has_pressure = || {
+        let short = status()?.conditions.into_iter().find(|condition| condition.r#type == "MemoryPressure")?;
+        (short.status == "True").then_some(())
+    };
+    node.api.wait_for("MemoryPressure", has_pressure, || format!("{:?}", status())).await;
 }
 
 fn set_disk_limit(pod: &mut Pod, container: usize, amount: &str) {
@@ -126,12 +134,7 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
         assert_eq!(modest.phase, "Running", "one pod at a time, and this one keeps to its request");
         let second = wait_evicted(&node, "uid-modest").await;
         assert!(!second.message.contains("Container app"), "{}", second.message);
-        let has_pressure = || {
-            let status = node.api.latest_node_status()?;
-            let short = status.conditions.iter().find(|condition| condition.r#type == "MemoryPressure")?;
-            (short.status == "True").then_some(())
-        };
-        node.api.wait_for("MemoryPressure", has_pressure, || format!("{:?}", node.api.latest_node_status())).await;
+        wait_memory_pressure(&node, || node.api.latest_node_status()).await;
         assert_eq!(node.api.status("uid-critical").expect("known").phase, "Running");
         for uid in ["uid-modest", "uid-over", "uid-critical"] {
             node.api.delete(uid, 1).await;
@@ -140,6 +143,18 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
         for uid in ["uid-modest", "uid-over", "uid-critical"] {
             node.wait_gone(uid).await;
         }
+    });
+}
+
+#[test]
+fn a_shortage_of_memory_is_in_the_reports_after_the_registration() {
+    on_a_node(|| async {
+        let mut node = Node::new().await;
+        node.flags.retain(|flag| flag != "--eviction-hard=");
+        node.flags.push("--eviction-hard=memory.available<100%".to_owned());
+        node.start(&[]);
+        // A new node reports once its network is ready.
+        wait_memory_pressure(&node, || node.api.node_status()).await;
     });
 }
 

@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Maximum number of messages that wait to be sent to the agent. Tests send few.
 const QUEUE: usize = 256;
-/// The agent ends its session after three silent intervals, and an emulated machine can stand still for five seconds.
+/// The agent ends its session after three silent intervals, and in an emulated machine this server can lag by seconds.
 const HEARTBEAT_INTERVAL_MS: i64 = 3000;
 
 #[derive(Default)]
@@ -39,6 +39,7 @@ struct State {
     finished: Vec<String>,
     reports: Vec<PodStatusReport>,
     events: Vec<EventReport>,
+    node_status: Option<NodeStatus>,
     /// The node's status from the last registration or report.
     latest_node_status: Option<NodeStatus>,
     session: Option<mpsc::Sender<Result<ServerMessage, Status>>>,
@@ -140,6 +141,11 @@ impl FakeApi {
         let meta = pod.metadata.expect("metadata");
         self.send_to_agent(ToAgent::PodGone(PodGone { namespace: meta.namespace, name: meta.name, uid: meta.uid }))
             .await;
+    }
+
+    /// The node's last status report. A registration does not count.
+    pub fn node_status(&self) -> Option<NodeStatus> {
+        self.state.lock().expect("lock").node_status.clone()
     }
 
     /// The node's status in its last registration or report.
@@ -274,7 +280,8 @@ impl FakeApi {
                 None
             }
             FromAgent::NodeStatus(status) => {
-                state.latest_node_status = Some(status);
+                state.latest_node_status = Some(status.clone());
+                state.node_status = Some(status);
                 None
             }
             FromAgent::Hello(_) | FromAgent::LeaseRequest(_) => None,
