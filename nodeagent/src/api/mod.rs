@@ -11,6 +11,7 @@ mod rotation;
 pub mod routes;
 pub mod servers;
 pub mod session;
+mod silence;
 pub mod sources;
 pub mod starts;
 pub mod tokens;

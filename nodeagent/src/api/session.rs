@@ -264,7 +264,7 @@ impl Sessions {
     ) -> Result<Infallible, SessionError> {
         let period = Duration::from_millis(heartbeat_ms);
         let mut heartbeats = super::heartbeats::every(period);
-        let mut silence = super::heartbeats::Silence::new(period, Instant::now());
+        let mut silence = super::silence::Silence::new(period, Instant::now());
         let mut sequence = 0;
         self.leases.begin_session();
         loop {
