@@ -5,6 +5,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use minipod_proto::node_loss;
 use minipod_proto::v1::{ObjectMeta, Pod};
@@ -51,9 +52,13 @@ pub fn saved_pods(paths: &Paths) -> Vec<Pod> {
 /// without a deadline. Nothing would end them on a lost node, so the API server must not move them.
 #[must_use]
 pub fn without_deadline(paths: &Paths) -> BTreeSet<String> {
+    /// The wait for supervisors that are just starting. It is short, because the other pods' leases run meanwhile.
+    const PATIENCE: Duration = Duration::from_secs(3);
+    let wait_until = Instant::now() + PATIENCE;
     let is_movable_without_deadline = |uid: &Uid| {
         let dir = paths.pod(uid).run;
-        super::shim::lacks_deadline(&dir) && record::load_spec(&dir).is_some_and(|pod| node_loss::is_movable(&pod))
+        record::load_spec(&dir).is_some_and(|pod| node_loss::is_movable(&pod))
+            && super::shim::lacks_deadline(&dir, wait_until)
     };
     uids_in(&paths.pods_run()).into_iter().filter(is_movable_without_deadline).map(|uid| uid.0).collect()
 }

@@ -7,8 +7,9 @@
 use std::sync::Mutex;
 
 use minipod_podshim::protocol::{
-    FEATURE_LEVEL, IdRange, Mount, Refused, Request, Response, State, Window, put_frame, take_frame,
+    FEATURE_LEVEL, IdRange, Mount, Refused, Request, Response, State, Window, files, put_frame, take_frame,
 };
+use nix::fcntl::{Flock, FlockArg};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 
@@ -138,15 +139,34 @@ async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
 
 #[test]
 fn a_pod_of_an_older_agent_or_supervisor_lacks_a_deadline() {
-    use minipod_podshim::protocol::{State, files};
-
     let dir = tempfile::tempdir().expect("a directory");
-    assert!(!super::lacks_deadline(dir.path()), "nothing runs yet");
+    assert!(!super::lacks_deadline(dir.path(), Instant::now()), "nothing runs yet");
     for (version, sandbox, has_deadline, lacks) in
         [(7, 0, false, true), (8, 0, false, false), (8, 1, false, true), (8, 1, true, false)]
     {
         let state = State { version, sandbox, has_deadline, ..State::default() };
         std::fs::write(dir.path().join(files::STATE), prost::Message::encode_to_vec(&state)).expect("written");
-        assert_eq!(super::lacks_deadline(dir.path()), lacks, "{state:?}");
+        assert_eq!(super::lacks_deadline(dir.path(), Instant::now()), lacks, "{state:?}");
     }
+}
+
+#[test]
+fn a_pod_keeps_its_deadline_if_the_agent_dies_while_the_supervisor_starts() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let lacks_after = |seconds| super::lacks_deadline(dir.path(), Instant::now() + Duration::from_secs(seconds));
+    let lock = || std::fs::File::create(dir.path().join(files::LOCK)).expect("a lock file");
+    lock();
+    assert!(!lacks_after(0), "the supervisor has died before its first state");
+    std::fs::write(dir.path().join(files::NEW_STATE), "").expect("written");
+    assert!(!lacks_after(0), "it has died while it wrote that state");
+
+    let _alive = Flock::lock(lock(), FlockArg::LockExclusive).expect("locked");
+    assert!(lacks_after(0), "a living supervisor without a state may be an old one");
+    std::thread::scope(|scope| {
+        let verdict = scope.spawn(|| lacks_after(90));
+        std::thread::sleep(Duration::from_millis(50));
+        let state = State { version: super::DEADLINE_SINCE, ..State::default() };
+        std::fs::write(dir.path().join(files::STATE), prost::Message::encode_to_vec(&state)).expect("written");
+        assert!(!verdict.join().expect("a verdict"), "the agent waits for a state that comes late");
+    });
 }

@@ -24,7 +24,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use minipod_podshim::cleanup::{self, Presence};
 use minipod_podshim::program::Program;
@@ -157,7 +157,7 @@ impl Shim {
     /// Finds the supervisor of a pod. A supervisor that runs but does not answer counts as dead, and the cleanup kills
     /// it.
     pub async fn find(paths: &PodPaths) -> FoundShim {
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         loop {
             let error = match cleanup::presence(&paths.run) {
                 Ok(Presence::Never) => return FoundShim::Never,
@@ -443,12 +443,22 @@ impl Shim {
 /// Whether the supervisor in a pod's run directory may keep its containers running when the node loses contact with the
 /// API servers. A deadline prevents that: it is the time at which the supervisor ends the pod unless the pod's lease is
 /// renewed. Returns `true` if the supervisor is too old for deadlines, if its sandbox was created without a deadline,
-/// or if its state cannot be read.
+/// or if it lives and has no readable state by `wait_until`. Blocks while a supervisor starts.
 #[must_use]
-pub fn lacks_deadline(dir: &Path) -> bool {
-    match cleanup::saved_state(dir) {
-        Some(state) => state.version < DEADLINE_SINCE || (state.sandbox > 0 && !state.has_deadline),
-        None => !matches!(cleanup::presence(dir), Ok(Presence::Never)),
+pub fn lacks_deadline(dir: &Path, wait_until: Instant) -> bool {
+    loop {
+        // A file that is not written yet reads as version 0.
+        if let Some(state) = cleanup::saved_state(dir).filter(|state| state.version > 0) {
+            return state.version < DEADLINE_SINCE || (state.sandbox > 0 && !state.has_deadline);
+        }
+        // A supervisor saves its state before it serves a request. So one that has died without it has started nothing.
+        if matches!(cleanup::presence(dir), Ok(Presence::Never | Presence::Dead)) {
+            return false;
+        }
+        if Instant::now() >= wait_until {
+            return true;
+        }
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 
