@@ -556,7 +556,8 @@ fn a_load_test_and_a_wall_of_logs_keep_nobody_out() {
             open_tunnels.push(port(&node, uid, 8080).await);
             let follow = LogsRequest { follow: true, ..LogsRequest::default() };
             let mut log = node.api.open(uid, Request::Logs(follow)).await;
-            assert!(matches!(log.next().await, Some(Frame::Data(_))));
+            let first = log.next().await;
+            assert!(matches!(first, Some(Frame::Data(_))), "after {} tunnels: {first:?}", open_tunnels.len());
             open_tunnels.push(log);
         }
         let (stdout, _, end) = output(&mut node.api.open(uid, exec_request("app", &["echo", "in"], false)).await).await;

@@ -61,7 +61,8 @@ impl Tunnel {
     }
 
     pub async fn next(&mut self) -> Option<Frame> {
-        tokio::time::timeout(super::PATIENCE, self.incoming.message()).await.expect("tunnel is silent").ok()??.frame
+        let message = tokio::time::timeout(super::PATIENCE, self.incoming.message()).await.expect("tunnel is silent");
+        message.inspect_err(|status| eprintln!("a tunnel broke: {status:?}")).ok()??.frame
     }
 }
 
