@@ -61,8 +61,8 @@ pub enum Guest<'a> {
 pub enum Time {
     /// The machine's time passes as fast as the host's.
     Real,
-    /// Each instruction takes 2 ns, however slow the emulation is. A whole cluster needs that: with the time of a slow
-    /// or busy host, its nodes lose their leases.
+    /// Each instruction takes 2 ns, however slow the emulation is. With the time of a slow or busy host, nodes lose
+    /// their leases, sessions and tunnels.
     Counted,
 }
 

@@ -21,8 +21,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Time limit of a run of all suites, on two emulated cores. If the machine's power is cut, the limit applies to each
-/// boot.
+/// Time limit of a run of all suites. If the machine's power is cut, the limit applies to each boot.
 const FULL_TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
 /// Time limit of the selection that `cargo xtask test` runs. A slow CI machine still finishes within it.
 const QUICK_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
@@ -114,7 +113,7 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
         ["--nfs"] => return suites(&[NFS], &[], Boot { time: Time::Counted, ..FULL }),
         _ => {}
     }
-    suites(ALL, filters, FULL)
+    suites(ALL, filters, Boot { time: Time::Counted, ..FULL })
 }
 
 /// Installs qemu and fetches the machine's kernel, if they are missing.
