@@ -107,13 +107,13 @@ const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapt
 pub fn test(filters: &[&str]) -> Result<(), String> {
     match filters {
         ["--quick"] => return test(&["--selection"]).and(test(&["--clock"])),
-        ["--selection"] => return suites(SELECTION, &[], QUICK),
-        ["--clock"] => return suites(&[CLOCK], &[], Boot { time: Time::Counted, ..QUICK }),
-        ["--power"] => return suites(POWER, &[], Boot { has_power_cuts: true, ..FULL }),
-        ["--nfs"] => return suites(&[NFS], &[], Boot { time: Time::Counted, ..FULL }),
+        ["--selection"] => return suites(SELECTION, &[], Boot { time: Time::Real, ..QUICK }),
+        ["--clock"] => return suites(&[CLOCK], &[], QUICK),
+        ["--power"] => return suites(POWER, &[], Boot { has_power_cuts: true, time: Time::Real, ..FULL }),
+        ["--nfs"] => return suites(&[NFS], &[], FULL),
         _ => {}
     }
-    suites(ALL, filters, Boot { time: Time::Counted, ..FULL })
+    suites(ALL, filters, FULL)
 }
 
 /// Installs qemu and fetches the machine's kernel, if they are missing.
@@ -131,7 +131,7 @@ pub fn install() -> Result<(), String> {
 /// # Errors
 /// As [`test()`].
 pub fn clock(chaos_seed: u64) -> Result<(), String> {
-    suites(&[CLOCK], &[], Boot { chaos_seed, time: Time::Counted, ..FULL })
+    suites(&[CLOCK], &[], Boot { chaos_seed, ..FULL })
 }
 
 /// The settings of a machine.
@@ -143,7 +143,7 @@ struct Boot {
     time: Time,
 }
 
-const FULL: Boot = Boot { time_limit: FULL_TIME_LIMIT, has_power_cuts: false, chaos_seed: 1, time: Time::Real };
+const FULL: Boot = Boot { time_limit: FULL_TIME_LIMIT, has_power_cuts: false, chaos_seed: 1, time: Time::Counted };
 const QUICK: Boot = Boot { time_limit: QUICK_TIME_LIMIT, ..FULL };
 
 /// Runs suites in a new machine.
