@@ -24,6 +24,12 @@ async fn wait_evicted(node: &Node, uid: &str) -> PodStatus {
     status
 }
 
+/// With this threshold, the memory always counts as short, because some is always in use.
+fn make_memory_short(node: &mut Node) {
+    node.flags.retain(|flag| flag != "--eviction-hard=");
+    node.flags.push("--eviction-hard=memory.available<100%".to_owned());
+}
+
 async fn wait_memory_pressure(node: &Node, status: impl Fn() -> Option<NodeStatus>) {
     let has_pressure = || {
         let short = status()?.conditions.into_iter().find(|condition| condition.r#type == "MemoryPressure")?;
@@ -116,11 +122,9 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
             node.wait_running(uid).await;
         }
         node.end(Signal::SIGTERM);
-        // With this threshold, the memory always counts as short, because some is always in use. The interval is long,
-        // so that the new agent has adopted the pods before its first check.
-        node.flags.retain(|flag| flag != "--eviction-hard=");
-        let flags = ["--eviction-hard=memory.available<100%", "--housekeeping-interval-ms=15000"];
-        node.flags.extend(flags.map(str::to_owned));
+        // The interval is long, so that the new agent has adopted the pods before its first check.
+        node.flags.push("--housekeeping-interval-ms=15000".to_owned());
+        make_memory_short(&mut node);
         node.start(&[]);
         let first = wait_evicted(&node, "uid-over").await;
         let start = "The node was low on resource: memory. Threshold quantity: ";
@@ -150,8 +154,7 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
 fn a_shortage_of_memory_is_in_the_reports_after_the_registration() {
     on_a_node(|| async {
         let mut node = Node::new().await;
-        node.flags.retain(|flag| flag != "--eviction-hard=");
-        node.flags.push("--eviction-hard=memory.available<100%".to_owned());
+        make_memory_short(&mut node);
         node.start(&[]);
         // A new node reports once its network is ready.
         wait_memory_pressure(&node, || node.api.node_status()).await;
@@ -167,11 +170,9 @@ fn a_node_that_is_short_takes_only_who_it_must_and_keeps_whom_it_has() {
         node.wait_running("uid-admit-early").await;
         let before = node.processes("uid-admit-early");
         node.end(Signal::SIGTERM);
-        // With this threshold, the memory always counts as short, because some is always in use. The agent checks at
-        // its start and then not again during this test, so it evicts no pod.
-        node.flags.retain(|flag| flag != "--eviction-hard=");
-        let flags = ["--eviction-hard=memory.available<100%", "--housekeeping-interval-ms=3600000"];
-        node.flags.extend(flags.map(str::to_owned));
+        // The agent checks at its start and then not again during this test, so it evicts no pod.
+        node.flags.push("--housekeeping-interval-ms=3600000".to_owned());
+        make_memory_short(&mut node);
         node.start(&[]);
         let mut with_request = sleeper("uid-admit-asks");
         let requests = [("memory".to_owned(), "4Ki".to_owned())].into();
