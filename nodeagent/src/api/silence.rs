@@ -48,5 +48,7 @@ mod tests {
         assert_eq!(verdicts(&mut silence, [5, 10, 16]), [None, None, Some(16)]);
         silence.end(at(20));
         assert_eq!(verdicts(&mut silence, [80, 85, 90]), [None, None, Some(70)], "the agent stood still for a minute");
+        silence.end(at(100));
+        assert_eq!(verdicts(&mut silence, [105, 110, 115]), [None; 3], "three periods are still in time");
     }
 }
