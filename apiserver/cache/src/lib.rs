@@ -437,7 +437,7 @@ impl Cache {
         self.read().namespaces_relabelled
     }
 
-    /// When this server last heard that another API server than `own` holds a node's session.
+    /// When this server last heard that another API server than `own` has contact with a node.
     pub fn contact_elsewhere(&self, node: &str, own: &str) -> Option<Instant> {
         let state = self.read();
         let others = state.replicas.iter().filter(|(id, _)| *id != own);
@@ -446,7 +446,9 @@ impl Cache {
         let holding = others.filter(|(_, seen)| seen.nodes.binary_search_by(|known| known.as_str().cmp(node)).is_ok());
         // A session that has just begun is in no summary yet, but has a record.
         let begun = state.sessions.get(node).filter(|seen| seen.record.replica != own).map(|seen| seen.at);
-        holding.map(|(_, seen)| seen.at).chain(begun).max()
+        // An agent registers before its session begins. The only trace of that is the end of the node's mark.
+        let returned = state.node_returns.get(node).copied();
+        holding.map(|(_, seen)| seen.at).chain(begun).chain(returned).max()
     }
 
     /// The last summaries of all API servers, this one included, by id.

@@ -11,6 +11,7 @@ use minipod_apiserver_storage::{error::ApiError, ledger::Ledger};
 use minipod_proto::{
     Kind,
     disruption::Counted,
+    node_loss,
     v1::{Pod, object, watch_event::Type},
 };
 use tokio::sync::mpsc;
@@ -58,6 +59,8 @@ pub(super) struct State {
     decoded: VecDeque<(Kind, Weak<Entry>)>,
     /// Names of the nodes that have a `NoExecute` taint or are marked as silent.
     pub troubled_nodes: BTreeSet<String>,
+    /// When this server last saw each node return from silence.
+    pub node_returns: HashMap<String, Instant>,
     /// Keys of the bound pods, by node.
     pub pods_by_node: HashMap<String, BTreeSet<String>>,
     pub ledgers: HashMap<String, (Arc<Ledger>, i64)>,
@@ -147,6 +150,7 @@ impl State {
             history: History::default(),
             decoded: VecDeque::new(),
             troubled_nodes: BTreeSet::new(),
+            node_returns: HashMap::new(),
             pods_by_node: HashMap::new(),
             ledgers: HashMap::new(),
             replicas: HashMap::new(),
@@ -284,6 +288,7 @@ impl State {
         (self.dependents, self.leader) = Default::default();
         self.pods_by_node.clear();
         self.troubled_nodes.clear();
+        self.node_returns.clear();
         self.counts = Counts::default();
         self.ledgers.clear();
         self.replicas.clear();
@@ -464,13 +469,25 @@ impl State {
         }
     }
 
-    /// Updates the indexes by owner and by node, and the set of troubled nodes.
+    /// Updates the set of troubled nodes, and the times of their returns.
+    fn index_node(&mut self, name: &str, before: Option<&Entry>, after: Option<&Entry>) {
+        if after.is_some_and(|entry| entry.outline.is_troubled_node) {
+            self.troubled_nodes.insert(name.to_owned());
+        } else {
+            self.troubled_nodes.remove(name);
+        }
+        if after.is_none() {
+            self.node_returns.remove(name);
+        } else if before.is_some_and(has_mark_of_silence) && !after.is_some_and(has_mark_of_silence) {
+            self.node_returns.insert(name.to_owned(), Instant::now());
+        }
+    }
+
+    /// Updates the indexes by owner and by node.
     fn index(&mut self, kind: Kind, key: &str, before: Option<&Entry>, after: Option<&Entry>) {
         self.dependents.change(kind, before, after);
-        if after.is_some_and(|entry| entry.outline.is_troubled_node) {
-            self.troubled_nodes.insert(key.to_owned());
-        } else if kind == Kind::Node {
-            self.troubled_nodes.remove(key);
+        if kind == Kind::Node {
+            self.index_node(key, before, after);
         }
         let (old, new) = (before.map_or("", Entry::node), after.map_or("", Entry::node));
         if kind != Kind::Pod || old == new {
@@ -540,4 +557,10 @@ impl State {
 
 fn pod_of(entry: Option<&Entry>) -> Option<&Pod> {
     entry.and_then(|entry| entry.object.as_pod())
+}
+
+/// A node that is not ready for another reason has only the taint.
+fn has_mark_of_silence(entry: &Entry) -> bool {
+    let is_marked = |node| node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some();
+    entry.outline.is_troubled_node && entry.object.as_node().is_some_and(is_marked)
 }

@@ -1,5 +1,5 @@
 use minipod_apiserver_storage::Item;
-use minipod_proto::v1::{Object, Pod, watch_event::Type};
+use minipod_proto::v1::{Node, Object, Pod, Time, watch_event::Type};
 
 use super::*;
 use crate::entry::Outline;
@@ -591,4 +591,33 @@ async fn a_cache_that_is_behind_says_whether_it_moves() {
     let [stuck, slow] = [stuck, slow].map(|result| result.expect_err("revision 12 never comes").to_string());
     assert!(stuck.contains("stands still at revision 10"), "{stuck}");
     assert!(slow.contains("from revision 10 to 11"), "{slow}");
+}
+
+fn put_node(revision: i64, (ready, is_tainted): (&str, bool)) -> RawEvent {
+    let mut node = Node::default();
+    node.metadata.get_or_insert_default().name = "n".into();
+    node.status_mut().set_condition("Ready", ready, "", "", Time::default());
+    if is_tainted {
+        minipod_proto::node_loss::set_unreachable(&mut node, Time::from_unix(1, 0));
+    }
+    let key = minipod_apiserver_storage::keys::object(Kind::Node, "n");
+    RawEvent { key, value: Some(Object::from(node).encode_inner()), revision }
+}
+
+#[test]
+fn the_end_of_a_nodes_silence_counts_as_a_contact() {
+    for (before, after, is_contact) in [
+        (("Unknown", true), ("True", false), true),
+        (("False", true), ("True", false), true),
+        // A user has removed the taint.
+        (("Unknown", true), ("Unknown", false), false),
+        (("True", false), ("Unknown", true), false),
+        (("True", false), ("True", false), false),
+    ] {
+        let cache = cache(Limits::default());
+        cache.apply(vec![put_node(11, before), put_node(12, after)], 12);
+        assert_eq!(cache.contact_elsewhere("n", "own").is_some(), is_contact, "{before:?} {after:?}");
+        cache.apply(vec![RawEvent { value: None, ..put_node(13, after) }], 13);
+        assert_eq!(cache.contact_elsewhere("n", "own"), None);
+    }
 }
