@@ -258,6 +258,22 @@ fn claims_of_earlier_releases_call_for_nothing() {
 }
 
 #[test]
+fn a_failed_move_of_the_cluster_makes_way_for_the_next_after_a_minute() {
+    for (labels, phase, deleted_at) in [
+        ("minipod.dev/cause: failover", "Failed", 60),
+        ("minipod.dev/cause: drain", "Failed", 60),
+        ("minipod.dev/cause: failover", "Succeeded", 86_400),
+        ("", "Failed", 86_400),
+    ] {
+        let finished = parse(&format!(
+            "{{apiVersion: minipod.dev/v1, kind: VolumeMove, metadata: {{name: m, labels: {{{labels}}}}}, \
+             spec: {{claim: data}}, status: {{phase: {phase}, finishedAt: '1970-01-01T00:00:00Z'}}}}"
+        ));
+        assert_eq!(World::default().put(finished).actions(), [(Action::Expire, deleted_at)], "{labels} {phase}");
+    }
+}
+
+#[test]
 fn a_schedule_keeps_its_newest_whole_backups_and_the_last_of_each_claim() {
     let backup = |(name, plan, claim, is_partial): (&str, &str, &str, bool)| Manifest {
         name: name.into(),

@@ -69,6 +69,30 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
+    let mut cluster = two_nodes(&["--node-grace=1h"]).await;
+    let admin = User::admin(&cluster);
+    admin.apply(&standby_class("Manual"));
+    admin.apply(&claim_manifest("files", "standby"));
+    Keeper::pod(&cluster, &admin, "files").await.write(&cluster, "saved").await;
+    until_standby_has(&cluster, "files", now_ms()).await;
+    cluster.delete_completely("files").await;
+    let lost = node_of(&cluster, "files").await;
+    for node in [&lost, other_node(&lost)] {
+        cluster.local.daemon(node).expect("it runs").kill();
+    }
+    admin.ok(&format!("delete node {lost}"));
+
+    let promotion = admin.begin("volume promote files");
+    admin.until_says("get volumemoves -o wide", &["has no session"]).await;
+    assert_eq!(claim(&cluster, "files").await.data().last_epoch, 0, "an attempt is used up");
+    cluster.local.restart(other_node(&lost)).expect("started again");
+    promotion.succeeds();
+    assert_eq!(Keeper::pod(&cluster, &admin, "files").await.read(&cluster).await, "saved");
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_database_fails_over_when_its_node_is_cut_off() {
     let cluster = two_nodes(&["--node-grace=5s"]).await;
     let admin = User::admin(&cluster);

@@ -214,7 +214,8 @@ impl Beginning<'_> {
         if !cluster.cache().has(Kind::Node, &copy.node) {
             return Err(Setback::Fail(format!("node {}, which had the copy, is deleted: restore a backup", copy.node)));
         }
-        cluster.check_node(&copy.node)?;
+        // A node may be away without being marked as silent. After the hold, that would use up an attempt.
+        cluster.while_heard(&[&copy.node], Agent::inspect(&cluster.tunnels, &copy.node, &[], 0)).await?;
         let since = Time::from_unix_ms(copies.iter().map(|copy| copy.time_ms()).min().unwrap_or_default());
         let message = format!(
             "the standby copy on node {} is now the claim's data: writes on node {from} since {since} are missing",

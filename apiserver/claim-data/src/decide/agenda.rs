@@ -16,8 +16,8 @@ use serde::de::IgnoredAny;
 
 use super::record::{may_be_last, needs_retiring};
 
-/// A failed move of a drain blocks the next one for this long.
-const DRAIN_RETRY_SECONDS: i64 = 60;
+/// A failed move of a drain or a failover is kept for this long. The next one has the same name, and so has to wait.
+const AUTOMATIC_RETRY_SECONDS: i64 = 60;
 /// The longest pause after failed backups of a schedule. The first one is a minute.
 const MAX_BACKUP_PAUSE_SECONDS: i64 = 3_600;
 /// The pause after a failed attempt of a single backup, for which a user waits.
@@ -94,8 +94,8 @@ pub fn agenda(view: &dyn View) -> Vec<Due> {
                 running.insert(metadata.uid);
                 continue;
             }
-            let is_of_drain = metadata.labels.get(data_kinds::CAUSE).is_some_and(|it| it == data_kinds::DRAIN);
-            let kept = if is_of_drain && status.phase == Phase::Failed { DRAIN_RETRY_SECONDS } else { KEEP_SECONDS };
+            let is_retried = status.phase == Phase::Failed && metadata.labels.contains_key(data_kinds::CAUSE);
+            let kept = if is_retried { AUTOMATIC_RETRY_SECONDS } else { KEEP_SECONDS };
             add(Action::Expire, kind, object.key(), &metadata.uid, after(status.finished_at, kept));
         }
     }

@@ -54,6 +54,11 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
             }
             let_return(run, &route.sender).await;
         }
+        // The API server repeats a failed failover, so the writes alone would hide a minute of downtime.
+        for claim in &automatic {
+            let failures = wait::until("the events", || messages_of(run, claim, "MoveFailed")).await;
+            assert!(failures.is_empty(), "C: the failover of {} has failed: {failures:?}", claim.name);
+        }
         moves::bring(run, &writers.claims, &route.receiver).await;
         writers.until_all_write(run, &route.receiver).await;
         for claim in &writers.claims {
@@ -110,17 +115,21 @@ async fn refuse(run: &mut Run, writers: &Writers, claim: &Claim, route: &Route) 
 /// F: an event says since when the claim lacks writes, and that time is not after the first write that it lacks.
 async fn until_reported(run: &Run, claim: &Claim, loss: &Loss) {
     let is_right = |time: Time| (0..=60_000).contains(&(loss.first.time_ms - time.unix_ms()));
-    let has_time = |message: &&str| {
+    let has_time = |message: &String| {
         let words = message.split(' ').map(|word| word.trim_matches(|letter: char| !letter.is_alphanumeric()));
         words.filter_map(|word| word.parse().ok()).any(is_right)
     };
-    let is_of_claim = |event: &&Event| event.involved_object.as_ref().is_some_and(|it| it.name == claim.name);
     let first = Time::from_unix_ms(loss.first.time_ms);
     wait::until(&format!("F: an event about the writes that {} lacks since {first}", claim.name), || async {
-        let events = run.client().list::<Event>(&Query::all()).await.map_err(|error| error.to_string())?.items;
-        let promoted = events.iter().filter(is_of_claim).filter(|event| event.reason == "Promoted");
-        let messages: Vec<&str> = promoted.map(|event| event.message.as_str()).collect();
+        let messages = messages_of(run, claim, "Promoted").await?;
         if messages.iter().any(has_time) { Ok(()) } else { Err(format!("{messages:?}")) }
     })
     .await;
+}
+
+/// The messages of a claim's events with this reason.
+async fn messages_of(run: &Run, claim: &Claim, reason: &str) -> Result<Vec<String>, String> {
+    let mut events = run.client().list::<Event>(&Query::all()).await.map_err(|error| error.to_string())?.items;
+    events.retain(|event| event.involved_object.as_ref().is_some_and(|object| object.name == claim.name));
+    Ok(events.into_iter().filter(|event| event.reason == reason).map(|event| event.message).collect())
 }
