@@ -213,6 +213,15 @@ impl Cluster {
         let pod = self.pod(name).await.unwrap_or_else(|error| panic!("read {name}: {error}"));
         let deleted = self.client().delete::<Pod>("default", name, &DeleteOptions::default()).await;
         deleted.unwrap_or_else(|error| panic!("delete {name}: {error}"));
+        self.until_gone(name).await;
+        pod
+    }
+
+    /// Waits until the pod's object is gone.
+    ///
+    /// # Panics
+    /// When the object remains.
+    pub async fn until_gone(&self, name: &str) {
         wait::until(&format!("pod {name} to be gone"), || async {
             match self.client().get::<Pod>("default", name).await {
                 Err(error) if error.is_not_found() => Ok(()),
@@ -221,7 +230,6 @@ impl Cluster {
             }
         })
         .await;
-        pod
     }
 
     /// Waits until this machine has no process, cgroup, mount or file of the pod.

@@ -204,6 +204,22 @@ fn hog(name: &str, class: &str, memory: &str) -> Pod {
     ))
 }
 
+/// The phase that `victim` had at the revision that bound `preemptor`. The history begins after `revision`.
+async fn phase_at_binding(client: &Client, revision: i64, victim: &str, preemptor: &str) -> String {
+    let mut watch = client.watch::<Pod>(&Query::all(), revision).await.expect("watched");
+    let mut phase = String::new();
+    loop {
+        let change = tokio::time::timeout(wait::PATIENCE, watch.next()).await.expect("the binding comes");
+        match change.expect("the watch lives").expect("the watch goes on").kind {
+            ChangeKind::Modified(pod) | ChangeKind::Deleted(pod) if pod.name() == victim => {
+                phase.clone_from(&pod.status().phase);
+            }
+            ChangeKind::Modified(pod) if pod.name() == preemptor && pod.node_name().is_some() => return phase,
+            _ => {}
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     let nodes = vec![NodeOptions::with_memory("node-a", "2Gi")];
@@ -212,7 +228,7 @@ async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     create_priorities(&client).await;
     cluster.create(hog("low", "low", "1500Mi")).await;
     cluster.until_phase("low", "Running").await;
-    cluster.create(hog("high", "high", "1500Mi")).await;
+    let revision = cluster.create(hog("high", "high", "1500Mi")).await.revision();
     // During the victim's grace period, the preempting pod is nominated for the node. Both pods' conditions give the
     // reason.
     let victim = wait::until("the victim to be marked", || async {
@@ -233,7 +249,9 @@ async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     let high = cluster.until_phase("high", "Running").await;
     assert_eq!(high.node_name(), Some("node-a"));
     assert!(high.status().nominated_node_name.is_empty(), "it has its place");
-    assert!(cluster.pod("low").await.is_err(), "the victim is gone");
+    // The room is free when the victim has ended. Its object stays until the agent has removed its files.
+    assert_eq!(phase_at_binding(&client, revision, "low", "high").await, "Succeeded");
+    cluster.until_gone("low").await;
     let small = wait::until("the small one to be told why it waits", || async {
         let small = cluster.pod("small").await?;
         let has_reason =
@@ -242,8 +260,11 @@ async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     })
     .await;
     assert_eq!(small.node_name(), None);
-    let events = client.list::<Event>(&Query::all()).await.expect("listed").items;
-    assert!(events.iter().any(|event| event.reason == "Preempted"), "{events:#?}");
+    wait::until("the event of the preemption", || async {
+        let events = client.list::<Event>(&Query::all()).await.map_err(|error| error.to_string())?.items;
+        if events.iter().any(|event| event.reason == "Preempted") { Ok(()) } else { Err(format!("{events:#?}")) }
+    })
+    .await;
 
     // An eviction of the running pod must respect its disruption budget.
     let budget = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata: {name: all}\nspec: {minAvailable: 1, selector: {}}\n";
