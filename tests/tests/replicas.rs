@@ -179,6 +179,9 @@ async fn any_api_server_may_die_or_stand_still_and_pods_do_not_notice() {
     until_nodes_are_ready(&cluster).await;
     running.are_untouched(&cluster).await;
 
+    // The audit's watch may have been at the stopped server, and then lags behind.
+    let has_seen_all = || audit.0.lock().expect("no panic").len() >= running.pods.len();
+    wait::until_true("the audit to see all pods", || has_seen_all() || auditor.is_finished()).await;
     let bound = audit.0.lock().expect("no panic").clone();
     for (pod, _) in running.pods.values() {
         let nodes = bound.get(pod.uid()).map(Vec::as_slice);

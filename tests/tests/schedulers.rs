@@ -301,11 +301,22 @@ async fn why_and_fit_are_answered_by_the_scheduler_through_the_api_server() {
     assert!(why.contains("all of the node is 1 cpu, the pod asks for 3"), "{why}");
     let explanation: serde_json::Value = serde_json::from_str(&ask(&["why", "second", "-o", "json"]).0).expect("JSON");
     assert_eq!(explanation["nodes"][0]["shortfalls"][0]["missing"], "2", "{explanation}");
+    // A scheduler can answer before it has written the pod's condition.
+    wait::until("the pod to be told why it waits", || async {
+        let second = cluster.pod("second").await?;
+        let message = second.condition("PodScheduled").map(|condition| condition.message.clone()).unwrap_or_default();
+        if message.contains("cpu short by 2") { Ok(()) } else { Err(message) }
+    })
+    .await;
 
     // If one scheduler does not answer, another one of the same name must. If none is left, minictl shows the pod's
     // condition.
     cluster.local.daemon("scheduler-0").expect("it runs").pause(true);
-    let (out, err) = ask(&["why", "second"]);
+    let (out, err) = wait::until("the other scheduler to know the pod", || async {
+        let (out, err) = ask(&["why", "second"]);
+        if err.contains("is not known to scheduler") { Err(err) } else { Ok((out, err)) }
+    })
+    .await;
     assert!(out.contains("end default/first"), "{out}{err}");
     cluster.local.daemon("scheduler-0").expect("it runs").kill();
     cluster.local.daemon("scheduler-1").expect("it runs").kill();

@@ -33,7 +33,11 @@ async fn the_commands_of_the_page_on_sidecars_work() {
                 let row: Vec<&str> = printed.lines().skip(1).flat_map(str::split_whitespace).take(4).collect();
                 assert_eq!(row, ["shop", "2/2", "Running", "0"], "{printed}");
             }
-            "version 1" | "version 2" => assert_eq!(printed.lines().next(), Some(promise), "{line}"),
+            "version 1" | "version 2" => {
+                // A helper without a probe is ready before its script has written anything.
+                wait::until_true("the helper's output", || !shell.output_of(line).is_empty()).await;
+                assert_eq!(shell.output_of(line).lines().next(), Some(promise), "{line}");
+            }
             "the helper ends, and the app runs on" => {
                 wait::until_true("the helper to end", || containers().keys().eq(["app"])).await;
             }
