@@ -1,6 +1,7 @@
 """Uses a cluster with Kubernetes' library for Python, which reads each answer into strict types."""
 
 import subprocess
+import time
 import urllib.parse
 
 import yaml
@@ -32,7 +33,10 @@ for event in watch.Watch().stream(core.list_namespaced_pod, "default", timeout_s
     if statuses and all(status.ready for status in statuses):
         break
 assert core.read_namespaced_pod_log("web", "default", container="app") == "one\ntwo\n"
-assert any(event.reason == "Scheduled" for event in core.list_namespaced_event("default").items)
+deadline = time.monotonic() + 100
+while not any(event.reason == "Scheduled" for event in core.list_namespaced_event("default").items):
+    assert time.monotonic() < deadline, "the event Scheduled is missing"
+    time.sleep(0.2)
 
 program = stream.stream(
     core.connect_get_namespaced_pod_exec, "web", "default", container="side", stdin=True, stdout=True, stderr=True,
