@@ -157,7 +157,7 @@ fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<ScannedSegment>,
         }
         Err(HeaderProblem::Damaged) => {
             let first_record = usize::try_from(FIRST_RECORD).unwrap_or(usize::MAX);
-            let empty = bytes.iter().skip(first_record).all(|byte| *byte == 0);
+            let empty = is_zero_from(bytes, first_record);
             if last && empty {
                 // A crash interrupted the creation of the segment, which has no records yet.
                 return Ok(None);
@@ -174,7 +174,7 @@ fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<ScannedSegment>,
         scanned.end = next;
     }
     let end = usize::try_from(scanned.end).unwrap_or(usize::MAX);
-    scanned.torn = bytes.iter().skip(end).any(|byte| *byte != 0);
+    scanned.torn = !is_zero_from(bytes, end);
     if scanned.torn {
         if let Some(next) = format::next_valid_record(bytes, header.nonce, scanned.end) {
             return Err(damaged(
@@ -320,4 +320,24 @@ pub fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<Identity>, WalErro
 
 pub(super) fn scan_for_dump(path: &Path, bytes: &[u8]) -> Result<Vec<Record>, WalError> {
     Ok(scan(path, bytes, true)?.map(|scanned| scanned.records).unwrap_or_default())
+}
+
+/// Whether only zeros follow from `start` on. Most of a segment can be unused, so this compares whole pages.
+fn is_zero_from(bytes: &[u8], start: usize) -> bool {
+    static PAGE: [u8; 4096] = [0; 4096];
+    bytes.get(start..).unwrap_or_default().chunks(PAGE.len()).all(|chunk| PAGE.starts_with(chunk))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_byte_among_zeros_is_found_in_whole_and_partial_pages() {
+        for at in [0, 4095, 4096, 9999] {
+            let mut bytes = vec![0; 10_000];
+            bytes[at] = 1;
+            assert_eq!([0, at, at + 1, 10_001].map(|start| is_zero_from(&bytes, start)), [false, false, true, true]);
+        }
+    }
 }
