@@ -95,6 +95,8 @@ pub fn cargo(args: &[&str]) -> Result<(), String> {
 pub fn cargo_command() -> Command {
     let mut cargo = outside_of_xtask(std::env::var("CARGO").unwrap_or_else(|_| "cargo".into()));
     cargo.current_dir(root());
+    // With huge pages for its allocator, jemalloc, rustc needs a few percent less time.
+    cargo.env("MALLOC_CONF", "thp:always,metadata_thp:always");
     cargo
 }
 
