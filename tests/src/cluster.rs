@@ -179,6 +179,19 @@ impl Cluster {
         .await
     }
 
+    /// Waits until the message of the pod's condition `PodScheduled` has this part.
+    ///
+    /// # Panics
+    /// When the pod does not get such a message in time.
+    pub async fn until_told_why(&self, name: &str, part: &str) -> Pod {
+        wait::until(&format!("pod {name} to be told: {part}"), || async {
+            let pod = self.pod(name).await?;
+            let is_told = pod.condition("PodScheduled").is_some_and(|condition| condition.message.contains(part));
+            if is_told { Ok(pod) } else { Err(format!("{:#?}", pod.status())) }
+        })
+        .await
+    }
+
     /// Runs a command in a container and returns its standard output.
     ///
     /// # Errors

@@ -253,12 +253,7 @@ async fn data_of_a_claim_outlives_its_pods_and_goes_with_the_claim() {
     elsewhere.spec_mut().node_selector.insert("kubernetes.io/hostname".to_owned(), other.to_owned());
     cluster.create(elsewhere).await;
     let why = format!("the data of persistentvolumeclaim \"visits\" is on {node}");
-    wait::until("the pod to be told where its data is", || async {
-        let pod = cluster.pod("visits").await?;
-        let has_reason = pod.condition("PodScheduled").is_some_and(|condition| condition.message.contains(&why));
-        if has_reason { Ok(()) } else { Err(format!("{:#?}", pod.status())) }
-    })
-    .await;
+    cluster.until_told_why("visits", &why).await;
     cluster.delete("visits").await;
     cluster.create(visits.clone()).await;
     assert_eq!(cluster.until_phase("visits", "Running").await.node_name(), Some(node.as_str()));
@@ -296,12 +291,7 @@ async fn data_of_a_claim_outlives_its_pods_and_goes_with_the_claim() {
     next.meta_mut().name = "next".to_owned();
     cluster.create(next).await;
     let why = "is used by pod \"visits\"";
-    wait::until("the next pod to be told who has the claim", || async {
-        let pod = cluster.pod("next").await?;
-        let has_reason = pod.condition("PodScheduled").is_some_and(|condition| condition.message.contains(why));
-        if has_reason { Ok(()) } else { Err(format!("{:#?}", pod.status())) }
-    })
-    .await;
+    cluster.until_told_why("next", why).await;
     let explanation = cluster.minictl(&["why", "next"]);
     assert!(text(&explanation.stdout).contains(why), "{}{}", text(&explanation.stdout), text(&explanation.stderr));
     cluster.delete_completely("visits").await;

@@ -252,13 +252,7 @@ async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     // The room is free when the victim has ended. Its object stays until the agent has removed its files.
     assert_eq!(phase_at_binding(&client, revision, "low", "high").await, "Succeeded");
     cluster.until_gone("low").await;
-    let small = wait::until("the small one to be told why it waits", || async {
-        let small = cluster.pod("small").await?;
-        let has_reason =
-            small.condition("PodScheduled").is_some_and(|condition| condition.message.contains("memory short"));
-        if has_reason { Ok(small) } else { Err(format!("{:#?}", small.status())) }
-    })
-    .await;
+    let small = cluster.until_told_why("small", "memory short").await;
     assert_eq!(small.node_name(), None);
     wait::until("the event of the preemption", || async {
         let events = client.list::<Event>(&Query::all()).await.map_err(|error| error.to_string())?.items;

@@ -302,12 +302,7 @@ async fn why_and_fit_are_answered_by_the_scheduler_through_the_api_server() {
     let explanation: serde_json::Value = serde_json::from_str(&ask(&["why", "second", "-o", "json"]).0).expect("JSON");
     assert_eq!(explanation["nodes"][0]["shortfalls"][0]["missing"], "2", "{explanation}");
     // A scheduler can answer before it has written the pod's condition.
-    wait::until("the pod to be told why it waits", || async {
-        let second = cluster.pod("second").await?;
-        let message = second.condition("PodScheduled").map(|condition| condition.message.clone()).unwrap_or_default();
-        if message.contains("cpu short by 2") { Ok(()) } else { Err(message) }
-    })
-    .await;
+    cluster.until_told_why("second", "cpu short by 2").await;
 
     // If one scheduler does not answer, another one of the same name must. If none is left, minictl shows the pod's
     // condition.

@@ -183,7 +183,7 @@ impl Run {
         }
         for pod in surplus {
             self.delete(pod.name(), None).await;
-            self.until_gone(pod.name()).await;
+            self.cluster.until_gone(pod.name()).await;
         }
         if !missing.is_empty() {
             let file = self.slot().data().join("residents.yaml");
@@ -289,18 +289,6 @@ impl Run {
         wait::until(&format!("the deletion of {name}"), || async {
             let deleted = self.client().delete::<Pod>("default", name, &options).await;
             deleted.map(drop).or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
-        })
-        .await;
-    }
-
-    pub async fn until_gone(&self, name: &str) {
-        wait::until(&format!("the pod {name} to be gone"), || async {
-            let found = self.client().get::<Pod>("default", name).await;
-            if found.as_ref().is_err_and(minipod_client::ClientError::is_not_found) {
-                Ok(())
-            } else {
-                Err(format!("{found:?}"))
-            }
         })
         .await;
     }

@@ -64,8 +64,8 @@ pub async fn kill_between_steps(run: &mut Run) {
             run.delete(&user(point), None).await;
         }
         for point in all() {
-            run.until_gone(point).await;
-            run.until_gone(&user(point)).await;
+            run.cluster.until_gone(point).await;
+            run.cluster.until_gone(&user(point)).await;
         }
         driver.until_all_free(&run.cluster).await;
     }
