@@ -4,9 +4,11 @@
 use std::time::Duration;
 
 use minipod_proto::Kind;
+use minipod_proto::v1::backup_care_client::BackupCareClient;
 use minipod_proto::v1::claim_data_client::ClaimDataClient;
 use minipod_proto::v1::{
-    BackupName, BackupObject, BackupSummary, DiscardCopiesRequest, MeasureClaimsRequest, measured_claims,
+    BackupName, BackupObject, BackupSummary, DiscardCopiesRequest, MeasureClaimsRequest, PrunedRepository,
+    VerifiedBackups, VerifyBackupsRequest, destination_usage, measured_claims,
 };
 
 use crate::calls::subject;
@@ -21,9 +23,15 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time limit for a deletion. It may rewrite files in the repositories of all namespaces.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// Time limit for a check or a prune. Either may read terabytes at a limited rate.
+const CARE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
 fn api(channel: Transport) -> ClaimDataClient<Transport> {
     ClaimDataClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+fn care_api(channel: Transport) -> BackupCareClient<Transport> {
+    BackupCareClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 fn backup_subject(backup: &BackupName) -> String {
@@ -64,7 +72,7 @@ impl Client {
         Ok(self.call(Operation::new("discard the spare copies of", claim), Retry::NeverSent, call).await?.nodes)
     }
 
-    /// The complete backups in a repository, the oldest first.
+    /// The backups in a repository, the oldest first.
     ///
     /// # Errors
     /// When the destination does not exist or cannot be read, and the errors that every call has.
@@ -111,5 +119,47 @@ impl Client {
         let call = |channel| async move { api(channel).password(repository.clone()).await };
         let operation = Operation::new("get the password for", backup_subject(repository));
         Ok(self.call(operation, Retry::Always, call).await?.password)
+    }
+
+    /// The names of the destinations that a namespace may use. The empty namespace stands for the cluster.
+    ///
+    /// # Errors
+    /// The errors that every call has.
+    pub async fn backup_destinations(&self, namespace: &str) -> Result<Vec<String>, ClientError> {
+        let request = &BackupName { namespace: namespace.to_owned(), ..BackupName::default() };
+        let call = |channel| async move { care_api(channel).destinations(request.clone()).await };
+        Ok(self.call(Operation::new("list", "the destinations of backups"), Retry::Always, call).await?.names)
+    }
+
+    /// The size of a namespace's repository. Without a namespace: the size of each repository in the destination.
+    ///
+    /// # Errors
+    /// As [`Client::list_backups`].
+    pub async fn backup_usage(
+        &self,
+        repository: &BackupName,
+    ) -> Result<Vec<destination_usage::Repository>, ClientError> {
+        let call = |channel| async move { care_api(channel).usage(repository.clone()).await };
+        let operation = Operation::new("measure", backup_subject(repository));
+        Ok(self.call_for(READ_TIMEOUT, operation, Retry::Always, call).await?.repositories)
+    }
+
+    /// Checks all backups of one repository, and reads `percent` of its stored bytes.
+    ///
+    /// # Errors
+    /// As [`Client::list_backups`]. Damage is no error: the result has it.
+    pub async fn verify_backups(&self, repository: &BackupName, percent: u32) -> Result<VerifiedBackups, ClientError> {
+        let request = &VerifyBackupsRequest { repository: Some(repository.clone()), percent };
+        let call = |channel| async move { care_api(channel).verify(request.clone()).await };
+        self.call_for(CARE_TIMEOUT, Operation::new("verify", backup_subject(repository)), Retry::NeverSent, call).await
+    }
+
+    /// Frees the space in one repository that no backup needs.
+    ///
+    /// # Errors
+    /// As [`Client::list_backups`].
+    pub async fn prune_backups(&self, repository: &BackupName) -> Result<PrunedRepository, ClientError> {
+        let call = |channel| async move { care_api(channel).prune(repository.clone()).await };
+        self.call_for(CARE_TIMEOUT, Operation::new("prune", backup_subject(repository)), Retry::NeverSent, call).await
     }
 }

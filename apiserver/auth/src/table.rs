@@ -11,10 +11,10 @@ use minipod_proto::{
         AcceptNodeRequest, AccessLogRequest, AgentMessage, BackupName, BindBatchRequest, CopyFrame,
         CreateJoinTokenRequest, CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest,
         DescribeVolumeRequest, DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest,
-        ExplainRouteRequest, FitRequest, GetRequest, ListRequest, LogsRequest, MeasureClaimsRequest, NodeVolumesReport,
-        Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest, RegisterRequest, ReportUnschedulableRequest,
-        ResizeRequest, ReviewPageRequest, TimelineRequest, UpdateRequest, UsageRequest, WatchRequest, agent_message,
-        copy_frame, exec_frame, port_frame,
+        ExplainRouteRequest, FitRequest, GetRequest, ListRequest, LogsRequest, MeasureClaimsRequest,
+        NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest,
+        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest, TimelineRequest, UpdateRequest,
+        UsageRequest, VerifyBackupsRequest, WatchRequest, agent_message, copy_frame, exec_frame, port_frame,
     },
 };
 use minipod_routing::gateway_api;
@@ -245,7 +245,16 @@ pub fn needs(path: &str) -> Option<Needs> {
             "ClaimData/DeleteBackup" => Rights(|bytes| of_backup(bytes, "delete", "backups")),
             // The verb is not `get`, so that a role that may read everything does not allow this call.
             "ClaimData/Password" => Rights(|bytes| of_backup(bytes, "export", "backuppasswords")),
+            "BackupCare/Destinations" | "BackupCare/Usage" => {
+                Rights(|bytes| Ok(of_repository("list", BackupName::decode(bytes)?)))
+            }
+            // A check removes damaged blocks from the repository.
+            "BackupCare/Verify" => Rights(|bytes| {
+                Ok(of_repository("delete", VerifyBackupsRequest::decode(bytes)?.repository.unwrap_or_default()))
+            }),
+            "BackupCare/Prune" => Rights(|bytes| Ok(of_repository("delete", BackupName::decode(bytes)?))),
 
+            "NodeImages/Named" => Node(|bytes| Ok(NamedImagesRequest::decode(bytes)?.node)),
             "NodeVolumes/Describe" => Node(|bytes| Ok(DescribeVolumeRequest::decode(bytes)?.node)),
             "NodeVolumes/Report" => Node(|bytes| Ok(NodeVolumesReport::decode(bytes)?.node)),
             "NodeVolumes/ReportExpansion" => Node(|bytes| Ok(ExpansionReport::decode(bytes)?.node)),
@@ -415,6 +424,12 @@ fn of_backup(bytes: &[u8], verb: &'static str, resource: &str) -> Result<Vec<Rig
     Ok(vec![Right { namespace, name, ..own(verb, &format!("{scope}{resource}")) }])
 }
 
+/// The right for all backups of a repository. A role for one backup is not enough, whatever name the request has.
+fn of_repository(verb: &'static str, repository: BackupName) -> Vec<Right> {
+    let resource = if repository.namespace.is_empty() { "clusterbackups" } else { "backups" };
+    vec![Right { namespace: repository.namespace, ..own(verb, resource) }]
+}
+
 /// One right for each distinct namespace. If `namespaces` is empty, the result is the right in all namespaces.
 fn distinct(namespaces: impl Iterator<Item = String>, right: impl Fn(String) -> Right) -> Vec<Right> {
     let mut namespaces: Vec<String> = namespaces.collect();
@@ -485,6 +500,9 @@ mod tests {
         assert_eq!(read("/minipod.v1.Objects/UpdateStatus", update.encode_to_vec()), ["update nodes/status in  n"]);
         let logs = LogsRequest { namespace: "a".into(), pod: "p".into(), ..LogsRequest::default() };
         assert_eq!(read("/minipod.v1.PodAccess/Logs", logs.encode_to_vec()), ["get pods/log in a p"]);
+        let backup = BackupName { namespace: "a".into(), name: "one".into(), ..BackupName::default() };
+        assert_eq!(read("/minipod.v1.BackupCare/Prune", backup.encode_to_vec()), ["delete minipod.dev/backups in a"]);
+        assert_eq!(read("/minipod.v1.BackupCare/Verify", Vec::new()), ["delete minipod.dev/clusterbackups in "]);
     }
 
     fn shown(right: &Right) -> String {

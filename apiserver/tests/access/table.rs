@@ -73,12 +73,19 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "ClaimData/ListBackups" | "ClaimData/ReadBackup" | "ClaimData/DeleteBackup" | "ClaimData/Password" => {
             with!(BackupName { namespace }).encode_to_vec()
         }
+        "BackupCare/Destinations" | "BackupCare/Usage" | "BackupCare/Prune" => {
+            with!(BackupName { namespace }).encode_to_vec()
+        }
+        "BackupCare/Verify" => {
+            with!(VerifyBackupsRequest { repository: Some(with!(BackupName { namespace })) }).encode_to_vec()
+        }
         "Timelines/Get" => with!(TimelineRequest { namespace }).encode_to_vec(),
         "Gateway/Explain" => with!(ExplainRouteRequest { namespace }).encode_to_vec(),
         "Gateway/AccessLog" => with!(AccessLogRequest { namespace }).encode_to_vec(),
         "Explaining/Explain" => with!(ExplainRequest { namespace }).encode_to_vec(),
         "Explaining/Fit" => with!(FitRequest { pods: vec![with!(Pod { metadata })] }).encode_to_vec(),
         "Identities/CreateToken" => with!(CreateTokenRequest { namespace }).encode_to_vec(),
+        "NodeImages/Named" => with!(NamedImagesRequest { node }).encode_to_vec(),
         "NodeVolumes/Describe" => with!(DescribeVolumeRequest { node }).encode_to_vec(),
         "NodeVolumes/Report" => with!(NodeVolumesReport { node }).encode_to_vec(),
         "NodeVolumes/ReportExpansion" => with!(ExpansionReport { node }).encode_to_vec(),

@@ -1,10 +1,16 @@
-//! The fake's service `ClaimData`. It has one list of backups for all repositories, and no nodes that have data.
+//! The fake's services `ClaimData` and `BackupCare`. All destinations have the same backups, and no node has data.
+
+use std::collections::BTreeSet;
 
 use minipod_component_base::grpc_service;
+use minipod_proto::Kind;
+use minipod_proto::data_kinds::BackupDestination;
+use minipod_proto::v1::backup_care_server::BackupCare;
 use minipod_proto::v1::claim_data_server::ClaimData;
 use minipod_proto::v1::{
-    BackupList, BackupName, BackupObject, BackupPassword, BackupSummary, DiscardCopiesRequest, DiscardedCopies,
-    MeasureClaimsRequest, MeasuredClaims,
+    BackupList, BackupName, BackupObject, BackupPassword, BackupSummary, DestinationNames, DestinationUsage,
+    DiscardCopiesRequest, DiscardedCopies, MeasureClaimsRequest, MeasuredClaims, PrunedRepository, VerifiedBackups,
+    VerifyBackupsRequest, destination_usage,
 };
 use tonic::{Request, Response, Status};
 
@@ -12,10 +18,52 @@ use super::{Fake, Shared};
 
 type Answer<T> = Result<Response<T>, Status>;
 
+#[derive(Debug, Default)]
+pub(super) struct Repositories {
+    all: Vec<StoredBackup>,
+    /// The namespaces whose repository cannot be read.
+    broken: BTreeSet<String>,
+}
+
+#[derive(Debug)]
+struct StoredBackup {
+    /// `None`: every repository has the backup.
+    namespace: Option<String>,
+    summary: BackupSummary,
+    objects: Vec<BackupObject>,
+}
+
+impl Repositories {
+    fn of<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a StoredBackup> {
+        self.all.iter().filter(move |backup| backup.namespace.as_deref().is_none_or(|own| own == namespace))
+    }
+
+    fn list(&self, namespace: &str) -> Result<Vec<BackupSummary>, Status> {
+        if self.all.is_empty() || self.broken.contains(namespace) {
+            return Err(Status::failed_precondition("the directory does not exist"));
+        }
+        Ok(self.of(namespace).map(|backup| backup.summary.clone()).collect())
+    }
+
+    fn used_bytes(&self, namespace: &str) -> u64 {
+        self.of(namespace).flat_map(|backup| &backup.summary.claims).map(|claim| claim.bytes).sum()
+    }
+}
+
 impl Fake {
-    /// Adds a backup with its objects. Until the first one, the fake's destinations cannot be read.
+    /// Adds a backup with its objects to all repositories. Until the first one, the fake's destinations cannot be read.
     pub fn put_backup(&self, summary: BackupSummary, objects: Vec<BackupObject>) {
-        self.lock().backups.push((summary, objects));
+        self.lock().backups.all.push(StoredBackup { namespace: None, summary, objects });
+    }
+
+    /// Adds a backup to one repository. The empty namespace stands for the cluster.
+    pub fn put_backup_in(&self, namespace: &str, summary: BackupSummary, objects: Vec<BackupObject>) {
+        self.lock().backups.all.push(StoredBackup { namespace: Some(namespace.to_owned()), summary, objects });
+    }
+
+    /// Makes the calls fail that list, verify or prune the repository of a namespace.
+    pub fn break_repository(&self, namespace: &str) {
+        self.lock().backups.broken.insert(namespace.to_owned());
     }
 }
 
@@ -38,23 +86,20 @@ impl Shared {
         Ok(Response::new(MeasuredClaims::default()))
     }
 
-    async fn list_backups(&self, _: Request<BackupName>) -> Answer<BackupList> {
-        let backups: Vec<_> = self.lock().backups.iter().map(|(summary, _)| summary.clone()).collect();
-        if backups.is_empty() {
-            return Err(Status::failed_precondition("the directory does not exist"));
-        }
-        Ok(Response::new(BackupList { backups }))
+    async fn list_backups(&self, request: Request<BackupName>) -> Answer<BackupList> {
+        Ok(Response::new(BackupList { backups: self.lock().backups.list(&request.get_ref().namespace)? }))
     }
 
     async fn read_backup(&self, request: Request<BackupName>) -> Answer<ReadBackupStream> {
+        let BackupName { namespace, name, .. } = request.into_inner();
         let state = self.lock();
-        let found = state.backups.iter().find(|(summary, _)| summary.name == request.get_ref().name);
-        let (_, objects) = found.ok_or_else(|| Status::not_found("there is no such backup"))?;
+        let found = state.backups.of(&namespace).find(|backup| backup.summary.name == name);
+        let objects = &found.ok_or_else(|| Status::not_found("there is no such backup"))?.objects;
         Ok(Response::new(tokio_stream::iter(objects.iter().cloned().map(Ok).collect::<Vec<_>>())))
     }
 
     async fn delete_backup(&self, request: Request<BackupName>) -> Answer<BackupList> {
-        self.lock().backups.retain(|(summary, _)| summary.name != request.get_ref().name);
+        self.lock().backups.all.retain(|backup| backup.summary.name != request.get_ref().name);
         Ok(Response::new(BackupList::default()))
     }
 
@@ -64,5 +109,59 @@ impl Shared {
 
     async fn discard(&self, _: Request<DiscardCopiesRequest>) -> Answer<DiscardedCopies> {
         Ok(Response::new(DiscardedCopies::default()))
+    }
+}
+
+/// A type of its own, because the service `Images` has a call `prune` too.
+pub(super) struct FakeCare(pub(super) Shared);
+
+grpc_service! {
+    impl BackupCare for FakeCare {
+        fn destinations(BackupName) -> DestinationNames;
+        fn usage(BackupName) -> DestinationUsage;
+        fn verify(VerifyBackupsRequest) -> VerifiedBackups;
+        fn prune(BackupName) -> PrunedRepository;
+    }
+}
+
+impl FakeCare {
+    async fn destinations(&self, request: Request<BackupName>) -> Answer<DestinationNames> {
+        let state = self.0.call("destinations")?;
+        let stored = state.objects.values().filter(|object| object.kind_of() == Some(Kind::BackupDestination));
+        let usable =
+            stored.filter_map(BackupDestination::read).filter(|place| place.spec.admits(&request.get_ref().namespace));
+        let names = usable.map(|place| place.metadata.name).collect();
+        Ok(Response::new(DestinationNames { names }))
+    }
+
+    async fn usage(&self, request: Request<BackupName>) -> Answer<DestinationUsage> {
+        let state = self.0.call("usage")?;
+        let mut namespaces = BTreeSet::from([request.into_inner().namespace]);
+        if namespaces.contains("") {
+            namespaces.extend(state.backups.all.iter().filter_map(|backup| backup.namespace.clone()));
+        }
+        let repositories = namespaces.into_iter().map(|namespace| destination_usage::Repository {
+            used_bytes: state.backups.used_bytes(&namespace),
+            limit_bytes: 0,
+            namespace,
+        });
+        Ok(Response::new(DestinationUsage { repositories: repositories.collect() }))
+    }
+
+    async fn verify(&self, request: Request<VerifyBackupsRequest>) -> Answer<VerifiedBackups> {
+        let VerifyBackupsRequest { repository, percent } = request.into_inner();
+        let namespace = repository.unwrap_or_default().namespace;
+        let state = self.0.call("verify")?;
+        let (backups, stored_bytes) = (state.backups.list(&namespace)?, state.backups.used_bytes(&namespace));
+        let read_bytes = stored_bytes * u64::from(percent) / 100;
+        Ok(Response::new(VerifiedBackups { read_bytes, stored_bytes, damaged_files: 0, backups }))
+    }
+
+    async fn prune(&self, request: Request<BackupName>) -> Answer<PrunedRepository> {
+        let namespace = request.into_inner().namespace;
+        let state = self.0.call("prune_backups")?;
+        state.backups.list(&namespace)?;
+        let used_bytes = state.backups.used_bytes(&namespace);
+        Ok(Response::new(PrunedRepository { used_bytes, ..PrunedRepository::default() }))
     }
 }

@@ -15,14 +15,13 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_proto::Kind;
+use minipod_proto::v1::backup_care_server::BackupCareServer;
 use minipod_proto::v1::claim_data_server::ClaimDataServer;
 use minipod_proto::v1::images_server::ImagesServer;
 use minipod_proto::v1::objects_server::ObjectsServer;
 use minipod_proto::v1::pod_access_server::PodAccessServer;
 use minipod_proto::v1::scheduling_server::SchedulingServer;
-use minipod_proto::v1::{
-    BackupObject, BackupSummary, ImageLoadStart, LogsRequest, Object, Time, copy_frame, watch_event,
-};
+use minipod_proto::v1::{ImageLoadStart, LogsRequest, Object, Time, copy_frame, watch_event};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -78,7 +77,7 @@ struct State {
     missed_lines: u64,
     log_requests: Vec<LogsRequest>,
     images: Vec<(ImageLoadStart, Vec<u8>)>,
-    backups: Vec<(BackupSummary, Vec<BackupObject>)>,
+    backups: backups::Repositories,
     copy_out: Vec<copy_frame::Frame>,
     copied_in: Vec<Vec<copy_frame::Frame>>,
 }
@@ -108,6 +107,7 @@ impl Fake {
             .add_service(SchedulingServer::new(shared.clone()))
             .add_service(PodAccessServer::new(shared.clone()))
             .add_service(ClaimDataServer::new(shared.clone()))
+            .add_service(BackupCareServer::new(backups::FakeCare(shared.clone())))
             .add_service(ImagesServer::new(shared.clone()));
         // If the server fails, the test's next call shows it.
         runtime.spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));

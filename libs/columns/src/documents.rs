@@ -2,6 +2,7 @@
 
 use minipod_proto::{
     Kind,
+    data_kinds::{BackupDestination, CareRecord},
     selector::LabelSelector,
     sleep::Sleeping,
     v1::{Document, Time},
@@ -11,7 +12,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     age,
     jsonpath::{self, Path},
-    or_none, sleep,
+    or_none, size, sleep,
 };
 
 /// Says how a cell is made from an object. The strings in the variants are JSONPaths.
@@ -35,6 +36,8 @@ enum Cell {
     SelectorOrAll(&'static str),
     /// A function computes the cell from the object.
     With(fn(&Json) -> String),
+    /// A function computes the cell from the record of a BackupDestination's daily care, and the present time.
+    Care(fn(&CareRecord, Time) -> Option<String>),
 }
 use Cell::{Any, Count, Selector, SelectorOrAll, Share, Since, Text, With};
 
@@ -64,6 +67,8 @@ fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
                 ("NODE", Any(".spec.directory.node")),
                 ("PATH", Any(".spec.directory.path")),
                 ("BUCKET", Any(".spec.s3.bucket")),
+                ("USED", Cell::Care(|care, _| care.cared_at.map(|_| size(care.used_bytes)))),
+                ("LAST CHECK", Cell::Care(last_check)),
                 AGE,
             ],
             &[("ENDPOINT", Any(".spec.s3.endpoint")), ("PREFIX", Any(".spec.s3.prefix"))],
@@ -73,7 +78,7 @@ fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
                 ("DESTINATION", Text(".spec.destination")),
                 ("SCHEDULE", Any(".spec.schedule")),
                 ("LAST BACKUP", Since(".status.lastBackupAt")),
-                STATUS,
+                ("STATUS", With(plan_status)),
                 AGE,
             ],
             MESSAGE,
@@ -275,6 +280,23 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
     }
 }
 
+/// The time since the daily care has read stored bytes, and a bad result: `3h (damage)`. `None` if there is neither.
+#[must_use]
+pub fn last_check(care: &CareRecord, now: Time) -> Option<String> {
+    let age = care.verified_at.map(|time| age::since(Some(time), now));
+    let result = match (care.damage.is_empty(), care.problem.is_empty()) {
+        (false, _) => "damage",
+        (true, false) => "failing",
+        (true, true) => return age,
+    };
+    Some(format!("{} ({result})", or_none(&age.unwrap_or_default())))
+}
+
+fn plan_status(plan: &Json) -> String {
+    let is_suspended = plan["spec"]["suspend"] == true;
+    or_none(if is_suspended { "Suspended" } else { plan["status"]["phase"].as_str().unwrap_or_default() })
+}
+
 fn health(component: &Json) -> String {
     if component["conditions"][0]["status"] == "True" { "Healthy" } else { "Unhealthy" }.to_owned()
 }
@@ -415,6 +437,10 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         SelectorOrAll(path) if labels(path).is_empty() => "<all>".to_owned(),
         SelectorOrAll(path) => labels(path),
         With(make) => make(&object),
+        Cell::Care(make) => {
+            let care = document.read::<BackupDestination>().unwrap_or_default().care();
+            or_none(&make(&care, now).unwrap_or_default())
+        }
     };
     shown(document.kind_of().unwrap_or(Kind::Custom), is_wide).map(cell).collect()
 }

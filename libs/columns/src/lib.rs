@@ -18,6 +18,7 @@ use minipod_proto::v1::{
 };
 use minipod_proto::{Kind, Resource, claims};
 
+pub use documents::last_check;
 use pod_status::summary;
 
 /// The optional columns of a table.
@@ -303,4 +304,17 @@ pub fn budget_selector(budget: &PodDisruptionBudget) -> String {
 
 fn or_none(text: &str) -> String {
     if text.is_empty() { "<none>".to_owned() } else { text.to_owned() }
+}
+
+/// Formats bytes in powers of 1024, with one digit after the point.
+#[must_use]
+pub fn size(bytes: u64) -> String {
+    let (mut whole, mut rest, mut unit) = (bytes, 0, 0);
+    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
+    while whole >= 1024 && unit + 1 < units.len() {
+        (rest, whole) = (whole % 1024, whole / 1024);
+        unit += 1;
+    }
+    let name = units.get(unit).copied().unwrap_or_default();
+    if unit == 0 { format!("{whole}{name}") } else { format!("{whole}.{}{name}", rest * 10 / 1024) }
 }

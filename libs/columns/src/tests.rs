@@ -19,7 +19,15 @@ fn cells_are_those_of_kubectl() {
         {"addresses": [{"ip": "10.0.0.2"}]},
         {"notReadyAddresses": [{"ip": "10.0.0.3"}], "ports": [{"port": 80}]},
     ]);
+    let time = "1970-01-01T00:00:10Z";
+    let care = json!({"uid": "u", "caredAt": time, "verifiedAt": time, "usedBytes": 2048, "damage": {"a": "b"}});
+    let cared = |uid: &str| json!({"metadata": {"uid": uid, "annotations": {"minipod.dev/care": care.to_string()}}});
     for (kind, mut json, title, expected) in [
+        (Kind::BackupDestination, cared("u"), "USED", "2.0KiB"),
+        (Kind::BackupDestination, cared("u"), "LAST CHECK", "50s (damage)"),
+        (Kind::BackupDestination, cared("other"), "USED", "<none>"),
+        (Kind::BackupPlan, json!({"spec": {"suspend": true}, "status": {"phase": "Failed"}}), "STATUS", "Suspended"),
+        (Kind::BackupPlan, json!({"status": {"phase": "Failed"}}), "STATUS", "Failed"),
         (
             Kind::Endpoints,
             json!({"subsets": subsets}),

@@ -3,6 +3,8 @@
 
 use std::borrow::Cow;
 
+pub use minipod_columns::size;
+
 /// Cleans text for a line or a table cell: makes every control character visible.
 #[must_use]
 pub fn line(text: &str) -> Cow<'_, str> {
@@ -36,19 +38,6 @@ fn clean(text: &str, lines: bool) -> Cow<'_, str> {
 fn is_dangerous(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}' | '\u{061c}')
-}
-
-/// Formats bytes in powers of 1024, with one digit after the point.
-#[must_use]
-pub fn size(bytes: u64) -> String {
-    let (mut whole, mut rest, mut unit) = (bytes, 0, 0);
-    let units = ["B", "KiB", "MiB", "GiB", "TiB"];
-    while whole >= 1024 && unit + 1 < units.len() {
-        (rest, whole) = (whole % 1024, whole / 1024);
-        unit += 1;
-    }
-    let name = units.get(unit).copied().unwrap_or_default();
-    if unit == 0 { format!("{whole}{name}") } else { format!("{whole}.{}{name}", rest * 10 / 1024) }
 }
 
 /// Maximum length of a colour sequence in bytes, without the final `m`. The filter escapes the ESC of a longer
