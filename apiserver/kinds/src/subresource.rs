@@ -98,8 +98,8 @@ impl Subresource {
             Kind::PersistentVolumeClaim => &[Labels, Finalizers],
             // An annotation says whether a volume has an effect, and a finalizer protects it while it is bound.
             Kind::PersistentVolume => &[Labels],
-            // An annotation says whose rights a backup has.
-            Kind::BackupPlan | Kind::ClusterBackupPlan => &[Labels, Finalizers],
+            // An annotation says whose rights a backup or a restore has.
+            Kind::BackupPlan | Kind::ClusterBackupPlan | Kind::VolumeRestore => &[Labels, Finalizers],
             Kind::Deployment => &[Annotations, Finalizers],
             Kind::CustomResourceDefinition
             | Kind::APIService

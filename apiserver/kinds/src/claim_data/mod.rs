@@ -1,14 +1,18 @@
 //! The strategy of the kinds that move, back up and restore the data of claims.
 
-use std::collections::BTreeSet;
+mod plan;
+#[cfg(test)]
+mod tests;
 
-use minipod_controllers::cron_job;
+use std::{collections::BTreeSet, net::Ipv4Addr};
+
+use minipod_identity::user::SERVICE_ACCOUNT;
 use minipod_proto::{
     Kind,
-    data_kinds::{AUTHOR, Author, DestinationSpec, MoveSpec, PlanSpec, RestoreSpec, Typed},
+    data_kinds::{AUTHOR, Author, CARE, DestinationSpec, MoveSpec, RestoreSpec, Typed},
     names::{dns_label, dns_subdomain},
     problem::Problem,
-    selector::LabelSelector,
+    quantity::Quantity,
     v1::Document,
 };
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -19,6 +23,8 @@ use crate::{WriteContext, document, storage::name, strategy::Strategy};
 const MAX_CLAIMS: usize = 100;
 /// A longer name would not fit into that of the Secret with the password.
 const MAX_DESTINATION_CHARS: usize = 63;
+/// A lower limit or rate is a mistake, such as `10m` for `10Mi`.
+const MIN_LIMIT_BYTES: i64 = 64 << 10;
 
 pub struct ClaimDataStrategy;
 
@@ -26,13 +32,30 @@ impl Strategy for ClaimDataStrategy {
     type Resource = Document;
 
     fn prepare_create(&self, new: &mut Document, context: &WriteContext) {
+        if new.kind_of() == Some(Kind::BackupDestination) {
+            annotate(new, CARE, None);
+            default_verify(new, true);
+        }
         set_author(new, author_of(context));
     }
 
-    /// The author of a plan is the last user who has changed what it does.
     fn prepare_update(&self, old: &Document, new: &mut Document, context: &WriteContext) {
-        let is_same = document::field(old, "spec") == document::field(new, "spec");
-        set_author(new, if is_same { old.meta().annotations.get(AUTHOR).cloned() } else { author_of(context) });
+        let stored = |key: &str| old.meta().annotations.get(key).cloned();
+        if new.kind_of() == Some(Kind::BackupDestination) {
+            if context.client.is_some() {
+                annotate(new, CARE, stored(CARE));
+            }
+            // Reading from S3 can cost money, so a destination of an earlier release gets no check without a request.
+            if let Some(verify) = read::<DestinationSpec>(old).ok().and_then(|spec| spec.verify) {
+                default_verify(new, verify);
+            }
+        }
+        // A plan's author is the last user who has changed what it does. A user who only stops it lends no rights.
+        let (mut before, after) = (document::field(old, "spec"), document::field(new, "spec"));
+        if before.is_object() && after["suspend"] == true {
+            before["suspend"] = true.into();
+        }
+        set_author(new, if before == after { stored(AUTHOR) } else { author_of(context) });
     }
 
     fn validate(&self, old: Option<&Document>, new: &Document) -> Vec<Problem> {
@@ -43,7 +66,10 @@ impl Strategy for ClaimDataStrategy {
             (Some(Kind::VolumeMove), _) => read(new).map(|spec| of_move(&spec)),
             (Some(Kind::VolumeRestore), _) => read(new).map(|spec| of_restore(&spec)),
             (Some(Kind::BackupDestination), _) => read(new).map(|spec| of_destination(&new.meta().name, &spec)),
-            _ => read(new).map(|spec| of_plan(new, &spec)),
+            _ => {
+                let stored = old.and_then(|old| read(old).ok()).unwrap_or_default();
+                read(new).map(|spec| plan::problems(new, &spec, &stored))
+            }
         };
         found.unwrap_or_else(|error| vec![Problem::new("spec", format!("{error}: want no negative number"))])
     }
@@ -55,19 +81,44 @@ fn read<Spec: DeserializeOwned + Default>(document: &Document) -> serde_json::Re
 
 fn author_of(context: &WriteContext) -> Option<String> {
     let user = context.client?;
-    serde_json::to_string(&Author { name: user.name.clone(), groups: user.groups.clone() }).ok()
+    let uid = if user.name.starts_with(SERVICE_ACCOUNT) { user.uid.clone() } else { String::new() };
+    serde_json::to_string(&Author { name: user.name.clone(), groups: user.groups.clone(), uid }).ok()
 }
 
 fn set_author(document: &mut Document, author: Option<String>) {
-    if matches!(document.kind_of(), Some(Kind::BackupPlan | Kind::ClusterBackupPlan)) {
-        let annotations = &mut document.meta_mut().annotations;
-        annotations.remove(AUTHOR);
-        annotations.extend(author.map(|author| (AUTHOR.to_owned(), author)));
+    if matches!(document.kind_of(), Some(Kind::BackupPlan | Kind::ClusterBackupPlan | Kind::VolumeRestore)) {
+        annotate(document, AUTHOR, author);
     }
+}
+
+/// `None` removes the annotation.
+fn annotate(document: &mut Document, key: &str, value: Option<String>) {
+    let annotations = &mut document.meta_mut().annotations;
+    annotations.remove(key);
+    annotations.extend(value.map(|value| (key.to_owned(), value)));
+}
+
+fn default_verify(destination: &mut Document, verify: bool) {
+    document::edit_content(destination, |content| {
+        if let Some(spec) = content.get_mut("spec").filter(|spec| spec.is_object() && spec["verify"].is_null()) {
+            spec["verify"] = verify.into();
+        }
+    });
 }
 
 fn optional_name(path: impl Into<String>, value: &str) -> Option<Problem> {
     name(path, value, dns_subdomain).filter(|_| !value.is_empty())
+}
+
+fn optional_namespace(path: impl Into<String>, value: &str) -> Option<Problem> {
+    name(path, value, dns_label).filter(|_| !value.is_empty())
+}
+
+fn optional_limit(path: &str, value: &str, example: &str) -> Option<Problem> {
+    let is_valid =
+        value.is_empty() || value.parse::<Quantity>().is_ok_and(|bytes| bytes.value_ceil() >= MIN_LIMIT_BYTES);
+    let least = Quantity::from_bytes(MIN_LIMIT_BYTES);
+    (!is_valid).then(|| Problem::invalid(path, value, format!("want at least {least}, such as {example}")))
 }
 
 fn of_move(spec: &MoveSpec) -> Vec<Problem> {
@@ -78,8 +129,17 @@ fn of_move(spec: &MoveSpec) -> Vec<Problem> {
 }
 
 fn of_restore(spec: &RestoreSpec) -> Vec<Problem> {
-    let mut found = Vec::from_iter(name("spec.destination", &spec.destination, dns_subdomain));
-    found.extend(name("spec.backup", &spec.backup, dns_subdomain));
+    let mut found = Vec::new();
+    let source = [("spec.destination", &spec.destination), ("spec.backup", &spec.backup)];
+    if spec.undo {
+        let unused = source.into_iter().chain([("spec.fromNamespace", &spec.from_namespace)]);
+        for (path, value) in unused.filter(|(_, value)| !value.is_empty()) {
+            found.push(Problem::invalid(path, value, "want none beside undo, which reads no backup"));
+        }
+    } else {
+        found.extend(source.into_iter().filter_map(|(path, value)| name(path, value, dns_subdomain)));
+        found.extend(optional_namespace("spec.fromNamespace", &spec.from_namespace));
+    }
     found.extend(optional_name("spec.node", &spec.node));
     if !(1..=MAX_CLAIMS).contains(&spec.claims.len()) {
         found.push(Problem::invalid("spec.claims", spec.claims.len(), format!("want 1 to {MAX_CLAIMS} claims")));
@@ -103,6 +163,11 @@ fn of_destination(own_name: &str, spec: &DestinationSpec) -> Vec<Problem> {
             format!("want at most {MAX_DESTINATION_CHARS} characters"),
         ));
     }
+    for (index, namespace) in spec.namespaces.iter().enumerate() {
+        found.extend(name(format!("spec.namespaces[{index}]"), namespace, dns_label));
+    }
+    found.extend(optional_limit("spec.namespaceLimit", &spec.namespace_limit, "50Gi"));
+    found.extend(optional_limit("spec.bytesPerSecond", &spec.bytes_per_second, "10Mi"));
     let climbs = |path: &str| path.split('/').any(|part| part == "..") || path.contains(char::is_control);
     match (&spec.directory, &spec.s3) {
         (Some(directory), None) => {
@@ -122,49 +187,15 @@ fn of_destination(own_name: &str, spec: &DestinationSpec) -> Vec<Problem> {
                 let wanted = "want a URL without a path, such as https://s3.eu-central-1.amazonaws.com";
                 found.push(Problem::invalid("spec.s3.endpoint", &s3.endpoint, wanted));
             }
+            let start = host.and_then(|host| host.split([':', '/']).next()).unwrap_or_default();
+            if s3.host_style && (start.starts_with('[') || start.parse::<Ipv4Addr>().is_ok()) {
+                found.push(Problem::invalid("spec.s3.endpoint", &s3.endpoint, "want a host name beside hostStyle"));
+            }
             found.extend(name("spec.s3.bucket", &s3.bucket, dns_subdomain));
             found.extend(name("spec.s3.secretName", &s3.secret_name, dns_subdomain));
             found.extend(climbs(&s3.prefix).then(|| Problem::invalid("spec.s3.prefix", &s3.prefix, "want no ..")));
         }
         _ => found.push(Problem::new("spec", "want either directory or s3")),
     }
-    found
-}
-
-fn of_plan(plan: &Document, spec: &PlanSpec) -> Vec<Problem> {
-    let mut found = Vec::from_iter(name("metadata.name", &plan.meta().name, dns_label));
-    found.extend(name("spec.destination", &spec.destination, dns_subdomain));
-    if spec.schedule.is_empty() {
-        found.extend(spec.keep.map(|keep| Problem::invalid("spec.keep", keep, "want a schedule beside it")));
-    } else {
-        found.extend(cron_job::problem(&document::field(plan, "spec")));
-    }
-    let mut numbers = vec![
-        ("spec.keep".to_owned(), spec.keep),
-        ("spec.overdueSeconds".to_owned(), spec.overdue_seconds),
-        ("spec.maxPauseSeconds".to_owned(), spec.max_pause_seconds),
-    ];
-    if plan.meta().namespace.is_empty() {
-        let lists = [("spec.claims", spec.claims.len()), ("spec.hooks", spec.hooks.len())];
-        let used = lists.into_iter().filter(|(_, length)| *length > 0);
-        found.extend(
-            used.map(|(path, _)| Problem::forbidden(path, "only the BackupPlan of a namespace has this field")),
-        );
-    }
-    for (index, claim) in spec.claims.iter().enumerate() {
-        found.extend(name(format!("spec.claims[{index}]"), claim, dns_subdomain));
-    }
-    for (index, hook) in spec.hooks.iter().enumerate() {
-        let path = format!("spec.hooks[{index}]");
-        if let Err(error) = LabelSelector::from_message(&hook.selector) {
-            found.push(Problem::new(format!("{path}.selector"), error.to_string()));
-        }
-        found.extend(
-            hook.command.is_empty().then(|| Problem::required(format!("{path}.command"), "want the program to run")),
-        );
-        numbers.push((format!("{path}.timeoutSeconds"), hook.timeout_seconds));
-    }
-    let zeros = numbers.into_iter().filter(|(_, number)| *number == Some(0));
-    found.extend(zeros.map(|(path, _)| Problem::invalid(path, 0, "want at least 1")));
     found
 }
