@@ -2,12 +2,16 @@
 
 use std::{
     fs,
-    io::{self, Cursor, ErrorKind},
+    io::{self, Cursor, ErrorKind, Read},
     os::unix::net::UnixStream,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
     sync::Arc,
 };
 
-use minipod_backup::{Repository, Shared, append_only, below, directory, read_only, remote, serve};
+use minipod_backup::{
+    Repository, Shared, append_only, below, directory, limited, read_only, remote, serve, serve_destination, used_bytes,
+};
 
 use crate::fixture::{Fixture, PASSWORD};
 
@@ -25,9 +29,9 @@ fn a_node_saves_and_restores_through_limited_storages() {
     let fixture = Fixture::new();
     fixture.write("file", "content");
     let open = |storage| Repository::open(through_stream(storage), PASSWORD).unwrap().unwrap();
-    let draft = open(append_only(fixture.storage())).save_tree(&fixture.tree("backup"), None, Arc::default()).unwrap();
+    let saved = open(append_only(fixture.storage())).save_still(&fixture.tree("backup"), None, Arc::default()).unwrap();
     let into = fixture.path("scratch");
-    open(read_only(fixture.storage())).restore_tree(&draft.saved().snapshot, "data", &into, Arc::default()).unwrap();
+    open(read_only(fixture.storage())).restore_tree(&saved.snapshot, "data", &into, Arc::default()).unwrap();
     assert_eq!(fs::read(into.join("file")).unwrap(), b"content");
 }
 
@@ -44,6 +48,7 @@ fn limited_storages_refuse_changes() {
         write(&appending, &pack, "other"),
         write(&appending, "config", "abc"),
         write(&appending, &format!("keys/{ID}"), "abc"),
+        appending.write_with_reserve(&pack, vec!["other".into()]),
         appending.remove(&pack),
         write(&through_stream(read_only(storage.clone())), &pack, "abc"),
         through_stream(read_only(storage)).remove(&pack),
@@ -72,6 +77,82 @@ fn only_names_of_a_repository_pass() {
         ErrorKind::InvalidInput
     );
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+fn destination(dir: &Path) -> Shared {
+    let (storage, (near, far)) = (directory(dir), UnixStream::pair().unwrap());
+    std::thread::spawn(move || serve_destination(&*storage, &far, &far).unwrap());
+    remote(near.try_clone().unwrap(), near)
+}
+
+fn pack(number: usize) -> String {
+    format!("data/00/{number:064}")
+}
+
+fn write_bytes(storage: &Shared, name: &str, bytes: usize) -> Result<(), ErrorKind> {
+    storage.write(name, vec![vec![1; bytes].into()]).map_err(|error| error.kind())
+}
+
+#[test]
+fn a_destination_names_its_repositories_and_no_other_directories() {
+    let dir = tempfile::tempdir().unwrap();
+    let served = destination(dir.path());
+    assert!(served.directories("namespaces").unwrap().is_empty());
+    for name in ["namespaces/b/config", "namespaces/a/config"] {
+        write_bytes(&served, name, 1).unwrap();
+    }
+    fs::write(dir.path().join("namespaces/notes"), "").unwrap();
+    assert!(["", "..", "other"].iter().all(|dir| served.directories(dir).is_err()));
+    assert_eq!(served.directories("namespaces").unwrap(), ["a", "b"]);
+
+    let answers = [vec![5], field(b"\"namespaces\" is in no repository"), vec![0], field(b"abc")].concat();
+    let earlier_agent = remote(Cursor::new(answers), io::sink());
+    assert_eq!(earlier_agent.directories("namespaces").unwrap_err().kind(), ErrorKind::Unsupported);
+    assert_eq!(earlier_agent.read("cluster/config", None).unwrap(), "abc");
+}
+
+#[test]
+fn a_limit_refuses_packs_until_others_are_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    write_bytes(&directory(dir.path()), &pack(0), 60).unwrap();
+    let storage = through_stream(limited(directory(dir.path()), 100));
+    write_bytes(&storage, &pack(1), 40).unwrap();
+    assert_eq!(write_bytes(&storage, &pack(2), 1), Err(ErrorKind::StorageFull));
+    write_bytes(&storage, &format!("index/{ID}"), 10).unwrap();
+    assert_eq!(used_bytes(&*storage).unwrap(), 110);
+    storage.remove(&pack(0)).unwrap();
+    write_bytes(&storage, &pack(2), 50).unwrap();
+}
+
+#[test]
+fn a_full_disk_loses_its_leftovers_and_still_takes_an_index() {
+    // The mount ends with the shell, which ends with this test.
+    let dir = tempfile::tempdir().unwrap();
+    let mut shell = Command::new("unshare");
+    shell.args(["-m", "sh", "-c", "mount -t tmpfs -o size=4m disk $0 && cd $0 && echo && cat"]).arg(dir.path());
+    let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    shell.stdout.as_mut().unwrap().read_exact(&mut [0]).expect("the test runs as root");
+    let root = PathBuf::from(format!("/proc/{}/cwd", shell.id()));
+    let fill = |name: &str| fs::write(root.join(name), vec![1; 4 << 20]).unwrap_err();
+
+    let storage = below(destination(&root), "namespaces/data");
+    write_bytes(&storage, &pack(0), 1).unwrap();
+    let busy = root.join("namespaces/data/.tmpLOCKED");
+    fs::write(&busy, "a part").unwrap();
+    let writer = fs::File::open(&busy).unwrap();
+    writer.lock().unwrap();
+    fill("namespaces/data/data/00/.tmpKILLED");
+    write_bytes(&storage, &pack(1), 1 << 20).unwrap();
+    assert!(busy.exists());
+
+    fill(".tmpOTHERS");
+    assert_eq!(write_bytes(&storage, &pack(2), 1), Err(ErrorKind::StorageFull));
+    write_bytes(&storage, &format!("index/{ID}"), 64 << 10).unwrap();
+    assert_eq!(write_bytes(&storage, &pack(2), 1), Err(ErrorKind::StorageFull), "packs must leave the reserve");
+    storage.write_with_reserve(&pack(3), vec![vec![1; 32 << 10].into()]).unwrap();
+    storage.remove(&pack(1)).unwrap();
+    write_bytes(&storage, &pack(2), 512 << 10).unwrap();
+    shell.wait().unwrap();
 }
 
 fn field(content: &[u8]) -> Vec<u8> {

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Shared, Storage, names};
+use super::{MAKE_ROOM, Shared, Storage, names, room, total_bytes};
 
 /// A storage in a directory that only its owner can read.
 ///
@@ -44,6 +44,40 @@ impl Directory {
         }
         Ok(dir)
     }
+
+    fn store(&self, name: &str, content: &[Bytes], may_take_reserve: bool) -> io::Result<()> {
+        names::check_relative(name)?;
+        self.check_root()?;
+        let mut written = self.write_once(name, content, may_take_reserve);
+        if written.as_ref().is_err_and(room::is_full) {
+            room::make_room(&self.root, may_take_reserve);
+            written = self.write_once(name, content, may_take_reserve);
+        }
+        match written {
+            Err(error) if room::is_full(&error) => {
+                let text = format!("the disk of {:?} is full: {error}; {MAKE_ROOM}", self.root);
+                Err(io::Error::new(ErrorKind::StorageFull, text))
+            }
+            other => other,
+        }
+    }
+
+    fn write_once(&self, name: &str, content: &[Bytes], may_take_reserve: bool) -> io::Result<()> {
+        if !may_take_reserve {
+            room::keep_reserve(&self.root, total_bytes(content))?;
+        }
+        let dir = self.create_parents(name)?;
+        // The file has the mode 0600.
+        let file = tempfile::NamedTempFile::with_prefix_in(room::TEMPORARY, &dir)?;
+        // On a file system without locks, another writer may remove the file from a full disk. This write then fails.
+        let _ = file.as_file().try_lock();
+        // A pack of small files has thousands of parts.
+        let mut writer = io::BufWriter::with_capacity(256 << 10, file.as_file());
+        content.iter().try_for_each(|part| writer.write_all(part))?;
+        writer.into_inner()?.sync_all()?;
+        file.persist(self.root.join(name))?;
+        File::open(dir)?.sync_all()
+    }
 }
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -74,6 +108,19 @@ impl Storage for Directory {
         Ok(files)
     }
 
+    fn directories(&self, dir: &str) -> io::Result<Vec<String>> {
+        names::check_relative_dir(dir)?;
+        self.check_root()?;
+        let mut found = Vec::new();
+        for entry in unless_missing(fs::read_dir(self.root.join(dir)))?.into_iter().flatten() {
+            let entry = entry?;
+            let name = entry.file_name().into_string().ok();
+            found.extend(name.filter(|name| names::check_relative(name).is_ok() && entry.path().is_dir()));
+        }
+        found.sort();
+        Ok(found)
+    }
+
     fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
         names::check_relative(name)?;
         let mut file = File::open(self.root.join(name)).or_else(|error| self.check_root().and(Err(error)))?;
@@ -87,17 +134,11 @@ impl Storage for Directory {
     }
 
     fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
-        names::check_relative(name)?;
-        self.check_root()?;
-        let dir = self.create_parents(name)?;
-        // The file has the mode 0600, and a name that begins with a dot.
-        let file = tempfile::NamedTempFile::new_in(&dir)?;
-        // A pack of small files has thousands of parts.
-        let mut writer = io::BufWriter::with_capacity(256 << 10, file.as_file());
-        content.iter().try_for_each(|part| writer.write_all(part))?;
-        writer.into_inner()?.sync_all()?;
-        file.persist(self.root.join(name))?;
-        File::open(dir)?.sync_all()
+        self.store(name, &content, !names::is_pack(name))
+    }
+
+    fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
+        self.store(name, &content, true)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

@@ -6,7 +6,9 @@ use bytes::Bytes;
 use ring::digest;
 
 /// The directories of a restic repository.
-const DIRECTORIES: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
+pub(super) const DIRECTORIES: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
+/// The directory of a destination that has the repositories of the namespaces.
+pub(super) const NAMESPACES: &str = "namespaces";
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -21,6 +23,12 @@ pub(crate) fn content_id(content: &[Bytes]) -> String {
 
 pub(crate) fn is_id(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Whether a name ends with `data/ab/ab…`. A namespace can have the name `data` too.
+pub(super) fn is_pack(name: &str) -> bool {
+    let mut dirs = name.rsplit('/').skip(1);
+    dirs.next().is_some_and(|dir| dir.len() == 2) && dirs.next() == Some("data")
 }
 
 /// Joins two paths, of which either may be empty.

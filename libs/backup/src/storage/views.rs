@@ -13,14 +13,14 @@ pub fn below(storage: Shared, dir: &str) -> Shared {
 
 /// Refuses every change.
 pub fn read_only(storage: Shared) -> Shared {
-    Arc::new(Limited { storage, may_append: false })
+    Arc::new(Restricted { storage, may_append: false })
 }
 
 /// Permits only new packs, indexes and snapshots of one repository.
 ///
 /// A file's name must be the SHA-256 of its content, so a write cannot change a file that exists.
 pub fn append_only(storage: Shared) -> Shared {
-    Arc::new(Limited { storage, may_append: true })
+    Arc::new(Restricted { storage, may_append: true })
 }
 
 struct Below {
@@ -40,6 +40,11 @@ impl Storage for Below {
         self.storage.list(&names::join(&self.dir, dir))
     }
 
+    fn directories(&self, dir: &str) -> io::Result<Vec<String>> {
+        names::check_relative_dir(dir)?;
+        self.storage.directories(&names::join(&self.dir, dir))
+    }
+
     fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
         self.storage.read(&self.name(name)?, range)
     }
@@ -48,12 +53,16 @@ impl Storage for Below {
         self.storage.write(&self.name(name)?, content)
     }
 
+    fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
+        self.storage.write_with_reserve(&self.name(name)?, content)
+    }
+
     fn remove(&self, name: &str) -> io::Result<()> {
         self.storage.remove(&self.name(name)?)
     }
 }
 
-struct Limited {
+struct Restricted {
     storage: Shared,
     may_append: bool,
 }
@@ -62,9 +71,13 @@ fn refuse(reason: &str) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
 }
 
-impl Storage for Limited {
+impl Storage for Restricted {
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
         self.storage.list(dir)
+    }
+
+    fn directories(&self, dir: &str) -> io::Result<Vec<String>> {
+        self.storage.directories(dir)
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {

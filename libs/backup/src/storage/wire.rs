@@ -24,6 +24,12 @@ const LIST: u8 = 1;
 const READ: u8 = 2;
 const WRITE: u8 = 3;
 const REMOVE: u8 = 4;
+/// The answer is a list whose sizes are 0.
+const DIRECTORIES: u8 = 5;
+/// With an empty body it only asks whether the other end knows this operation.
+const WRITE_WITH_RESERVE: u8 = 6;
+/// An agent of an earlier release ends its answer to [`DIRECTORIES`] with these words.
+const NO_REPOSITORY: &str = "is in no repository";
 
 const SUCCESS: u8 = 0;
 /// The status of an error is one more than its place here. The last kind stands for all others.
@@ -97,27 +103,43 @@ fn decode_range(mut body: &[u8]) -> io::Result<Option<Range<u64>>> {
 ///
 /// The other end is not trusted: it can name only files of restic's layout, and a message has at most 64 MiB.
 pub fn serve(storage: &dyn Storage, input: impl Read, output: impl Write) -> io::Result<()> {
-    serve_names(storage, |name| Some(name), input, output)
+    serve_names(storage, check_in_repository, input, output)
 }
 
 /// As [`serve`], for the files of all repositories of a destination.
 pub fn serve_destination(storage: &dyn Storage, input: impl Read, output: impl Write) -> io::Result<()> {
-    serve_names(storage, within_repository, input, output)
+    serve_names(storage, check_in_destination, input, output)
+}
+
+fn check_in_repository(operation: u8, name: &str) -> io::Result<()> {
+    if matches!(operation, LIST | DIRECTORIES) {
+        names::check_repository_dir(name)
+    } else {
+        names::check_repository_file(name)
+    }
+}
+
+fn check_in_destination(operation: u8, name: &str) -> io::Result<()> {
+    match within_repository(name) {
+        Some(rest) => check_in_repository(operation, rest),
+        None if operation == DIRECTORIES && name == names::NAMESPACES => Ok(()),
+        None => Err(invalid(format!("{name:?} {NO_REPOSITORY}"))),
+    }
 }
 
 /// The part of a destination's name after the directory of its repository.
 fn within_repository(name: &str) -> Option<&str> {
     match name.split_once('/')? {
         ("cluster", rest) => Some(rest),
-        ("namespaces", rest) => Some(rest.split_once('/')?.1),
+        (names::NAMESPACES, rest) => Some(rest.split_once('/')?.1),
         _ => None,
     }
 }
 
-/// `in_repository` gives the part of a name that must fit restic's layout.
+/// `check` refuses the names that an operation must not have.
 fn serve_names(
     storage: &dyn Storage,
-    in_repository: fn(&str) -> Option<&str>,
+    check: fn(u8, &str) -> io::Result<()>,
     input: impl Read,
     output: impl Write,
 ) -> io::Result<()> {
@@ -125,11 +147,10 @@ fn serve_names(
     let mut output = BufWriter::with_capacity(BUFFER_BYTES, output);
     while let Some(operation) = input.by_ref().bytes().next().transpose()? {
         let name = read_field(&mut input, MAX_NAME_BYTES)?;
-        let body = read_field(&mut input, if operation == WRITE { MAX_BODY_BYTES } else { 16 })?;
+        let body =
+            read_field(&mut input, if matches!(operation, WRITE | WRITE_WITH_RESERVE) { MAX_BODY_BYTES } else { 16 })?;
         let name = String::from_utf8_lossy(&name);
-        let check = if operation == LIST { names::check_repository_dir } else { names::check_repository_file };
-        let checked = in_repository(&name).map_or_else(|| Err(invalid(format!("{name:?} is in no repository"))), check);
-        let (status, answer) = match checked.and_then(|()| perform(storage, operation, &name, body)) {
+        let (status, answer) = match check(operation, &name).and_then(|()| perform(storage, operation, &name, body)) {
             Ok(answer) => (SUCCESS, answer),
             Err(error) => {
                 let place = ERROR_KINDS.iter().position(|kind| *kind == error.kind());
@@ -146,8 +167,11 @@ fn serve_names(
 fn perform(storage: &dyn Storage, operation: u8, name: &str, body: Bytes) -> io::Result<Bytes> {
     let answer = match operation {
         LIST => encode_list(&storage.list(name)?),
+        DIRECTORIES => encode_list(&Vec::from_iter(storage.directories(name)?.into_iter().map(|name| (name, 0)))),
         READ => storage.read(name, decode_range(&body)?)?,
         WRITE => storage.write(name, vec![body]).map(|()| Bytes::new())?,
+        WRITE_WITH_RESERVE if body.is_empty() => body,
+        WRITE_WITH_RESERVE => storage.write_with_reserve(name, vec![body]).map(|()| Bytes::new())?,
         REMOVE => storage.remove(name).map(|()| Bytes::new())?,
         _ => return Err(invalid(format!("the operation {operation} is unknown"))),
     };
@@ -208,6 +232,16 @@ impl Storage for Remote {
         decode_list(&self.call(LIST, dir, &[])?)
     }
 
+    fn directories(&self, dir: &str) -> io::Result<Vec<String>> {
+        match self.call(DIRECTORIES, dir, &[]) {
+            Err(error) if error.to_string().ends_with(NO_REPOSITORY) => Err(io::Error::new(
+                ErrorKind::Unsupported,
+                format!("the node's agent cannot list the directories in {dir:?}"),
+            )),
+            answer => Ok(decode_list(&answer?)?.into_iter().map(|(name, _)| name).collect()),
+        }
+    }
+
     fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
         let body = range.map(|range| [range.start.to_be_bytes(), range.end.to_be_bytes()].concat().into());
         self.call(READ, name, body.as_slice())
@@ -215,6 +249,12 @@ impl Storage for Remote {
 
     fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
         self.call(WRITE, name, &content).map(drop)
+    }
+
+    fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
+        // An agent of an earlier release would end the connection at a large body of an unknown operation.
+        let is_known = !content.iter().all(Bytes::is_empty) && self.call(WRITE_WITH_RESERVE, name, &[]).is_ok();
+        self.call(if is_known { WRITE_WITH_RESERVE } else { WRITE }, name, &content).map(drop)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

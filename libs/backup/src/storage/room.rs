@@ -1,0 +1,71 @@
+//! Keeps room on the disk of a directory. A prune must write index files before it can free space.
+
+use std::{
+    fs::{self, File, TryLockError},
+    io::{self, ErrorKind},
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
+
+use rustix::fs::{FallocateFlags, Mode, OFlags};
+
+use super::names;
+use crate::CLUSTER_REPOSITORY;
+
+/// A file without content, whose blocks neither backups nor other programs can take.
+const RESERVE_FILE: &str = ".reserve";
+/// Enough for a pack and two large index files. A small disk reserves a thirty-second of its size.
+const RESERVE_BYTES: u64 = 16 << 20;
+/// The start of the name of a file that is being written.
+pub(super) const TEMPORARY: &str = ".tmp";
+
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+/// Makes sure that a pack of this size leaves the reserve. NFS cannot allocate blocks, so free space counts too.
+pub(super) fn keep_reserve(root: &Path, pack_bytes: u64) -> io::Result<()> {
+    // Some network file systems do not know their size.
+    let Some(disk) = rustix::fs::statvfs(root).ok().filter(|disk| disk.f_blocks > 0) else { return Ok(()) };
+    let reserve_bytes = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 32);
+    let is_kept = allocate(&root.join(RESERVE_FILE), reserve_bytes).is_ok()
+        || disk.f_bavail.saturating_mul(disk.f_frsize) >= reserve_bytes + pack_bytes;
+    if is_kept { Ok(()) } else { Err(rustix::io::Errno::NOSPC.into()) }
+}
+
+fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
+    let flags = OFlags::CREATE | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?);
+    let is_allocated = || file.metadata().is_ok_and(|metadata| metadata.blocks() * 512 >= bytes);
+    if !is_allocated() {
+        rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes)?;
+    }
+    // A file system may report success, and allocate nothing.
+    if is_allocated() { Ok(()) } else { Err(ErrorKind::Unsupported.into()) }
+}
+
+/// Frees what a full disk can spare. The next write shows whether that has worked.
+pub(super) fn make_room(root: &Path, may_take_reserve: bool) {
+    if may_take_reserve {
+        let _ = fs::remove_file(root.join(RESERVE_FILE));
+    }
+    // The other directories of the disk may belong to other programs.
+    let mut pending = vec![root.join(CLUSTER_REPOSITORY), root.join(names::NAMESPACES)];
+    while let Some(dir) = pending.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                pending.push(entry.path());
+            } else if is_left_over(&entry) {
+                let _ = fs::remove_file(entry.path());
+            }
+        }
+    }
+}
+
+/// Whether the writer of a temporary file has died. A writer locks its file before the first byte.
+fn is_left_over(entry: &fs::DirEntry) -> bool {
+    let is_free = |file: File| !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    entry.file_name().to_string_lossy().starts_with(TEMPORARY)
+        && entry.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0)
+        && File::open(entry.path()).is_ok_and(is_free)
+}
