@@ -55,6 +55,21 @@ async fn end(fake: &Fake, kind: Kind, key: &str, status: Value) {
     fake.put(Object::from_json(kind, json).unwrap());
 }
 
+async fn run(fake: &Fake, words: &str) -> Ran {
+    minictl(fake, &Vec::from_iter(words.split(' '))).await
+}
+
+/// The output of a command that succeeds, with one space between all words.
+async fn printed(fake: &Fake, words: &str) -> String {
+    Vec::from_iter(ok(&run(fake, words).await).split_whitespace()).join(" ")
+}
+
+/// A backup whose claim `data` has 2 KiB.
+fn backup(name: &str, damage: &str) -> BackupSummary {
+    let claim = backup_summary::Claim { name: "data".into(), bytes: 2048, damage: damage.into(), ..Default::default() };
+    BackupSummary { name: name.into(), claims: vec![claim], ..BackupSummary::default() }
+}
+
 fn fails_with(ran: &Ran, part: &str) {
     assert!(ran.code != Some(0) && ran.stderr.contains(part), "want {part:?}: {}{}", ran.stdout, ran.stderr);
 }
@@ -92,10 +107,14 @@ async fn wrong_names_get_the_right_ones() {
         ("backup create --to other", "want one of: nas"),
         ("backup create --claim nothing", "minictl get persistentvolumeclaims"),
         ("backup restore nightly-2", "want one of: nightly-1"),
-        ("backup restore latest --claim data", "no data in backup nightly-1"),
+        ("backup restore latest --claim data", "there is no backup with the claim"),
+        ("backup destination new --bandwidth 1Mi", "needs a place"),
+        ("backup destination nas --host-style", "is a directory"),
+        ("backup destination nas --namespace-limit 5GB", "such as 10Mi"),
+        ("backup create --cluster --exclude-claim shop/", "want CLAIM or NAMESPACE/CLAIM"),
         ("backup destination s3 --s3 https://s3.invalid/b", "AWS_ACCESS_KEY_ID is not set"),
     ] {
-        fails_with(&minictl(&fake, &Vec::from_iter(words.split(' '))).await, part);
+        fails_with(&run(&fake, words).await, part);
     }
     assert!(ok(&minictl(&fake, &["volume", "list"]).await).contains("data    node-a   Bound"));
     assert!(ok(&minictl(&fake, &["why", "pvc/data"]).await).contains("last backup: none"));
@@ -130,7 +149,9 @@ async fn a_destination_keeps_its_password_and_is_saved_only_if_it_can_be_read() 
         let path = file(dir.path(), "password", &format!("{}\r\n", password.repeat(32)));
         minictl(&fake, &["backup", "destination", "new", "--directory", "node-a:/b", "--password-file", &path]).await
     };
-    fails_with(&define("a").await, "the directory does not exist");
+    let refused = define("a").await;
+    fails_with(&refused, "the directory does not exist");
+    assert!(!refused.stderr.contains("--password-file"), "{}", refused.stderr);
     assert_eq!(fake.stored(Kind::BackupDestination, "new"), None);
     fake.put_backup(BackupSummary::default(), Vec::new());
     assert!(ok(&define("b").await).contains("created"));
@@ -161,8 +182,9 @@ async fn a_restore_replaces_nothing_and_makes_no_claim_empty() {
         json_of(Kind::ConfigMap, "settings", "data: {color: old}"),
         json_of(Kind::BackupPlan, "nightly", "spec: {schedule: '@daily'}"),
     ];
-    let copy = |name: &str| backup_summary::Claim { name: name.into(), ..Default::default() };
-    let summary = BackupSummary { name: "b".into(), claims: vec![copy("data"), copy("uploads")], ..Default::default() };
+    let copy = |name: &str, group| backup_summary::Claim { name: name.into(), group, ..Default::default() };
+    let summary =
+        BackupSummary { name: "b".into(), claims: vec![copy("data", 0), copy("uploads", 1)], ..Default::default() };
     fake.put_backup(summary, saved.map(|json| BackupObject { json: json.to_string(), ..Default::default() }).into());
     let server = async {
         let restore = VolumeRestore::read(&until_new(&fake, Kind::VolumeRestore, "default/uploads").await).unwrap();
@@ -177,4 +199,101 @@ async fn a_restore_replaces_nothing_and_makes_no_claim_empty() {
     assert_eq!(fake.stored(Kind::PersistentVolumeClaim, "default/disk-csi-0"), None);
     assert_eq!(fake.stored(Kind::ConfigMap, "default/settings").unwrap().to_json()["data"]["color"], "new");
     assert!(fake.stored(Kind::BackupPlan, "default/nightly").is_some());
+}
+
+#[tokio::test]
+async fn a_destination_keeps_the_settings_that_are_not_given() {
+    let fake = cluster().await;
+    fake.put_backup(BackupSummary::default(), Vec::new());
+    let spec = || fake.stored(Kind::BackupDestination, "nas").unwrap().to_json()["spec"].clone();
+    printed(&fake, "backup destination nas --namespaces a,b --namespace-limit 1Gi --bandwidth 1Mi --verify").await;
+    printed(&fake, "backup destination nas --directory node-a:/c --bandwidth 0").await;
+    let place = json!({"node": "node-a", "path": "/c"});
+    assert_eq!(spec(), json!({"directory": place, "namespaces": ["a", "b"], "namespaceLimit": "1Gi", "verify": true}));
+
+    for (options, token) in [(&["--region=eu", "--host-style"][..], "token"), (&["--namespaces="], "")] {
+        let mut define = command(&fake.url(), &["backup", "destination", "nas", "--s3", "https://s3.invalid/b"]);
+        define.envs([("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b"), ("AWS_SESSION_TOKEN", token)]);
+        ok(&ran(define.args(options).output().unwrap()));
+        let secret = fake.stored(Kind::Secret, "kube-system/backup-s3-nas").unwrap().to_json();
+        assert_eq!(secret["data"]["AWS_SESSION_TOKEN"].is_null(), token.is_empty());
+    }
+    printed(&fake, "backup destination nas --verify=false").await;
+    let spec = spec();
+    let found = json!([spec["s3"]["region"], spec["s3"]["hostStyle"], spec["verify"], spec["namespaces"]]);
+    assert_eq!(found, json!(["eu", true, false, null]));
+}
+
+#[tokio::test]
+async fn verify_and_prune_go_on_after_a_failure() {
+    let fake = cluster().await;
+    for (namespace, damage) in [("away", ""), ("bank", "a block\x1b is gone"), ("shop", "")] {
+        fake.put_backup_in(namespace, backup("b-1", damage), Vec::new());
+    }
+    fake.break_repository("away");
+    let healthy = printed(&fake, "backup verify -n shop --percent 50").await;
+    assert_eq!(healthy, "namespace shop: 1 backup, 1.0KiB of 2.0KiB read, no damage found");
+    assert_eq!(run(&fake, "backup verify -n bank").await.code, Some(1));
+    let all = run(&fake, "backup verify --cluster").await;
+    fails_with(&all, "2 of 4 failed");
+    for part in ["bank: backup b-1 is damaged: claim data: a block\\u{1b}", "shop: 1 backup, 2.0KiB of", "the cluster:"]
+    {
+        assert!(all.stdout.contains(part), "{part}: {}", all.stdout);
+    }
+    let pruned = run(&fake, "backup prune --cluster").await;
+    fails_with(&pruned, "1 of 4 failed");
+    assert!(pruned.stdout.contains("namespace shop: 0B freed, 2.0KiB used"), "{}", pruned.stdout);
+    assert!(printed(&fake, "backup list -n bank").await.ends_with("1 2.0KiB 0 damaged 0"));
+    assert!(printed(&fake, "backup destinations").await.ends_with("nas node-a:/b 6.0KiB <none> <off>"));
+}
+
+#[tokio::test]
+async fn a_team_finds_its_destinations() {
+    let fake = cluster().await;
+    fake.put(object(Kind::BackupDestination, "vault", "spec: {namespaces: [bank]}"));
+    fake.put_backup_in("shop", backup("b-1", ""), Vec::new());
+    // Each command first tries to list the destinations as objects.
+    fake.fail_next(&[tonic::Code::PermissionDenied]);
+    assert_eq!(printed(&fake, "backup destinations -n shop").await, "NAME NAMESPACE USED LIMIT nas shop 2.0KiB <none>");
+    fake.fail_next(&[tonic::Code::PermissionDenied]);
+    let listed = run(&fake, "backup list -n shop").await;
+    assert!(listed.stderr.starts_with("backups of namespace shop in destination nas"), "{}", listed.stderr);
+}
+
+#[tokio::test]
+async fn a_backup_that_lacks_claims_is_never_called_complete() {
+    let fake = cluster().await;
+    let missing = vec!["shop/db".into(), "bank/".into()];
+    let summary =
+        BackupSummary { name: "b-1".into(), missing, total_claims: 3, total_bytes: 1024, ..Default::default() };
+    fake.put_backup_in("", summary, Vec::new());
+    for (status, code) in [
+        (json!({"phase": "Failed", "unfinished": "b-1"}), 1),
+        (json!({"phase": "Succeeded", "lastBackup": "b-1", "warnings": ["claim shop/db is Lost"]}), 0),
+    ] {
+        let server = end(&fake, Kind::ClusterBackupPlan, "manual", status);
+        let (ran, ()) = tokio::join!(run(&fake, "backup create --cluster"), server);
+        let told = ran.stdout + &ran.stderr;
+        assert!(told.contains("has 3 claims, and lacks claim shop/db, namespace bank"), "{told}");
+        assert_eq!(ran.code, Some(code));
+    }
+    assert!(printed(&fake, "backup list --cluster").await.ends_with("3 1.0KiB no 0"));
+}
+
+#[tokio::test]
+async fn a_schedule_is_changed_suspended_and_resumed() {
+    let fake = cluster().await;
+    fake.put(object(Kind::BackupPlan, "nightly", "spec: {schedule: x, hooks: [{selector: {}, command: [sync]}]}"));
+    let spec = || fake.stored(Kind::BackupPlan, "default/nightly").unwrap().to_json()["spec"].clone();
+    printed(&fake, "backup create nightly --schedule @daily --keep-daily 7 --exclude-claim a --exclude-path /b").await;
+    assert_eq!(spec()["keep"], 7);
+    let changed = run(&fake, "backup create nightly --schedule @daily --keep-weekly 4").await;
+    assert!(ok(&changed).contains("configured") && changed.stderr.contains("hooks get your rights"));
+    printed(&fake, "backup suspend nightly").await;
+    printed(&fake, "backup create nightly --schedule @daily --keep-weekly 0 --keep-monthly 6").await;
+    fails_with(&run(&fake, "backup resume nightly").await, r#"with your rights: ["sync"]"#);
+    let found = ["keepDaily", "keepWeekly", "keepMonthly", "exclude", "suspend"].map(|field| spec()[field].clone());
+    assert_eq!(json!(found), json!([7, null, 6, [{"claim": "a"}, {"path": "/b"}], true]));
+    printed(&fake, "backup resume nightly --run-hooks").await;
+    assert!(spec()["suspend"].is_null());
 }

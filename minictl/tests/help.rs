@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use minipod_client::fake::Fake;
-use minipod_proto::Resource;
+use minipod_proto::{Kind, Resource};
 
 use crate::support::*;
 
@@ -31,6 +31,11 @@ async fn the_completion_knows_the_cluster() {
     node.meta_mut().name = "rack-1".into();
     fake.put(node);
     fake.put(crate::sidecars::release("Complete"));
+    for (kind, name) in [(Kind::BackupDestination, "nas"), (Kind::ClusterBackupPlan, "nightly")] {
+        let mut object = minipod_proto::v1::Object::empty(kind);
+        object.meta_mut().expect("metadata").name = name.into();
+        fake.put(object);
+    }
     let dir = tempfile::tempdir().expect("a directory");
     let config = dir.path().join("config.yaml");
     std::fs::write(&config, "contexts: [{name: home}, {name: gone, server: 'http://127.0.0.1:1'}]").expect("written");
@@ -50,6 +55,8 @@ async fn the_completion_knows_the_cluster() {
         ("rollout pause clustersidecar/", "clustersidecar/logs"),
         ("why clustersidecar/", "clustersidecar/logs"),
         ("explain side", "sidecars"),
+        ("backup verify --from n", "nas"),
+        ("backup resume n", "nightly"),
         ("drain r", "rack-1"),
         ("image ls --node r", "rack-1"),
         ("config use-context ", "home gone"),

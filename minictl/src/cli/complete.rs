@@ -9,6 +9,7 @@ use clap::{Command, FromArgMatches};
 use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate};
 use minipod_client::Query;
 use minipod_proto::Kind;
+use minipod_proto::data_kinds::PLAN_KINDS;
 use minipod_proto::v1::Pod;
 
 use crate::commands::completion::VARIABLE;
@@ -29,6 +30,9 @@ enum Values {
     /// As `Targets`, with the kinds that `rollout` takes.
     Rollouts,
     Names(Kind),
+    /// The destinations of backups. A team may not list them as objects.
+    Destinations,
+    BackupPlans,
     Containers,
     Contexts,
     LocalClusters,
@@ -42,8 +46,10 @@ fn values_of(command: &str, id: &str) -> Option<Values> {
         (_, "targets" | "about") | ("label" | "annotate" | "taint", "words") => Values::Targets,
         (_, "pod" | "pods") => Values::Names(Kind::Pod),
         (_, "node" | "nodes") => Values::Names(Kind::Node),
-        ("volume" | "backup", "claim" | "claims") => Values::Names(Kind::PersistentVolumeClaim),
-        ("backup", "destination" | "name") => Values::Names(Kind::BackupDestination),
+        ("volume" | "backup", "claim" | "claims" | "exclude_claim") => Values::Names(Kind::PersistentVolumeClaim),
+        ("backup", "destination" | "name") => Values::Destinations,
+        ("backup", "plan") => Values::BackupPlans,
+        ("backup", "namespaces" | "exclude_namespace" | "into_namespace") => Values::Names(Kind::Namespace),
         (_, "namespace") | ("gateway", "owner") => Values::Names(Kind::Namespace),
         (_, "container") | ("logs", "named") | ("debug", "target") => Values::Containers,
         (_, "context") | ("config", "name") => Values::Contexts,
@@ -154,6 +160,10 @@ impl Typed {
             },
             Values::Names(_) if start.contains('/') => self.values(Values::Targets, start),
             Values::Names(kind) => self.names(kind),
+            Values::Destinations => self.names(Kind::BackupDestination).or_else(|| {
+                self.ask(async |cluster| cluster.client.backup_destinations(&cluster.namespace).await.ok())
+            }),
+            Values::BackupPlans => Some(PLAN_KINDS.into_iter().filter_map(|kind| self.names(kind)).flatten().collect()),
             Values::Containers => {
                 let word = self.pod.as_deref()?;
                 let pod: Pod = self.ask(async |cluster| {

@@ -180,7 +180,7 @@ enum Command {
     /// List the data of volume claims, move it to another node, or promote its standby copy.
     #[command(subcommand)]
     Volume(VolumeCommand),
-    /// Back up claims and objects to a directory or to S3, and restore them.
+    /// Back up claims and objects to a directory or to S3, check the backups, and restore them.
     #[command(subcommand)]
     Backup(BackupCommand),
     /// Say who you are for the cluster, and what you may do.

@@ -1,6 +1,7 @@
-//! The table of `minictl backup list`.
+//! The tables and sentences of `minictl backup`.
 
-use minipod_proto::v1::{BackupSummary, Time};
+use minipod_proto::data_kinds::{BackupDestination, PlanSpec};
+use minipod_proto::v1::{BackupSummary, ObjectMeta, Time, VerifiedBackups, destination_usage};
 
 use super::table::Table;
 use super::{age, text};
@@ -9,24 +10,25 @@ use super::{age, text};
 #[must_use]
 pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now: Time) -> Table {
     let mut titles = vec!["NAME", "AGE"];
-    titles.extend(if is_of_cluster { &["NAMESPACES"][..] } else { &["CLAIMS", "SIZE", "OBJECTS"] });
+    titles.extend(if is_of_cluster { ["NAMESPACES", "CLAIMS", "SIZE"] } else { ["CLAIMS", "SIZE", "OBJECTS"] });
     titles.extend(["COMPLETE", "WARNINGS"]);
     if is_wide {
         titles.extend(["TIME", "PLAN", "AUTHOR", "CONTENT", "LEFT OUT"]);
     }
-    let list = |items: Vec<String>| if items.is_empty() { "<none>".to_owned() } else { items.join(", ") };
     let mut table = Table::new(&titles);
     for backup in backups {
         let time = Time::from_unix_ms(backup.time_ms);
         let mut cells = vec![backup.name.clone(), age::since(Some(time), now)];
         if is_of_cluster {
             cells.push(backup.namespaces.len().to_string());
+            // Earlier releases have recorded no totals.
+            let totals = [backup.total_claims.to_string(), text::size(backup.total_bytes)];
+            cells.extend(totals.map(|total| if backup.total_claims == 0 { "-".to_owned() } else { total }));
         } else {
             let bytes = backup.claims.iter().fold(0, |sum: u64, claim| sum.saturating_add(claim.bytes));
             cells.extend([backup.claims.len().to_string(), text::size(bytes), backup.objects.to_string()]);
         }
-        let partial = if is_of_cluster { "no" } else { "chosen claims" };
-        cells.push(if backup.is_partial { partial } else { "yes" }.to_owned());
+        cells.push(completeness(backup).to_owned());
         cells.push(backup.left_out.len().to_string());
         if is_wide {
             let claims = backup.claims.iter().map(|it| format!("{} (snapshot {:.8})", it.name, it.snapshot));
@@ -35,6 +37,146 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
             cells.extend([time.to_string(), backup.plan.clone(), backup.author.clone(), content, left_out]);
         }
         table.row(cells);
+    }
+    table
+}
+
+fn completeness(backup: &BackupSummary) -> &'static str {
+    match (backup.is_complete(), backup.is_partial) {
+        (true, false) => "yes",
+        (true, true) => "chosen claims",
+        (false, _) if backup.is_damaged() => "damaged",
+        (false, _) => "no",
+    }
+}
+
+fn list(items: Vec<String>) -> String {
+    or(&items.join(", "), "<none>")
+}
+
+fn or(text: &str, otherwise: &str) -> String {
+    if text.is_empty() { otherwise } else { text }.to_owned()
+}
+
+fn counted(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// The option that names a namespace, or the cluster for the empty one.
+#[must_use]
+pub fn scope_option(namespace: &str) -> String {
+    if namespace.is_empty() { "--cluster".to_owned() } else { format!("-n {namespace}") }
+}
+
+/// The command that lets a suspended plan go on.
+#[must_use]
+pub fn resume_command(plan: &ObjectMeta) -> String {
+    format!("minictl backup resume {} {}", plan.name, scope_option(&plan.namespace))
+}
+
+/// The commands of a plan's hooks; `None` if it has none.
+#[must_use]
+pub fn hooks(plan: &PlanSpec) -> Option<String> {
+    let commands = Vec::from_iter(plan.hooks.iter().chain(&plan.after_hooks).map(|hook| format!("{:?}", hook.command)));
+    (!commands.is_empty()).then(|| commands.join(", "))
+}
+
+/// Says whether a new backup is complete, and otherwise what it has and lacks.
+#[must_use]
+pub fn outcome(backup: &BackupSummary, place: &str) -> String {
+    let name = &backup.name;
+    if backup.is_complete() {
+        return format!("backup {name} complete: {place}");
+    }
+    let has = counted(backup.total_claims.max(backup.claims.len() as u64), "claim");
+    let lacking = backup.missing.iter().map(|key| match key.strip_suffix('/') {
+        Some(namespace) => format!("namespace {namespace}"),
+        None => format!("claim {key}"),
+    });
+    let lacks = or(&Vec::from_iter(lacking).join(", "), "a part of its data");
+    format!("backup {name} is incomplete: {place}. It has {has}, and lacks {lacks}")
+}
+
+/// A sentence for each part of a backup that cannot be restored.
+#[must_use]
+pub fn damage(backup: &BackupSummary) -> Vec<String> {
+    let own = Some(backup.damage.clone()).filter(|why| !why.is_empty());
+    let claims = backup.claims.iter().filter(|claim| !claim.damage.is_empty());
+    let claims = claims.map(|claim| format!("claim {}: {}", claim.name, claim.damage));
+    let parts = backup.damaged_namespaces.iter().map(|namespace| format!("its part in namespace {namespace}"));
+    own.into_iter()
+        .chain(claims)
+        .chain(parts)
+        .map(|part| format!("backup {} is damaged: {part}", backup.name))
+        .collect()
+}
+
+/// The result of the check of one repository.
+#[must_use]
+pub fn verified(found: &VerifiedBackups) -> String {
+    let [read, stored] = [found.read_bytes, found.stored_bytes].map(text::size);
+    let result = match (found.backups.iter().filter(|backup| backup.is_damaged()).count(), found.damaged_files) {
+        (0, 0) => "no damage found".to_owned(),
+        (0, files) => format!("{} that no backup needs: check the disk", counted(files, "damaged file")),
+        (backups, _) => counted(backups as u64, "damaged backup"),
+    };
+    format!("{}, {read} of {stored} read, {result}", counted(found.backups.len() as u64, "backup"))
+}
+
+/// A destination with the sizes of the repositories that the user may see.
+pub struct DestinationRow<'a> {
+    /// For a team it has only its name.
+    pub destination: &'a BackupDestination,
+    /// `None` if the destination cannot be read.
+    pub usage: Option<Vec<destination_usage::Repository>>,
+}
+
+impl DestinationRow<'_> {
+    fn used(&self) -> String {
+        let Some(all) = &self.usage else { return "<unknown>".to_owned() };
+        text::size(all.iter().map(|repository| repository.used_bytes).fold(0, u64::saturating_add))
+    }
+}
+
+/// The destinations as an administrator sees them.
+#[must_use]
+pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Table {
+    let mut titles = vec!["NAME", "PLACE", "USED", "NAMESPACE LIMIT", "LAST CHECK"];
+    if is_wide {
+        titles.extend(["NAMESPACES", "BANDWIDTH", "USED BY"]);
+    }
+    let mut table = Table::new(&titles);
+    for row in rows {
+        let BackupDestination { metadata, spec, .. } = row.destination;
+        let directory = spec.directory.as_ref().map(|directory| format!("{}:{}", directory.node, directory.path));
+        let bucket = spec.s3.as_ref().map(|s3| format!("{}/{}/{}", s3.endpoint, s3.bucket, s3.prefix));
+        let place = directory.or(bucket).unwrap_or_default().trim_end_matches('/').to_owned();
+        let check = minipod_columns::last_check(&row.destination.care(), now).unwrap_or_default();
+        let check = or(&check, if spec.verify == Some(true) { "<none>" } else { "<off>" });
+        let mut cells = vec![metadata.name.clone(), place, row.used(), or(&spec.namespace_limit, "<none>"), check];
+        if is_wide {
+            let parts = row.usage.iter().flatten();
+            let parts =
+                parts.map(|part| format!("{} {}", or(&part.namespace, "<cluster>"), text::size(part.used_bytes)));
+            cells.extend([or(&spec.namespaces.join(","), "<all>"), or(&spec.bytes_per_second, "<none>")]);
+            cells.push(list(parts.collect()));
+        }
+        table.row(cells);
+    }
+    table
+}
+
+/// The destinations as the team of a namespace sees them.
+#[must_use]
+pub fn shares(rows: &[DestinationRow<'_>], namespace: &str) -> Table {
+    let mut table = Table::new(&["NAME", "NAMESPACE", "USED", "LIMIT"]);
+    for row in rows {
+        let limit = match row.usage.iter().flatten().next().map(|own| own.limit_bytes) {
+            None => "<unknown>".to_owned(),
+            Some(0) => "<none>".to_owned(),
+            Some(bytes) => text::size(bytes),
+        };
+        table.row([row.destination.metadata.name.clone(), namespace.to_owned(), row.used(), limit]);
     }
     table
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use minipod_proto::data_kinds::{BackupPlan, Phase, PlanSpec, new_object};
-use minipod_proto::v1::{BackupName, ObjectMeta};
+use minipod_proto::data_kinds::{BackupPlan, Exclusion, Phase, PlanSpec, PlanStatus, new_object};
+use minipod_proto::v1::{BackupName, BackupSummary, ObjectMeta};
 use minipod_proto::{Kind, Resource, names};
 
 use super::repository;
@@ -14,7 +14,10 @@ use crate::console::{print_escaped, print_stderr};
 use crate::error::CliError;
 use crate::objects;
 use crate::operations::{self, TimeLimit};
-use crate::view::text;
+use crate::view::{backups, text};
+
+/// The API server's default for a plan without a retention by age.
+const DEFAULT_KEEP: u32 = 7;
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
@@ -32,9 +35,27 @@ pub struct CreateArgs {
     /// Make the backups at these times, such as "0 3 * * *", instead of one now.
     #[arg(long, value_name = "CRON", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     schedule: Option<String>,
-    /// The number of backups that the schedule keeps [default: 7].
+    /// The number of the newest backups that the schedule keeps [default: 7, or 1 beside the next three options].
     #[arg(long, value_name = "N", requires = "schedule", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Also keep the last backup of each of so many days; 0: of none.
+    #[arg(long, value_name = "N", requires = "schedule")]
+    keep_daily: Option<u32>,
+    /// Also keep the last backup of each of so many weeks; 0: of none.
+    #[arg(long, value_name = "N", requires = "schedule")]
+    keep_weekly: Option<u32>,
+    /// Also keep the last backup of each of so many months; 0: of none.
+    #[arg(long, value_name = "N", requires = "schedule")]
+    keep_monthly: Option<u32>,
+    /// Leave out a namespace. Each --exclude option may be repeated, and together they replace those of a stored plan.
+    #[arg(long, value_name = "NAMESPACE", requires = "cluster")]
+    exclude_namespace: Vec<String>,
+    /// Leave out the data of a claim. With --cluster: NAMESPACE/CLAIM, or CLAIM for that name in all namespaces.
+    #[arg(long, value_name = "CLAIM", value_parser = excluded_claim)]
+    exclude_claim: Vec<Exclusion>,
+    /// Leave out files of all claims: /cache begins at a claim's top directory, and *.tmp matches at any depth.
+    #[arg(long, value_name = "PATTERN")]
+    exclude_path: Vec<String>,
     /// How long to wait at most, such as 30s or 2m; 0: without end. The backup goes on after that, and after Ctrl-C.
     #[arg(long, value_parser = duration_or_unlimited, value_name = "DURATION", default_value = "0")]
     timeout: Duration,
@@ -46,6 +67,34 @@ pub struct CreateArgs {
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Output {
     Name,
+}
+
+fn excluded_claim(text: &str) -> Result<Exclusion, &'static str> {
+    let (namespace, claim) = text.split_once('/').unwrap_or(("", text));
+    // An empty part would leave out more than the user has named.
+    if claim.is_empty() || text.starts_with('/') {
+        return Err("want CLAIM or NAMESPACE/CLAIM");
+    }
+    Ok(Exclusion { namespace: namespace.to_owned(), claim: claim.to_owned(), path: String::new() })
+}
+
+impl CreateArgs {
+    /// A spec with the retention and the exclusions of the options. It keeps all other fields, such as its hooks.
+    fn applied_to(&self, spec: PlanSpec) -> PlanSpec {
+        let of_namespace = |name: &String| Exclusion { namespace: name.clone(), ..Exclusion::default() };
+        let of_path = |path: &String| Exclusion { path: path.clone(), ..Exclusion::default() };
+        let mut exclude = Vec::from_iter(self.exclude_namespace.iter().map(of_namespace));
+        exclude.extend(self.exclude_claim.iter().cloned().chain(self.exclude_path.iter().map(of_path)));
+        let count = |given: Option<u32>, stored| given.or(stored).filter(|count| *count > 0);
+        PlanSpec {
+            keep: self.keep.or(spec.keep),
+            keep_daily: count(self.keep_daily, spec.keep_daily),
+            keep_weekly: count(self.keep_weekly, spec.keep_weekly),
+            keep_monthly: count(self.keep_monthly, spec.keep_monthly),
+            exclude: if exclude.is_empty() { spec.exclude } else { exclude },
+            ..spec
+        }
+    }
 }
 
 /// A plan that the command line asks for.
@@ -73,39 +122,48 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     let wanted = Wanted {
         kind: if options.cluster { Kind::ClusterBackupPlan } else { Kind::BackupPlan },
         meta: operations::named(namespace, name),
-        spec: PlanSpec { destination, claims, schedule, keep: options.keep, ..PlanSpec::default() },
+        spec: options.applied_to(PlanSpec { destination, claims, schedule, ..PlanSpec::default() }),
     };
     let existing = operations::find(connection, wanted.kind, &wanted.meta).await?;
     let existing = existing.as_ref().and_then(BackupPlan::read);
     let (result, sentence) = match existing {
-        _ if options.schedule.is_some() => (name.to_owned(), save_schedule(connection, wanted, existing).await?),
+        _ if options.schedule.is_some() => {
+            (name.to_owned(), save_schedule(connection, options, wanted, existing).await?)
+        }
         Some(plan) if !plan.spec.schedule.is_empty() => {
             let hint = "for one backup now, choose another name; to change the plan, add --schedule";
             return Err(CliError::usage(format!("the plan {name} exists, and has a schedule"), hint));
         }
-        _ => {
-            let backup = run_once(connection, &wanted, options.timeout).await?;
-            let place = format!("{} in destination {}", repository::owner(&repository), repository.destination);
-            let sentence = format!("backup {backup} complete: {place}");
-            (backup, sentence)
-        }
+        _ => run_once(connection, &wanted, &repository, options.timeout).await?,
     };
     print_escaped(&format!("{}\n", if options.output.is_some() { result } else { sentence }))?;
     repository::remind_of_password(&repository);
     Ok(())
 }
 
-/// Creates or changes a plan. An existing plan keeps the fields that have no option, such as its hooks.
+/// Creates or changes a plan.
 async fn save_schedule(
     connection: &Connection,
+    options: &CreateArgs,
     wanted: Wanted,
     existing: Option<BackupPlan>,
 ) -> Result<String, CliError> {
     let client = &connection.client;
-    let PlanSpec { destination, claims, schedule, keep, .. } = wanted.spec.clone();
+    let PlanSpec { destination, claims, schedule, .. } = wanted.spec.clone();
     let (saved, verb) = match existing {
         Some(plan) => {
-            let spec = PlanSpec { destination, claims, schedule, keep: keep.or(plan.spec.keep), ..plan.spec };
+            let mut spec = options.applied_to(PlanSpec { destination, claims, schedule, ..plan.spec.clone() });
+            // A retention by age lowers the default of `keep`. A request to keep more must delete no backup.
+            let is_by_age = |spec: &PlanSpec| spec.keep_daily.or(spec.keep_weekly).or(spec.keep_monthly).is_some();
+            if is_by_age(&spec) && !is_by_age(&plan.spec) {
+                spec.keep.get_or_insert(DEFAULT_KEEP);
+            }
+            if let Some(hooks) = backups::hooks(&spec).filter(|_| spec != plan.spec) {
+                warn(&[format!("the plan's hooks get your rights with this change: {hooks}")]);
+            }
+            if spec.suspend {
+                print_stderr!("warning: the plan stays suspended until: {}", backups::resume_command(&plan.metadata));
+            }
             (client.update_object(new_object(wanted.kind, &plan.metadata, &spec), false).await?, "configured")
         }
         None => (client.create_object(new_object(wanted.kind, &wanted.meta, &wanted.spec), false).await?, "created"),
@@ -113,8 +171,13 @@ async fn save_schedule(
     Ok(format!("{} {verb}, with the schedule {:?}", objects::name(&saved), wanted.spec.schedule))
 }
 
-/// Returns the name of the backup.
-async fn run_once(connection: &Connection, wanted: &Wanted, timeout: Duration) -> Result<String, CliError> {
+/// Returns the name of the backup, and a sentence about it.
+async fn run_once(
+    connection: &Connection,
+    wanted: &Wanted,
+    repository: &BackupName,
+    timeout: Duration,
+) -> Result<(String, String), CliError> {
     let Wanted { kind, meta, spec } = wanted;
     let limit = TimeLimit::from_now(timeout);
     // A backup that runs already would lack the writes since its start, so this one gets a plan of its own.
@@ -132,14 +195,48 @@ async fn run_once(connection: &Connection, wanted: &Wanted, timeout: Duration) -
         }
         meta.name = format!("{name}-{number}");
     };
-    let ended = operations::follow(connection, *kind, started.meta(), limit).await?;
-    let status = BackupPlan::read(&ended).unwrap_or_default().status;
-    for warning in &status.warnings {
+    let place = repository::place(repository);
+    let ended = match operations::follow(connection, *kind, started.meta(), limit).await {
+        Ok(ended) => ended,
+        Err(error) => {
+            let failed = operations::find(connection, *kind, &meta).await.ok().flatten();
+            let status = failed.as_ref().and_then(BackupPlan::read).unwrap_or_default().status;
+            if status.phase == Phase::Failed
+                && let Some(backup) = summary(connection, repository, &status.unfinished).await
+            {
+                warn(&backup.left_out);
+                print_stderr!("{}", text::line(&backups::outcome(&backup, &place)));
+            }
+            return Err(error);
+        }
+    };
+    let PlanStatus { last_backup: name, warnings, .. } = BackupPlan::read(&ended).unwrap_or_default().status;
+    warn(&warnings);
+    // The backup is saved all the same, and the API server deletes the plan a day later.
+    if let Err(error) = operations::delete(connection, *kind, ended.meta()).await {
+        warn(&[error.to_string()]);
+    }
+    // A plan also succeeds without the claims that are Lost, and then it has warnings.
+    let sentence = if warnings.is_empty() {
+        format!("backup {name} complete: {place}")
+    } else if let Some(backup) = summary(connection, repository, &name).await {
+        backups::outcome(&backup, &place)
+    } else {
+        format!("backup {name} saved with warnings: {place}")
+    };
+    Ok((name, sentence))
+}
+
+/// `None` if there is no such backup, or the user cannot list the backups now.
+async fn summary(connection: &Connection, repository: &BackupName, name: &str) -> Option<BackupSummary> {
+    if name.is_empty() {
+        return None;
+    }
+    connection.client.list_backups(repository).await.ok()?.into_iter().find(|backup| backup.name == name)
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
         print_stderr!("warning: {}", text::line(warning));
     }
-    // The backup is complete all the same, and the API server deletes the plan a day later.
-    if let Err(error) = operations::delete(connection, *kind, ended.meta()).await {
-        print_stderr!("warning: {}", text::line(&error.to_string()));
-    }
-    Ok(status.last_backup)
 }

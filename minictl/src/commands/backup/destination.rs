@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgGroup, Args};
+use clap::Args;
 use minipod_client::ClientError;
 use minipod_proto::data_kinds::{
-    DestinationSpec, DirectorySpec, PASSWORD_KEY, S3_KEYS, S3Spec, SECRETS_NAMESPACE, new_object, password_secret,
+    BackupDestination, DestinationSpec, DirectorySpec, PASSWORD_KEY, S3_KEYS, S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE,
+    new_object, password_secret,
 };
+use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{BackupName, Object, ObjectMeta, Secret};
 use minipod_proto::{Kind, names};
 
@@ -18,24 +20,85 @@ use crate::error::CliError;
 use crate::operations::{self, named};
 use crate::view::text;
 
-#[derive(Debug, Args)]
-#[command(group(ArgGroup::new("place").required(true)))]
+#[derive(Debug, Default, Args)]
 pub struct DestinationArgs {
     /// The name of the destination. Teams that name none use the one named default.
     name: String,
     /// An existing directory of a node, at best on another disk or a mount of another machine.
     #[arg(long, group = "place", value_name = "NODE:/PATH", value_parser = place::node_directory)]
     directory: Option<DirectorySpec>,
-    /// An existing bucket, as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX. The keys come from AWS_ACCESS_KEY_ID
-    /// and AWS_SECRET_ACCESS_KEY, and a file with a private CA from AWS_CA_BUNDLE.
+    /// An existing bucket, as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX. The keys come from AWS_ACCESS_KEY_ID,
+    /// AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and a file with a private CA from AWS_CA_BUNDLE.
     #[arg(long, group = "place", value_name = "URL", value_parser = place::bucket)]
     s3: Option<S3Spec>,
-    /// The region of the bucket.
-    #[arg(long, conflicts_with = "directory", default_value = DEFAULT_REGION)]
-    region: String,
+    /// The region of the bucket [default: us-east-1].
+    #[arg(long, conflicts_with = "directory")]
+    region: Option<String>,
+    /// Send the requests to BUCKET.HOST, as some services require. --s3 still has the bucket in its path.
+    #[arg(long, conflicts_with = "directory")]
+    #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    host_style: Option<bool>,
+    /// The namespaces whose plans may write here, with commas between them; '': all [default: all].
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    namespaces: Option<Vec<String>>,
+    /// The space that the backups of each namespace may take, such as 50Gi; 0: no limit [default: 0].
+    #[arg(long, value_name = "SIZE", value_parser = limit)]
+    namespace_limit: Option<String>,
+    /// The average bytes a second of backups and checks, such as 10Mi; 0: no limit [default: 0].
+    #[arg(long, value_name = "SIZE", value_parser = limit)]
+    bandwidth: Option<String>,
+    /// Read a part of the stored bytes each day, and all within a month [default: true for a new destination].
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    verify: Option<bool>,
     /// A file with the cluster's password, for a place that has backups already [default: a new password].
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+}
+
+/// Checks a number of bytes. The result for 0 is empty, which a spec has for no limit.
+fn limit(text: &str) -> Result<String, &'static str> {
+    match text.parse::<Quantity>().map(Quantity::sign) {
+        Ok(0) => Ok(String::new()),
+        Ok(1) => Ok(text.to_owned()),
+        _ => Err("want bytes such as 10Mi or 50Gi, or 0 for no limit"),
+    }
+}
+
+impl DestinationArgs {
+    /// The stored spec with the changes that the options ask for.
+    fn applied_to(&self, mut spec: DestinationSpec) -> Result<DestinationSpec, CliError> {
+        if self.directory.is_some() {
+            (spec.directory, spec.s3) = (self.directory.clone(), None);
+        }
+        if let Some(bucket) = self.s3.clone() {
+            // The region and the style of requests belong to the endpoint.
+            let known = spec.s3.filter(|old| old.endpoint == bucket.endpoint).map(|old| (old.region, old.host_style));
+            let (region, host_style) = known.unwrap_or_else(|| (DEFAULT_REGION.to_owned(), false));
+            spec.s3 = Some(S3Spec { region, host_style, secret_name: keys_secret(&self.name), ..bucket });
+            spec.directory = None;
+        }
+        if let Some(bucket) = &mut spec.s3 {
+            bucket.region = self.region.as_ref().unwrap_or(&bucket.region).clone();
+            bucket.host_style = self.host_style.unwrap_or(bucket.host_style);
+        } else if spec.directory.is_none() {
+            let hint = "add --directory NODE:/PATH or --s3 URL; to list the existing ones: minictl backup destinations";
+            return Err(CliError::usage(format!("the new destination {} needs a place", self.name), hint));
+        } else if self.region.is_some() || self.host_style.is_some() {
+            let hint = "only a bucket takes --region and --host-style";
+            return Err(CliError::usage(format!("destination {} is a directory", self.name), hint));
+        }
+        if let Some(namespaces) = &self.namespaces {
+            spec.namespaces = namespaces.iter().filter(|name| !name.is_empty()).cloned().collect();
+        }
+        spec.namespace_limit = self.namespace_limit.clone().unwrap_or(spec.namespace_limit);
+        spec.bytes_per_second = self.bandwidth.clone().unwrap_or(spec.bytes_per_second);
+        spec.verify = self.verify.or(spec.verify);
+        Ok(spec)
+    }
+}
+
+fn keys_secret(destination: &str) -> String {
+    format!("backup-s3-{destination}")
 }
 
 /// An object that the command writes, and its state before.
@@ -47,26 +110,54 @@ struct Change {
     after: Option<Object>,
 }
 
-/// Creates the destination, or replaces its spec. If the place cannot be read, everything is as it was before.
+/// Creates or changes the destination.
 pub async fn run(connection: &Connection, options: &DestinationArgs) -> Result<(), CliError> {
+    let password = options.password_file.as_deref().map(place::read_password).transpose()?;
+    print(&save(connection, options, password).await?)?;
+    repository::remind_of_password(&BackupName { destination: options.name.clone(), ..BackupName::default() });
+    Ok(())
+}
+
+/// Gives a destination the directory or the bucket of `place`, and keeps its other settings.
+pub async fn define(
+    connection: &Connection,
+    name: &str,
+    place: DestinationSpec,
+    password: Option<String>,
+) -> Result<(), CliError> {
+    let DestinationSpec { directory, s3, .. } = place;
+    let (region, host_style) = s3.as_ref().map(|bucket| (bucket.region.clone(), bucket.host_style)).unzip();
+    let options = DestinationArgs { name: name.to_owned(), directory, s3, region, host_style, ..Default::default() };
+    save(connection, &options, password).await.map(drop)
+}
+
+/// Returns a line with the result. If the place cannot be read, everything is as it was before.
+async fn save(
+    connection: &Connection,
+    options: &DestinationArgs,
+    password: Option<String>,
+) -> Result<String, CliError> {
     let name = &options.name;
     if let Err(why) = names::dns_label(name) {
         return Err(CliError::usage(format!("the name {name:?} is invalid: {why}"), "name it default, or nas-2"));
     }
-    let password = options.password_file.as_deref().map(place::read_password).transpose()?;
-    let mut spec = DestinationSpec { directory: options.directory.clone(), s3: options.s3.clone() };
-    let mut changes = Vec::new();
-    if let Some(s3) = &mut spec.s3 {
-        s3.region.clone_from(&options.region);
-        s3.secret_name = format!("backup-s3-{name}");
-        changes.push(keys_change(connection, &s3.secret_name, S3Login::from_environment()?).await?);
+    let meta = named("", name);
+    let mut before = operations::find(connection, Kind::BackupDestination, &meta).await?;
+    let stored = before.as_ref().and_then(BackupDestination::read).unwrap_or_default().spec;
+    let spec = options.applied_to(stored.clone())?;
+    if stored.verify.is_none() && spec.verify.is_some() {
+        // An undo without the field would keep the new value.
+        let stored = DestinationSpec { verify: Some(false), ..stored };
+        before = before.map(|object| new_object(Kind::BackupDestination, object.meta(), &stored));
     }
-    if let Some(directory) = &spec.directory {
+    let mut changes = Vec::new();
+    if options.s3.is_some() {
+        changes.push(keys_change(connection, &keys_secret(name), S3Login::from_environment()?).await?);
+    }
+    if let Some(directory) = &options.directory {
         operations::check_node(connection, &directory.node).await?;
     }
     changes.extend(password_change(connection, name, password).await?);
-    let meta = named("", name);
-    let before = operations::find(connection, Kind::BackupDestination, &meta).await?;
     let verb = if before.is_some() { "configured" } else { "created" };
     let after = new_object(Kind::BackupDestination, before.as_ref().map_or(&meta, Object::meta), &spec);
     changes.push(Change { kind: Kind::BackupDestination, meta, before, after: Some(after) });
@@ -79,18 +170,18 @@ pub async fn run(connection: &Connection, options: &DestinationArgs) -> Result<(
         connection.client.list_backups(&repository).await
     };
     match checked.await {
-        Ok(backups) => {
-            print(&format!("backupdestination/{name} {verb}; it has {} backups of the cluster\n", backups.len()))?;
-            repository::remind_of_password(&repository);
-            Ok(())
-        }
+        Ok(all) => Ok(format!("backupdestination/{name} {verb}; it has {} backups of the cluster\n", all.len())),
         Err(error) => {
             for change in changes.iter().rev() {
                 if let Err(error) = undo(connection, change).await {
                     print_stderr!("warning: a change stays: {}", text::line(&error.to_string()));
                 }
             }
-            let hint = "the directory or bucket must exist, and a place with backups needs --password-file";
+            // The errors of a directory and of S3 have their own advice.
+            let hint = match error.to_string().contains("password") {
+                true => "a place with backups needs their password: --password-file FILE",
+                false => "correct that, and run the command again",
+            };
             Err(CliError::failed(format!("destination {name} is not saved: {error}"), hint))
         }
     }
@@ -102,6 +193,9 @@ async fn keys_change(connection: &Connection, name: &str, login: S3Login) -> Res
     let stored = before.clone().and_then(|object| Secret::try_from(object).ok());
     let mut secret = stored.unwrap_or_else(|| Secret { metadata: Some(meta.clone()), ..Secret::default() });
     let values = S3_KEYS.into_iter().zip([login.access_key, login.secret_key, login.ca_pem]);
+    let values = values.chain([(S3_TOKEN_KEY, login.session_token)]);
+    // The token of earlier keys would make the new ones fail.
+    secret.data.remove(S3_TOKEN_KEY);
     secret
         .data
         .extend(values.filter(|(_, value)| !value.is_empty()).map(|(key, value)| (key.to_owned(), value.into())));

@@ -1,11 +1,15 @@
-//! `backup`: defines the places for backups, and creates, lists, restores and deletes backups.
+//! `backup`: defines the places for backups, and creates, lists, checks, restores and deletes backups.
 
+mod care;
 mod create;
 mod destination;
+mod destinations;
 mod fetch;
 mod place;
+mod recover;
 mod repository;
 mod restore;
+mod suspend;
 
 use std::time::SystemTime;
 
@@ -16,22 +20,35 @@ use crate::args::WideFormat;
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::console::{print, print_escaped, print_stderr};
 use crate::error::CliError;
-use crate::view::backups;
+use crate::view::{backups, text};
 use repository::RepositoryArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
     /// Define a place for backups: a directory of a node, or a bucket of S3. Only administrators may do this.
-    Destination(destination::DestinationArgs),
+    /// For an existing destination, it changes only the settings that you give.
+    Destination(Box<destination::DestinationArgs>),
+    /// List the destinations that you may use, with their used space, their limit and their last check.
+    Destinations(destinations::DestinationsArgs),
     /// Back up the claims and objects of a namespace or of the whole cluster, now or by a schedule.
     Create(create::CreateArgs),
+    /// Stop a plan, so that it makes no backups and deletes none.
+    Suspend(suspend::PlanArgs),
+    /// Let a suspended plan go on. It then has your rights.
+    Resume(suspend::ResumeArgs),
     /// List the backups, the oldest first.
     #[command(alias = "ls")]
     List(ListArgs),
     /// Bring back the claims and objects of a backup. Objects that exist stay as they are.
     Restore(restore::RestoreArgs),
-    /// Delete a backup.
+    /// Bring a lost cluster back on this machine, from a destination and its password. Run it again to continue.
+    Recover(recover::RecoverArgs),
+    /// Read the backups, and name those that cannot be restored. The exit code is 1 if there are any.
+    Verify(care::VerifyArgs),
+    /// Delete a backup, and free the space that no other backup needs.
     Delete(DeleteArgs),
+    /// Free the space that no backup needs. It also works on a full disk.
+    Prune(RepositoryArgs),
     /// Print the password of the backups. Keep it outside of the cluster: nobody can read them without it.
     Password(RepositoryArgs),
     /// Get the store and the keys out of a backup of a cluster, for `init --restore`. It needs no cluster.
@@ -60,10 +77,16 @@ pub async fn run(args: &ConnectionArgs, command: &BackupCommand) -> Result<(), C
     let connect = || connection::open(args);
     match command {
         BackupCommand::Destination(options) => destination::run(&connect()?, options).await,
+        BackupCommand::Destinations(options) => destinations::run(&connect()?, options).await,
         BackupCommand::Create(options) => create::run(&connect()?, options).await,
+        BackupCommand::Suspend(options) => suspend::suspend(&connect()?, options).await,
+        BackupCommand::Resume(options) => suspend::resume(&connect()?, options).await,
         BackupCommand::List(options) => list(&connect()?, options).await,
         BackupCommand::Restore(options) => restore::run(&connect()?, options).await,
+        BackupCommand::Recover(options) => recover::run(options).await,
+        BackupCommand::Verify(options) => care::verify(&connect()?, options).await,
         BackupCommand::Delete(options) => delete(&connect()?, options).await,
+        BackupCommand::Prune(options) => care::prune(&connect()?, options).await,
         BackupCommand::Password(options) => password(&connect()?, options).await,
         BackupCommand::Fetch(options) => fetch::run(options).await,
     }
@@ -72,14 +95,19 @@ pub async fn run(args: &ConnectionArgs, command: &BackupCommand) -> Result<(), C
 async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliError> {
     let repository = options.repository.resolve(connection).await?;
     let all = connection.client.list_backups(&repository).await?;
+    let is_of_cluster = options.repository.cluster;
+    let others = if is_of_cluster { "" } else { "; for others, add -n NAMESPACE or --cluster" };
+    let place = repository::place(&repository);
     if all.is_empty() {
-        print_stderr!("no backups of {} in destination {}", repository::owner(&repository), repository.destination);
+        print_stderr!("no backups of {place}{others}");
         return Ok(());
     }
-    print(
-        &backups::table(&all, options.repository.cluster, options.output.is_some(), SystemTime::now().into())
-            .render(true),
-    )
+    print_stderr!("backups of {place}{others}");
+    print(&backups::table(&all, is_of_cluster, options.output.is_some(), SystemTime::now().into()).render(true))?;
+    for sentence in all.iter().flat_map(backups::damage) {
+        print_stderr!("warning: {}", text::line(&sentence));
+    }
+    Ok(())
 }
 
 async fn delete(connection: &Connection, options: &DeleteArgs) -> Result<(), CliError> {
@@ -88,7 +116,13 @@ async fn delete(connection: &Connection, options: &DeleteArgs) -> Result<(), Cli
     let name = repository::find(&all, &options.backup)?.name.clone();
     let backup = BackupName { name, ..repository };
     connection.client.delete_backup(&backup).await?;
-    print_escaped(&format!("backup {} deleted\n", backup.name))
+    print_escaped(&format!("backup {} deleted\n", backup.name))?;
+    print_stderr!(
+        "note: backups share their data, so only the space that no other backup needs returns. To free any rest: \
+         minictl backup prune {}",
+        repository::options(&backup)
+    );
+    Ok(())
 }
 
 async fn password(connection: &Connection, options: &RepositoryArgs) -> Result<(), CliError> {

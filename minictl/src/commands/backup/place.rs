@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use minipod_proto::data_kinds::{DirectorySpec, S3_KEYS, S3Spec};
+use minipod_backup::{S3, Shared};
+use minipod_proto::data_kinds::{DirectorySpec, S3_KEYS, S3_TOKEN_KEY, S3Spec};
 
 use crate::error::CliError;
 
@@ -42,6 +43,8 @@ pub fn bucket(url: &str) -> Result<S3Spec, String> {
 pub struct S3Login {
     pub access_key: String,
     pub secret_key: String,
+    /// Empty unless the keys are temporary.
+    pub session_token: String,
     /// Further trusted certificates; empty if there are none.
     pub ca_pem: String,
 }
@@ -58,8 +61,17 @@ impl S3Login {
             Some(path) => fs::read_to_string(&path).map_err(CliError::file("read", &path))?,
             None => String::new(),
         };
-        Ok(S3Login { access_key: read(access)?, secret_key: read(secret)?, ca_pem })
+        let session_token = read(S3_TOKEN_KEY).unwrap_or_default();
+        Ok(S3Login { access_key: read(access)?, secret_key: read(secret)?, session_token, ca_pem })
     }
+}
+
+/// A bucket with the keys of the environment. Its calls block, and need the present runtime meanwhile.
+pub fn open_bucket(spec: &S3Spec) -> Result<Shared, CliError> {
+    let S3Spec { endpoint, region, bucket, prefix, host_style, .. } = spec.clone();
+    let S3Login { access_key, secret_key, session_token, ca_pem } = S3Login::from_environment()?;
+    let settings = S3 { endpoint, region, bucket, prefix, access_key, secret_key, session_token, host_style, ca_pem };
+    Ok(minipod_backup::s3(&settings, tokio::runtime::Handle::current())?)
 }
 
 /// Reads a password from a file.

@@ -9,10 +9,11 @@ use minipod_proto::v1::{BackupName, BackupSummary};
 use crate::connection::Connection;
 use crate::console::print_stderr;
 use crate::error::CliError;
+use crate::view::backups::scope_option;
 
 /// The destination of users who name none and cannot choose the only one.
 const DEFAULT: &str = "default";
-const DEFINE: &str = "minictl backup destination default --directory NODE:/PATH";
+pub const DEFINE: &str = "minictl backup destination default --directory NODE:/PATH";
 /// The word for the newest backup. The name of a backup ends with a time, so none has this name.
 pub const LATEST: &str = "latest";
 
@@ -37,11 +38,21 @@ impl RepositoryArgs {
 /// Checks the name of a destination, or chooses one.
 pub async fn destination(connection: &Connection, given: Option<&str>) -> Result<String, CliError> {
     let wanted = given.unwrap_or(DEFAULT);
-    let all = match connection.client.list_objects(Kind::BackupDestination, &Query::all()).await {
-        Err(ClientError::Denied { .. }) => return Ok(wanted.to_owned()),
-        listed => listed?.items,
+    let client = &connection.client;
+    let all: Vec<String> = match client.list_objects(Kind::BackupDestination, &Query::all()).await {
+        // The API server checks the name, and knows why a team cannot use a destination.
+        Err(ClientError::Denied { .. }) if given.is_some() => return Ok(wanted.to_owned()),
+        Err(ClientError::Denied { .. }) => match client.backup_destinations(&connection.namespace).await {
+            Err(ClientError::Denied { .. } | ClientError::Unsupported { .. }) => return Ok(wanted.to_owned()),
+            Ok(names) if names.is_empty() => {
+                let message = format!("there is no destination that namespace {} may use", connection.namespace);
+                return Err(CliError::failed(message, format!("ask an administrator for one: {DEFINE}")));
+            }
+            names => names?,
+        },
+        listed => listed?.items.iter().map(|object| object.meta().name.clone()).collect(),
     };
-    let names: Vec<&str> = all.iter().map(|object| object.meta().name.as_str()).collect();
+    let names: Vec<&str> = all.iter().map(String::as_str).collect();
     match names[..] {
         [only] if given.is_none() => Ok(only.to_owned()),
         _ if names.contains(&wanted) => Ok(wanted.to_owned()),
@@ -68,13 +79,21 @@ pub fn owner(repository: &BackupName) -> String {
     }
 }
 
+/// `namespace NAME in destination NAME`, or the same for the cluster.
+pub fn place(repository: &BackupName) -> String {
+    format!("{} in destination {}", owner(repository), repository.destination)
+}
+
+/// The options that name a repository in a command line.
+pub fn options(repository: &BackupName) -> String {
+    format!("--from {} {}", repository.destination, scope_option(&repository.namespace))
+}
+
 /// Tells the user to keep the password of a repository.
 pub fn remind_of_password(repository: &BackupName) {
-    let scope = if repository.namespace.is_empty() { "--cluster" } else { "-n " };
     print_stderr!(
         "note: keep the password outside of the cluster, because nobody can read the backups without it. To print it: \
-         minictl backup password --from {} {scope}{}",
-        repository.destination,
-        repository.namespace
+         minictl backup password {}",
+        options(repository)
     );
 }

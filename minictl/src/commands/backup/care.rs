@@ -1,0 +1,81 @@
+//! `backup verify` and `backup prune`. With `--cluster` they go through all repositories of a destination.
+
+use clap::Args;
+use minipod_proto::v1::BackupName;
+
+use super::repository::{self, RepositoryArgs};
+use crate::connection::Connection;
+use crate::console::{print, print_stderr, report_all};
+use crate::error::CliError;
+use crate::view::{backups, text};
+
+#[derive(Debug, Args)]
+pub struct VerifyArgs {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// The share of the stored bytes to read. 0 checks only that each block of each backup has its file.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=100))]
+    percent: u32,
+}
+
+/// The repositories that the options mean. The cluster's comes last, because it reports the damage in the others.
+async fn repositories(connection: &Connection, options: &RepositoryArgs) -> Result<Vec<BackupName>, CliError> {
+    let named = options.resolve(connection).await?;
+    let stored = if options.cluster { connection.client.backup_usage(&named).await? } else { Vec::new() };
+    let namespaces = stored.into_iter().map(|usage| usage.namespace).filter(|namespace| !namespace.is_empty());
+    Ok(namespaces.map(|namespace| BackupName { namespace, ..named.clone() }).chain([named.clone()]).collect())
+}
+
+/// A closed output, as after `| head`, must neither end the work nor hide damage from the exit code.
+fn tell(repository: &BackupName, sentence: &str) -> Result<(), CliError> {
+    match print(&format!("{}\n", text::line(&format!("{}: {sentence}", repository::owner(repository))))) {
+        Err(CliError::Closed) => Ok(()),
+        printed => printed,
+    }
+}
+
+/// Fails if a backup is damaged, or a repository cannot be read.
+pub async fn verify(connection: &Connection, options: &VerifyArgs) -> Result<(), CliError> {
+    let all = repositories(connection, &options.repository).await?;
+    let mut errors = Vec::new();
+    for repository in &all {
+        errors.extend(verify_one(connection, repository, options.percent).await.err());
+    }
+    report_all(errors, all.len())
+}
+
+async fn verify_one(connection: &Connection, repository: &BackupName, percent: u32) -> Result<(), CliError> {
+    let place = repository::place(repository);
+    print_stderr!("reading the backups of {}", text::line(&place));
+    let found = connection.client.verify_backups(repository, percent).await?;
+    tell(repository, &backups::verified(&found))?;
+    for sentence in found.backups.iter().flat_map(backups::damage) {
+        tell(repository, &sentence)?;
+    }
+    if !found.backups.iter().any(|backup| backup.is_damaged()) {
+        return Ok(());
+    }
+    let scope = backups::scope_option(&repository.namespace);
+    let create = format!("minictl backup create --to {} {scope}", repository.destination);
+    let hint = format!("check the destination's disk. A new backup stores the lost blocks again: {create}");
+    Err(CliError::failed(format!("backups of {place} are damaged"), hint))
+}
+
+/// Prints the freed space of each repository.
+pub async fn prune(connection: &Connection, options: &RepositoryArgs) -> Result<(), CliError> {
+    let all = repositories(connection, options).await?;
+    let mut errors = Vec::new();
+    for repository in &all {
+        match connection.client.prune_backups(repository).await {
+            Ok(pruned) => {
+                let [freed, used, held] = [pruned.freed_bytes, pruned.used_bytes, pruned.held_bytes].map(text::size);
+                tell(repository, &format!("{freed} freed, {used} used"))?;
+                if pruned.held_bytes > 0 {
+                    tell(repository, &format!("{held} stay for damaged backups, until you delete these backups"))?;
+                }
+            }
+            Err(error) => errors.push(error.into()),
+        }
+    }
+    report_all(errors, all.len())
+}

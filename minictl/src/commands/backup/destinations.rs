@@ -1,0 +1,56 @@
+//! `backup destinations`: an administrator sees each whole destination, and a team its own share.
+
+use std::time::SystemTime;
+
+use clap::Args;
+use futures_util::future::join_all;
+use minipod_client::{ClientError, Query};
+use minipod_proto::Kind;
+use minipod_proto::data_kinds::BackupDestination;
+use minipod_proto::v1::BackupName;
+
+use super::repository::DEFINE;
+use crate::args::WideFormat;
+use crate::connection::Connection;
+use crate::console::{print, print_stderr, report_all};
+use crate::error::CliError;
+use crate::operations::named;
+use crate::view::backups::{self, DestinationRow};
+
+#[derive(Debug, Args)]
+pub struct DestinationsArgs {
+    /// wide: for administrators, also the namespaces that may write, the bandwidth, and the space of each namespace.
+    #[arg(short, long, value_enum)]
+    output: Option<WideFormat>,
+}
+
+/// Prints all destinations, and then fails if one of them cannot be read.
+pub async fn run(connection: &Connection, options: &DestinationsArgs) -> Result<(), CliError> {
+    let client = &connection.client;
+    let only_name = |name: &String| BackupDestination { metadata: named("", name), ..Default::default() };
+    let (all, is_whole): (Vec<_>, _) = match client.list_objects(Kind::BackupDestination, &Query::all()).await {
+        Err(ClientError::Denied { .. }) => {
+            (client.backup_destinations(&connection.namespace).await?.iter().map(only_name).collect(), false)
+        }
+        listed => (listed?.items.iter().filter_map(BackupDestination::read).collect(), true),
+    };
+    if all.is_empty() {
+        print_stderr!("no destinations; an administrator defines one: {DEFINE}");
+        return Ok(());
+    }
+    let namespace = connection.scope(is_whole);
+    let answers = join_all(all.iter().map(|place| async move {
+        let destination = place.metadata.name.clone();
+        client.backup_usage(&BackupName { destination, namespace: namespace.to_owned(), name: String::new() }).await
+    }));
+    let (mut rows, mut errors) = (Vec::new(), Vec::new());
+    for (destination, answer) in all.iter().zip(answers.await) {
+        rows.push(DestinationRow { destination, usage: answer.map_err(|error| errors.push(error.into())).ok() });
+    }
+    let table = match is_whole {
+        true => backups::destinations(&rows, options.output.is_some(), SystemTime::now().into()),
+        false => backups::shares(&rows, namespace),
+    };
+    print(&table.render(true))?;
+    report_all(errors, all.len())
+}

@@ -1,0 +1,65 @@
+//! `backup suspend` and `backup resume`.
+
+use clap::Args;
+use minipod_proto::Kind;
+use minipod_proto::data_kinds::BackupPlan;
+use minipod_proto::v1::Object;
+use serde_json::json;
+
+use crate::connection::Connection;
+use crate::console::print_escaped;
+use crate::error::CliError;
+use crate::objects;
+use crate::view::backups;
+
+#[derive(Debug, Args)]
+pub struct PlanArgs {
+    /// The name of the plan.
+    plan: String,
+    /// A ClusterBackupPlan, instead of a BackupPlan of the namespace.
+    #[arg(long)]
+    cluster: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct ResumeArgs {
+    #[command(flatten)]
+    target: PlanArgs,
+    /// Agree that the hooks of a namespace's plan run with your rights.
+    #[arg(long)]
+    run_hooks: bool,
+}
+
+impl PlanArgs {
+    fn kind(&self) -> Kind {
+        if self.cluster { Kind::ClusterBackupPlan } else { Kind::BackupPlan }
+    }
+
+    async fn patch(&self, connection: &Connection, patch: serde_json::Value) -> Result<Object, CliError> {
+        let namespace = connection.scope(self.cluster);
+        Ok(connection.client.patch_object(self.kind(), namespace, &self.plan, &patch.to_string()).await?)
+    }
+}
+
+/// Suspends a plan.
+pub async fn suspend(connection: &Connection, options: &PlanArgs) -> Result<(), CliError> {
+    let saved = options.patch(connection, json!({"spec": {"suspend": true}})).await?;
+    print_escaped(&format!("{} suspended\n", objects::name(&saved)))
+}
+
+/// The user becomes the plan's author. So a team's hooks must not get an administrator's rights unseen.
+pub async fn resume(connection: &Connection, options: &ResumeArgs) -> Result<(), CliError> {
+    let target = &options.target;
+    let stored = connection.client.get_object(target.kind(), connection.scope(target.cluster), &target.plan).await?;
+    let (name, spec) = (objects::name(&stored), BackupPlan::read(&stored).unwrap_or_default().spec);
+    if !spec.suspend {
+        return print_escaped(&format!("{name} is not suspended\n"));
+    }
+    if let Some(hooks) = backups::hooks(&spec).filter(|_| !target.cluster && !options.run_hooks) {
+        let message = format!("{name} has hooks, which would run with your rights: {hooks}");
+        return Err(CliError::failed(message, "add --run-hooks, or let the plan's team resume it"));
+    }
+    let unchanged = json!({"resourceVersion": stored.meta().resource_version});
+    target.patch(connection, json!({"metadata": unchanged, "spec": {"suspend": null}})).await?;
+    print_escaped(&format!("{name} resumed\n"))
+}
