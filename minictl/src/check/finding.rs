@@ -18,6 +18,8 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::BackupDestination, &[]),
     (Kind::BackupPlan, &[]),
     (Kind::ClusterBackupPlan, &[]),
+    (Kind::VolumeMove, &[]),
+    (Kind::VolumeRestore, &[]),
 ];
 
 /// A statement that holds in every healthy cluster.

@@ -6,7 +6,6 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use minipod_client::{Client, ClientError, Query};
 use minipod_kube_schema::dormant::TOKEN_SECRET;
-use minipod_proto::data_kinds::PLAN_KINDS;
 use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, NodeInspection, Object, Pod, StoredObject};
 use minipod_proto::{Kind, Resource, features};
@@ -36,10 +35,9 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
             // No rule needs the other Secrets.
             let fields = if kind == Kind::Secret { format!("type={TOKEN_SECRET}") } else { String::new() };
             let list = client.list_objects(kind, &Query { fields, ..Query::all() }).await;
-            let is_of_backups = kind == Kind::BackupDestination || PLAN_KINDS.contains(&kind);
             let items = match list {
-                // An API server of an earlier release does not know these kinds.
-                Err(ClientError::Invalid { .. }) if is_of_backups => Ok(Vec::new()),
+                // An API server of an earlier release does not know the kinds of minipod's own group.
+                Err(ClientError::Invalid { .. }) if kind.group() == Kind::BackupPlan.group() => Ok(Vec::new()),
                 list => list.map(|list| list.items).map_err(unanswered),
             };
             objects.insert(kind, items);
