@@ -1,12 +1,11 @@
 //! Builds a new tree from entries, for restores.
 
-use crate::content::{self, BLOCK_BYTES, Underneath};
+use crate::content::{self, BLOCK_BYTES, PAGE_BYTES, Underneath};
 use crate::entry::{Entry, LinkGroups};
 use crate::error::{Context, Error, invalid};
 use crate::target::Target;
 use crate::{attributes, handle};
 use std::fs::File;
-use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -16,7 +15,6 @@ pub struct Builder {
     root: OwnedFd,
     target: Target,
     links: LinkGroups,
-    block: Vec<u8>,
 }
 
 impl Builder {
@@ -27,19 +25,16 @@ impl Builder {
         if !handle::names(&root).at("list", shown)?.is_empty() {
             return Err(invalid("the directory must be empty")).at("build a tree in", shown);
         }
-        let block = Vec::with_capacity(BLOCK_BYTES as usize);
-        Ok(Builder { target: Target::new(&root)?, root, links: LinkGroups::default(), block })
+        Ok(Builder { target: Target::new(&root)?, root, links: LinkGroups::default() })
     }
 
-    /// Makes an entry with its path, kind and attributes. A regular file gets all of `content`, with holes for pages
-    /// of zeros. Entries with one `inode` and several `links` become hard links. Only the first reads `content`.
-    pub fn add(&mut self, entry: &Entry, content: &mut dyn Read) -> Result<(), Error> {
+    /// Makes an entry with its path, kind and attributes, and returns a regular file for the caller to fill. Entries
+    /// with one `inode` and several `links` become hard links, and only the first is returned.
+    pub fn add<'a>(&mut self, entry: &'a Entry) -> Result<Option<NewFile<'a>>, Error> {
         if let Some(first) = self.links.earlier_name(entry) {
-            return self.target.link(&entry.path, &first);
+            return self.target.link(&entry.path, &first).map(|()| None);
         }
-        let Some(file) = self.target.create(entry)? else { return Ok(()) };
-        self.fill(&file, content).at("write", &entry.path)?;
-        attributes::set(&file, &entry.attributes).at("set the attributes of", &entry.path)
+        Ok(self.target.create(entry)?.map(|file| NewFile { file, entry, size: 0 }))
     }
 
     /// Sets the attributes of the open directories, and syncs the file system.
@@ -47,17 +42,36 @@ impl Builder {
         self.target.finish()?;
         handle::sync_file_system(&self.root)
     }
+}
 
-    fn fill(&mut self, file: &File, content: &mut dyn Read) -> io::Result<()> {
-        let mut size = 0;
-        loop {
-            self.block.clear();
-            let length = (&mut *content).take(BLOCK_BYTES).read_to_end(&mut self.block)? as u64;
-            content::write_sparse(file, size, &self.block, Underneath::Hole)?;
-            size += length;
-            if length < BLOCK_BYTES {
-                return file.set_len(size);
-            }
+/// A regular file that gets its content from the start to the end.
+#[derive(Debug)]
+pub struct NewFile<'a> {
+    file: File,
+    entry: &'a Entry,
+    size: u64,
+}
+
+impl NewFile<'_> {
+    /// Appends bytes. Pages of zeros become holes.
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        let to_next_page = PAGE_BYTES - (self.size % PAGE_BYTES as u64) as usize;
+        let (head, rest) = bytes.split_at(bytes.len().min(to_next_page % PAGE_BYTES));
+        for part in std::iter::once(head).chain(rest.chunks(BLOCK_BYTES as usize)) {
+            content::write_sparse(&self.file, self.size, part, Underneath::Hole).at("write", &self.entry.path)?;
+            self.size += part.len() as u64;
         }
+        Ok(())
+    }
+
+    /// Appends a hole.
+    pub fn skip(&mut self, bytes: u64) {
+        self.size += bytes;
+    }
+
+    /// Sets the file's size and attributes.
+    pub fn finish(self) -> Result<(), Error> {
+        self.file.set_len(self.size).at("write", &self.entry.path)?;
+        attributes::set(&self.file, &self.entry.attributes).at("set the attributes of", &self.entry.path)
     }
 }

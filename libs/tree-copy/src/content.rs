@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 /// The unit of hashing and sending. The index has 29 bytes for each block.
 pub(crate) const BLOCK_BYTES: u64 = 64 << 10;
 /// The smallest hole of common file systems.
-const PAGE_BYTES: usize = 4096;
+pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
 /// `bytes` is at most a block.
@@ -27,7 +27,7 @@ pub(crate) fn next_data_block(file: &File, number: u64) -> io::Result<Option<u64
 }
 
 /// Fills the buffer, with zeros where the file has become shorter.
-pub(crate) fn read_padded(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
+pub fn read_padded(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
     while !buffer.is_empty() {
         match file.read_at(buffer, offset) {
             Ok(0) => break,

@@ -70,6 +70,29 @@ pub struct Entry {
     pub ctime: Timestamp,
 }
 
+impl Entry {
+    /// The state that the entry had when it was read.
+    pub fn state(&self) -> State {
+        State::new(self.inode, self.size, self.attributes.mtime, self.ctime)
+    }
+}
+
+/// A file is unchanged if its state is, and a [`SyncPoint`](crate::SyncPoint) has vouched for its ctime.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct State([[u8; 8]; 6]);
+
+impl State {
+    pub(crate) fn new(inode: u64, size: u64, mtime: Timestamp, ctime: Timestamp) -> State {
+        let numbers = [inode, size, mtime.seconds as u64, mtime.nanos.into(), ctime.seconds as u64, ctime.nanos.into()];
+        State(numbers.map(u64::to_le_bytes))
+    }
+
+    /// Equal bytes mean equal states.
+    pub fn as_bytes(&self) -> &[u8] {
+        self.0.as_flattened()
+    }
+}
+
 /// The order of a walk: parents before their children, and the names of a directory by their bytes.
 pub fn compare_paths(a: &[u8], b: &[u8]) -> Ordering {
     let rank = |byte: &u8| if *byte == b'/' { 0 } else { u16::from(*byte) + 1 };

@@ -16,6 +16,11 @@ impl Error {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
+    /// Whether the tree or the stream has something that a copy does not take, such as a mount point.
+    pub fn is_refusal(&self) -> bool {
+        self.source.kind() == io::ErrorKind::InvalidData
+    }
+
     pub(crate) fn new(operation: &str, source: impl Into<io::Error>) -> Error {
         Error { operation: operation.to_owned(), source: source.into() }
     }

@@ -29,8 +29,9 @@ mod target;
 mod usage;
 mod walk;
 
-pub use builder::Builder;
-pub use entry::{Attributes, Entry, FileKind, MAX_DEPTH, Timestamp, compare_paths};
+pub use builder::{Builder, NewFile};
+pub use content::read_padded;
+pub use entry::{Attributes, Entry, FileKind, MAX_DEPTH, State, Timestamp, compare_paths};
 pub use error::Error;
 pub use receiver::receive;
 pub use scan::Totals;

@@ -1,10 +1,11 @@
 //! Walks a tree that somebody else may change meanwhile.
 
 use crate::attributes;
-use crate::entry::{Entry, FileKind, MAX_DEPTH, Timestamp};
+use crate::entry::{Entry, FileKind, MAX_DEPTH, State, Timestamp};
 use crate::error::{Context, Error, invalid};
 use crate::handle::{self, file_type};
-use rustix::fs::{self, FileType, OFlags, Stat};
+use rustix::fs::{self, AtFlags, FileType, OFlags, Stat};
+use rustix::io::Errno;
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -16,9 +17,11 @@ use std::path::Path;
 pub struct Walker {
     /// The root, until `next` has returned it.
     root: Option<OwnedFd>,
+    has_begun: bool,
     device: u64,
     levels: Vec<Level>,
     path: Vec<u8>,
+    name: Vec<u8>,
     /// The regular file that `next` has just returned.
     file: Option<OwnedFd>,
     data_bytes: u64,
@@ -39,7 +42,16 @@ impl Walker {
     pub(crate) fn at(root: &OwnedFd) -> Result<Walker, Error> {
         let device = fs::fstat(root).at("inspect", b"")?.st_dev;
         let root = Some(root.try_clone().at("open", b"")?);
-        Ok(Walker { root, device, levels: Vec::new(), path: Vec::new(), file: None, data_bytes: 0 })
+        Ok(Walker {
+            root,
+            has_begun: false,
+            device,
+            levels: Vec::new(),
+            path: Vec::new(),
+            name: Vec::new(),
+            file: None,
+            data_bytes: 0,
+        })
     }
 
     /// Opens the regular file that `next` has just returned. None: it is gone, or `entry` is another file.
@@ -52,15 +64,18 @@ impl Walker {
         handle::reopen(file, OFlags::RDONLY).map(Some).at("open", &entry.path)
     }
 
-    /// The size without holes of the entry that `next` has just returned.
-    pub(crate) fn data_bytes(&self) -> u64 {
+    /// The size without holes of the last entry.
+    pub fn data_bytes(&self) -> u64 {
         self.data_bytes
     }
 
-    fn step(&mut self) -> io::Result<Option<Entry>> {
+    /// Goes to the next name without a look at its file. False: the walk is over.
+    ///
+    /// The walk enters a directory only if [`Walker::entry`] reads it. `next` is both calls together.
+    pub fn advance(&mut self) -> bool {
         self.file = None;
-        if let Some(root) = self.root.take() {
-            return self.visit(root).map(Some);
+        if !std::mem::replace(&mut self.has_begun, true) {
+            return true;
         }
         while let Some(level) = self.levels.last_mut() {
             let Some(name) = level.names.next() else {
@@ -72,11 +87,35 @@ impl Walker {
                 self.path.push(b'/');
             }
             self.path.extend_from_slice(&name);
-            if let Some(child) = handle::open_child(&level.directory, &name)? {
-                return self.visit(child).map(Some);
-            }
+            self.name = name;
+            return true;
         }
-        Ok(None)
+        false
+    }
+
+    /// The path of the present name.
+    pub fn path(&self) -> &[u8] {
+        &self.path
+    }
+
+    /// The state of the present name, with one system call. None: it is gone, or it is the root.
+    pub fn state(&self) -> Result<Option<State>, Error> {
+        let Some(level) = self.levels.last() else { return Ok(None) };
+        let stat = match fs::statat(&level.directory, &self.name[..], AtFlags::SYMLINK_NOFOLLOW) {
+            Err(Errno::NOENT) => return Ok(None),
+            stat => stat.at("inspect", &self.path)?,
+        };
+        let mtime = Timestamp { seconds: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 };
+        Ok(Some(State::new(stat.st_ino, size(&stat), mtime, ctime(&stat))))
+    }
+
+    /// Reads the present name, at most once and after [`Walker::state`]. None: it is gone.
+    pub fn entry(&mut self) -> Result<Option<Entry>, Error> {
+        let handle = match self.levels.last() {
+            Some(level) => handle::open_child(&level.directory, &self.name).at("read", &self.path)?,
+            None => self.root.take(),
+        };
+        handle.map(|handle| self.visit(handle)).transpose().at("read", &self.path)
     }
 
     fn visit(&mut self, handle: OwnedFd) -> io::Result<Entry> {
@@ -89,10 +128,10 @@ impl Walker {
         let entry = Entry {
             path: self.path.clone(),
             attributes: attributes::read(&handle, &stat)?,
-            size: if kind == FileKind::File { stat.st_size as u64 } else { 0 },
+            size: size(&stat),
             inode: stat.st_ino,
             links: handle::link_count(&stat),
-            ctime: Timestamp { seconds: stat.st_ctime, nanos: stat.st_ctime_nsec as u32 },
+            ctime: ctime(&stat),
             kind,
         };
         self.data_bytes = handle::data_bytes(&stat);
@@ -114,8 +153,21 @@ impl Iterator for Walker {
     type Item = Result<Entry, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.step().at("read", &self.path).transpose()
+        while self.advance() {
+            if let Some(entry) = self.entry().transpose() {
+                return Some(entry);
+            }
+        }
+        None
     }
+}
+
+fn size(stat: &Stat) -> u64 {
+    if file_type(stat) == FileType::RegularFile { stat.st_size as u64 } else { 0 }
+}
+
+fn ctime(stat: &Stat) -> Timestamp {
+    Timestamp { seconds: stat.st_ctime, nanos: stat.st_ctime_nsec as u32 }
 }
 
 fn kind(handle: &OwnedFd, stat: &Stat) -> io::Result<FileKind> {

@@ -5,7 +5,7 @@ use crate::support::{Site, text};
 use fastrand::Rng;
 use minipod_tree_copy::{Attributes, Builder, Entry, FileKind, Timestamp, Walker, compare_paths};
 use std::fs;
-use std::io;
+use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 
@@ -18,9 +18,11 @@ fn a_builder_makes_what_a_walker_saw() {
         let mut builder = Builder::new(&site.copy).unwrap();
         let mut paths = Vec::new();
         while let Some(entry) = walker.next().transpose().unwrap() {
-            match walker.open(&entry).unwrap() {
-                Some(mut file) => builder.add(&entry, &mut file).unwrap(),
-                None => builder.add(&entry, &mut io::empty()).unwrap(),
+            if let Some(mut file) = builder.add(&entry).unwrap() {
+                let mut content = Vec::new();
+                walker.open(&entry).unwrap().unwrap().read_to_end(&mut content).unwrap();
+                content.chunks(100_001).for_each(|part| file.write(part).unwrap());
+                file.finish().unwrap();
             }
             paths.push(entry.path);
         }
@@ -47,11 +49,11 @@ fn a_builder_refuses_paths_that_leave_the_root() {
     let secret = site.outside.join("secret");
     let mut builder = Builder::new(&site.copy).unwrap();
     let link = FileKind::Symlink(site.outside.as_os_str().as_bytes().to_vec());
-    builder.add(&entry(b"!link", link), &mut io::empty()).unwrap();
+    builder.add(&entry(b"!link", link)).unwrap();
     for path in
         [&b"!link/secret"[..], b"!link", b"..", b"../outside/secret", b"", b"z\0", secret.as_os_str().as_bytes()]
     {
-        let error = builder.add(&entry(path, FileKind::File), &mut &b"changed"[..]).unwrap_err();
+        let error = builder.add(&entry(path, FileKind::File)).unwrap_err();
         assert!(text(&error).starts_with("accept "), "{}", text(&error));
     }
     assert_eq!(site.outside_times(), outside);
