@@ -1,141 +1,154 @@
-//! Lists, reads and deletes complete backups.
+//! Lists backups, and reads their files.
 
 use std::{
-    collections::HashSet,
-    io::{self, Read, Write},
-    sync::Arc,
-};
-
-use rustic_core::{
-    jiff::{SignedDuration, Timestamp},
-    repofile::{SnapshotFile, SnapshotId},
+    collections::{BTreeMap, BTreeSet},
+    io::Write,
 };
 
 use crate::{
-    blobs,
+    care::record::Record,
     error::{Context, Error},
+    files::{Files, SNAPSHOTS},
+    format::{id::Id, snapshot::Snapshot},
     manifest::{MANIFEST_FILE, Manifest},
-    repository::{Indexed, Repository},
-    tags,
+    reader::{Blobs, Follower},
+    repository::Repository,
 };
 
-/// A snapshot that no manifest names may belong to a running backup until it has this age.
-const ORPHAN_AGE: SignedDuration = SignedDuration::from_hours(24);
 /// Enough for 50,000 claims.
 const MAX_MANIFEST_BYTES: u64 = 16 << 20;
+pub(crate) const SNAPSHOT_GONE: &str = "its snapshot is gone or cannot be read";
+pub(crate) const BLOCKS_GONE: &str = "some of its blocks are missing or damaged";
+
+/// All snapshot files, also foreign ones. A damaged one is `None`.
+pub(crate) struct Snapshots(pub BTreeMap<Id, Option<Snapshot>>);
+
+impl Snapshots {
+    pub(crate) fn load(files: &Files) -> Result<Snapshots, Error> {
+        files.read_all(SNAPSHOTS, |_| true).map(Snapshots)
+    }
+
+    /// The top directory of the snapshot that a manifest names.
+    pub(crate) fn top(&self, id: &str) -> Option<Id> {
+        let id = Id::parse(id)?;
+        let renamed = || self.0.values().flatten().find(|snapshot| snapshot.original == Some(id));
+        self.0.get(&id).and_then(Option::as_ref).or_else(renamed).map(|snapshot| snapshot.tree)
+    }
+}
+
+/// As [`Snapshots::top`], mostly with one read.
+pub(crate) fn find_top(files: &Files, id: &str) -> Result<Option<Id>, Error> {
+    let Some(parsed) = Id::parse(id) else { return Ok(None) };
+    match files.read_json::<Snapshot>(SNAPSHOTS, parsed)? {
+        Some(snapshot) => Ok(Some(snapshot.tree)),
+        None => Ok(Snapshots::load(files)?.top(id)),
+    }
+}
+
+/// A snapshot that is a manifest, or may have been one.
+pub(crate) struct Stored {
+    pub id: Id,
+    /// `None`: the snapshot's file is damaged.
+    pub top: Option<Id>,
+    /// If it cannot be read, it has only a name and its damage.
+    pub manifest: Manifest,
+}
+
+impl Stored {
+    pub(crate) fn is_readable(&self) -> bool {
+        self.manifest.damage.is_none()
+    }
+
+    pub(crate) fn claim_snapshots(&self) -> impl Iterator<Item = Id> {
+        self.manifest.claims.iter().filter_map(|claim| Id::parse(&claim.snapshot))
+    }
+}
+
+pub(crate) struct Catalog {
+    pub snapshots: Snapshots,
+    /// In the order in which they were written. The last one of a name hides the others.
+    pub manifests: Vec<Stored>,
+}
+
+impl Catalog {
+    pub(crate) fn load(files: &Files) -> Result<Catalog, Error> {
+        let snapshots = Snapshots::load(files)?;
+        let blobs = Follower::new(files);
+        let unreadable = |name, why| Manifest { name, damage: Some(why), ..Manifest::default() };
+        let mut manifests = Vec::new();
+        for (&id, snapshot) in &snapshots.0 {
+            let Some(snapshot) = snapshot.as_ref().filter(|snapshot| !snapshot.is_of_claim()) else { continue };
+            let Some(name) = snapshot.backup().map(str::to_owned) else { continue };
+            let json = match manifest_json(snapshot, &blobs) {
+                Err(error) if !error.is_damage() => return Err(error),
+                json => json,
+            };
+            let manifest = match json.and_then(|json| Manifest::decode(&json)) {
+                Ok(manifest) => Manifest { name, ..manifest },
+                Err(error) => unreadable(name, error.to_string()),
+            };
+            manifests.push(Stored { id, top: Some(snapshot.tree), manifest });
+        }
+        let named: BTreeSet<Id> = manifests.iter().flat_map(Stored::claim_snapshots).collect();
+        for (&id, _) in snapshots.0.iter().filter(|(id, snapshot)| snapshot.is_none() && !named.contains(id)) {
+            let manifest = unreadable(format!("unreadable-{id:.8}"), format!("the file {SNAPSHOTS}/{id} is damaged"));
+            manifests.push(Stored { id, top: None, manifest });
+        }
+        manifests.sort_by_key(|it| (it.manifest.sequence, snapshots.0[&it.id].as_ref().map(|snapshot| snapshot.time)));
+        Ok(Catalog { snapshots, manifests })
+    }
+
+    pub(crate) fn visible(&self, name: &str) -> Option<&Stored> {
+        self.manifests.iter().rfind(|stored| stored.manifest.name == name)
+    }
+}
+
+fn manifest_json(snapshot: &Snapshot, blobs: &Follower) -> Result<Vec<u8>, Error> {
+    if let Some(json) = &snapshot.description {
+        return Ok(json.clone().into_bytes());
+    }
+    // `restic tag` and `restic copy` drop the description.
+    let file = blobs.child(Some(snapshot.tree), MANIFEST_FILE)?;
+    if file.size > MAX_MANIFEST_BYTES {
+        return Err(Error::damage("the manifest is larger than 16 MiB"));
+    }
+    let mut json = Vec::new();
+    blobs.copy_file(&file, &mut json).map(|()| json)
+}
 
 impl Repository {
-    /// minipod's snapshots, the newest first.
-    fn own_snapshots(&self) -> Result<Vec<SnapshotFile>, Error> {
-        let mut snapshots = self.opened()?.get_all_snapshots().context("read the snapshots")?;
-        snapshots.retain(|snapshot| tags::backup_of(snapshot).is_some());
-        snapshots.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.time.timestamp()));
-        Ok(snapshots)
-    }
-
-    fn manifests<'a>(&self, snapshots: impl Iterator<Item = &'a SnapshotFile>) -> Result<Vec<Manifest>, Error> {
-        let mut indexed: Option<Arc<Indexed>> = None;
-        let mut read = |snapshot: &SnapshotFile| {
-            if let Some(json) = &snapshot.description {
-                return Manifest::decode(json.as_bytes());
-            }
-            // `restic tag` and `restic copy` drop the description.
-            let indexed = match &indexed {
-                Some(indexed) => indexed.clone(),
-                None => indexed.insert(Arc::new(self.indexed()?)).clone(),
-            };
-            let node = blobs::child(&indexed, Some(snapshot.tree), MANIFEST_FILE)?;
-            let mut json = Vec::new();
-            blobs::content(indexed, node).take(MAX_MANIFEST_BYTES).read_to_end(&mut json).context(MANIFEST_FILE)?;
-            Manifest::decode(&json)
-        };
-        let snapshots = snapshots.filter(|snapshot| tags::is_manifest(snapshot));
-        snapshots.map(|snapshot| read(snapshot).context(format_args!("read snapshot {}", snapshot.id))).collect()
-    }
-
-    /// The complete backups, the oldest first. Of several with one name, only the one that was finished last counts.
+    /// The backups with their known damage, the oldest first. Of several with one name, only the last one counts.
+    ///
+    /// A damaged snapshot file that no manifest names may have been a manifest. It is listed as `unreadable-ID`.
     pub fn backups(&self) -> Result<Vec<Manifest>, Error> {
-        let manifests = self.own_snapshots().and_then(|snapshots| self.manifests(snapshots.iter()));
-        let mut manifests = manifests.context("list the backups")?;
-        let mut names = HashSet::new();
-        manifests.retain(|manifest| names.insert(manifest.name.clone()));
-        manifests.reverse();
-        manifests.sort_by_key(|manifest| manifest.time_ms);
-        Ok(manifests)
+        let Catalog { snapshots, manifests } = Catalog::load(&self.files).context("list the backups")?;
+        let record = Record::load(&self.files).context("list the backups")?;
+        let damage = |top: Option<Id>| match top {
+            None => Some(SNAPSHOT_GONE.to_owned()),
+            Some(top) => record.damaged.contains(&top).then(|| BLOCKS_GONE.to_owned()),
+        };
+        let mut names = BTreeSet::new();
+        let mut backups = Vec::new();
+        for Stored { top, mut manifest, .. } in manifests.into_iter().rev() {
+            if names.insert(manifest.name.clone()) {
+                manifest.damage = manifest.damage.or_else(|| damage(top));
+                manifest.claims.iter_mut().for_each(|claim| claim.damage = damage(snapshots.top(&claim.snapshot)));
+                backups.push(manifest);
+            }
+        }
+        backups.reverse();
+        backups.sort_by_key(|manifest| (manifest.sequence, manifest.time_ms));
+        Ok(backups)
     }
 
     /// Reads one of the files that [`finish`](Repository::finish) has saved.
     pub fn read_file(&self, backup: &str, file: &str, into: &mut dyn Write) -> Result<(), Error> {
         let mut read = || {
-            let is_wanted = |found: &SnapshotFile| tags::is_manifest(found) && tags::backup_of(found) == Some(backup);
-            let snapshot = self.own_snapshots()?.into_iter().find(is_wanted);
-            let snapshot = snapshot.ok_or_else(|| Error::new("the repository has no complete backup of this name"))?;
-            let indexed = Arc::new(self.indexed()?);
-            let node = blobs::child(&indexed, Some(snapshot.tree), file)?;
-            io::copy(&mut blobs::content(indexed, node), into).map(drop).context("copy the content")
+            let top = Catalog::load(&self.files)?.visible(backup).map(|stored| stored.top);
+            let top = top.ok_or_else(|| Error::new("the repository has no complete backup of this name"))?;
+            let blobs = Follower::new(&self.files);
+            blobs.copy_file(&blobs.child(top, file)?, into)
         };
         read().context(format_args!("read {file} of backup {backup}"))
-    }
-
-    /// Deletes these backups, and returns the number of deleted snapshots. [`Repository::prune`] frees the space.
-    ///
-    /// It also deletes minipod's snapshots that no manifest names, such as drafts, if they belong to the backup
-    /// `finished` or are older than a day. It never deletes a foreign snapshot.
-    pub fn forget(&self, backups: &[String], finished: &str) -> Result<usize, Error> {
-        let forget = || {
-            let snapshots = self.own_snapshots()?;
-            let kept = self.manifests(snapshots.iter().filter(|snapshot| !is_of(snapshot, backups)))?;
-            let doomed = Doomed::choose(&snapshots, &kept, backups, finished, Timestamp::now());
-            let opened = self.opened()?;
-            // The manifests go first, so that a crash leaves no backup that looks complete and is not.
-            opened.delete_snapshots(&doomed.manifests).context("delete a manifest")?;
-            opened.delete_snapshots(&doomed.claims).context("delete a snapshot")?;
-            Ok::<_, Error>(doomed.manifests.len() + doomed.claims.len())
-        };
-        forget().context("delete backups")
-    }
-}
-
-fn is_of(snapshot: &SnapshotFile, backups: &[String]) -> bool {
-    backups.iter().any(|name| tags::backup_of(snapshot) == Some(name))
-}
-
-#[derive(Default)]
-struct Doomed {
-    manifests: Vec<SnapshotId>,
-    claims: Vec<SnapshotId>,
-}
-
-impl Doomed {
-    /// A manifest that a newer one of its name hides stays too: a node that adds a snapshot must not delete another.
-    fn choose(own: &[SnapshotFile], kept: &[Manifest], backups: &[String], finished: &str, now: Timestamp) -> Doomed {
-        let named: HashSet<&str> = kept.iter().flat_map(|kept| &kept.claims).map(|claim| &*claim.snapshot).collect();
-        let mut doomed = Doomed::default();
-        for snapshot in own {
-            let is_asked_for = is_of(snapshot, backups);
-            let is_over = tags::backup_of(snapshot) == Some(finished)
-                || now.duration_since(snapshot.time.timestamp()) > ORPHAN_AGE;
-            if tags::is_manifest(snapshot) {
-                doomed.manifests.extend(is_asked_for.then_some(snapshot.id));
-            } else if (is_asked_for || is_over) && !tags::ids(snapshot).any(|id| named.contains(&*id)) {
-                doomed.claims.push(snapshot.id);
-            }
-        }
-        doomed
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_snapshot_without_a_manifest_stays_for_a_day() {
-        let own = [tags::new_snapshot("running", Some("data"), "node")];
-        let doomed_after = |hours| {
-            let now = Timestamp::now() + SignedDuration::from_hours(hours);
-            Doomed::choose(&own, &[], &[], "other", now).claims.len()
-        };
-        assert_eq!((doomed_after(23), doomed_after(25)), (0, 1));
     }
 }

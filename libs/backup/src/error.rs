@@ -1,49 +1,77 @@
 //! Errors as one line of text.
 
-use std::{
-    error::Error as StdError,
-    sync::{Arc, OnceLock},
-};
-
-use rustic_core::{ErrorKind, RusticError};
+use std::{error::Error as StdError, io};
 
 /// A failed operation. The text is one line, and includes the causes.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Error(String);
+#[error("{text}")]
+pub struct Error {
+    text: String,
+    cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Cause {
+    Full,
+    Damage,
+    Volume,
+    Other,
+}
 
 impl Error {
+    /// Whether the storage or a local disk is full.
+    pub fn is_full(&self) -> bool {
+        self.cause == Cause::Full
+    }
+
+    /// Whether the cause lies in the volume's own files, such as their depth, or too many changes for the pause.
+    pub fn is_about_volume(&self) -> bool {
+        self.cause == Cause::Volume
+    }
+
+    pub(crate) fn about_volume(self) -> Error {
+        Error { cause: Cause::Volume, ..self }
+    }
+
     pub(crate) fn new(text: impl AsRef<str>) -> Error {
-        Error(text.as_ref().replace(char::is_control, " "))
+        Error { text: text.as_ref().replace(char::is_control, " "), cause: Cause::Other }
+    }
+
+    /// The storage has answered, and its content is missing or wrong. A storage that fails is no damage.
+    pub(crate) fn damage(text: impl AsRef<str>) -> Error {
+        Error { cause: Cause::Damage, ..Error::new(text) }
+    }
+
+    pub(crate) fn is_damage(&self) -> bool {
+        self.cause == Cause::Damage
     }
 
     /// Joins an error and its causes.
     pub(crate) fn of(error: &(dyn StdError + 'static)) -> Error {
         let mut parts: Vec<String> = Vec::new();
-        for cause in std::iter::successors(Some(error), |&error| error.source()) {
-            // An error of this crate that has passed through rustic says everything.
-            if let Some(own) = cause.downcast_ref::<Error>() {
-                return own.clone();
+        let mut cause = Cause::Other;
+        for error in std::iter::successors(Some(error), |&error| error.source()) {
+            if let Some(own) = error.downcast_ref::<Error>() {
+                cause = own.cause;
             }
-            let boxed = cause.downcast_ref::<Box<RusticError>>().map(Box::as_ref);
-            let text = boxed.or(cause.downcast_ref()).map_or_else(|| cause.to_string(), message);
+            if let Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =
+                error.downcast_ref().map(io::Error::kind)
+            {
+                cause = Cause::Full;
+            }
+            let text = error.to_string();
             if !parts.last().is_some_and(|last| last.contains(&text)) {
                 parts.push(text);
             }
         }
-        Error::new(parts.join(": "))
-    }
-
-    pub(crate) fn into_rustic(self) -> Box<RusticError> {
-        RusticError::with_source(ErrorKind::Backend, "the operation failed", self)
+        Error { cause, ..Error::new(parts.join(": ")) }
     }
 }
 
-/// The message of rustic's error, without its kind, causes and backtrace.
-fn message(error: &RusticError) -> String {
-    let line = error.display_log();
-    let message = line.split(" (kind: ").next().unwrap_or_default();
-    message.trim_start_matches("Error: ").trim_end_matches('.').to_owned()
+impl From<minipod_tree_copy::Error> for Error {
+    fn from(error: minipod_tree_copy::Error) -> Error {
+        if error.is_refusal() { Error::of(&error).about_volume() } else { Error::of(&error) }
+    }
 }
 
 /// Names the operation that failed.
@@ -53,21 +81,23 @@ pub(crate) trait Context<T> {
 
 impl<T, E: StdError + 'static> Context<T> for Result<T, E> {
     fn context(self, operation: impl std::fmt::Display) -> Result<T, Error> {
-        self.map_err(|error| Error::new(format!("{operation}: {}", Error::of(&error))))
+        self.map_err(|error| {
+            let error = Error::of(&error);
+            Error { cause: error.cause, ..Error::new(format!("{operation}: {error}")) }
+        })
     }
 }
 
-/// The first error of an operation with several threads. rustic only logs many errors and goes on.
-#[derive(Clone, Default)]
-pub(crate) struct Failure(Arc<OnceLock<Error>>);
+/// Turns one kind of error into `None`.
+pub(crate) trait Unless<T> {
+    fn unless(self, is_expected: fn(&Error) -> bool) -> Result<Option<T>, Error>;
+}
 
-impl Failure {
-    /// Returns the first error, which may be an earlier one.
-    pub(crate) fn record(&self, error: Error) -> Error {
-        self.0.get_or_init(|| error).clone()
-    }
-
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        self.0.get().cloned().map_or(Ok(()), Err)
+impl<T> Unless<T> for Result<T, Error> {
+    fn unless(self, is_expected: fn(&Error) -> bool) -> Result<Option<T>, Error> {
+        match self {
+            Err(error) if is_expected(&error) => Ok(None),
+            other => other.map(Some),
+        }
     }
 }

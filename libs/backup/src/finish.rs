@@ -1,82 +1,129 @@
-//! Writes the last snapshot of a backup.
+//! Checks the snapshots of a backup, and writes its last one.
 
 use std::{
+    collections::BTreeMap,
     io::{Cursor, Read},
-    path::Path,
     sync::Arc,
 };
 
-use rustic_core::repofile::{NodeType, SnapshotFile};
-
 use crate::{
-    archive::{self, Content, Item, Job, Parent},
-    blobs,
-    error::{Context, Error},
-    manifest::{MANIFEST_FILE, Manifest},
-    node,
+    care::walk::{Verdict, Walk},
+    catalog::{BLOCKS_GONE, Catalog, SNAPSHOT_GONE, Snapshots},
+    error::{Context, Error, Unless},
+    files::SNAPSHOTS,
+    format::{
+        id::Id,
+        node::{Node, Type},
+        snapshot::Snapshot,
+    },
+    manifest::{ClaimCopy, FORMAT, MANIFEST_FILE, Manifest},
+    reader::{Blobs, Reader},
     repository::Repository,
-    tags,
+    save::{chunker::Stream, outline::Outline, writer::Writer},
 };
 
-fn file(name: &str, size: u64, content: Content) -> Item {
-    Item { path: Path::new("/").join(name), node: node::private(name, NodeType::File, size), content: Some(content) }
-}
-
-fn job(snapshot: SnapshotFile, mut items: Vec<Item>) -> Job {
-    items.sort_by(|a, b| a.path.cmp(&b.path));
-    Job {
-        snapshot,
-        top: "/".into(),
-        parent: Parent::None,
-        items: Box::new(items.into_iter().map(Ok)),
-        progress: Arc::default(),
-    }
-}
+type NamedFile = (String, Box<dyn Read + Send>);
 
 impl Repository {
-    /// Completes a backup with one more snapshot, which has these files and `manifest.json` at its top.
+    /// Completes a backup with one more snapshot, which has these files and `manifest.json` at its top. It reads the
+    /// files one after the other, and returns the manifest that it has written.
     ///
-    /// Several threads read the files, in any order. The call fails if a pack or a claim's snapshot is gone.
-    pub fn finish(&self, manifest: &Manifest, files: Vec<(String, Box<dyn Read + Send>)>) -> Result<(), Error> {
-        let finish = || {
-            let json = manifest.encode()?;
-            self.check_packs()?;
-            self.check_snapshots(manifest)?;
-            let mut items = self.store_to_learn_sizes(files)?;
-            items.push(file(MANIFEST_FILE, json.len() as u64, Box::new(Cursor::new(json.clone()))));
-            let snapshot =
-                SnapshotFile { description: Some(json), ..tags::new_snapshot(&manifest.name, None, "minipod") };
-            archive::run(self, self.backend(), job(snapshot, items)).map(drop)
-        };
-        finish().context(format_args!("finish backup {}", manifest.name))
+    /// Each snapshot is first walked against the stored index. If one lacks something, the claims of its group move to
+    /// [`Manifest::missing`].
+    pub fn finish(&self, manifest: &Manifest, files: Vec<(String, Box<dyn Read + Send>)>) -> Result<Manifest, Error> {
+        self.write_manifest(manifest.clone(), files).context(format_args!("finish backup {}", manifest.name))
     }
 
-    /// rustic needs a file's size before its content, and restic restores a file of size 0 as empty. The files may be
-    /// large and may hold Secrets, so they wait neither in memory nor on a local disk, but in the repository.
-    fn store_to_learn_sizes(&self, files: Vec<(String, Content)>) -> Result<Vec<Item>, Error> {
-        for (place, (name, _)) in files.iter().enumerate() {
-            let is_repeated = files[..place].iter().any(|(other, _)| other == name);
-            if is_repeated || matches!(&**name, "" | "." | ".." | MANIFEST_FILE) || name.contains('/') {
-                return Err(Error::new(format!("the file {name:?} needs a name of its own, without a directory")));
+    fn write_manifest(&self, mut manifest: Manifest, mut files: Vec<NamedFile>) -> Result<Manifest, Error> {
+        check_names(&files)?;
+        let catalog = Catalog::load(&self.files)?;
+        let reader = Reader::reliable(&self.files)?;
+        let mut walk = Walk::new(&reader);
+        let mut faults = BTreeMap::new();
+        for claim in &manifest.claims {
+            if let Some(fault) = fault(claim, &catalog.snapshots, &reader, &mut walk)? {
+                faults.insert(claim.group, format!("the copy of claim {} has failed its check: {fault}", claim.name));
             }
         }
-        if files.is_empty() {
-            return Ok(Vec::new());
+        let last = catalog.manifests.last().map_or(0, |stored| stored.manifest.sequence);
+        settle(&mut manifest, last.saturating_add(1), &faults);
+        let json = manifest.encode()?;
+        files.push((MANIFEST_FILE.to_owned(), Box::new(Cursor::new(json.clone()))));
+        let top = self.store_files(&reader, files)?;
+
+        // A fault may concern older backups too, and the new blobs may have healed some.
+        let suspects = reader.suspects();
+        let is_sound = faults.is_empty()
+            && suspects.is_empty()
+            && walk.needs.misfiled.is_empty()
+            && reader.index.listings().records.is_empty();
+        drop(reader);
+        if !is_sound {
+            self.reassess(suspects)?;
         }
-        let mut backend = self.backend();
-        backend.discards_snapshots = true;
-        let items = files.into_iter().map(|(name, content)| file(&name, 0, content)).collect();
-        let stored = archive::run(self, backend, job(SnapshotFile::default(), items))?;
-        let indexed = Arc::new(self.indexed()?);
-        let mut items = Vec::new();
-        for node in indexed.get_tree(&stored.tree).context("read the stored files")?.nodes {
-            let mut size = 0;
-            for id in node.content.iter().flatten() {
-                size += u64::from(indexed.get_index_entry(id).context("read the stored files")?.data_length());
-            }
-            let name = node.name().to_string_lossy().into_owned();
-            items.push(file(&name, size, Box::new(blobs::content(indexed.clone(), node))));
+        if Walk::new(&Reader::reliable(&self.files)?).judge(top)? != Verdict::Whole {
+            return Err(Error::damage("the storage has not kept the files that were just written"));
         }
-        Ok(items)
+        self.files.write_json(SNAPSHOTS, &Snapshot::of_manifest(top, &manifest.name, json))?;
+        Ok(manifest)
+    }
+
+    /// Returns their directory.
+    fn store_files(&self, reader: &Reader, files: Vec<NamedFile>) -> Result<Id, Error> {
+        let mut writer = Writer::new(self, &reader.index, Arc::default(), Arc::default());
+        let mut nodes = BTreeMap::new();
+        for (name, content) in files {
+            let mut node = Node::private(&name, Type::File);
+            writer.store_file(&mut node, Stream::new(content), format!("/{name}").as_bytes())?;
+            nodes.insert(name, node);
+        }
+        let mut outline = Outline::new(self.files.may_compress);
+        nodes.into_values().try_for_each(|node| outline.add(0, node, &mut writer))?;
+        let top = outline.finish(&mut writer)?;
+        writer.finish().map(|_| top)
+    }
+}
+
+fn check_names(files: &[NamedFile]) -> Result<(), Error> {
+    for (place, (name, _)) in files.iter().enumerate() {
+        let is_repeated = files[..place].iter().any(|(other, _)| other == name);
+        if is_repeated || matches!(&**name, "" | "." | ".." | MANIFEST_FILE) || name.contains('/') {
+            return Err(Error::new(format!("the file {name:?} needs a name of its own, without a directory")));
+        }
+    }
+    Ok(())
+}
+
+/// Why a copy cannot be restored.
+fn fault(
+    claim: &ClaimCopy,
+    snapshots: &Snapshots,
+    reader: &Reader,
+    walk: &mut Walk,
+) -> Result<Option<&'static str>, Error> {
+    let Some(top) = snapshots.top(&claim.snapshot) else { return Ok(Some(SNAPSHOT_GONE)) };
+    if walk.judge(top)? != Verdict::Whole {
+        return Ok(Some(BLOCKS_GONE));
+    }
+    let volume = reader.volume(top, &claim.name).unless(Error::is_damage)?;
+    Ok(volume.and_then(|node| node.subtree).is_none().then_some("its snapshot does not have its volume"))
+}
+
+/// `faults` has the reason for each group that has failed.
+fn settle(manifest: &mut Manifest, sequence: u64, faults: &BTreeMap<u32, String>) {
+    manifest.format = manifest.format.max(FORMAT);
+    manifest.sequence = sequence;
+    manifest.damage = None;
+    for claim in manifest.claims.extract_if(.., |claim| faults.contains_key(&claim.group)) {
+        manifest.left_out.push(format!("claim {} is not saved, because {}", claim.name, faults[&claim.group]));
+        if !manifest.missing.contains(&claim.name) {
+            manifest.missing.push(claim.name);
+        }
+    }
+    for claim in &mut manifest.claims {
+        claim.damage = None;
+        if claim.sequence == 0 {
+            claim.sequence = sequence;
+        }
     }
 }

@@ -5,34 +5,40 @@
 //!
 //! A node saves a volume in three steps, so that the pod is frozen only for the second one:
 //! [`Repository::save_tree`], [`Draft::capture`] and [`Repository::save_instant`].
+//!
+//! `format` has restic's format, `save` writes it, and `care` verifies, deletes and prunes.
 
-mod archive;
-mod backend;
-mod blobs;
+mod care;
 mod catalog;
-mod damage;
 mod error;
+mod files;
 mod finish;
+mod format;
+mod guard;
+mod index;
 mod keys;
 mod manifest;
-mod node;
-mod prune;
+mod reader;
 mod repository;
 mod restore;
 mod save;
-mod spool;
 mod storage;
-mod tags;
+mod task;
 
-pub use archive::Saved;
+pub use care::{mend::Verified, prune::Pruned};
 pub use error::Error;
 pub use keys::{namespace_password, new_password};
 pub use manifest::{ClaimCopy, Manifest};
 pub use repository::{CLUSTER_REPOSITORY, Repository, namespace_repository};
-pub use save::{Draft, Instant, Tree};
+pub use save::{
+    Saved, Tree,
+    instant::{Draft, Instant},
+};
 pub use storage::{
     Shared, Storage,
     directory::directory,
+    limit::{limited, used_bytes},
+    pace::{Pace, paced},
     s3::{S3, s3},
     views::{append_only, below, read_only},
     wire::{remote, serve, serve_destination},

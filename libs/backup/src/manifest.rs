@@ -6,7 +6,7 @@ use crate::error::{Context, Error};
 
 /// The name of the manifest in the last snapshot of a backup.
 pub(crate) const MANIFEST_FILE: &str = "manifest.json";
-const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// The contents of a backup.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -34,6 +34,19 @@ pub struct Manifest {
     pub namespaces: Vec<String>,
     /// Things that the backup does not have.
     pub left_out: Vec<String>,
+    /// Each manifest of a repository has a higher number than those before it, whatever the clocks say. Manifests of
+    /// earlier releases have 0. All others were written after a walk of their snapshots against the index.
+    pub sequence: u64,
+    /// The claims whose data the backup should have, but lacks. A backup of the cluster has `NAMESPACE/NAME` here, or
+    /// `NAMESPACE/` for a whole namespace. `left_out` has the reasons.
+    pub missing: Vec<String>,
+    /// The number of claims in all parts of a backup of the cluster.
+    pub total_claims: u64,
+    /// The size of these claims.
+    pub total_bytes: u64,
+    /// Why the backup's own files cannot be read. Only a list of backups sets it.
+    #[serde(skip)]
+    pub damage: Option<String>,
 }
 
 /// The saved volume of a claim.
@@ -56,6 +69,15 @@ pub struct ClaimCopy {
     pub files: u64,
     /// The claims of one group were saved at the same instant.
     pub group: u32,
+    /// The [`Manifest::sequence`] of the first manifest that had this copy.
+    pub sequence: u64,
+    /// The space that a restore needs: without holes, and with each hard link once. Earlier releases have none.
+    pub disk_bytes: Option<u64>,
+    /// The patterns of the paths that are left out.
+    pub excluded: Vec<String>,
+    /// Why the copy cannot be restored. Only a list of backups sets it.
+    #[serde(skip)]
+    pub damage: Option<String>,
 }
 
 /// The one field that every format has.

@@ -2,21 +2,21 @@
 
 use std::{
     io,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Mutex, PoisonError},
 };
 
-use rustic_core::{
-    ConfigOptions, Credentials, IndexedFullStatus, KeyOptions, OpenStatus, Progress, ProgressBars, ProgressType,
-    RepositoryBackends, RepositoryOptions, RusticProgress, WriteBackend,
-};
+use serde::{Deserialize, Serialize};
 
 use crate::{
-    backend::Backend,
     error::{Context, Error},
+    files::Files,
+    format::{
+        blob::LEVEL,
+        cipher::{Cipher, random},
+        id::Id,
+    },
     keys,
+    save::{rabin::Polynomial, writer::PACK_BYTES},
     storage::Shared,
 };
 
@@ -28,25 +28,52 @@ pub fn namespace_repository(namespace: &str) -> String {
     format!("namespaces/{namespace}")
 }
 
-pub(crate) type Opened = rustic_core::Repository<OpenStatus>;
-pub(crate) type Indexed = rustic_core::Repository<IndexedFullStatus>;
+#[derive(Deserialize, Serialize)]
+struct Config {
+    /// Version 1 has no compression.
+    version: u32,
+    id: Id,
+    chunker_polynomial: String,
+    /// Only agents of earlier releases read this field and the next ones. They keep their memory small.
+    #[serde(skip_deserializing)]
+    compression: i32,
+    #[serde(skip_deserializing)]
+    datapack_size: usize,
+    #[serde(skip_deserializing)]
+    datapack_growfactor: u32,
+    #[serde(skip_deserializing)]
+    treepack_growfactor: u32,
+}
 
 /// A repository of restic, with its key. It keeps no index between calls, so it takes little memory.
+///
+/// Calls that read may run beside all others, and saves beside each other. Each other call must be the only writer.
 pub struct Repository {
-    storage: Shared,
-    credentials: Credentials,
+    pub(crate) files: Files,
+    pub(crate) polynomial: Polynomial,
 }
 
 impl Repository {
     /// Returns `None` if the storage has no repository.
     pub fn open(storage: Shared, password: &str) -> Result<Option<Repository>, Error> {
-        match storage.read("config", None) {
+        let config = match storage.read("config", None) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.context("read the repository's config")?,
         };
         let master = keys::find(&*storage, password).context("open the repository")?;
         let master = master.ok_or_else(|| Error::new("open the repository: the password is wrong"))?;
-        Ok(Some(Repository { storage, credentials: Credentials::Masterkey(master) }))
+        Repository::with_config(storage, master, &config).map(Some).context("open the repository")
+    }
+
+    fn with_config(storage: Shared, cipher: Cipher, sealed: &[u8]) -> Result<Repository, Error> {
+        let files = Files { storage, cipher, may_compress: false, may_use_reserve: false };
+        let damaged = || Error::damage("its file config is damaged");
+        let Config { version, chunker_polynomial, .. } = files.decode(sealed, 1 << 20).ok_or_else(damaged)?;
+        if !matches!(version, 1 | 2) {
+            return Err(Error::new(format!("it has version {version}, and this minipod reads 1 and 2")));
+        }
+        let polynomial = Polynomial::parse(&chunker_polynomial).ok_or_else(damaged)?;
+        Ok(Repository { files: Files { may_compress: version == 2, ..files }, polynomial })
     }
 
     /// Creates the repository if the storage has none. Two processes must not create the same one at the same time.
@@ -71,64 +98,17 @@ impl Repository {
             None if storage.list("index").context("list index")?.is_empty() => keys::create(&*storage, password)?,
             None => return Err(Error::new("the storage has data, but no config and no key for this password")),
         };
-        let repository = Repository { storage, credentials: Credentials::Masterkey(master) };
-        let mut config = ConfigOptions::default();
-        // zstd's fastest regular level.
-        config.set_compression = Some(1);
-        // A save has about five packs in memory, so packs are small and do not grow with the repository.
-        config.set_datapack_size = "8 MiB".parse().ok();
-        config.set_datapack_growfactor = Some(0);
-        config.set_treepack_growfactor = Some(0);
-        let closed = closed(repository.backend(), Arc::default())?;
-        closed.init(&repository.credentials, &KeyOptions::default(), &config).context("write the config")?;
-        Ok(repository)
+        let config = Config {
+            version: 2,
+            id: Id(random()),
+            chunker_polynomial: format!("{:x}", Polynomial::random().0),
+            compression: LEVEL,
+            datapack_size: PACK_BYTES,
+            datapack_growfactor: 0,
+            treepack_growfactor: 0,
+        };
+        let sealed = master.seal(&serde_json::to_vec(&config).context("encode the config")?);
+        storage.write("config", vec![sealed.clone().into()]).context("write the config")?;
+        Repository::with_config(storage, master, &sealed)
     }
-
-    pub(crate) fn backend(&self) -> Backend {
-        Backend::new(self.storage.clone())
-    }
-
-    /// Opens the repository for one operation. `progress` counts the bytes of a save.
-    pub(crate) fn opened_with(&self, backend: impl WriteBackend, progress: Arc<AtomicU64>) -> Result<Opened, Error> {
-        closed(backend, progress)?.open(&self.credentials).context("open the repository")
-    }
-
-    pub(crate) fn opened(&self) -> Result<Opened, Error> {
-        self.opened_with(self.backend(), Arc::default())
-    }
-
-    pub(crate) fn indexed(&self) -> Result<Indexed, Error> {
-        self.opened()?.to_indexed().context("read the index")
-    }
-}
-
-fn closed(backend: impl WriteBackend, progress: Arc<AtomicU64>) -> Result<rustic_core::Repository<()>, Error> {
-    let options = RepositoryOptions::default().no_cache(true);
-    let backends = RepositoryBackends::new(Arc::new(backend), None);
-    rustic_core::Repository::new_with_progress(&options, &backends, ByteCounter(progress)).context("use the storage")
-}
-
-#[derive(Clone, Debug)]
-struct ByteCounter(Arc<AtomicU64>);
-
-impl ProgressBars for ByteCounter {
-    fn progress(&self, kind: ProgressType, _title: &str) -> Progress {
-        if matches!(kind, ProgressType::Bytes) { Progress::new(self.clone()) } else { Progress::hidden() }
-    }
-}
-
-impl RusticProgress for ByteCounter {
-    fn is_hidden(&self) -> bool {
-        false
-    }
-
-    fn set_length(&self, _bytes: u64) {}
-
-    fn set_title(&self, _title: &str) {}
-
-    fn inc(&self, bytes: u64) {
-        self.0.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    fn finish(&self) {}
 }

@@ -1,40 +1,31 @@
-//! Restores a volume. One thread fetches, while another one writes.
+//! Restores a volume. Threads fetch the large blobs ahead of the writing.
 
 use std::{
-    io,
-    os::unix::ffi::OsStrExt,
+    collections::{HashMap, VecDeque},
     path::Path,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
-        mpsc::{self, Receiver, SyncSender},
     },
-    thread,
 };
 
-use bytes::Bytes;
-use minipod_tree_copy::{Builder, Entry};
-use rustic_core::{DataId, TreeId, repofile::Node};
+use minipod_tree_copy::{Builder, Entry, NewFile};
 
 use crate::{
-    blobs::{self, Joined},
+    catalog::find_top,
     error::{Context, Error},
-    node,
-    repository::{Indexed, Repository},
-    save::CLAIMS,
-    tags,
+    format::{
+        directory::Nodes,
+        id::Id,
+        node::{Node, Type},
+    },
+    reader::{Blobs, Follower},
+    repository::Repository,
+    task::Task,
 };
 
-/// Hides the round trips of a large file, and decrypts on several processors.
-const PARALLEL_BLOBS: usize = 4;
-/// A blob has 1 MiB on average and 8 MiB at most.
+/// Hides round trips, and decrypts on several processors. A blob has 1.5 MiB on average and 8 MiB at most.
 const QUEUED_PIECES: usize = 8;
-
-enum Piece {
-    /// An entry, and the number of blobs that follow it.
-    Entry(Entry, usize),
-    Blob(Bytes),
-}
 
 impl Repository {
     /// Restores a claim's snapshot into an empty directory, and syncs it. `progress` grows by the restored bytes.
@@ -46,88 +37,101 @@ impl Repository {
         progress: Arc<AtomicU64>,
     ) -> Result<(), Error> {
         let restore = || {
-            let indexed = self.indexed()?;
-            let claims = blobs::child(&indexed, Some(find_tree(&indexed, snapshot)?), CLAIMS)?;
-            let root = blobs::child(&indexed, claims.subtree, claim)?;
-            let mut builder = Builder::new(into).context("write the volume")?;
-            let (sender, receiver) = mpsc::sync_channel(QUEUED_PIECES);
-            thread::scope(|scope| {
-                let indexed = &indexed;
-                let fetcher = thread::Builder::new().spawn_scoped(scope, move || {
-                    if let Err(error) = fetch_tree(indexed, root, &sender) {
-                        drop(sender.send(Err(error)));
-                    }
-                });
-                fetcher.context("start a thread")?;
-                build(&mut builder, receiver, &progress)
-            })?;
-            builder.finish().context("write the volume")
+            let top = find_top(&self.files, snapshot)?;
+            let top = top.ok_or_else(|| Error::new(format!("the repository has no snapshot {snapshot:?}")))?;
+            let blobs = Arc::new(Follower::new(&self.files));
+            let root = blobs.volume(top, claim)?;
+            let mut pieces = Pieces { blobs, levels: Vec::new(), chunks: VecDeque::new(), queue: VecDeque::new() };
+            pieces.enter(Vec::new(), root)?;
+            let mut builder = Builder::new(into)?;
+            let mut zeros = HashMap::new();
+            while let Some(entry) = pieces.next_entry()? {
+                match builder.add(&entry)? {
+                    Some(file) => pieces.fill(file, &mut zeros, &progress)?,
+                    None => drop(progress.fetch_add(entry.size, Ordering::Relaxed)),
+                }
+            }
+            builder.finish().map_err(Error::from)
         };
         restore().context(format_args!("restore the volume of claim {claim}"))
     }
 }
 
-fn find_tree(indexed: &Indexed, id: &str) -> Result<TreeId, Error> {
-    if let Ok(parsed) = id.parse()
-        && let Ok(snapshot) = indexed.get_file::<rustic_core::repofile::SnapshotFile>(&parsed)
-    {
-        return Ok(snapshot.tree);
-    }
-    let snapshots = indexed.get_all_snapshots().context("read the snapshots")?;
-    let found = snapshots.iter().find(|snapshot| tags::ids(snapshot).any(|other| other == id));
-    found.map(|snapshot| snapshot.tree).ok_or_else(|| Error::new(format!("the repository has no snapshot {id:?}")))
+enum Piece {
+    Entry(Entry),
+    /// A chunk of the entry before it. A small one is fetched only when it is needed.
+    Chunk(Id, Option<Task<Vec<u8>>>),
 }
 
-fn fetch_tree(indexed: &Indexed, root: Node, sender: &SyncSender<Result<Piece, Error>>) -> Result<(), Error> {
-    let send = |piece| sender.send(Ok(piece)).map_err(|_| Error::new("the writer has ended"));
-    let mut pending = vec![(Vec::new(), root)];
-    while let Some((path, node)) = pending.pop() {
-        let content = node.content.as_deref().unwrap_or_default();
-        send(Piece::Entry(node::to_entry(path.clone(), &node), content.len()))?;
-        for ids in content.chunks(PARALLEL_BLOBS) {
-            fetch_together(indexed, ids)?.into_iter().try_for_each(|blob| send(Piece::Blob(blob)))?;
+/// The entries of a snapshot and their chunks, in the order of a walk.
+struct Pieces {
+    blobs: Arc<Follower>,
+    /// The open directories, with their paths. The builder checks each path, and limits their depth.
+    levels: Vec<(Vec<u8>, Nodes)>,
+    /// The chunks of the last queued entry that are not queued yet.
+    chunks: VecDeque<Id>,
+    queue: VecDeque<Piece>,
+}
+
+impl Pieces {
+    fn enter(&mut self, path: Vec<u8>, mut node: Node) -> Result<(), Error> {
+        if let Some(id) = node.subtree.filter(|_| node.kind == Type::Dir) {
+            self.levels.push((path.clone(), self.blobs.nodes(id)?));
         }
-        let Some(subtree) = node.subtree.filter(|_| node.is_dir()) else { continue };
-        for child in indexed.get_tree(&subtree).context("read a directory")?.nodes.into_iter().rev() {
-            let separator: &[u8] = if path.is_empty() { b"" } else { b"/" };
-            // The builder checks each path.
-            pending.push(([&path, separator, child.name().as_bytes()].concat(), child));
-        }
+        self.chunks = node.content.take().unwrap_or_default().into();
+        self.queue.push_back(Piece::Entry(node.into_entry(path)));
+        Ok(())
     }
-    Ok(())
-}
 
-fn fetch_together(indexed: &Indexed, ids: &[DataId]) -> Result<Vec<Bytes>, Error> {
-    // This covers a small file, and a hole, which is one blob of zeros again and again.
-    if let [first, rest @ ..] = ids
-        && rest.iter().all(|id| id == first)
-    {
-        return Ok(vec![blobs::fetch(indexed, first)?; ids.len()]);
-    }
-    thread::scope(|scope| {
-        let start = |id| thread::Builder::new().spawn_scoped(scope, move || blobs::fetch(indexed, id));
-        let threads = ids.iter().map(start).collect::<io::Result<Vec<_>>>().context("start a thread")?;
-        threads
-            .into_iter()
-            .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            .collect()
-    })
-}
-
-fn build(builder: &mut Builder, pieces: Receiver<Result<Piece, Error>>, progress: &AtomicU64) -> Result<(), Error> {
-    while let Ok(piece) = pieces.recv() {
-        let Piece::Entry(entry, count) = piece? else { return Err(Error::new("a blob belongs to no file")) };
-        let mut content = Joined::new((0..count).map(|_| match pieces.recv() {
-            Ok(Ok(Piece::Blob(blob))) => {
-                progress.fetch_add(blob.len() as u64, Ordering::Relaxed);
-                Ok(blob)
+    fn read_ahead(&mut self) -> Result<(), Error> {
+        while self.queue.len() < QUEUED_PIECES {
+            if let Some(id) = self.chunks.pop_front() {
+                let blobs = self.blobs.clone();
+                let task = self.blobs.is_large(id).then(|| Task::start(true, move || blobs.chunk(id)));
+                self.queue.push_back(Piece::Chunk(id, task.transpose()?));
+                continue;
             }
-            Ok(Err(error)) => Err(io::Error::other(error)),
-            _ => Err(io::ErrorKind::UnexpectedEof.into()),
-        }));
-        builder.add(&entry, &mut content).context("write the volume")?;
-        // The builder does not read the content of a file's second name.
-        io::copy(&mut content, &mut io::sink()).context("read the snapshot")?;
+            let Some((directory, nodes)) = self.levels.last_mut() else { break };
+            let Some(node) = nodes.next::<Node>()? else {
+                self.levels.pop();
+                continue;
+            };
+            let path = if directory.is_empty() { node.name() } else { [&directory[..], &node.name()].join(&b'/') };
+            self.enter(path, node)?;
+        }
+        Ok(())
     }
-    Ok(())
+
+    fn pop_chunk(&mut self) -> Option<Piece> {
+        self.queue.pop_front_if(|piece| matches!(piece, Piece::Chunk(..)))
+    }
+
+    fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
+        // The second name of a file has not taken its chunks.
+        while self.pop_chunk().is_some() {}
+        if self.queue.is_empty() {
+            self.chunks.clear();
+        }
+        self.read_ahead()?;
+        Ok(if let Some(Piece::Entry(entry)) = self.queue.pop_front() { Some(entry) } else { None })
+    }
+
+    /// `zeros` has the lengths of the chunks that have only zeros. A hole is one such chunk again and again.
+    fn fill(&mut self, mut file: NewFile, zeros: &mut HashMap<Id, u64>, progress: &AtomicU64) -> Result<(), Error> {
+        while let Some(Piece::Chunk(id, task)) = self.pop_chunk() {
+            self.read_ahead()?;
+            if let Some(length) = zeros.get(&id) {
+                file.skip(*length);
+                progress.fetch_add(*length, Ordering::Relaxed);
+                continue;
+            }
+            let chunk = task.map_or_else(|| self.blobs.chunk(id), Task::wait)?;
+            if chunk.iter().all(|byte| *byte == 0) {
+                zeros.insert(id, chunk.len() as u64);
+            }
+            file.write(&chunk)?;
+            progress.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+        }
+        Ok(file.finish()?)
+    }
 }

@@ -1,83 +1,197 @@
-//! A new backup in a damaged repository is whole, or it fails.
+//! Damage is found and shown, and the next backup is whole.
 
 use std::{fs, path::PathBuf, sync::Arc};
 
-use minipod_backup::{ClaimCopy, Manifest, Saved};
+use minipod_backup::{ClaimCopy, Manifest, Saved, Tree};
 
-use crate::fixture::{Fixture, describe, noise};
+use crate::fixture::{Fixture, all_parts, describe, flip, noise};
 
-/// The files of a directory of the repository, the smallest first.
-fn files(fixture: &Fixture, dir: &str) -> Vec<PathBuf> {
-    let mut files = fixture.storage().list(dir).unwrap();
-    files.sort_by_key(|(_, size)| *size);
-    let top = fixture.path("repository").join(dir);
-    files.iter().map(|(id, _)| if dir == "data" { top.join(&id[..2]).join(id) } else { top.join(id) }).collect()
-}
-
-/// Saves a volume with a file in a directory. The repository then has one pack of directories and a larger one of data.
-fn first_save(fixture: &Fixture) -> Saved {
+/// Backs up a volume with two files in a directory. Returns its pack of directories and its pack of data too.
+fn first_backup(fixture: &Fixture) -> (Saved, [PathBuf; 2]) {
     fs::create_dir(fixture.path("volume/dir")).unwrap();
-    fixture.write("dir/file", noise(5, 100_000));
-    fixture.save("first", None).saved().clone()
+    fixture.write("dir/a", noise(5, 50_000));
+    fixture.write("dir/b", noise(6, 50_000));
+    let saved = fixture.save("first", None);
+    let packs = fixture.files("data").try_into().unwrap();
+    fixture.finish("first", &saved);
+    (saved, packs)
 }
 
-fn why_not_finished(fixture: &Fixture, saved: &Saved) -> String {
-    let claim = ClaimCopy { name: "data".into(), snapshot: saved.snapshot.clone(), ..ClaimCopy::default() };
-    let manifest = Manifest { name: "second".into(), claims: vec![claim], ..Manifest::default() };
-    let error = fixture.repository.finish(&manifest, Vec::new()).unwrap_err().to_string();
-    assert_eq!(fixture.repository.backups().unwrap(), []);
-    error
+fn assert_restores(fixture: &Fixture, saved: &Saved) {
+    let dir = fixture.restore(saved).join("dir");
+    assert!(["a", "b"].map(|name| fs::read(dir.join(name)).unwrap()) == [noise(5, 50_000), noise(6, 50_000)]);
 }
 
 #[test]
-fn a_missing_or_short_pack_fails_backups_until_the_index_is_rebuilt() {
-    for kept_bytes in [None, Some(50_000)] {
+fn the_next_backup_stores_the_blobs_of_a_missing_or_short_pack_again() {
+    for (kept_bytes, lost_files) in [(None, 2), (Some(60_000), 1)] {
         let fixture = Fixture::new();
-        let first = first_save(&fixture);
-        fixture.repository.check_packs().unwrap();
-        let pack = files(&fixture, "data").pop().unwrap();
+        let (first, [_, pack]) = first_backup(&fixture);
         match kept_bytes {
             None => fs::remove_file(&pack).unwrap(),
             Some(bytes) => fs::File::options().write(true).open(&pack).unwrap().set_len(bytes).unwrap(),
         }
-        let error = why_not_finished(&fixture, fixture.save("second", Some(&first)).saved());
-        assert!(error.contains("is damaged") && error.contains(pack.file_name().unwrap().to_str().unwrap()), "{error}");
-
-        fixture.restic(&["rebuild-index"]);
-        let third = fixture.save("third", Some(&first)).saved().clone();
-        fixture.finish("third", &third);
-        assert_eq!(describe(&fixture.restore(&third)), describe(&fixture.path("volume")));
+        fixture.repository.mend().unwrap();
+        assert_eq!(fixture.damaged(), ["first"]);
+        let second = fixture.back_up("second", Some(&first));
+        assert_eq!(second.added_bytes / 50_000, lost_files);
+        assert_eq!(fixture.damaged(), [""; 0]);
+        assert_restores(&fixture, &first);
+        assert_restores(&fixture, &second);
     }
+}
+
+#[test]
+fn a_verify_finds_a_wrong_bit_in_its_part_and_only_that_blob_is_stored_again() {
+    // In a blob, and in the header.
+    for (place, damaged) in [(70_000, &["first"][..]), (100_100, &[])] {
+        let fixture = Fixture::new();
+        let (first, [_, pack]) = first_backup(&fixture);
+        flip(&pack, place);
+        let mut others = all_parts();
+        let part = others.remove(usize::from_str_radix(&pack.file_name().unwrap().to_str().unwrap()[..2], 16).unwrap());
+        let (rest, own) = (fixture.repository.verify(&others).unwrap(), fixture.repository.verify(&[part]).unwrap());
+        assert_eq!((rest.damaged_files, own.damaged_files, rest.read_bytes + own.read_bytes), (0, 1, own.stored_bytes));
+        fixture.repository.mend().unwrap();
+        assert_eq!(fixture.damaged(), damaged);
+        // restic reads the index with the record of damage.
+        assert_eq!(fixture.restic(&["--no-lock", "dump", "latest", "/objects"]), "the objects");
+        assert_eq!(fixture.back_up("second", Some(&first)).added_bytes / 50_000, damaged.len() as u64);
+        assert_eq!(fixture.damaged(), [""; 0]);
+        fixture.repository.prune().unwrap();
+        assert_restores(&fixture, &first);
+        fixture.restic(&["check", "--read-data"]);
+    }
+}
+
+#[test]
+fn a_lost_or_damaged_index_is_made_again() {
+    let fixture = Fixture::new();
+    let (first, _) = first_backup(&fixture);
+    let [one, other] = fixture.files("index").try_into().unwrap();
+    fs::remove_file(one).unwrap();
+    flip(&other, 20);
+    fixture.repository.prune().unwrap();
+    assert_eq!(fixture.damaged(), [""; 0]);
+    assert_restores(&fixture, &first);
+    assert!(!other.exists());
+}
+
+#[test]
+fn a_prune_spares_what_a_lost_directory_may_name_and_frees_later_garbage() {
+    let fixture = Fixture::new();
+    let (first, [directories, _]) = first_backup(&fixture);
+    fs::rename(&directories, fixture.path("away")).unwrap();
+    assert!(fixture.repository.prune().unwrap().held_bytes > 100_000);
+    assert_eq!(fixture.damaged(), ["first"]);
+    fixture.write("garbage", noise(7, 30_000));
+    fixture.draft("failed", None);
+    assert_eq!(fixture.repository.prune().unwrap().freed_bytes / 10_000, 3);
+    fs::rename(fixture.path("away"), &directories).unwrap();
+    fixture.repository.mend().unwrap();
+    assert_eq!(fixture.damaged(), [""; 0]);
+    assert_restores(&fixture, &first);
+}
+
+#[test]
+fn files_may_leave_and_come_back_in_any_order_between_prunes() {
+    let fixture = Fixture::new();
+    let (first, [directories, data]) = first_backup(&fixture);
+    let files = [directories, data, fixture.path("repository/snapshots").join(&first.snapshot)];
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut order = [0, 0, 1, 1, 2, 2];
+    for _ in 0..10 {
+        random.shuffle(&mut order);
+        for number in order {
+            let (file, away) = (&files[number], fixture.path(&number.to_string()));
+            fs::rename(file, &away).or_else(|_| fs::rename(&away, file)).unwrap();
+            fixture.repository.prune().unwrap();
+            assert_eq!(fixture.damaged().is_empty(), files.iter().all(|file| file.exists()), "{order:?}");
+        }
+    }
+    assert_restores(&fixture, &first);
+}
+
+#[test]
+fn a_prune_finds_damage_in_a_blob_that_it_would_move() {
+    let fixture = Fixture::new();
+    let (first, [_, pack]) = first_backup(&fixture);
+    fs::remove_file(fixture.path("volume/dir/b")).unwrap();
+    fixture.back_up("second", Some(&first));
+    fixture.repository.forget(&["first".into()]).unwrap();
+    flip(&pack, 100);
+    fixture.repository.prune().unwrap();
+    assert_eq!(fixture.damaged(), ["second"]);
+    assert!(fixture.repository.prune().unwrap().held_bytes > 0);
+    flip(&pack, 100);
+    assert!(fixture.repository.prune().unwrap().freed_bytes > 50_000);
+    assert_eq!(fixture.damaged(), [""; 0]);
+}
+
+#[test]
+fn of_two_copies_a_prune_keeps_the_one_that_can_be_read() {
+    let fixture = Fixture::new();
+    let (first, [_, pack]) = first_backup(&fixture);
+    fs::rename(&pack, fixture.path("away")).unwrap();
+    fixture.draft("second", None);
+    let copy = fixture.files("data").pop().unwrap();
+    fs::rename(fixture.path("away"), &pack).unwrap();
+    flip(&pack, 100);
+    flip(&copy, 70_000);
+    fixture.repository.prune().unwrap();
+    assert_eq!(fixture.repository.verify(&all_parts()).unwrap().damaged_files, 0);
+    assert_restores(&fixture, &first);
 }
 
 #[test]
 fn a_directory_that_the_parent_has_lost_is_saved_again() {
     let fixture = Fixture::new();
-    let first = first_save(&fixture);
-    let first_index = files(&fixture, "index");
+    let (first, _) = first_backup(&fixture);
+    let first_index = fixture.files("index");
     // The second save stores the volume's top again, and shares the unchanged directory with the first one.
     fixture.write("new", "content");
-    let second = fixture.save("second", Some(&first)).saved().clone();
+    let second = fixture.save("second", Some(&first));
     first_index.iter().for_each(|file| fs::remove_file(file).unwrap());
-    let third = fixture.save("third", Some(&second)).saved().clone();
+    let third = fixture.save("third", Some(&second));
     assert_eq!(describe(&fixture.restore(&third)), describe(&fixture.path("volume")));
 }
 
 #[test]
-fn an_unreadable_directory_that_the_index_has_fails_the_save() {
-    let fixture = Fixture::new();
-    let first = first_save(&fixture);
-    let pack = files(&fixture, "data").remove(0);
-    fs::write(&pack, vec![0; pack.metadata().unwrap().len() as usize]).unwrap();
-    let saved = fixture.repository.save_tree(&fixture.tree("second"), Some(&first.snapshot), Arc::default());
-    let error = saved.err().unwrap().to_string();
-    assert!(error.contains("is damaged"), "{error}");
+fn an_unreadable_directory_that_the_index_has_is_saved_again() {
+    for has_parent in [true, false] {
+        let fixture = Fixture::new();
+        let (first, [pack, _]) = first_backup(&fixture);
+        fs::write(&pack, vec![0; pack.metadata().unwrap().len() as usize]).unwrap();
+        // Without a parent the node reads no directory, and only the walk at the end finds the damage.
+        if !has_parent {
+            assert_eq!(fixture.finish("second", &fixture.save("second", None)).missing, ["data"]);
+            assert_eq!(fixture.damaged(), ["first"]);
+        }
+        let second = fixture.save_instant(fixture.draft("second", has_parent.then_some(&first)));
+        assert_eq!(fixture.finish("second", &second).missing, [""; 0]);
+        assert_restores(&fixture, &second);
+    }
 }
 
 #[test]
-fn a_backup_is_not_complete_without_its_snapshots() {
+fn a_backup_is_not_complete_without_its_snapshots_and_their_blobs() {
     let fixture = Fixture::new();
-    let saved = first_save(&fixture);
-    assert_eq!(fixture.repository.forget(&[], "first").unwrap(), 1);
-    assert_eq!(why_not_finished(&fixture, &saved), "finish backup second: the snapshot of claim data is gone");
+    let copy = |name: &str, group, bytes| {
+        fixture.write("file", noise(1, bytes));
+        let tree = Tree { claim: name.into(), ..fixture.tree("backup") };
+        let snapshot = fixture.repository.save_still(&tree, None, Arc::default()).unwrap().snapshot;
+        ClaimCopy { name: name.into(), group, snapshot, ..ClaimCopy::default() }
+    };
+    let forgotten = copy("forgotten", 0, 1);
+    assert_eq!(fixture.repository.forget(&[]).unwrap(), 1);
+    let good = copy("good", 2, 1);
+    let other = ClaimCopy { name: "other".into(), group: 3, ..good.clone() };
+    let claims = vec![forgotten, copy("db", 1, 10_000), copy("log", 1, 1), good, other];
+    fs::remove_file(fixture.files("data").pop().unwrap()).unwrap();
+    let manifest = Manifest { name: "backup".into(), claims, ..Manifest::default() };
+    let manifest = fixture.repository.finish(&manifest, Vec::new()).unwrap();
+    assert_eq!(manifest.missing, ["forgotten", "db", "log", "other"]);
+    assert!(manifest.left_out[2].starts_with("claim log is not saved, because the copy of claim db"), "{manifest:?}");
+    assert_eq!(manifest.claims.len(), 1);
+    assert_eq!(fixture.repository.backups().unwrap(), [manifest]);
 }

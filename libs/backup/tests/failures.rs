@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use minipod_backup::{Manifest, Repository, Shared, Storage, Tree, directory};
 
-use crate::fixture::{Fixture, PASSWORD, python, run};
+use crate::fixture::{Fixture, PASSWORD, all_parts, python, run};
 
 /// Fails one call, after a number of good ones.
 struct Flaky {
@@ -54,7 +54,6 @@ impl Storage for Flaky {
 fn fail_each_call(fixture: &Fixture, mut operation: impl FnMut(&Repository) -> Result<(), minipod_backup::Error>) {
     let snapshots = fixture.storage().list("snapshots").unwrap().len();
     for good_calls in 0.. {
-        // Threads of a failed operation may still read, so each try has its own count.
         let flaky = Arc::new(Flaky { storage: fixture.storage(), good_calls: AtomicI64::new(-1) });
         let repository = Repository::open(flaky.clone(), PASSWORD).unwrap().unwrap();
         flaky.good_calls.store(good_calls, Ordering::Relaxed);
@@ -63,6 +62,7 @@ fn fail_each_call(fixture: &Fixture, mut operation: impl FnMut(&Repository) -> R
         };
         assert!(error.to_string().ends_with("the disk burns"), "{error}");
         assert_eq!(fixture.storage().list("snapshots").unwrap().len(), snapshots);
+        assert_eq!(fixture.damaged(), [""; 0]);
     }
 }
 
@@ -70,23 +70,33 @@ fn fail_each_call(fixture: &Fixture, mut operation: impl FnMut(&Repository) -> R
 fn each_error_of_the_storage_fails_a_save_and_a_prune() {
     let fixture = Fixture::new();
     fixture.write("old", "content");
-    let parent = fixture.save("first", None).saved().snapshot.clone();
-    fail_each_call(&fixture, Repository::prune);
+    let parent = fixture.back_up("first", None).snapshot;
+    fail_each_call(&fixture, |repository| repository.prune().map(drop));
+    fail_each_call(&fixture, |repository| repository.verify(&all_parts()).map(drop));
+    let manifest = fixture.repository.backups().unwrap().remove(0);
+    fail_each_call(&fixture, |repository| {
+        // The leftovers of a try would give each next one more calls.
+        fixture.repository.prune().unwrap();
+        repository.finish(&manifest, Vec::new()).map(drop)
+    });
     fixture.write("new", "other content");
     let tree = fixture.tree("second");
-    fail_each_call(&fixture, |repository| repository.save_tree(&tree, Some(&parent), Arc::default()).map(drop));
+    fail_each_call(&fixture, |repository| {
+        fixture.repository.prune().unwrap();
+        repository.save_still(&tree, Some(&parent), Arc::default()).map(drop)
+    });
 }
 
 #[test]
 fn a_damaged_pack_fails_a_restore() {
     let fixture = Fixture::new();
     fixture.write("file", crate::fixture::noise(4, 100_000));
-    let saved = fixture.save("backup", None).saved().clone();
+    let saved = fixture.save("backup", None);
     let (id, size) = fixture.storage().list("data").unwrap().into_iter().max_by_key(|(_, size)| *size).unwrap();
     fixture.storage().write(&format!("data/{}/{id}", &id[..2]), vec![vec![0; size as usize].into()]).unwrap();
     let restored = fixture.repository.restore_tree(&saved.snapshot, "data", &fixture.path("scratch"), Arc::default());
     let error = restored.unwrap_err().to_string();
-    assert!(error.contains("MAC check failed") && !error.contains("Backtrace"), "{error}");
+    assert!(error.ends_with(&format!("{id} is missing or damaged")), "{error}");
 }
 
 #[test]

@@ -48,7 +48,7 @@ impl Fixture {
     /// The volume, after a sync that vouches for all its files.
     pub fn tree(&self, backup: &str) -> Tree {
         let root = self.path("volume");
-        let now = rustic_core::jiff::Timestamp::now();
+        let now = jiff::Timestamp::now();
         let now = minipod_tree_copy::Timestamp { seconds: now.as_second(), nanos: now.subsec_nanosecond() as u32 };
         let deadline = Instant::now() + Duration::from_secs(60);
         while !SyncPoint::now().vouches_for(now) {
@@ -57,18 +57,41 @@ impl Fixture {
         }
         let sync = SyncPoint::make(&root).unwrap();
         let scratch = self.path("scratch");
-        Tree { root, claim: "data".into(), backup: backup.into(), host: "node".into(), scratch, sync }
+        Tree {
+            root,
+            claim: "data".into(),
+            backup: backup.into(),
+            host: "node".into(),
+            scratch,
+            sync,
+            exclude: Vec::new(),
+            stop: Arc::default(),
+        }
     }
 
-    pub fn save(&self, backup: &str, parent: Option<&Saved>) -> Draft {
+    pub fn save(&self, backup: &str, parent: Option<&Saved>) -> Saved {
+        self.repository.save_still(&self.tree(backup), parent.map(|parent| &*parent.snapshot), Arc::default()).unwrap()
+    }
+
+    /// A complete backup.
+    pub fn back_up(&self, backup: &str, parent: Option<&Saved>) -> Saved {
+        let saved = self.save(backup, parent);
+        assert_eq!(self.finish(backup, &saved).left_out, [""; 0]);
+        saved
+    }
+
+    pub fn save_instant(&self, draft: Draft) -> Saved {
+        self.repository.save_instant(draft.capture(later()).unwrap(), Arc::default()).unwrap()
+    }
+
+    pub fn draft(&self, backup: &str, parent: Option<&Saved>) -> Draft {
         self.repository.save_tree(&self.tree(backup), parent.map(|parent| &*parent.snapshot), Arc::default()).unwrap()
     }
 
     pub fn finish(&self, backup: &str, saved: &Saved) -> Manifest {
         let claim = ClaimCopy { name: "data".into(), snapshot: saved.snapshot.clone(), ..ClaimCopy::default() };
         let manifest = Manifest { format: 1, name: backup.into(), claims: vec![claim], ..Manifest::default() };
-        self.repository.finish(&manifest, vec![("objects".into(), Box::new(&b"the objects"[..]))]).unwrap();
-        manifest
+        self.repository.finish(&manifest, vec![("objects".into(), Box::new(&b"the objects"[..]))]).unwrap()
     }
 
     pub fn restore(&self, saved: &Saved) -> PathBuf {
@@ -77,11 +100,37 @@ impl Fixture {
         into
     }
 
+    /// The names of the backups with known damage.
+    pub fn damaged(&self) -> Vec<String> {
+        let mut all = self.repository.backups().unwrap();
+        all.retain(|backup| backup.damage.is_some() || backup.claims.iter().any(|claim| claim.damage.is_some()));
+        all.into_iter().map(|backup| backup.name).collect()
+    }
+
+    /// The files of a directory of the repository, the smallest first.
+    pub fn files(&self, dir: &str) -> Vec<PathBuf> {
+        let mut files = self.storage().list(dir).unwrap();
+        files.sort_by_key(|(_, size)| *size);
+        let top = self.path("repository").join(dir);
+        files.iter().map(|(id, _)| if dir == "data" { top.join(&id[..2]).join(id) } else { top.join(id) }).collect()
+    }
+
     pub fn restic(&self, arguments: &[&str]) -> String {
         let mut restic = Command::new("restic");
         restic.env("RESTIC_PASSWORD", PASSWORD).current_dir(self.dir.path());
         run(restic.args(["--no-cache", "--repo", "repository"]).args(arguments))
     }
+}
+
+/// Changes one bit. A second call changes it back.
+pub fn flip(file: &Path, place: usize) {
+    let mut content = fs::read(file).unwrap();
+    content[place] ^= 1;
+    fs::write(file, content).unwrap();
+}
+
+pub fn all_parts() -> Vec<u8> {
+    (0..=255).collect()
 }
 
 pub fn later() -> Instant {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use minipod_backup::Tree;
+use rustix::fs::inotify;
 
 use crate::fixture::{Fixture, describe, fill, later, python};
 
@@ -49,19 +50,19 @@ fn writes_through_mmap_reach_the_next_save_and_the_instant() {
     let first_byte = |saved: &_| fs::read(fixture.restore(saved).join("mapped")).unwrap()[0];
     let mut writer = MmapWriter::start(&fixture);
     // The first write after a sync changes the ctime. The page is dirty then, so the second write does not.
-    let mut draft_between = |before: u8, after: u8| {
-        let tree = fixture.tree("backup");
-        writer.write(before);
-        let draft = fixture.repository.save_tree(&tree, None, Arc::default()).unwrap();
-        writer.write(after);
-        draft
-    };
-    let first = draft_between(b'a', b'b');
-    assert_eq!(first_byte(fixture.save("next", Some(first.saved())).saved()), b'b');
-    let instant = draft_between(b'c', b'd').capture(later()).unwrap();
-    assert_eq!(first_byte(&fixture.repository.save_instant(instant, Arc::default()).unwrap()), b'd');
+    let tree = fixture.tree("backup");
+    writer.write(b'a');
+    let first = fixture.repository.save_still(&tree, None, Arc::default()).unwrap();
+    writer.write(b'b');
+    assert_eq!(first_byte(&fixture.save("next", Some(&first))), b'b');
 
-    let vouched = fixture.save("backup", None);
+    let tree = fixture.tree("backup");
+    writer.write(b'c');
+    let draft = fixture.repository.save_tree(&tree, None, Arc::default()).unwrap();
+    writer.write(b'd');
+    assert_eq!(first_byte(&fixture.save_instant(draft)), b'd');
+
+    let vouched = fixture.draft("backup", None);
     writer.write(b'e');
     let saved = fixture.repository.save_instant(vouched.capture(later()).unwrap(), Arc::default()).unwrap();
     assert_eq!(first_byte(&saved), b'e');
@@ -87,10 +88,11 @@ for attempt in range(1000):
         || [("a", "c"), ("b", "a"), ("c", "b")].map(|(a, b)| fs::rename(volume.join(a), volume.join(b)).unwrap());
     let first = fixture.save("first", None);
     swap();
-    let second = fixture.save("second", Some(first.saved()));
-    assert_eq!(fs::read(fixture.restore(second.saved()).join("a/file")).unwrap(), b"b");
+    let second = fixture.save("second", Some(&first));
+    assert_eq!(fs::read(fixture.restore(&second).join("a/file")).unwrap(), b"b");
+    let draft = fixture.draft("third", Some(&second));
     swap();
-    let third = fixture.repository.save_instant(second.capture(later()).unwrap(), Arc::default()).unwrap();
+    let third = fixture.save_instant(draft);
     assert_eq!(fs::read(fixture.restore(&third).join("a/file")).unwrap(), b"a");
 }
 
@@ -99,12 +101,13 @@ fn an_instant_keeps_its_tree_while_the_volume_changes() {
     let fixture = Fixture::new();
     let volume = fixture.path("volume");
     fill(&fixture);
-    let draft = fixture.save("backup", None);
+    let draft = fixture.draft("backup", None);
     let changes = "
 import os
 os.remove('a.b'); os.mkdir('a.b'); open('a.b/new', 'w').write('new')
 os.rename('a/b', 'moved'); open('hard', 'a').write('more')
 with open('sparse', 'r+b') as sparse: sparse.seek(300000); sparse.write(b'y')
+os.setxattr('a-b', 'user.new', b'1'); os.remove('link'); os.symlink('other', 'link')
 open('zero', 'w'); open('zz-hole', 'w').truncate(10000)
 ";
     python(&volume, changes);
@@ -121,10 +124,10 @@ open('zero', 'w'); open('zz-hole', 'w').truncate(10000)
 fn an_instant_needs_its_draft_for_unchanged_files() {
     let fixture = Fixture::new();
     fixture.write("file", "content");
-    let instant = fixture.save("backup", None).capture(later()).unwrap();
-    fixture.repository.forget(&[], "backup").unwrap();
+    let instant = fixture.draft("backup", None).capture(later()).unwrap();
+    fixture.repository.prune().unwrap();
     let error = fixture.repository.save_instant(instant, Arc::default()).unwrap_err().to_string();
-    assert!(error.contains("/claims/data/file") && error.contains("is gone"), "{error}");
+    assert!(error.contains("\"file\"") && error.contains("is gone"), "{error}");
     assert_eq!(fixture.storage().list("snapshots").unwrap(), []);
 }
 
@@ -133,6 +136,38 @@ fn a_save_needs_no_parent_and_a_capture_keeps_its_deadline() {
     let fixture = Fixture::new();
     let tree = Tree { claim: "other".into(), ..fixture.tree("backup") };
     let draft = fixture.repository.save_tree(&tree, Some(&"1".repeat(64)), Arc::default()).unwrap();
-    let error = draft.capture(Instant::now()).err().unwrap().to_string();
+    let error = draft.capture(Instant::now()).err().unwrap();
+    assert!(error.is_about_volume());
+    let error = error.to_string();
     assert!(error.contains("claim other") && error.contains("is over"), "{error}");
+}
+
+#[test]
+fn only_a_changed_file_is_opened() {
+    let fixture = Fixture::new();
+    for dir in ["a", "b", "c"] {
+        fs::create_dir_all(fixture.path("volume").join(dir).join("inner")).unwrap();
+    }
+    for name in ["a/inner/old", "c/changed", "c/gone", "c/same"] {
+        fixture.write(name, name);
+    }
+    let first = fixture.save("first", None);
+    fs::remove_file(fixture.path("volume/c/gone")).unwrap();
+    fs::rename(fixture.path("volume/a"), fixture.path("volume/bb")).unwrap();
+    let watch = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
+    // Some kernels report the descriptors that only name a file, which the first pass takes.
+    inotify::add_watch(&watch, fixture.path("volume/c"), inotify::WatchFlags::ACCESS).unwrap();
+    let draft = fixture.draft("second", Some(&first));
+    fixture.write("c/changed", "new");
+    inotify::add_watch(&watch, fixture.path("volume/c"), inotify::WatchFlags::OPEN).unwrap();
+    draft.capture(later()).unwrap();
+    let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
+    let mut events = inotify::Reader::new(&watch, &mut buffer);
+    let mut names = Vec::new();
+    while let Ok(event) = events.next() {
+        names
+            .extend(event.file_name().filter(|name| *name != c"inner").map(|name| name.to_string_lossy().into_owned()));
+    }
+    names.dedup();
+    assert_eq!(names, ["changed"]);
 }

@@ -2,9 +2,13 @@
 
 mod catalog;
 mod damage;
+mod earlier;
 mod failures;
 mod fixture;
 mod instants;
+mod memory;
+mod prune;
 mod restic;
 mod s3;
+mod volumes;
 mod wire;

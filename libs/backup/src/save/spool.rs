@@ -3,9 +3,8 @@
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write},
-    os::unix::fs::FileExt,
     path::Path,
-    sync::Arc,
+    sync::atomic::AtomicBool,
     time::Instant,
 };
 
@@ -32,9 +31,9 @@ impl RecordWriter {
     }
 
     /// Ends the writing, and reads from the start.
-    pub(crate) fn read_back(&mut self) -> io::Result<RecordReader> {
+    pub(crate) fn read_back(mut self) -> io::Result<RecordReader> {
         self.0.rewind()?;
-        Ok(RecordReader(BufReader::new(self.0.get_ref().try_clone()?)))
+        Ok(RecordReader(BufReader::new(self.0.into_inner()?)))
     }
 }
 
@@ -65,22 +64,29 @@ pub(crate) fn check_deadline(deadline: Instant) -> io::Result<()> {
 
 /// The contents of many files in one file.
 pub(crate) struct ContentSpool {
-    pub(crate) file: Arc<File>,
+    pub(crate) file: File,
     end: u64,
 }
 
 impl ContentSpool {
     pub(crate) fn new(scratch: &Path) -> io::Result<ContentSpool> {
-        Ok(ContentSpool { file: Arc::new(tempfile::tempfile_in(scratch)?), end: 0 })
+        Ok(ContentSpool { file: tempfile::tempfile_in(scratch)?, end: 0 })
     }
 
     /// Copies the first `size` bytes of a file, and returns their offset. Holes stay holes.
-    pub(crate) fn push(&mut self, mut source: &File, size: u64, deadline: Instant) -> io::Result<u64> {
+    pub(crate) fn push(
+        &mut self,
+        mut source: &File,
+        size: u64,
+        deadline: Instant,
+        stop: &AtomicBool,
+    ) -> io::Result<u64> {
         let offset = self.end;
-        let mut target = &*self.file;
+        let mut target = &self.file;
         let mut position = 0;
         while position < size {
             check_deadline(deadline)?;
+            super::check_stop(stop).map_err(io::Error::other)?;
             let start = match rustix::fs::seek(source, rustix::fs::SeekFrom::Data(position)) {
                 Err(Errno::NXIO) => break,
                 start => start?,
@@ -94,26 +100,5 @@ impl ContentSpool {
         }
         self.end = (offset + size).next_multiple_of(BLOCK_BYTES);
         Ok(offset)
-    }
-}
-
-/// Reads exactly `size` bytes from `offset`, so the content agrees with the size in the snapshot.
-///
-/// Zeros follow the file's end: a spool may end with a hole, and a file of a running pod may shrink.
-pub(crate) fn section(file: Arc<File>, offset: u64, size: u64) -> impl Read + Send {
-    // rustic reads in steps of 4 KiB.
-    BufReader::with_capacity(size.min(128 << 10) as usize, Section { file, offset }.chain(io::repeat(0)).take(size))
-}
-
-struct Section {
-    file: Arc<File>,
-    offset: u64,
-}
-
-impl Read for Section {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = self.file.read_at(buffer, self.offset)?;
-        self.offset += length as u64;
-        Ok(length)
     }
 }

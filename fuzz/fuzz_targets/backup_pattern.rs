@@ -1,0 +1,16 @@
+//! Fuzzes the patterns of the paths that a backup leaves out. No match may panic or take long, and a pattern without a
+//! slash at its start names a path at any depth.
+#![no_main]
+
+#[path = "../../libs/backup/src/save/exclude.rs"]
+mod exclude;
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|input: (&str, &[u8])| {
+    let (pattern, path) = input;
+    let exclusions = exclude::Exclusions::new(&[pattern.to_owned()]);
+    if exclusions.has(path) && !pattern.starts_with('/') {
+        assert!(exclusions.has(&[b"above/", path].concat()));
+    }
+});

@@ -1,0 +1,218 @@
+//! Makes the index say what the packs really have, and records the snapshots that lack something.
+//!
+//! Backups share their blobs, and a save trusts the index. So a lost blob must leave the index: then the next save
+//! stores it again, which also heals the older backups. Nothing here deletes a pack.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    record::Record,
+    walk::{Needs, Verdict, Walk},
+};
+use crate::{
+    catalog::Catalog,
+    error::{Context, Error, Unless},
+    files::{Files, PACKS},
+    format::{
+        blob::Content,
+        id::Id,
+        pack::{self, Slot},
+    },
+    index::{Index, Listing, Listings},
+    reader::{Blobs, Reader},
+    repository::Repository,
+};
+
+/// The result of [`Repository::verify`].
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Verified {
+    /// The size of the packs that the call has read.
+    pub read_bytes: u64,
+    /// The size of all packs.
+    pub stored_bytes: u64,
+    /// The files that the call has found damaged or missing.
+    pub damaged_files: u64,
+}
+
+impl Repository {
+    /// Prepares a backup. It compares the index with the names and sizes of the packs, and reads those that differ.
+    ///
+    /// Lost blobs leave the index, and [`Repository::backups`] shows the damage. A pack that the index lacks enters it:
+    /// one that is back, or one of an interrupted save.
+    pub fn mend(&self) -> Result<(), Error> {
+        let mend = || {
+            let survey = Survey::begin(&self.files)?;
+            if survey.listings.is_stored() { Ok(()) } else { survey.assess()?.store(&BTreeSet::new()).map(drop) }
+        };
+        mend().context("check the repository")
+    }
+
+    /// Mends, walks all snapshots, and reads the packs whose id begins with one of `parts`.
+    pub fn verify(&self, parts: &[u8]) -> Result<Verified, Error> {
+        let verify = || {
+            let mut survey = Survey::begin(&self.files)?;
+            survey.examine(survey.sizes.keys().copied().filter(|id| parts.contains(&id.0[0])).collect())?;
+            let assessment = survey.assess()?;
+            let verified = assessment.verified;
+            assessment.store(&BTreeSet::new()).map(|_| verified)
+        };
+        verify().context("verify the repository")
+    }
+
+    /// As [`Repository::verify`], for these packs.
+    pub(crate) fn reassess(&self, suspects: BTreeSet<Id>) -> Result<(), Error> {
+        let mut survey = Survey::begin(&self.files)?;
+        survey.examine(suspects)?;
+        survey.assess()?.store(&BTreeSet::new()).map(drop)
+    }
+}
+
+/// A corrected index in memory, with one listing for each pack. It writes nothing.
+pub(super) struct Survey<'a> {
+    files: &'a Files,
+    listings: Listings,
+    sizes: BTreeMap<Id, u64>,
+    examined: BTreeSet<Id>,
+    missing_packs: BTreeSet<Id>,
+    verified: Verified,
+}
+
+/// The listings of each pack, without repetitions.
+fn take_by_pack(listings: &mut Listings) -> BTreeMap<Id, Vec<Listing>> {
+    let mut by_pack = BTreeMap::<_, Vec<Listing>>::new();
+    for listing in std::mem::take(&mut listings.packs) {
+        let known = by_pack.entry(listing.id).or_insert_with(|| Vec::with_capacity(1));
+        if known.first().is_some_and(|first| first.agrees_with(&listing)) {
+            listings.discard(listing);
+        } else {
+            known.push(listing);
+        }
+    }
+    by_pack
+}
+
+impl Survey<'_> {
+    pub(super) fn begin(files: &Files) -> Result<Survey<'_>, Error> {
+        let listings = Listings::load(files)?;
+        let sizes = files.list(PACKS)?;
+        let verified =
+            Verified { read_bytes: 0, stored_bytes: sizes.values().sum(), damaged_files: listings.unreadable_files };
+        let mut survey =
+            Survey { files, listings, sizes, examined: BTreeSet::new(), missing_packs: BTreeSet::new(), verified };
+        survey.examine(BTreeSet::new())?;
+        Ok(survey)
+    }
+
+    /// Reads these packs, and each one that does not have exactly one listing with its size.
+    fn examine(&mut self, wanted: BTreeSet<Id>) -> Result<(), Error> {
+        let mut by_pack = take_by_pack(&mut self.listings);
+        for (&id, &size) in &self.sizes {
+            let mut known = by_pack.remove(&id).unwrap_or_default();
+            let is_plausible = matches!(&known[..], [only] if only.size() == size);
+            if (is_plausible && !wanted.contains(&id)) || !self.examined.insert(id) {
+                self.listings.packs.extend(known);
+                continue;
+            }
+            let found = read_pack(self.files, id, size, &known)?;
+            self.verified.read_bytes += size;
+            self.verified.damaged_files += u64::from(found.as_ref().is_none_or(|found| found.is_damaged));
+            if let Some(found) = found {
+                let stored = known.iter().position(|listing| listing.agrees_with(&found));
+                self.listings.packs.push(stored.map_or(found, |place| known.swap_remove(place)));
+            }
+            known.into_iter().for_each(|listing| self.listings.discard(listing));
+        }
+        self.missing_packs.extend(by_pack.keys());
+        by_pack.into_values().flatten().for_each(|listing| self.listings.discard(listing));
+        Ok(())
+    }
+
+    /// Reads the damaged packs again, because somebody may have put good copies in their place.
+    pub(super) fn recheck_damaged(mut self) -> Result<Self, Error> {
+        let damaged = self.listings.packs.iter().filter(|listing| listing.is_damaged);
+        self.examine(damaged.map(|listing| listing.id).collect()).map(|()| self)
+    }
+
+    /// Walks all snapshots, also foreign ones.
+    pub(super) fn assess(mut self) -> Result<Assessment, Error> {
+        let catalog = Catalog::load(self.files)?;
+        let former = Record::join(self.listings.records.values());
+        loop {
+            let reader = Reader::new(self.files, Index::new(std::mem::take(&mut self.listings)));
+            let (mut record, needs) = walk_all(&reader, &catalog)?;
+            let suspects = reader.suspects();
+            if !suspects.is_subset(&self.examined) {
+                self.listings = reader.index.into_listings();
+                self.examine(suspects)?;
+                continue;
+            }
+            record.hold(&former, &self.sizes, &self.missing_packs);
+            self.verified.damaged_files += catalog.snapshots.0.values().filter(|file| file.is_none()).count() as u64;
+            // An interrupted prune leaves the listings of packs that nothing needs.
+            self.verified.damaged_files += if record.is_empty() { 0 } else { self.missing_packs.len() as u64 };
+            return Ok(Assessment { reader, needs, record, verified: self.verified });
+        }
+    }
+}
+
+/// Lists the blobs of a pack that can be read. Without a header, the `known` listings say where to look.
+fn read_pack(files: &Files, id: Id, size: u64, known: &[Listing]) -> Result<Option<Listing>, Error> {
+    let Some((content, has_its_hash)) = files.read_checked(PACKS, id, size)? else { return Ok(None) };
+    let header = pack::sealed_header(&content).and_then(|sealed| pack::decode_header(&files.cipher.open(sealed)?));
+    let is_sound = has_its_hash && header.is_some();
+    let mut slots = header.unwrap_or_else(|| known.iter().flat_map(|listing| &listing.blobs).copied().collect());
+    let open = |slot: &Slot| Content::open(content.get(slot.range())?, slot, &files.cipher);
+    slots.retain(|slot| open(slot).is_some());
+    slots.sort_by_key(|slot| slot.offset);
+    slots.dedup();
+    let is_whole = is_sound && pack::size(&slots) == size;
+    Ok(Some(if is_whole { Listing::whole(id, slots) } else { Listing::damaged(id, slots, size) }))
+}
+
+fn walk_all(reader: &Reader, catalog: &Catalog) -> Result<(Record, Needs), Error> {
+    let mut walk = Walk::new(reader);
+    let mut record = Record::default();
+    let visible: BTreeMap<_, _> = catalog.manifests.iter().map(|stored| (&stored.manifest.name, stored)).collect();
+    let claims = visible.values().flat_map(|stored| &stored.manifest.claims);
+    let gone = claims.filter(|claim| catalog.snapshots.top(&claim.snapshot).is_none());
+    record.blind.extend(gone.filter_map(|claim| Id::parse(&claim.snapshot)));
+    for (id, snapshot) in &catalog.snapshots.0 {
+        let Some(snapshot) = snapshot else {
+            record.blind.insert(*id);
+            continue;
+        };
+        let verdict = walk.judge(snapshot.tree)?;
+        record.damaged.extend((verdict != Verdict::Whole).then_some(snapshot.tree));
+        record.blind.extend((verdict == Verdict::LacksDirectory).then_some(snapshot.tree));
+    }
+    Ok((record, walk.needs))
+}
+
+/// A corrected index, and the state of all snapshots with it.
+pub(super) struct Assessment {
+    pub reader: Reader,
+    pub needs: Needs,
+    pub record: Record,
+    verified: Verified,
+}
+
+impl Assessment {
+    /// Stores the index without the `deleted` packs, and the record.
+    pub(super) fn store(self, deleted: &BTreeSet<Id>) -> Result<Listings, Error> {
+        let files = &self.reader.files.clone();
+        let mut refiled = Vec::new();
+        for key in self.needs.misfiled {
+            let Some(content) = self.reader.get(key).unless(Error::is_damage)? else { continue };
+            refiled.extend(files.write_pack(vec![content.seal(key, &files.cipher)]).unless(Error::is_full)?);
+        }
+        let mut listings = self.reader.index.into_listings();
+        listings.packs.extend(refiled);
+        listings.remove(deleted);
+        // A snapshot counts as healed only after its blobs are listed. A wrong listing stays until its damage is
+        // recorded, so that the next call finds it again after a crash.
+        listings.store_new(files)?;
+        self.record.store(files, &listings.records)?;
+        listings.replace_stale(files)?;
+        Ok(listings)
+    }
+}

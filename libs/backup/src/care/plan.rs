@@ -1,0 +1,128 @@
+//! Decides which packs a prune deletes, and which it writes anew.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    format::{
+        id::Id,
+        pack::{self, Kind, Slot},
+    },
+    index::Listing,
+    save::writer::{PACK_BLOBS, PACK_BYTES},
+};
+
+/// A pack is written anew if this frees a tenth of it.
+const WASTE_DIVISOR: u64 = 10;
+/// Each backup adds a few small packs. Those of one kind are joined when there are `SMALL_PACKS`.
+const SMALL_BYTES: u64 = 512 << 10;
+const SMALL_PACKS: usize = 16;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Use {
+    Unused,
+    /// A snapshot needs the blob, and another copy of it stays.
+    Spare,
+    Needed,
+}
+
+/// A pack whose needed blobs move to a new pack.
+pub(super) struct Source {
+    pub id: Id,
+    pub kept: Vec<Slot>,
+}
+
+impl Source {
+    pub(super) fn kind(&self) -> Option<Kind> {
+        self.kept.first().map(|slot| slot.kind)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Plan {
+    /// These packs can go before the index changes, because no reader looks for their blobs.
+    pub unused: BTreeSet<Id>,
+    /// Each step writes at most one pack. Those that need little space come first.
+    pub steps: Vec<Vec<Source>>,
+    /// The unused bytes in the held packs.
+    pub held_bytes: u64,
+}
+
+pub(super) fn plan(packs: &[Listing], held: &BTreeSet<Id>, use_of: impl Fn(Id, &Slot) -> Use) -> Plan {
+    let mut plan = Plan::default();
+    let (mut sources, mut small) = (Vec::new(), [Vec::new(), Vec::new()]);
+    for listing in packs {
+        let (id, size) = (listing.id, listing.size());
+        let kept: Vec<Slot> = listing.blobs.iter().filter(|slot| use_of(id, slot) == Use::Needed).copied().collect();
+        let waste = if kept.is_empty() { size } else { size.saturating_sub(pack::size(&kept)) };
+        if held.contains(&id) {
+            plan.held_bytes += waste;
+        } else if listing.blobs.iter().all(|slot| use_of(id, slot) == Use::Unused) {
+            plan.unused.insert(id);
+        } else if listing.is_damaged || waste * WASTE_DIVISOR >= size {
+            sources.push(Source { id, kept });
+        } else if size < SMALL_BYTES && kept.len() < PACK_BLOBS / 2 {
+            small[kept[0].kind as usize].push(Source { id, kept });
+        }
+    }
+    sources.extend(small.into_iter().filter(|packs| packs.len() >= SMALL_PACKS).flatten());
+    sources.sort_by_cached_key(|source| (source.kind().map(std::cmp::Reverse), pack::size(&source.kept)));
+    let (mut bytes, mut blobs) = (0, 0);
+    for source in sources {
+        let own = (pack::size(&source.kept), source.kept.len());
+        (bytes, blobs) = (bytes + own.0, blobs + own.1);
+        match plan.steps.last_mut() {
+            Some(step) if step[0].kind() == source.kind() && bytes <= PACK_BYTES as u64 && blobs <= PACK_BLOBS => {
+                step.push(source)
+            }
+            _ => {
+                (bytes, blobs) = own;
+                plan.steps.push(vec![source]);
+            }
+        }
+    }
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A pack is a word, and a blob a letter: needed, spare, unused, or a needed tree. `!` is damage, and `#` holds.
+    fn decide(packs: &str, length: u32) -> String {
+        let mut held = BTreeSet::new();
+        let listing = |(number, word): (u8, &str)| {
+            let id = Id([number; 32]);
+            let slot = |letter| {
+                let kind = if letter == b't' { Kind::Tree } else { Kind::Data };
+                Slot { id: Id([letter; 32]), kind, offset: 0, length, uncompressed_length: None }
+            };
+            let mut listing = Listing::whole(id, word.bytes().filter(u8::is_ascii_lowercase).map(slot).collect());
+            listing.is_damaged = word.contains('!');
+            held.extend(word.contains('#').then_some(id));
+            listing
+        };
+        let packs: Vec<_> = (0..).zip(packs.split_whitespace()).map(listing).collect();
+        let plan = plan(&packs, &held, |_, slot| match slot.id.0[0] {
+            b'u' => Use::Unused,
+            b's' => Use::Spare,
+            _ => Use::Needed,
+        });
+        let steps: Vec<Vec<_>> = plan.steps.iter().map(|step| step.iter().map(|it| it.id.0[0]).collect()).collect();
+        format!("{:?} {steps:?}", Vec::from_iter(plan.unused.iter().map(|id| id.0[0])))
+    }
+
+    #[test]
+    fn packs_are_deleted_written_anew_or_left_alone() {
+        for (packs, expected) in [
+            ("n uu ! t", "[1, 2] []"),
+            ("nnnnnnnnnnu nnnnnnnnu", "[] [[1]]"),
+            ("nu su tu n!", "[] [[1], [2], [0, 3]]"),
+            ("nnnnnu nnnnu nu", "[] [[2, 1], [0]]"),
+            ("u# nu# n!#", "[] []"),
+        ] {
+            assert_eq!(decide(packs, 1 << 20), expected, "{packs}");
+        }
+        assert_eq!(decide(&"n t ".repeat(15), 100), "[] []");
+        assert_eq!(decide(&"n ".repeat(16), 100), format!("[] [{:?}]", Vec::from_iter(0..16)));
+    }
+}

@@ -1,0 +1,78 @@
+//! The record of damage. This is a stored format.
+//!
+//! It is an index file without packs, because restic and the agents of earlier releases accept that. Its size is a
+//! multiple of 1,024 bytes, so that a list of backups finds it without reading the whole index.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{Context, Error},
+    files::{Files, INDEX},
+    format::{cipher::OVERHEAD_BYTES, id::Id},
+    index::{IndexFile, Listing},
+};
+
+const UNIT_BYTES: usize = 1024;
+
+#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub(crate) struct Record {
+    /// The top directories of the snapshots that cannot be restored.
+    pub damaged: BTreeSet<Id>,
+    /// Those of them that lack a directory, and the missing and damaged snapshot files. They may need any blob.
+    pub blind: BTreeSet<Id>,
+    /// The packs that were there when one of those was found, and the missing ones. A prune spares them, because the
+    /// lost files may come back, in any order.
+    pub held: BTreeSet<Id>,
+}
+
+impl Record {
+    pub(crate) fn load(files: &Files) -> Result<Record, Error> {
+        let found = files.read_all::<IndexFile>(INDEX, |size| size.is_multiple_of(UNIT_BYTES as u64))?;
+        Ok(Record::join(found.values().filter_map(|file| file.as_ref()?.damage.as_ref())))
+    }
+
+    /// A crash can leave two records.
+    pub(crate) fn join<'a>(records: impl Iterator<Item = &'a Record>) -> Record {
+        let mut all = Record::default();
+        for record in records {
+            all.damaged.extend(&record.damaged);
+            all.blind.extend(&record.blind);
+            all.held.extend(&record.held);
+        }
+        all
+    }
+
+    /// Sets `held`, from the packs that are `present` and those that have just been found `missing`.
+    pub(crate) fn hold(&mut self, former: &Record, present: &BTreeMap<Id, u64>, missing: &BTreeSet<Id>) {
+        if self.is_empty() {
+            return;
+        }
+        self.held = &former.held | missing;
+        if self.blind.is_empty() {
+            self.held.retain(|id| !present.contains_key(id));
+        } else if !self.blind.is_subset(&former.blind) {
+            self.held.extend(present.keys());
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Record::default()
+    }
+
+    /// Replaces the `former` records. A repository without damage has none.
+    pub(crate) fn store(&self, files: &Files, former: &BTreeMap<Id, Record>) -> Result<(), Error> {
+        if former.values().eq([self]) {
+            return Ok(());
+        }
+        if !self.is_empty() {
+            let file = IndexFile::<Listing>::new(Vec::new(), Some(self.clone()));
+            let mut json = serde_json::to_vec(&file).context("encode the record of damage")?;
+            json.resize((json.len() + OVERHEAD_BYTES).next_multiple_of(UNIT_BYTES) - OVERHEAD_BYTES, b' ');
+            files.write(INDEX, vec![files.cipher.seal(&json).into()])?;
+        }
+        former.keys().try_for_each(|id| files.remove(INDEX, *id))
+    }
+}

@@ -1,0 +1,56 @@
+//! The file of a snapshot, and the tags that mark those of minipod.
+
+use serde::{Deserialize, Serialize};
+
+use super::id::Id;
+
+/// The directory of the volumes in a snapshot.
+pub(crate) const CLAIMS: &str = "claims";
+const OWN: &str = "minipod";
+const BACKUP: &str = "backup=";
+const CLAIM: &str = "claim=";
+
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Snapshot {
+    pub time: jiff::Timestamp,
+    pub tree: Id,
+    #[serde(skip_deserializing)]
+    paths: Vec<String>,
+    #[serde(skip_deserializing)]
+    hostname: String,
+    #[serde(default)]
+    tags: Vec<String>,
+    /// The snapshot's first id. `restic tag` and `restic copy` give it a new one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub original: Option<Id>,
+    /// A copy of the manifest, so that a list of backups needs no index.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+}
+
+impl Snapshot {
+    pub(crate) fn of_claim(tree: Id, backup: &str, claim: &str, host: &str) -> Snapshot {
+        let mut snapshot = Snapshot::new(tree, backup, format!("/{CLAIMS}/{claim}"), host);
+        snapshot.tags.push(format!("{CLAIM}{claim}"));
+        snapshot
+    }
+
+    pub(crate) fn of_manifest(tree: Id, backup: &str, json: String) -> Snapshot {
+        Snapshot { description: Some(json), ..Snapshot::new(tree, backup, "/".to_owned(), OWN) }
+    }
+
+    fn new(tree: Id, backup: &str, path: String, host: &str) -> Snapshot {
+        let tags = vec![OWN.to_owned(), format!("{BACKUP}{backup}")];
+        let time = jiff::Timestamp::now();
+        Snapshot { time, tree, paths: vec![path], hostname: host.to_owned(), tags, original: None, description: None }
+    }
+
+    /// `None` for a foreign snapshot.
+    pub(crate) fn backup(&self) -> Option<&str> {
+        self.tags.iter().find_map(|tag| tag.strip_prefix(BACKUP)).filter(|_| self.tags.iter().any(|tag| tag == OWN))
+    }
+
+    pub(crate) fn is_of_claim(&self) -> bool {
+        self.backup().is_some() && self.tags.iter().any(|tag| tag.starts_with(CLAIM))
+    }
+}

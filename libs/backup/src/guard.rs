@@ -1,0 +1,60 @@
+//! The access of a node to a repository.
+//!
+//! A node has the repository's key. With manifests of its own making, it could make a schedule delete all true backups.
+
+use std::{io, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+
+use crate::{
+    files::{Files, INDEX, SNAPSHOTS},
+    format::snapshot::Snapshot,
+    index::IndexFile,
+    repository::Repository,
+    storage::{Shared, Storage, views::append_only},
+};
+
+/// A claim's snapshot has about 1 kB.
+const MAX_SNAPSHOT_BYTES: u64 = 16 << 10;
+
+impl Repository {
+    /// The repository's storage for a node that saves volumes. It is [`append_only`], and accepts no manifest, no
+    /// foreign snapshot and no record of damage.
+    pub fn for_node(&self) -> Shared {
+        append_only(Arc::new(Guard(self.files.clone())))
+    }
+}
+
+struct Guard(Files);
+
+impl Storage for Guard {
+    fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
+        self.0.storage.list(dir)
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        self.0.storage.read(name, range)
+    }
+
+    fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
+        let is_allowed = match name.split_once('/') {
+            Some((SNAPSHOTS, _)) => {
+                let snapshot = self.0.decode::<Snapshot>(&content.concat(), MAX_SNAPSHOT_BYTES);
+                snapshot.is_some_and(|snapshot| snapshot.is_of_claim() && snapshot.original.is_none())
+            }
+            Some((INDEX, _)) => {
+                self.0.decode_in::<IndexFile>(INDEX, &content.concat()).is_some_and(|file| file.damage.is_none())
+            }
+            _ => true,
+        };
+        if !is_allowed {
+            let reason = "a node may write only packs, their index and the snapshots of claims";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
+        }
+        self.0.storage.write(name, content)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.storage.remove(name)
+    }
+}

@@ -1,0 +1,265 @@
+//! The index says which pack has which blobs. In memory it takes 60 bytes for a blob.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    care::record::Record,
+    error::Error,
+    files::{Files, INDEX, PACKS},
+    format::{
+        id::Id,
+        is_default,
+        pack::{self, Key, Kind, Slot},
+    },
+};
+
+/// An index file ends after so many blobs, at about 500 kB. A full disk has room for that in its reserve.
+pub(crate) const FILE_BLOBS: usize = 10_000;
+/// Each save adds small index files. A prune joins them if there are more than these.
+const SMALL_FILES: usize = 8;
+
+/// The entry of one pack.
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Listing {
+    pub id: Id,
+    pub blobs: Box<[Slot]>,
+    /// Only if the blobs do not give the size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size: Option<u64>,
+    /// The pack is damaged, and `blobs` has only those that can still be read. restic ignores this field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_damaged: bool,
+    /// The index file in which saves and restic find this listing, if there is one yet.
+    #[serde(skip)]
+    file: Option<Id>,
+}
+
+impl Listing {
+    pub(crate) fn whole(id: Id, blobs: Vec<Slot>) -> Listing {
+        Listing { id, blobs: blobs.into(), size: None, is_damaged: false, file: None }
+    }
+
+    pub(crate) fn damaged(id: Id, blobs: Vec<Slot>, size: u64) -> Listing {
+        Listing { size: Some(size), is_damaged: true, ..Listing::whole(id, blobs) }
+    }
+
+    pub(crate) fn size(&self) -> u64 {
+        self.size.unwrap_or_else(|| pack::size(&self.blobs))
+    }
+
+    pub(crate) fn agrees_with(&self, other: &Listing) -> bool {
+        (&self.blobs, self.size(), self.is_damaged) == (&other.blobs, other.size(), other.is_damaged)
+    }
+}
+
+#[derive(Deserialize, Serialize)]
+pub(crate) struct IndexFile<L = Listing> {
+    pub packs: Vec<L>,
+    /// Earlier releases kept unused packs here for a day. A snapshot may still need one.
+    #[serde(default, skip_serializing)]
+    packs_to_delete: Vec<Listing>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<Record>,
+}
+
+impl<L> IndexFile<L> {
+    pub(crate) fn new(packs: Vec<L>, damage: Option<Record>) -> IndexFile<L> {
+        IndexFile { packs, packs_to_delete: Vec::new(), damage }
+    }
+}
+
+/// The content of all index files, with changes that may not be stored yet.
+#[derive(Default)]
+pub(crate) struct Listings {
+    pub packs: Vec<Listing>,
+    /// The records of damage, by their files.
+    pub records: BTreeMap<Id, Record>,
+    /// The files at the time of the load.
+    pub loaded: Vec<Id>,
+    pub unreadable_files: u64,
+    /// The files that say something that no longer holds.
+    stale: BTreeSet<Id>,
+}
+
+impl Listings {
+    pub(crate) fn load(files: &Files) -> Result<Listings, Error> {
+        let mut all = Listings::default();
+        for (id, file) in files.read_all::<IndexFile>(INDEX, |_| true)? {
+            all.loaded.push(id);
+            all.unreadable_files += u64::from(file.is_none());
+            let file = file.unwrap_or_else(|| IndexFile::new(Vec::new(), None));
+            match file.damage {
+                Some(record) if file.packs.is_empty() => drop(all.records.insert(id, record)),
+                None if !file.packs.is_empty() && file.packs_to_delete.is_empty() => {}
+                _ => drop(all.stale.insert(id)),
+            }
+            all.packs.extend(file.packs.into_iter().map(|listing| Listing { file: Some(id), ..listing }));
+            all.packs.extend(file.packs_to_delete.into_iter().filter(|listing| !listing.blobs.is_empty()));
+        }
+        all.packs.iter_mut().for_each(|listing| listing.blobs.sort_by_key(|slot| slot.offset));
+        Ok(all)
+    }
+
+    pub(crate) fn is_stored(&self) -> bool {
+        self.stale.is_empty() && self.packs.iter().all(|listing| listing.file.is_some())
+    }
+
+    /// Notes that a listing which was taken from `packs` will not return.
+    pub(crate) fn discard(&mut self, listing: Listing) {
+        self.stale.extend(listing.file);
+    }
+
+    pub(crate) fn remove(&mut self, packs: &BTreeSet<Id>) {
+        let removed = self.packs.extract_if(.., |listing| packs.contains(&listing.id));
+        self.stale.extend(removed.filter_map(|listing| listing.file));
+    }
+
+    /// Stores the listings that are in no file yet.
+    pub(crate) fn store_new(&mut self, files: &Files) -> Result<(), Error> {
+        let places: Vec<_> = (0..self.packs.len()).filter(|place| self.packs[*place].file.is_none()).collect();
+        self.write(files, &places)
+    }
+
+    /// Replaces the stale files, a few at a time, so that it needs little space. Call `store_new` first.
+    pub(crate) fn replace_stale(&mut self, files: &Files) -> Result<(), Error> {
+        let mut by_file = self.places_by_file();
+        let mut pending: Vec<_> = self.stale.iter().map(|id| (*id, by_file.remove(id).unwrap_or_default())).collect();
+        pending.sort_by_key(|(_, places)| std::cmp::Reverse(places.len()));
+        let (mut replaced, mut batch) = (Vec::new(), Vec::new());
+        while let Some((id, places)) = pending.pop() {
+            replaced.push(id);
+            batch.extend(places);
+            if batch.is_empty() || pending.is_empty() || self.count_blobs(&batch) >= FILE_BLOBS {
+                self.write(files, &std::mem::take(&mut batch))?;
+                for id in replaced.drain(..) {
+                    files.remove(INDEX, id)?;
+                    self.stale.remove(&id);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn join_small_files(&mut self, files: &Files) -> Result<(), Error> {
+        let mut small = self.places_by_file();
+        small.retain(|_, places| self.count_blobs(places) < FILE_BLOBS / 2);
+        if small.len() > SMALL_FILES {
+            self.stale.extend(small.into_keys());
+        }
+        self.replace_stale(files)
+    }
+
+    fn places_by_file(&self) -> BTreeMap<Id, Vec<usize>> {
+        let mut by_file = BTreeMap::<_, Vec<_>>::new();
+        for (place, listing) in self.packs.iter().enumerate() {
+            if let Some(file) = listing.file {
+                by_file.entry(file).or_default().push(place);
+            }
+        }
+        by_file
+    }
+
+    fn count_blobs(&self, places: &[usize]) -> usize {
+        places.iter().map(|place| self.packs[*place].blobs.len()).sum()
+    }
+
+    fn write(&mut self, files: &Files, mut places: &[usize]) -> Result<(), Error> {
+        while !places.is_empty() {
+            let mut blobs = 0;
+            let last = places.iter().position(|place| {
+                blobs += self.packs[*place].blobs.len();
+                blobs >= FILE_BLOBS
+            });
+            let (batch, rest) = places.split_at(last.map_or(places.len(), |last| last + 1));
+            let file = IndexFile::new(batch.iter().map(|place| &self.packs[*place]).collect(), None);
+            let id = files.write_json(INDEX, &file)?;
+            batch.iter().for_each(|place| self.packs[*place].file = Some(id));
+            places = rest;
+        }
+        Ok(())
+    }
+}
+
+/// Finds blobs in listings.
+pub(crate) struct Index {
+    listings: Listings,
+    /// Sorted by the blobs' keys.
+    entries: Vec<Entry>,
+}
+
+struct Entry {
+    /// The start of the blob's hash, which decides most comparisons without a look at the listing.
+    prefix: u32,
+    pack: u32,
+    slot: u32,
+}
+
+fn prefix(Id([a, b, c, d, ..]): Id) -> u32 {
+    u32::from_be_bytes([a, b, c, d])
+}
+
+impl Entry {
+    fn find<'a>(&self, listings: &'a Listings) -> (Id, &'a Slot) {
+        let listing = &listings.packs[self.pack as usize];
+        (listing.id, &listing.blobs[self.slot as usize])
+    }
+}
+
+impl Index {
+    pub(crate) fn new(listings: Listings) -> Index {
+        let mut entries = Vec::with_capacity(listings.packs.iter().map(|listing| listing.blobs.len()).sum());
+        for (pack, listing) in (0..).zip(&listings.packs) {
+            entries.extend((0..).zip(&listing.blobs).map(|(slot, blob)| Entry { prefix: prefix(blob.id), pack, slot }));
+        }
+        let rank = |entry: &Entry| (entry.find(&listings).1.key(), entry.pack);
+        entries.sort_unstable_by(|a, b| a.prefix.cmp(&b.prefix).then_with(|| rank(a).cmp(&rank(b))));
+        Index { listings, entries }
+    }
+
+    /// The blobs on which a new backup may rely: those in the stored index whose pack is there, with the right size.
+    pub(crate) fn reliable(files: &Files) -> Result<Index, Error> {
+        // A save writes its packs before their index. So a running save looks sound only if the index is read first.
+        let mut listings = Listings::load(files)?;
+        let sizes = files.list(PACKS)?;
+        listings.packs.retain(|listing| listing.file.is_some() && sizes.get(&listing.id) == Some(&listing.size()));
+        Ok(Index::new(listings))
+    }
+
+    pub(crate) fn listings(&self) -> &Listings {
+        &self.listings
+    }
+
+    pub(crate) fn into_listings(self) -> Listings {
+        self.listings
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// A number below `len` that belongs to this blob alone.
+    pub(crate) fn number(&self, key: Key) -> Option<usize> {
+        let compare =
+            |entry: &Entry| entry.prefix.cmp(&prefix(key.0)).then_with(|| entry.find(&self.listings).1.key().cmp(&key));
+        let number = self.entries.partition_point(|entry| compare(entry).is_lt());
+        compare(self.entries.get(number)?).is_eq().then_some(number)
+    }
+
+    pub(crate) fn has(&self, key: Key) -> bool {
+        self.number(key).is_some()
+    }
+
+    /// Each pack that has the blob, with its place there.
+    pub(crate) fn copies(&self, key: Key) -> impl Iterator<Item = (Id, &Slot)> {
+        let entries = &self.entries[self.number(key).unwrap_or(self.len())..];
+        entries.iter().map(|entry| entry.find(&self.listings)).take_while(move |(_, slot)| slot.key() == key)
+    }
+
+    /// The key under which a blob's content can be read. Earlier releases stored only one blob for a file and a
+    /// directory with the same content.
+    pub(crate) fn resolve(&self, key: Key) -> Option<Key> {
+        [key, Key(key.0, Kind::Data), Key(key.0, Kind::Tree)].into_iter().find(|key| self.has(*key))
+    }
+}

@@ -1,0 +1,201 @@
+//! Reads blobs.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    io::Write,
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use bytes::Bytes;
+
+use crate::{
+    error::{Context, Error},
+    files::{Files, INDEX, PACKS},
+    format::{
+        blob::Content,
+        directory::Nodes,
+        id::Id,
+        node::Node,
+        pack::{Key, Kind, Slot},
+        snapshot::CLAIMS,
+    },
+    index::{Index, Listings},
+};
+
+/// Small files and directories that are neighbours in a tree are neighbours in a pack. So a read of a small blob
+/// fetches the aligned window around it, which takes about as long as one round trip. Most packs of directories fit.
+const WINDOW_BYTES: usize = 512 << 10;
+const SMALL_BLOB_BYTES: u32 = 128 << 10;
+/// A tree mixes the packs of many backups, of which most are small.
+const WINDOWS: usize = 256;
+const ALL_WINDOWS_BYTES: usize = 16 << 20;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A source of blobs. It checks each one against its hash.
+pub(crate) trait Blobs {
+    fn get(&self, key: Key) -> Result<Content, Error>;
+
+    fn chunk(&self, id: Id) -> Result<Vec<u8>, Error> {
+        match self.get(Key(id, Kind::Data))? {
+            Content::Plain(bytes) => Ok(bytes),
+            Content::Compressed(..) => Err(Error::damage(format!("the block {id:.8} is larger than 8 MiB"))),
+        }
+    }
+
+    fn nodes(&self, directory: Id) -> Result<Nodes, Error> {
+        Nodes::new(self.get(Key(directory, Kind::Tree))?)
+    }
+
+    /// The node with this name in a directory.
+    fn child(&self, directory: Option<Id>, name: &str) -> Result<Node, Error> {
+        let missing = || Error::damage(format!("the snapshot has no {name:?}"));
+        let mut nodes = self.nodes(directory.ok_or_else(missing)?)?;
+        loop {
+            let node: Node = nodes.next()?.ok_or_else(missing)?;
+            if node.name() == name.as_bytes() {
+                return Ok(node);
+            }
+        }
+    }
+
+    /// The top directory of a volume in the snapshot of its claim.
+    fn volume(&self, top: Id, claim: &str) -> Result<Node, Error> {
+        self.child(self.child(Some(top), CLAIMS)?.subtree, claim)
+    }
+
+    fn copy_file(&self, file: &Node, into: &mut dyn Write) -> Result<(), Error> {
+        let mut rest = file.size;
+        for id in file.content.iter().flatten() {
+            let chunk = self.chunk(*id)?;
+            rest = rest.checked_sub(chunk.len() as u64).ok_or_else(|| Error::damage("the file exceeds its size"))?;
+            into.write_all(&chunk).context("copy the content")?;
+        }
+        Ok(())
+    }
+}
+
+struct Window {
+    pack: Id,
+    start: usize,
+    content: Bytes,
+}
+
+impl Window {
+    fn get(&self, pack: Id, range: Range<usize>) -> Option<Bytes> {
+        let is_inside = self.pack == pack && self.start <= range.start && range.end <= self.start + self.content.len();
+        is_inside.then(|| self.content.slice(range.start - self.start..range.end - self.start))
+    }
+}
+
+/// Reads the blobs of one state of the index.
+pub(crate) struct Reader {
+    pub files: Files,
+    pub index: Index,
+    /// The window that was used last comes first.
+    windows: Mutex<VecDeque<Window>>,
+    suspects: Mutex<BTreeSet<Id>>,
+}
+
+impl Reader {
+    pub(crate) fn new(files: &Files, index: Index) -> Reader {
+        Reader { files: files.clone(), index, windows: Mutex::default(), suspects: Mutex::default() }
+    }
+
+    pub(crate) fn reliable(files: &Files) -> Result<Reader, Error> {
+        Ok(Reader::new(files, Index::reliable(files)?))
+    }
+
+    /// The packs that did not have a blob at its place.
+    pub(crate) fn suspects(&self) -> BTreeSet<Id> {
+        lock(&self.suspects).clone()
+    }
+
+    /// `None`: this copy of the blob is gone or damaged.
+    pub(crate) fn read_copy(&self, pack: Id, slot: &Slot) -> Result<Option<Content>, Error> {
+        let content = self.sealed(pack, slot)?.and_then(|sealed| Content::open(&sealed, slot, &self.files.cipher));
+        if content.is_none() {
+            lock(&self.suspects).insert(pack);
+        }
+        Ok(content)
+    }
+
+    fn sealed(&self, pack: Id, slot: &Slot) -> Result<Option<Bytes>, Error> {
+        let Range { start, end } = slot.range();
+        if slot.length > SMALL_BLOB_BYTES {
+            return self.files.read(PACKS, pack, start as u64..end as u64);
+        }
+        let mut windows = lock(&self.windows);
+        let place = windows.iter().position(|window| window.get(pack, start..end).is_some());
+        if let Some(window) = place.and_then(|place| windows.remove(place)) {
+            windows.push_front(window);
+        } else {
+            let start = start - start % WINDOW_BYTES;
+            let content = self.files.read(PACKS, pack, start as u64..end.next_multiple_of(WINDOW_BYTES) as u64)?;
+            while windows.len() >= WINDOWS
+                || windows.iter().map(|it| it.content.len()).sum::<usize>() > ALL_WINDOWS_BYTES
+            {
+                windows.pop_back();
+            }
+            windows.push_front(Window { pack, start, content: content.unwrap_or_default() });
+        }
+        Ok(windows[0].get(pack, start..end))
+    }
+}
+
+impl Blobs for Reader {
+    fn get(&self, key: Key) -> Result<Content, Error> {
+        let mut last_pack = None;
+        for (pack, slot) in self.index.copies(self.index.resolve(key).unwrap_or(key)) {
+            match self.read_copy(pack, slot)? {
+                Some(content) => return Ok(content),
+                None => last_pack = Some(pack),
+            }
+        }
+        Err(Error::damage(match last_pack {
+            Some(pack) => format!("the repository's file {PACKS}/{pack:.2}/{pack} is missing or damaged"),
+            None => format!("the repository is damaged: it has lost the block {:.8}", key.0),
+        }))
+    }
+}
+
+/// Reads blobs while a prune may move them to other packs.
+pub(crate) struct Follower {
+    files: Files,
+    /// The first read loads the index.
+    reader: Mutex<Arc<Reader>>,
+}
+
+impl Follower {
+    pub(crate) fn new(files: &Files) -> Follower {
+        let reader = Reader::new(files, Index::new(Listings::default()));
+        Follower { files: files.clone(), reader: Mutex::new(Arc::new(reader)) }
+    }
+
+    /// Whether a read of this chunk takes a request of its own.
+    pub(crate) fn is_large(&self, id: Id) -> bool {
+        lock(&self.reader).index.copies(Key(id, Kind::Data)).any(|(_, slot)| slot.length > SMALL_BLOB_BYTES)
+    }
+}
+
+impl Blobs for Follower {
+    fn get(&self, key: Key) -> Result<Content, Error> {
+        loop {
+            let used = lock(&self.reader).clone();
+            let error = match used.get(key) {
+                Err(error) if error.is_damage() => error,
+                other => return other,
+            };
+            let mut newest = lock(&self.reader);
+            if Arc::ptr_eq(&used, &newest) {
+                if self.files.list(INDEX)?.keys().eq(&used.index.listings().loaded) {
+                    return Err(error);
+                }
+                *newest = Arc::new(Reader::new(&self.files, Index::new(Listings::load(&self.files)?)));
+            }
+        }
+    }
+}

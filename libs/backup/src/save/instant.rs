@@ -1,0 +1,195 @@
+//! Saves the volume of a running pod: a draft while the pod runs, then the differences at one instant.
+//!
+//! A draft may be torn, so it is no snapshot. The repository has only the content of its files, and its nodes wait in
+//! the scratch directory.
+
+use std::{
+    collections::HashMap,
+    fs::File,
+    sync::{Arc, atomic::AtomicU64},
+};
+
+use minipod_tree_copy::{State, Walker, compare_paths};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    LINKED_BYTES, NewSnapshot, Saved, Tree, check_stop,
+    chunker::Section,
+    exclude::Exclusions,
+    spool::{self, ContentSpool, RecordReader, RecordWriter},
+    tally::Tally,
+    writer::Writer,
+};
+use crate::{
+    error::{Context, Error},
+    format::node::{Node, Type},
+    index::Index,
+    reader::Reader,
+    repository::Repository,
+};
+
+const SCRATCH: &str = "use the scratch directory";
+
+/// An entry in the scratch directory.
+#[derive(Deserialize, Serialize)]
+struct Item {
+    node: Node,
+    data_bytes: u64,
+    /// The place of a changed file's content in the spool.
+    offset: Option<u64>,
+}
+
+impl Item {
+    fn write(&self, path: &[u8], records: &mut RecordWriter) -> Result<(), Error> {
+        records.push(&[path, &serde_json::to_vec(self).context("encode an entry")?]).context(SCRATCH)
+    }
+}
+
+/// The first pass over a volume.
+pub struct Draft {
+    tree: Tree,
+    /// The path and the state of each vouched entry that is no directory, in the order of the walk.
+    states: RecordReader,
+    /// The path and the item of the same entries. The freeze does not read them.
+    items: RecordReader,
+    added_bytes: u64,
+    renews_directories: bool,
+}
+
+/// A volume at one instant, as its differences from a draft. A drop or a crash frees its scratch space.
+pub struct Instant {
+    draft: Draft,
+    /// The path of each entry, and its item unless that of the draft holds.
+    items: RecordReader,
+    contents: File,
+}
+
+impl Draft {
+    /// Walks the volume, and copies each file that may differ from the draft into the scratch directory. An unchanged
+    /// file costs one `stat`.
+    ///
+    /// Nothing must write to the volume meanwhile. The call does not use the storage, and fails after `deadline`.
+    pub fn capture(self, deadline: std::time::Instant) -> Result<Instant, Error> {
+        let operation = format!("capture the volume of claim {}", self.tree.claim);
+        let captured = self.copy_differences(deadline).context(operation);
+        captured.map_err(|error| if spool::check_deadline(deadline).is_err() { error.about_volume() } else { error })
+    }
+
+    fn copy_differences(mut self, deadline: std::time::Instant) -> Result<Instant, Error> {
+        let mut items = RecordWriter::new(&self.tree.scratch).context(SCRATCH)?;
+        let mut contents = ContentSpool::new(&self.tree.scratch).context(SCRATCH)?;
+        // The offsets of changed files with several names: each is copied once.
+        let mut linked: HashMap<State, u64> = HashMap::new();
+        let mut tally = Tally::default();
+        let exclusions = Exclusions::new(&self.tree.exclude);
+        let mut walker = Walker::new(&self.tree.root)?;
+        let mut listed = self.states.pop::<2>().context(SCRATCH)?;
+        while walker.advance() {
+            check_stop(&self.tree.stop)?;
+            spool::check_deadline(deadline).context("walk the volume")?;
+            while listed
+                .as_ref()
+                .is_some_and(|[path, _]| path != walker.path() && compare_paths(path, walker.path()).is_lt())
+            {
+                listed = self.states.pop().context(SCRATCH)?;
+            }
+            if let Some([path, old]) = &listed
+                && path == walker.path()
+                && walker.state()?.is_some_and(|state| state.as_bytes() == old)
+            {
+                items.push(&[path, &[]]).context(SCRATCH)?;
+                listed = self.states.pop().context(SCRATCH)?;
+                continue;
+            }
+            if exclusions.has(walker.path()) {
+                continue;
+            }
+            let Some(entry) = walker.entry()? else { continue };
+            let (node, data_bytes) = (self.tree.node(&entry)?, walker.data_bytes());
+            tally.add(&node, data_bytes)?;
+            let mut offset = linked.get(&entry.state()).copied();
+            if node.kind == Type::File && offset.is_none() {
+                let Some(file) = walker.open(&entry)? else { continue };
+                let copied = contents.push(&file, entry.size, deadline, &self.tree.stop);
+                let copied = copied.context(format_args!("copy \"{}\" to scratch space", entry.path.escape_ascii()))?;
+                if entry.links > 1 {
+                    linked.insert(entry.state(), copied);
+                }
+                offset = Some(copied);
+            }
+            Item { node, data_bytes, offset }.write(&entry.path, &mut items)?;
+        }
+        Ok(Instant { draft: self, items: items.read_back().context(SCRATCH)?, contents: contents.file })
+    }
+}
+
+impl Instant {
+    fn next_item(&mut self) -> Result<Option<(Vec<u8>, Item)>, Error> {
+        let Some([path, mut json]) = self.items.pop().context(SCRATCH)? else { return Ok(None) };
+        while json.is_empty()
+            && let Some([drafted, item]) = self.draft.items.pop().context(SCRATCH)?
+        {
+            if drafted == path {
+                json = item;
+            }
+        }
+        Ok(Some((path, serde_json::from_slice(&json).context("decode an entry")?)))
+    }
+}
+
+impl Repository {
+    /// Stores the content of a volume's files while its pod runs, and writes no snapshot. The arguments are those of
+    /// [`Repository::save_still`].
+    pub fn save_tree(&self, tree: &Tree, parent: Option<&str>, progress: Arc<AtomicU64>) -> Result<Draft, Error> {
+        let save = || {
+            let mut states = RecordWriter::new(&tree.scratch).context(SCRATCH)?;
+            let mut items = RecordWriter::new(&tree.scratch).context(SCRATCH)?;
+            let reader = Reader::reliable(&self.files)?;
+            let mut writer = Writer::new(self, &reader.index, progress, tree.stop.clone());
+            tree.scan(&reader, parent, &mut writer, |entry, node, data_bytes, _| {
+                if node.kind == Type::Dir || !tree.sync.vouches_for(entry.ctime) {
+                    return Ok(());
+                }
+                states.push(&[&entry.path, entry.state().as_bytes()]).context(SCRATCH)?;
+                Item { node, data_bytes, offset: None }.write(&entry.path, &mut items)
+            })?;
+            Ok::<_, Error>(Draft {
+                tree: tree.clone(),
+                states: states.read_back().context(SCRATCH)?,
+                items: items.read_back().context(SCRATCH)?,
+                renews_directories: writer.renews_directories,
+                added_bytes: writer.finish()?,
+            })
+        };
+        save().context(tree.operation())
+    }
+
+    /// Saves an instant as a snapshot. It does not read the volume, and needs the blobs of the instant's draft.
+    pub fn save_instant(&self, mut instant: Instant, progress: Arc<AtomicU64>) -> Result<Saved, Error> {
+        let operation = instant.draft.tree.operation();
+        let save = || {
+            let index = Index::reliable(&self.files)?;
+            let mut writer = Writer::new(self, &index, progress, instant.draft.tree.stop.clone());
+            writer.renews_directories = instant.draft.renews_directories;
+            let mut snapshot = NewSnapshot::new(self, &mut writer)?;
+            let mut linked = HashMap::new();
+            while let Some((path, Item { mut node, data_bytes, offset })) = instant.next_item()? {
+                check_stop(&instant.draft.tree.stop)?;
+                let size = node.size;
+                let known = node.content.take().or_else(|| linked.get(&(offset?, size)).cloned().flatten());
+                if node.kind == Type::File && !writer.reuse(&mut node, known) {
+                    let gone = || format!("the first pass saved \"{}\", but its data is gone", path.escape_ascii());
+                    let offset = offset.ok_or_else(|| Error::new(gone()))?;
+                    writer.store_file(&mut node, Section::new(&instant.contents, offset, size), &path)?;
+                    if node.shared_inode().is_some() && size >= LINKED_BYTES {
+                        linked.insert((offset, size), node.content.clone());
+                    }
+                }
+                snapshot.add(&path, node, data_bytes, &mut writer)?;
+            }
+            let saved = snapshot.finish(self, &instant.draft.tree, writer)?;
+            Ok::<_, Error>(Saved { added_bytes: saved.added_bytes + instant.draft.added_bytes, ..saved })
+        };
+        save().context(operation)
+    }
+}

@@ -1,0 +1,186 @@
+//! Saves a volume.
+
+pub(crate) mod chunker;
+mod exclude;
+pub(crate) mod instant;
+pub(crate) mod outline;
+mod parent;
+pub(crate) mod rabin;
+mod spool;
+mod tally;
+#[cfg(test)]
+mod tests;
+pub(crate) mod writer;
+
+use std::{
+    collections::HashMap,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
+
+use minipod_tree_copy::{Entry, SyncPoint, Walker};
+
+use self::{chunker::Section, exclude::Exclusions, outline::Outline, parent::Parent, tally::Tally, writer::Writer};
+use crate::{
+    error::{Context, Error},
+    files::SNAPSHOTS,
+    format::{
+        node::{Node, Type},
+        snapshot::{CLAIMS, Snapshot},
+    },
+    reader::Reader,
+    repository::Repository,
+};
+
+/// A file of this size is read only once, however many names it has. Smaller ones are not worth the memory.
+const LINKED_BYTES: u64 = 64 << 10;
+
+/// A volume to save.
+#[derive(Clone)]
+pub struct Tree {
+    /// The volume's directory.
+    pub root: PathBuf,
+    /// The claim's name.
+    pub claim: String,
+    /// The backup's name.
+    pub backup: String,
+    /// The node's name.
+    pub host: String,
+    /// A directory outside the volume, with room for the files that change during the first pass.
+    pub scratch: PathBuf,
+    /// A sync of the volume's file system, from before the save.
+    pub sync: SyncPoint,
+    /// Patterns of the files and directories to leave out. One that begins with a slash begins at `root`, and others at
+    /// any depth. Within a name, `*` is any text and `?` one character. The name `**` is any number of directories.
+    pub exclude: Vec<String>,
+    /// Once this is true, each pass fails at its next entry or chunk.
+    pub stop: Arc<AtomicBool>,
+}
+
+/// The snapshot of a volume.
+#[derive(Clone, Debug)]
+pub struct Saved {
+    /// The snapshot's id.
+    pub snapshot: String,
+    /// The size of all files.
+    pub bytes: u64,
+    /// The space that a restore needs: without holes, and with each hard link once.
+    pub disk_bytes: u64,
+    /// The number of entries that are not directories.
+    pub files: u64,
+    /// The growth of the repository, after compression.
+    pub added_bytes: u64,
+}
+
+impl Tree {
+    fn node(&self, entry: &Entry) -> Result<Node, Error> {
+        let name = entry.path.rsplit(|byte| *byte == b'/').next().filter(|name| !name.is_empty());
+        Node::of(name.unwrap_or(self.claim.as_bytes()), entry, self.sync.vouches_for(entry.ctime))
+    }
+
+    fn operation(&self) -> String {
+        format!("save the volume of claim {}", self.claim)
+    }
+
+    /// Walks the volume, and stores its files' content. `take` gets each entry, its node and its size without holes.
+    fn scan(
+        &self,
+        reader: &Reader,
+        parent: Option<&str>,
+        writer: &mut Writer,
+        mut take: impl FnMut(&Entry, Node, u64, &mut Writer) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        if matches!(&*self.claim, "" | "." | "..") || self.claim.contains('/') {
+            return Err(Error::new("the claim's name must be the name of a file"));
+        }
+        let mut parent = Parent::open(reader, parent, &self.claim)?;
+        let exclusions = Exclusions::new(&self.exclude);
+        let mut tally = Tally::default();
+        let mut linked = HashMap::new();
+        let mut walker = Walker::new(&self.root)?;
+        while walker.advance() {
+            check_stop(&self.stop)?;
+            if exclusions.has(walker.path()) {
+                continue;
+            }
+            let Some(entry) = walker.entry()? else { continue };
+            let mut node = self.node(&entry)?;
+            tally.add(&node, walker.data_bytes())?;
+            let old = parent.follow(depth(&entry.path), &node)?.filter(|old| node.is_unchanged_since(old));
+            if node.kind == Type::Dir {
+                // The index has a directory of the parent that cannot be read, and may have more such below it.
+                writer.renews_directories |= !reader.suspects().is_empty();
+            } else if node.kind == Type::File
+                && !writer.reuse(&mut node, old.and_then(|old| old.content))
+                && !writer.reuse(&mut node, linked.get(&entry.state()).cloned().flatten())
+            {
+                let Some(file) = walker.open(&entry)? else { continue };
+                writer.store_file(&mut node, Section::new(&file, 0, entry.size), &entry.path)?;
+                if entry.links > 1 && entry.size >= LINKED_BYTES {
+                    linked.insert(entry.state(), node.content.clone());
+                }
+            }
+            take(&entry, node, walker.data_bytes(), writer)?;
+        }
+        Ok(())
+    }
+}
+
+fn check_stop(stop: &AtomicBool) -> Result<(), Error> {
+    if stop.load(Ordering::Relaxed) { Err(Error::new("the backup was stopped")) } else { Ok(()) }
+}
+
+/// The number of names in a path.
+fn depth(path: &[u8]) -> usize {
+    if path.is_empty() { 0 } else { path.split(|byte| *byte == b'/').count() }
+}
+
+/// The snapshot of a claim, while its nodes come in.
+struct NewSnapshot {
+    outline: Outline,
+    tally: Tally,
+}
+
+impl NewSnapshot {
+    fn new(repository: &Repository, writer: &mut Writer) -> Result<NewSnapshot, Error> {
+        let mut outline = Outline::new(repository.files.may_compress);
+        outline.add(0, Node::private(CLAIMS, Type::Dir), writer)?;
+        Ok(NewSnapshot { outline, tally: Tally::default() })
+    }
+
+    fn add(&mut self, path: &[u8], node: Node, data_bytes: u64, writer: &mut Writer) -> Result<(), Error> {
+        self.tally.add(&node, data_bytes)?;
+        self.outline.add(depth(path) + 1, node, writer)
+    }
+
+    fn finish(self, repository: &Repository, tree: &Tree, mut writer: Writer) -> Result<Saved, Error> {
+        let top = self.outline.finish(&mut writer)?;
+        let added_bytes = writer.finish()?;
+        let snapshot = Snapshot::of_claim(top, &tree.backup, &tree.claim, &tree.host);
+        let snapshot = repository.files.write_json(SNAPSHOTS, &snapshot)?.to_string();
+        let Tally { bytes, disk_bytes, files, .. } = self.tally;
+        Ok(Saved { snapshot, bytes, disk_bytes, files, added_bytes })
+    }
+}
+
+impl Repository {
+    /// Saves a volume that nothing writes to, as a snapshot of the path `/claims/NAME`.
+    ///
+    /// A file is not read if it is unchanged since the snapshot `parent`, and the repository still has its blobs.
+    /// `progress` grows by the size of each file, changed or not.
+    pub fn save_still(&self, tree: &Tree, parent: Option<&str>, progress: Arc<AtomicU64>) -> Result<Saved, Error> {
+        let save = || {
+            let reader = Reader::reliable(&self.files)?;
+            let mut writer = Writer::new(self, &reader.index, progress, tree.stop.clone());
+            let mut snapshot = NewSnapshot::new(self, &mut writer)?;
+            tree.scan(&reader, parent, &mut writer, |entry, node, data_bytes, writer| {
+                snapshot.add(&entry.path, node, data_bytes, writer)
+            })?;
+            snapshot.finish(self, tree, writer)
+        };
+        save().context(tree.operation())
+    }
+}

@@ -1,0 +1,41 @@
+//! Counts what a volume holds.
+
+use std::collections::HashSet;
+
+use crate::{
+    error::Error,
+    format::node::{Node, Type},
+};
+
+/// Holes and hard links cost a pod nothing, but each TiB of them takes 9 to 50 MB in a snapshot's directories.
+const FREE_BYTES: u64 = 8 << 40;
+/// Beyond that, files may be so many times as long as their data.
+const MAX_RATIO: u64 = 100;
+
+#[derive(Default)]
+pub(super) struct Tally {
+    pub bytes: u64,
+    pub disk_bytes: u64,
+    pub files: u64,
+    shared_inodes: HashSet<u64>,
+}
+
+impl Tally {
+    /// `data_bytes` is the node's size without holes.
+    pub(super) fn add(&mut self, node: &Node, data_bytes: u64) -> Result<(), Error> {
+        self.files += u64::from(node.kind != Type::Dir);
+        self.bytes = self.bytes.saturating_add(node.size);
+        if node.shared_inode().is_none_or(|inode| self.shared_inodes.insert(inode)) {
+            self.disk_bytes += data_bytes;
+        }
+        if self.bytes.saturating_sub(FREE_BYTES) / MAX_RATIO > self.disk_bytes {
+            return Err(Error::new(format!(
+                "with the file \"{}\", holes and hard links add up to more than 8 TiB: shorten such files, or leave \
+                 them out with spec.exclude",
+                node.name().escape_ascii()
+            ))
+            .about_volume());
+        }
+        Ok(())
+    }
+}
