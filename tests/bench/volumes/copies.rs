@@ -31,15 +31,24 @@ pub async fn moves(divisor: u64) -> Result<(), Failure> {
         own.push(site.move_claim(&place)?);
         site.discard(&place).await?;
     }
-    speed("move_mb_s", files, &own);
-    speed("rsync_mb_s", files, &peer);
+    speed("move_mb_s", files.megabytes(), &own);
+    speed("rsync_mb_s", files.megabytes(), &peer);
     site.stop()
+}
+
+pub async fn backups(divisor: u64) -> Result<(), Failure> {
+    let files = Files { count: 100 / divisor, file_bytes: 10 * MB };
+    beside_restic(files, "mb_s", files.megabytes()).await
+}
+
+pub async fn small_files(divisor: u64) -> Result<(), Failure> {
+    let files = Files { count: 100_000 / divisor, file_bytes: 1_000 };
+    beside_restic(files, "small_files_per_s", files.count as f64).await
 }
 
 /// Each turn has new repositories, whose creation does not count. minipod's data goes through the API server to the
 /// other node, and restic writes to the same disk directly.
-pub async fn backups(divisor: u64) -> Result<(), Failure> {
-    let files = Files { count: 100 / divisor, file_bytes: 10 * MB };
+async fn beside_restic(files: Files, unit: &str, amount: f64) -> Result<(), Failure> {
     let site = Site::with_claim(claims::CLASS).await?;
     let place = site.place().await;
     let destinations: Vec<String> = (0..TURNS).map(|turn| format!("turn-{turn}")).collect();
@@ -65,13 +74,13 @@ pub async fn backups(divisor: u64) -> Result<(), Failure> {
         files.prepare(&place.dir)?;
         own.push(site.back_up(destination)?);
     }
-    speed("backup_mb_s", files, &own);
-    speed("restic_mb_s", files, &peer);
+    speed(&format!("backup_{unit}"), amount, &own);
+    speed(&format!("restic_{unit}"), amount, &peer);
     site.stop()
 }
 
-fn speed(key: &str, files: Files, times: &[Duration]) {
-    let mut speeds: Vec<f64> = times.iter().map(|time| files.megabytes() / time.as_secs_f64()).collect();
+fn speed(key: &str, amount: f64, times: &[Duration]) {
+    let mut speeds: Vec<f64> = times.iter().map(|time| amount / time.as_secs_f64()).collect();
     eprintln!("{key} in each turn: {speeds:.0?}");
     figure(key, percentile(&mut speeds, 50));
 }

@@ -45,6 +45,8 @@ async fn measure(mut site: Site, case: &str) -> Result<(), Failure> {
     let place = site.place().await;
     site.add_destination("backups", &place)?;
     peaks(&mut site, &place, &format!("backup_{case}"), |site| site.back_up("backups"))?;
+    peaks(&mut site, &place, &format!("second_backup_{case}"), |site| site.back_up("backups"))?;
+    peaks(&mut site, &place, &format!("prune_{case}"), |site| site.minictl(&["backup", "prune", "--from", "backups"]))?;
     site.stop()
 }
 

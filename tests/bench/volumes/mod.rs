@@ -35,6 +35,10 @@ enum Part {
     LargeFile,
     /// The speed of a backup, beside restic.
     Backup,
+    /// The same for 100,000 small files.
+    SmallFiles,
+    /// The freeze of a pod during a backup of 200,000 files that do not change.
+    Freeze,
     /// pgbench on a claim with a standby copy, and the age of that copy.
     Standby,
     /// From the loss of a node until its pod writes to the standby copy.
@@ -72,6 +76,8 @@ async fn measure(part: Part, divisor: u64) -> Result<(), Failure> {
         Part::Pause => pauses::many_files(divisor).await,
         Part::LargeFile => pauses::large_file(divisor).await,
         Part::Backup => copies::backups(divisor).await,
+        Part::SmallFiles => copies::small_files(divisor).await,
+        Part::Freeze => pauses::freeze(divisor).await,
         Part::Standby => standby::pgbench().await,
         Part::Failover => standby::failover().await,
         Part::Memory => memory::by_size(divisor).await,

@@ -1,4 +1,4 @@
-//! The pause of a move as the pod sees it: from its last beat on one node to its first beat on the other.
+//! Pauses as the pod sees them. That of a move lasts from its last beat on one node to its first beat on the other.
 
 use minipod_proto::claims;
 
@@ -7,6 +7,7 @@ use super::site::{Files, MB, NODES, Site};
 use crate::{figure, percentile};
 
 const MOVES: usize = 3;
+const BACKUPS: usize = 3;
 /// The largest size has its copy on the same disk, and both must fit into 10 GB.
 const LARGE_FILE_MB: [u64; 3] = [100, 1_000, 4_000];
 
@@ -36,6 +37,26 @@ pub async fn large_file(divisor: u64) -> Result<(), Failure> {
         site.stop()?;
     }
     Ok(())
+}
+
+/// The longest time between two beats during a backup. It includes up to 50 ms of the pod's own sleep.
+pub async fn freeze(divisor: u64) -> Result<(), Failure> {
+    let files = Files { count: 200_000 / divisor, file_bytes: 64 };
+    let site = Site::with_claim(claims::CLASS).await?;
+    let place = site.place().await;
+    files.create(&place.dir)?;
+    files.prepare(&place.dir)?;
+    site.add_destination("backups", &place)?;
+    let mut freezes_ms = Vec::new();
+    for _ in 0..BACKUPS {
+        let first = site.beats().len().saturating_sub(1);
+        site.back_up("backups")?;
+        let beats = site.beats();
+        let gaps_ms = beats[first..].windows(2).map(|pair| pair[1].uptime_ms - pair[0].uptime_ms);
+        freezes_ms.push(gaps_ms.reduce(f64::max).ok_or("the pod has written no beat")?);
+    }
+    figure(&format!("backup_freeze_{}_files_ms", files.count), percentile(&mut freezes_ms, 50));
+    site.stop()
 }
 
 async fn pause_ms(site: &Site, files: Files) -> Result<f64, Failure> {
