@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 17] = [
+const TARGETS: [(&str, Option<&str>); 19] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -23,6 +23,8 @@ const TARGETS: [(&str, Option<&str>); 17] = [
     ("cel", Some("apiserver/cel/testdata")),
     ("pattern", None),
     ("tree_copy", None),
+    ("backup_pack", None),
+    ("backup_pattern", None),
     ("gateway_path", None),
     ("gateway_headers", None),
 ];
