@@ -2,27 +2,40 @@
 //! `libs/kube-schema/own/volumes.proto` describes each field.
 #![allow(missing_docs, reason = "volumes.proto describes the fields")]
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     Kind,
-    v1::{LabelSelector, Object, ObjectMeta, Time},
+    v1::{BackupSummary, LabelSelector, Object, ObjectMeta, Time, backup_summary},
 };
 
 /// The kinds of backup plans.
 pub const PLAN_KINDS: [Kind; 2] = [Kind::BackupPlan, Kind::ClusterBackupPlan];
 /// The annotation of a backup plan with its [`Author`] as JSON. Only the API server writes it.
 pub const AUTHOR: &str = "minipod.dev/author";
+/// The annotation of a BackupDestination with its [`CareRecord`] as JSON. It is no status, because programs of earlier
+/// releases cannot read a destination that has one.
+pub const CARE: &str = "minipod.dev/care";
 /// The label of a VolumeMove that the API server has created. Its value is [`DRAIN`] or [`FAILOVER`].
 pub const CAUSE: &str = "minipod.dev/cause";
 pub const DRAIN: &str = "drain";
 pub const FAILOVER: &str = "failover";
+/// The upper limits of a plan's numbers of backups, of its pause, and of a hook's time.
+pub const MAX_KEEP: u32 = 10_000;
+pub const MAX_PAUSE_SECONDS: u32 = 3_600;
+pub const MAX_HOOK_SECONDS: u32 = 86_400;
+/// The upper limit of each list of hooks.
+pub const MAX_HOOKS: usize = 100;
 /// The namespace of the Secrets of all destinations.
 pub const SECRETS_NAMESPACE: &str = "kube-system";
 /// The key of the password in the Secret [`password_secret`].
 pub const PASSWORD_KEY: &str = "password";
 /// The keys in the Secret of an S3 destination. The last one is optional.
 pub const S3_KEYS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "ca.crt"];
+/// A further optional key in that Secret, for temporary keys.
+pub const S3_TOKEN_KEY: &str = "AWS_SESSION_TOKEN";
 /// The files of a backup: a namespace's objects as JSON, one a line, and the cluster's store, keys and passwords.
 pub const OBJECTS_FILE: &str = "objects.jsonl";
 pub const STORE_FILE: &str = "store.db";
@@ -82,6 +95,10 @@ pub struct RestoreSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node: String,
     pub overwrite: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub from_namespace: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub undo: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,12 +153,62 @@ impl Phase {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub struct DestinationSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<DirectorySpec>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3Spec>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace_limit: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub bytes_per_second: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify: Option<bool>,
+}
+
+impl DestinationSpec {
+    /// Whether the plans of a namespace may write here. The empty namespace stands for the cluster.
+    pub fn admits(&self, namespace: &str) -> bool {
+        namespace.is_empty() || self.namespaces.is_empty() || self.namespaces.iter().any(|name| name == namespace)
+    }
+}
+
+/// The results of the daily care of a destination, which checks its backups and frees space.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CareRecord {
+    /// The destination's uid. A record that was copied from another destination has no effect.
+    pub uid: String,
+    /// When the last care ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cared_at: Option<Time>,
+    /// When a care last read a part of the stored bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verified_at: Option<Time>,
+    /// The stored files are in 256 parts, by the first byte of their hash. The next care begins with this part.
+    pub next_part: u8,
+    /// For each repository whose care has failed, the number of parts before `next_part` that are not read yet.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unread_parts: BTreeMap<String, u16>,
+    /// The size of all repositories at the last care.
+    pub used_bytes: u64,
+    /// Why the last care has failed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub problem: String,
+    /// For each repository with damage, a sentence that names the backups. The empty key is the cluster's repository.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub damage: BTreeMap<String, String>,
+}
+
+impl BackupDestination {
+    /// The destination's record; an empty one if it has none.
+    pub fn care(&self) -> CareRecord {
+        let record = self.metadata.annotations.get(CARE).and_then(|json| serde_json::from_str::<CareRecord>(json).ok());
+        record.filter(|record| record.uid == self.metadata.uid).unwrap_or_default()
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,6 +226,8 @@ pub struct S3Spec {
     pub bucket: String,
     pub prefix: String,
     pub secret_name: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub host_style: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -174,16 +243,59 @@ pub struct PlanSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_daily: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_weekly: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_monthly: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub overdue_seconds: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_pause_seconds: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hooks: Vec<Hook>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after_hooks: Vec<Hook>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<Exclusion>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub suspend: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Exclusion {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub claim: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
+}
+
+impl PlanSpec {
+    /// The exclusions that concern a claim. The empty claim stands for the whole namespace.
+    fn exclusions<'a>(&'a self, namespace: &'a str, claim: &'a str) -> impl Iterator<Item = &'a Exclusion> {
+        let fits = |wanted: &str, name: &str| wanted.is_empty() || wanted == name;
+        self.exclude.iter().filter(move |rule| fits(&rule.namespace, namespace) && fits(&rule.claim, claim))
+    }
+
+    /// Whether the plan leaves out all data of a claim. The empty claim stands for the whole namespace.
+    pub fn excludes(&self, namespace: &str, claim: &str) -> bool {
+        self.exclusions(namespace, claim).any(|rule| rule.path.is_empty())
+    }
+
+    /// The patterns of the paths that the plan leaves out of a claim.
+    pub fn excluded_paths(&self, namespace: &str, claim: &str) -> Vec<String> {
+        self.exclusions(namespace, claim).map(|rule| rule.path.clone()).filter(|path| !path.is_empty()).collect()
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Hook {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
     pub selector: LabelSelector,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub container: String,
@@ -210,6 +322,18 @@ pub struct PlanStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup_at: Option<Time>,
     pub warnings: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub unfinished: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unfinished_at: Option<Time>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub too_slow: Vec<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_claims: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub too_slow_at: Option<Time>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub restored_from: String,
 }
 
 /// The user whose rights a backup has: the last one who has changed the plan's spec.
@@ -218,6 +342,9 @@ pub struct PlanStatus {
 pub struct Author {
     pub name: String,
     pub groups: Vec<String>,
+    /// The uid of a service account. Another account of the same name is another author.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub uid: String,
 }
 
 impl BackupPlan {
@@ -229,13 +356,38 @@ impl BackupPlan {
         serde_json::from_str(self.metadata.annotations.get(AUTHOR)?).ok()
     }
 
-    /// The time after which the plan's next backup counts as overdue. `None` for a plan without a schedule.
+    /// The time after which the plan's next backup counts as overdue. `None` for a plan without a running schedule.
     pub fn overdue_at(&self) -> Option<Time> {
-        let due = self.status.due_at.filter(|_| !self.spec.schedule.is_empty())?;
+        let due = self.status.due_at.filter(|_| !self.spec.schedule.is_empty() && !self.spec.suspend)?;
         Some(due.plus_seconds(self.spec.overdue_seconds.unwrap_or(3_600).into()))
     }
 
     pub fn is_overdue(&self, now: Time) -> bool {
         self.overdue_at().is_some_and(|at| at.unix_ms() < now.unix_ms())
     }
+}
+
+impl BackupSummary {
+    /// Whether a part of the backup is known to be damaged.
+    pub fn is_damaged(&self) -> bool {
+        !self.damage.is_empty()
+            || !self.damaged_namespaces.is_empty()
+            || self.claims.iter().any(|claim| !claim.damage.is_empty())
+    }
+
+    /// Whether the backup has all that its plan asked for, without known damage.
+    pub fn is_complete(&self) -> bool {
+        // Earlier releases have only this mark for a backup of the cluster in which a namespace has failed.
+        let lacks_namespace = self.is_partial && self.plan.starts_with(Kind::ClusterBackupPlan.name());
+        self.missing.is_empty() && !lacks_namespace && !self.is_damaged()
+    }
+}
+
+/// The newest copy of a claim without known damage, with its backup. `all` has the order of the API server's list.
+pub fn newest_good_copy<'a>(
+    all: &'a [BackupSummary],
+    claim: &str,
+) -> Option<(&'a BackupSummary, &'a backup_summary::Claim)> {
+    let copies = all.iter().flat_map(|backup| backup.claims.iter().map(move |copy| (backup, copy)));
+    copies.filter(|(_, copy)| copy.name == claim && copy.damage.is_empty()).max_by_key(|(_, copy)| copy.sequence)
 }

@@ -157,6 +157,11 @@ pub fn service_links_decided() -> Vec<u8> {
     format!("{PREFIX}upgrades/service-links").into_bytes()
 }
 
+/// Key that an API server holds while it changes a repository of backups. `place` is the destination's address.
+pub fn repository_lock(place: &str, namespace: &str) -> Vec<u8> {
+    format!("{PREFIX}repositorylocks/{namespace}/{place}").into_bytes()
+}
+
 /// Key that reserves a cluster IP or a node port for one Service.
 pub fn service_address(address: &str) -> Vec<u8> {
     format!("{PREFIX}addresses/{address}").into_bytes()
