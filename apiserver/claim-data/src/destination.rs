@@ -3,17 +3,26 @@
 //! A destination has one secret, the password of the cluster's repository. The password of each namespace is derived
 //! from it, and does not lead back to it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use bytes::Bytes;
+use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::Verdict;
-use minipod_backup::{CLUSTER_REPOSITORY, Repository, S3, Shared, namespace_password, namespace_repository};
+use minipod_backup::{
+    CLUSTER_REPOSITORY, Manifest, Pace, Repository, S3, Shared, namespace_password, namespace_repository,
+};
 use minipod_proto::{
     Kind, Resource,
     claim_work::{Password, Work},
     data_kinds::{
-        BackupDestination, DestinationSpec, PASSWORD_KEY, S3_KEYS, S3Spec, SECRETS_NAMESPACE, password_secret,
+        BackupDestination, DestinationSpec, PASSWORD_KEY, S3_KEYS, S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE,
+        password_secret,
     },
+    quantity::Quantity,
     v1::{Object, Secret, object},
 };
 
@@ -28,15 +37,14 @@ use crate::{
 const MIN_PASSWORD_CHARS: usize = 32;
 /// The annotation of a destination with the last spec at which backups were made. An empty directory there is more
 /// likely a disk that is not mounted than a new place.
-const USED_PLACE: &str = "minipod.dev/used-place";
+pub const USED_PLACE: &str = "minipod.dev/used-place";
 /// This name also stands for the only destination.
 const DEFAULT_NAME: &str = "default";
 
 /// An open destination. In all functions the empty namespace stands for the cluster's repository.
 pub struct Destination {
     pub name: String,
-    /// The spec as JSON.
-    place: String,
+    pub spec: DestinationSpec,
     files: Shared,
     password: String,
     /// The work on the node that has the directory.
@@ -58,22 +66,37 @@ impl Destination {
         })
     }
 
+    /// The names of the destinations that the plans of a namespace may use.
+    pub fn names_for(cluster: &Cluster, namespace: &str) -> Vec<String> {
+        let all = cluster.cache().all(Kind::BackupDestination);
+        let all = all.iter().filter_map(|entry| BackupDestination::read(&entry.object));
+        all.filter(|found| found.spec.admits(namespace)).map(|found| found.metadata.name).collect()
+    }
+
+    /// Checks that the plans of a namespace may write to a destination.
+    pub fn check_use(cluster: &Cluster, name: &str, namespace: &str) -> Attempt<()> {
+        if Destination::find(cluster, name)?.spec.admits(namespace) {
+            return Ok(());
+        }
+        let advice = "minictl backup destinations lists those that it may use";
+        Err(Setback::Fail(format!("backupdestination {name} is not for namespace {namespace}: {advice}")))
+    }
+
     pub async fn open(cluster: &Cluster, name: &str) -> Attempt<Destination> {
         cluster.registry().catch_up().await?;
         let BackupDestination { metadata, spec, .. } = Destination::find(cluster, name)?;
         let name = metadata.name;
-        let place = serde_json::json!(spec).to_string();
         let opened = async {
             let (files, server) = connect(cluster, &spec).await?;
-            let is_used = has_backups(&files).await?;
-            if !is_used && metadata.annotations.get(USED_PLACE) == Some(&place) {
+            let is_used = has_keys(minipod_backup::below(Arc::clone(&files), CLUSTER_REPOSITORY)).await?;
+            if !is_used && metadata.annotations.get(USED_PLACE) == Some(&place(&spec)) {
                 return Err(Setback::Fail(format!(
                     "the place had backups, and is empty now: is its disk mounted? To begin anew, run minictl annotate \
                      backupdestination {name} {USED_PLACE}-"
                 )));
             }
             let password = password(cluster, &name, is_used).await?;
-            Ok(Destination { name: name.clone(), place, files, password, _server: server })
+            Ok(Destination { name: name.clone(), spec: spec.clone(), files, password, _server: server })
         };
         opened.await.map_err(|setback| setback.about(&format!("backupdestination {name}")))
     }
@@ -101,38 +124,99 @@ impl Destination {
         Ok(blocking(move || Repository::open(files, &password.0)).await?.map(Arc::new))
     }
 
-    /// The name under which jobs take turns at a repository.
-    pub fn turn_name(&self, namespace: &str) -> String {
-        format!("{}/{namespace}", self.name)
+    /// The backups in a repository, the oldest first.
+    pub async fn backups(&self, namespace: &str) -> Attempt<Vec<Manifest>> {
+        match self.repository(namespace).await? {
+            Some(repository) => blocking(move || repository.backups()).await,
+            None => Ok(Vec::new()),
+        }
     }
 
-    /// Opens or creates a repository. That of the cluster is created first, because it shows whether a later password
-    /// is the right one.
-    pub async fn create_repository(&self, cluster: &Cluster, namespace: &str) -> Attempt<Arc<Repository>> {
-        let repository = match self.repository(namespace).await? {
-            Some(repository) => repository,
-            None => self.create_missing(cluster, namespace).await?,
+    /// The namespaces that have a repository, in order.
+    pub async fn namespaces(&self, cluster: &Cluster) -> Attempt<Vec<String>> {
+        let files = Arc::clone(&self.files);
+        let listed = blocking(move || Ok(files.directories(namespace_repository("").trim_end_matches('/')))).await?;
+        let names: BTreeSet<String> = match listed {
+            Ok(names) => names.into_iter().collect(),
+            // An agent of an earlier release lists no directories.
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                let saved = self.backups("").await?.into_iter().flat_map(|whole| whole.namespaces);
+                saved.chain(cluster.cache().all(Kind::Namespace).iter().map(|entry| entry.key.clone())).collect()
+            }
+            Err(error) => return Err(Setback::Retry(format!("list the repositories: {error}"))),
         };
+        let mut found = Vec::new();
+        for name in names {
+            // A repository that cannot be read is listed, so that its own job reports the failure.
+            if keys::object_key(Kind::Namespace, "", &name).is_ok() && has_keys(self.files(&name)).await != Ok(false) {
+                found.push(name);
+            }
+        }
+        Ok(found)
+    }
+
+    pub fn limit_bytes(&self, namespace: &str) -> Option<u64> {
+        bytes_of(&self.spec.namespace_limit).filter(|_| !namespace.is_empty())
+    }
+
+    /// Slows files down to the destination's rate, which all jobs of this API server share.
+    pub fn paced(&self, files: Shared) -> Shared {
+        static PACES: Mutex<BTreeMap<(String, u64), Arc<Pace>>> = Mutex::new(BTreeMap::new());
+        let Some(rate) = bytes_of(&self.spec.bytes_per_second) else { return files };
+        let mut paces = PACES.lock().unwrap_or_else(PoisonError::into_inner);
+        paces.retain(|_, pace| Arc::strong_count(pace) > 1);
+        let pace = paces.entry((self.name.clone(), rate)).or_insert_with(|| Pace::new(rate));
+        minipod_backup::paced(files, Arc::clone(pace))
+    }
+
+    /// Opens or creates the repository that has these files. That of the cluster is created first, because it shows
+    /// whether a later password is the right one.
+    pub async fn create_repository(&self, namespace: &str, files: Shared) -> Attempt<Arc<Repository>> {
+        let password = self.password(namespace);
+        let (first_files, first_password) = (self.files(""), self.password(""));
+        let repository = blocking(move || match Repository::open(Arc::clone(&files), &password.0)? {
+            Some(repository) => Ok(repository),
+            None => Repository::open_or_create(first_files, &first_password.0)
+                .and_then(|_| Repository::open_or_create(files, &password.0)),
+        });
+        repository.await.map(Arc::new)
+    }
+
+    /// Records that this cluster makes backups at a [`place`] of a destination.
+    pub async fn mark_used(cluster: &Cluster, name: &str, place: &str) -> Attempt<()> {
         let note = |stored: &Object| {
             let mut next = stored.clone();
-            let before =
-                next.meta_mut().and_then(|it| it.annotations.insert(USED_PLACE.to_owned(), self.place.clone()));
-            Ok(if before.as_ref() == Some(&self.place) { Verdict::Keep } else { Verdict::put(next) })
+            let before = next.meta_mut().and_then(|meta| meta.annotations.insert(USED_PLACE.into(), place.into()));
+            Ok(if before.as_deref() == Some(place) { Verdict::Keep } else { Verdict::put(next) })
         };
-        cluster.registry().modify(Kind::BackupDestination, &self.name, note).await?;
-        Ok(repository)
+        cluster.registry().modify(Kind::BackupDestination, name, note).await?;
+        Ok(())
     }
+}
 
-    async fn create_missing(&self, cluster: &Cluster, namespace: &str) -> Attempt<Arc<Repository>> {
-        let _turn = cluster.turn(vec![self.name.clone()]).await;
-        let create = async |namespace: &str| {
-            let files = self.files(namespace);
-            let password = self.password(namespace);
-            blocking(move || Repository::open_or_create(files, &password.0)).await.map(Arc::new)
-        };
-        create("").await?;
-        create(namespace).await
-    }
+/// The directory or the bucket as JSON, without the other settings.
+pub fn place(spec: &DestinationSpec) -> String {
+    let place = DestinationSpec { directory: spec.directory.clone(), s3: spec.s3.clone(), ..Default::default() };
+    serde_json::json!(place).to_string()
+}
+
+/// The place of a destination in one word. Two destinations with the same address share their locks.
+pub fn address(spec: &DestinationSpec) -> String {
+    let parts = match (&spec.directory, &spec.s3) {
+        (Some(directory), _) => vec![&directory.node, &directory.path],
+        (None, s3) => s3.iter().flat_map(|s3| [&s3.endpoint, &s3.bucket, &s3.prefix]).collect(),
+    };
+    Vec::from_iter(parts.into_iter().map(|part| part.trim_matches('/'))).join("/")
+}
+
+/// The size of a repository.
+pub async fn used_bytes(files: Shared) -> Attempt<u64> {
+    let used = blocking(move || Ok(minipod_backup::used_bytes(&*files))).await?;
+    used.map_err(|error| Setback::Retry(format!("measure the repository: {error}")))
+}
+
+fn bytes_of(quantity: &str) -> Option<u64> {
+    u64::try_from(quantity.parse::<Quantity>().ok()?.value_ceil()).ok().filter(|bytes| *bytes > 0)
 }
 
 fn derive(password: &str, namespace: &str) -> Password {
@@ -153,14 +237,15 @@ async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(Shared, 
         let (input, output) = agent.blocking_ends();
         return Ok((minipod_backup::remote(input, output), Some(agent)));
     }
-    let S3Spec { endpoint, region, bucket, prefix, secret_name } = spec.s3.clone().unwrap_or_default();
+    let S3Spec { endpoint, region, bucket, prefix, secret_name, host_style } = spec.s3.clone().unwrap_or_default();
     let values = secret(cluster, &secret_name).unwrap_or_default();
     let [access_key, secret_key, ca_pem] = S3_KEYS.map(|key| values.get(key).map(text).unwrap_or_default());
     if access_key.is_empty() || secret_key.is_empty() {
         let [id, key, _] = S3_KEYS;
         return Err(Setback::Fail(format!("want a Secret {SECRETS_NAMESPACE}/{secret_name} with {id} and {key}")));
     }
-    let settings = S3 { endpoint, region, bucket, prefix, access_key, secret_key, ca_pem };
+    let session_token = values.get(S3_TOKEN_KEY).map(text).unwrap_or_default();
+    let settings = S3 { endpoint, region, bucket, prefix, access_key, secret_key, ca_pem, session_token, host_style };
     Ok((minipod_backup::s3(&settings, tokio::runtime::Handle::current())?, None))
 }
 
@@ -176,9 +261,9 @@ fn text(value: &Bytes) -> String {
     String::from_utf8_lossy(value).trim_start_matches('\u{feff}').trim().to_owned()
 }
 
-async fn has_backups(files: &Shared) -> Attempt<bool> {
-    let files = Arc::clone(files);
-    let keys = blocking(move || Ok(files.list(&format!("{CLUSTER_REPOSITORY}/keys")))).await?;
+/// Whether these files are a repository.
+async fn has_keys(files: Shared) -> Attempt<bool> {
+    let keys = blocking(move || Ok(files.list("keys"))).await?;
     Ok(!keys.map_err(|error| Setback::Retry(error.to_string()))?.is_empty())
 }
 

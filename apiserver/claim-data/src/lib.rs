@@ -10,28 +10,41 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`service`], [`metrics`] | answer users |
+//! | [`service`], `care_service`, [`metrics`] | answer users |
 //! | [`runner`] | starts and ends the jobs |
 //! | `upkeep` | deletes spare copies, and creates the moves of drains and failovers |
 //! | `change` | a VolumeMove or a VolumeRestore: gives claims another node or content |
-//! | `backup` | a backup plan |
-//! | `standby` | renews the standby copies of some claims |
-//! | `destination` | opens the repositories of a BackupDestination |
-//! | `cluster`, `agent`, `setback` | the jobs' access to the store and to nodes, and their errors |
+//! | `backup`, `care` | the jobs of a backup plan, and of a destination |
+//! | [`protect`] | their procedures |
+//! | `standby`, `size` | renew the standby copies of some claims, and let their disks grow |
+//! | `shelf`, `destination`, `lock` | open and lock the repositories of a BackupDestination |
+//! | `cluster`, `agent`, `author`, `setback` | the jobs' access to the store and to nodes, and their errors |
+//! | [`places`], [`turns`] | limit the jobs that work at once, and keep them apart |
+//! | `future_pods` | the pods that a workload would make for a claim |
 //! | [`decide`] | the decisions, without I/O |
 #![forbid(unsafe_code)]
 
 mod agent;
+mod author;
 mod backup;
+mod care;
+mod care_service;
 mod change;
 mod cluster;
 pub mod decide;
 mod destination;
+mod future_pods;
+mod lock;
 pub mod metrics;
+pub mod places;
+pub mod protect;
 pub mod runner;
 pub mod service;
 mod setback;
+mod shelf;
+mod size;
 mod standby;
+pub mod turns;
 mod upkeep;
 
 pub use cluster::Cluster;

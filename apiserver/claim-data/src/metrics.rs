@@ -4,7 +4,7 @@ use minipod_component_base::metrics::Registry;
 use minipod_controllers::View;
 use minipod_proto::{
     Kind, Resource,
-    data_kinds::{BackupPlan, PLAN_KINDS},
+    data_kinds::{BackupDestination, BackupPlan, PLAN_KINDS},
     v1::Time,
 };
 
@@ -21,12 +21,26 @@ pub fn add(page: &Registry, view: &dyn View, now: Time) {
         set("minipod_backup_failures", "Failed attempts since the last complete backup.", plan.status.failures.into());
         set("minipod_backup_overdue", "1 if the plan's backup is overdue.", plan.is_overdue(now).into());
     }
+    for destination in
+        view.list(Kind::BackupDestination, "").iter().filter_map(|object| BackupDestination::read(object))
+    {
+        let labels = [("destination", destination.metadata.name.as_str())];
+        let set = |name, help, value: i64| page.gauge(name, &labels, help).set(value);
+        let record = destination.care();
+        set("minipod_backup_damaged_repositories", "Repositories with a damaged backup.", record.damage.len() as i64);
+        set("minipod_backup_care_failed", "1 if the last daily care has failed.", (!record.problem.is_empty()).into());
+        set("minipod_backup_used_bytes", "The size of all repositories at the last care.", record.used_bytes as i64);
+    }
     for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {
         let data = claim.data();
+        let labels = [("namespace", claim.namespace()), ("claim", claim.name())];
+        if !data.backup_problem.is_empty() {
+            let help = "1 if the claim's last backup has failed or is damaged.";
+            page.gauge("minipod_backup_claim_problem", &labels, help).set(1);
+        }
         if data.standby_policy().is_some() && claim.node().is_some() {
             let since_ms =
                 data.standby.map(|copy| copy.time_ms()).or(claim.meta().creation_timestamp.map(|it| it.unix_ms()));
-            let labels = [("namespace", claim.namespace()), ("claim", claim.name())];
             let help = "The age of the claim's standby copy; without a copy, the age of the claim.";
             page.gauge("minipod_standby_age_seconds", &labels, help)
                 .set((now.unix_ms() - since_ms.unwrap_or(0)) / 1_000);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_auth::Caller;
+use minipod_apiserver_auth::{Caller, table::Right};
 use minipod_apiserver_storage::keys;
 use minipod_backup::Manifest;
 use minipod_component_base::grpc_service;
@@ -12,22 +12,17 @@ use minipod_proto::{
     Kind, Resource,
     claim_data::Role,
     claim_work::CopyName,
-    data_kinds::OBJECTS_FILE,
+    data_kinds::{BackupPlan, OBJECTS_FILE, Phase},
     v1::{
-        BackupList, BackupName, BackupObject, BackupPassword, BackupSummary, DiscardCopiesRequest, DiscardedCopies,
-        MeasureClaimsRequest, MeasuredClaims, PersistentVolumeClaim as Claim, backup_summary, claim_data_server,
-        measured_claims,
+        BackupList, BackupName, BackupObject, BackupPassword, DiscardCopiesRequest, DiscardedCopies,
+        MeasureClaimsRequest, MeasuredClaims, PersistentVolumeClaim as Claim, claim_data_server, measured_claims,
     },
 };
 use tonic::{Request, Response, Status};
 
 use crate::{
-    Cluster,
-    agent::Agent,
-    backup::{CLUSTER_PREFIX, SavedObject, expiry},
-    cluster::blocking,
-    decide::retention::plan_of,
-    destination::Destination,
+    Cluster, agent::Agent, backup::SavedObject, cluster::blocking, decide::plan::CLUSTER_PREFIX,
+    destination::Destination, protect, shelf::ClusterShelf,
 };
 
 /// The time in which a node measures all its claims of one request. Clients wait 15 s.
@@ -37,21 +32,37 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The nodes that measure at the same time.
 const CONCURRENT_NODES: usize = 32;
 
-/// The service ClaimData.
+/// The namespace becomes a part of paths.
+fn check_namespace(request: &BackupName) -> Result<(), Status> {
+    if !request.namespace.is_empty() {
+        keys::object_key(Kind::Namespace, "", &request.namespace)?;
+    }
+    Ok(())
+}
+
+/// The services ClaimData and BackupCare.
 pub struct ClaimDataApi(pub Arc<Cluster>);
 
 impl ClaimDataApi {
-    async fn open(&self, request: &BackupName) -> Result<Destination, Status> {
-        // The namespace becomes a part of paths.
-        if !request.namespace.is_empty() {
-            keys::object_key(Kind::Namespace, "", &request.namespace)?;
-        }
+    pub(crate) async fn open(&self, request: &BackupName) -> Result<Destination, Status> {
+        check_namespace(request)?;
         Ok(Destination::open(&self.0, &request.destination).await?)
     }
 
+    /// An API server of an earlier release takes no lock for its backups, and names them only in the plan's message.
+    pub(crate) async fn shelf_to_change(&self, request: &BackupName) -> Result<ClusterShelf, Status> {
+        self.0.registry().catch_up().await?;
+        let mut plans = View::list(self.0.cache(), Kind::BackupPlan, &request.namespace);
+        plans.extend(View::list(self.0.cache(), Kind::ClusterBackupPlan, ""));
+        let mut plans = plans.iter().filter_map(|object| BackupPlan::read(object));
+        if plans.any(|plan| plan.status.phase == Phase::Copying && plan.status.unfinished.is_empty()) {
+            return Err(Status::failed_precondition("an earlier release is making a backup: try again after its end"));
+        }
+        Ok(ClusterShelf::new(&self.0, &request.destination))
+    }
+
     async fn find(&self, destination: &Destination, request: &BackupName) -> Result<Manifest, Status> {
-        let found =
-            expiry::list(destination, &request.namespace).await?.into_iter().rfind(|it| it.name == request.name);
+        let found = destination.backups(&request.namespace).await?.into_iter().rfind(|it| it.name == request.name);
         let BackupName { destination, name, .. } = request;
         found.ok_or_else(|| Status::not_found(format!("backup {name:?} not found in destination {destination}")))
     }
@@ -96,7 +107,7 @@ impl ClaimDataApi {
             View::list(self.0.cache(), Kind::PersistentVolumeClaim, &namespace).iter().filter_map(|it| it.as_claim())
         {
             if let Some(node) = claim.node().filter(|_| name.is_empty() || claim.name() == name) {
-                by_node.entry(node.to_owned()).or_default().push(CopyName { disk_bytes: None, ..CopyName::of(claim) });
+                by_node.entry(node.to_owned()).or_default().push(CopyName::of(claim));
             }
         }
         let answers = stream::iter(by_node).map(|(node, copies)| self.measure_on(node, copies));
@@ -105,8 +116,9 @@ impl ClaimDataApi {
 
     async fn list_backups(&self, request: Request<BackupName>) -> Result<Response<BackupList>, Status> {
         let request = request.into_inner();
-        let all = expiry::list(&self.open(&request).await?, &request.namespace).await?;
-        Ok(Response::new(BackupList { backups: all.into_iter().map(summary).collect() }))
+        check_namespace(&request)?;
+        let shelf = ClusterShelf::new(&self.0, &request.destination);
+        Ok(Response::new(BackupList { backups: protect::summaries(&shelf, &request.namespace).await? }))
     }
 
     async fn read_backup(&self, request: Request<BackupName>) -> Result<Response<ReadBackupStream>, Status> {
@@ -132,21 +144,23 @@ impl ClaimDataApi {
     }
 
     async fn delete_backup(&self, request: Request<BackupName>) -> Result<Response<BackupList>, Status> {
+        let user = Caller::of(&request).user;
         let request = request.into_inner();
-        if !request.namespace.is_empty() && request.name.starts_with(CLUSTER_PREFIX) {
-            return Err(Status::failed_precondition(
-                "this is a part of the cluster's backup: delete it with --cluster",
-            ));
-        }
         let destination = self.open(&request).await?;
-        let found = self.find(&destination, &request).await?;
-        // The parts go first, so that a second call after a failure still finds them.
-        for namespace in found.namespaces.iter().filter(|_| request.namespace.is_empty()).chain([&request.namespace]) {
-            let Some(repository) = destination.repository(namespace).await? else { continue };
-            let name = found.name.clone();
-            blocking(move || repository.forget(std::slice::from_ref(&name), &name)).await?;
+        if !request.namespace.is_empty() && request.name.starts_with(CLUSTER_PREFIX) {
+            // A part outlives its backup while it has the last copies of a claim.
+            let of_cluster = Right::new("delete", Kind::BackupPlan.group(), "backups");
+            let is_allowed = self.0.chain.access.check(&user, &[of_cluster]).is_ok();
+            if !is_allowed || destination.backups("").await?.iter().any(|whole| whole.name == request.name) {
+                return Err(Status::failed_precondition(
+                    "this is a part of the cluster's backup: delete it with --cluster",
+                ));
+            }
         }
-        Ok(Response::new(BackupList { backups: vec![summary(found)] }))
+        let found = self.find(&destination, &request).await?;
+        drop(destination);
+        protect::delete(&self.shelf_to_change(&request).await?, &request.namespace, &found).await?;
+        Ok(Response::new(BackupList { backups: vec![protect::summary(found)] }))
     }
 
     async fn password(&self, request: Request<BackupName>) -> Result<Response<BackupPassword>, Status> {
@@ -184,30 +198,5 @@ impl ClaimDataApi {
         }
         let nodes: std::collections::BTreeSet<String> = discarded.into_iter().map(|spare| spare.node).collect();
         Ok(Response::new(DiscardedCopies { nodes: nodes.into_iter().collect() }))
-    }
-}
-
-fn summary(backup: Manifest) -> BackupSummary {
-    let plan = plan_of(&backup).to_owned();
-    let claims = backup.claims.into_iter().map(|claim| backup_summary::Claim {
-        name: claim.name,
-        uid: claim.uid,
-        node: claim.node,
-        snapshot: claim.snapshot,
-        time_ms: claim.time_ms,
-        bytes: claim.bytes,
-        files: claim.files,
-        group: claim.group,
-    });
-    BackupSummary {
-        name: backup.name,
-        plan,
-        author: backup.author,
-        time_ms: backup.time_ms,
-        is_partial: backup.is_partial,
-        claims: claims.collect(),
-        objects: backup.objects,
-        namespaces: backup.namespaces,
-        left_out: backup.left_out,
     }
 }

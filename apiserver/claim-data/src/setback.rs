@@ -14,12 +14,19 @@ pub enum Setback {
     Fail(String),
 }
 
+/// The result of an attempt.
 pub type Attempt<T> = Result<T, Setback>;
 
 impl Setback {
+    /// The reason.
     pub fn message(&self) -> &str {
         let (Setback::Wait(message) | Setback::Retry(message) | Setback::Fail(message)) = self;
         message
+    }
+
+    /// The same reason, as one that another attempt may get past.
+    pub(crate) fn passing(self) -> Setback {
+        if let Setback::Fail(message) = self { Setback::Retry(message) } else { self }
     }
 
     /// Puts the subject before the reason.

@@ -13,6 +13,7 @@ use minipod_apiserver_grpc::{
     identities::IdentitiesApi,
     images::ImagesApi,
     inspections::InspectionsApi,
+    node_images::NodeImagesApi,
     node_pages::NodePagesApi,
     node_volumes::NodeVolumesApi,
     nodes::{NodeAccessApi, NodesApi},
@@ -31,13 +32,14 @@ use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES
 use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
-        claim_data_server::ClaimDataServer, cluster_keys_server::ClusterKeysServer,
-        explaining_server::ExplainingServer, gateway_server::GatewayServer, identities_server::IdentitiesServer,
-        images_server::ImagesServer, inspections_server::InspectionsServer, key_peers_server::KeyPeersServer,
-        node_access_server::NodeAccessServer, node_pages_server::NodePagesServer,
-        node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, relays_server::RelaysServer,
-        scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
-        timelines_server::TimelinesServer, usage_server::UsageServer, versions_server::VersionsServer,
+        backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
+        cluster_keys_server::ClusterKeysServer, explaining_server::ExplainingServer, gateway_server::GatewayServer,
+        identities_server::IdentitiesServer, images_server::ImagesServer, inspections_server::InspectionsServer,
+        key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, node_images_server::NodeImagesServer,
+        node_pages_server::NodePagesServer, node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer,
+        relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
+        stores_server::StoresServer, timelines_server::TimelinesServer, usage_server::UsageServer,
+        versions_server::VersionsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -124,11 +126,13 @@ pub fn services(
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
+    services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
     services.add_service(TimelinesServer::new(TimelinesApi::new(registry(), tunnels())));
     services.add_service(UsageServer::new(UsageApi::new(registry(), tunnels())));
     services.add_service(GatewayServer::new(GatewayApi::new(chain(), tunnels(), parts.gateway.subscribe())));
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&parts.chain.access))));
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
+    services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));

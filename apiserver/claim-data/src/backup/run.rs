@@ -1,84 +1,70 @@
-//! The facts of one backup.
+//! The real cluster as the [`Origin`] of one attempt, and the attempt's progress.
 
-use std::sync::{
-    Arc, Mutex, PoisonError,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::table::Right;
-use minipod_backup::Manifest;
+use minipod_backup::{ClaimCopy, Manifest};
 use minipod_identity::User;
-use minipod_proto::{data_kinds::BackupPlan, v1::Time};
+use minipod_proto::{
+    Kind, Resource,
+    claim_work::CopyName,
+    data_kinds::{BackupPlan, Hook, Phase, PlanStatus},
+    v1::{PersistentVolumeClaim as Claim, Pod},
+};
 
+use super::{claims, exec, objects, store};
 use crate::{
     Cluster,
-    destination::Destination,
+    agent::Agent,
+    author,
+    destination::{self, Destination},
+    protect::{ClaimsJob, LockedRepository, Origin, Shelf},
     setback::{Attempt, Setback},
+    shelf::ClusterShelf,
 };
 
-/// The names of the cluster's backups begin so. No plan has a dot in its name, so no team's backup begins so.
-pub const CLUSTER_PREFIX: &str = "cluster.";
+/// Time limit for a node's answer whether it has a claim's directory.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The status names the steps of so many namespaces.
+const SHOWN_STEPS: usize = 3;
 
 pub struct Run {
     pub cluster: Arc<Cluster>,
     pub plan: BackupPlan,
-    /// The backup has the rights that this user has now.
-    pub author: User,
-    pub destination: Destination,
-    /// The backup's name.
-    pub name: String,
-    began: Time,
+    pub shelf: Arc<ClusterShelf>,
+    /// The destination's place when the attempt began.
+    place: String,
+    /// The status that was written last. The lock keeps the writes in order.
+    status: tokio::sync::Mutex<PlanStatus>,
     /// For each group of claims that has begun: the counter of its bytes that are read, and all its bytes.
     parts: Mutex<Vec<(Arc<AtomicU64>, u64)>>,
 }
 
 impl Run {
-    pub async fn open(cluster: &Arc<Cluster>, plan: BackupPlan) -> Attempt<Run> {
-        let author = plan.author().ok_or_else(|| Setback::Fail("the plan has no author: apply it again".to_owned()))?;
-        let author = User { name: author.name, groups: author.groups, ..User::default() };
-        let kind = plan.kind();
-        let namespace = plan.metadata.namespace.clone();
-        let mut rights = vec![Right { namespace, ..Right::new("create", kind.group(), kind.plural()) }];
-        if plan.metadata.namespace.is_empty() {
-            rights.push(Right::new("create", kind.group(), "stores"));
-            rights.push(Right::new("export", kind.group(), "clusterkeys"));
-        }
-        let denied =
-            |status: tonic::Status| Setback::Fail(format!("the plan's author lacks a right: {}", status.message()));
-        cluster.registry().catch_up().await?;
-        // A server that has just started may not have read the roles yet.
-        cluster.chain.access.roles.refresh();
-        cluster.chain.access.check(&author, &rights).map_err(denied)?;
-        let destination = Destination::open(cluster, &plan.spec.destination).await?;
-        let began = cluster.registry().now();
-        let prefix = if plan.metadata.namespace.is_empty() { CLUSTER_PREFIX } else { "" };
-        let digits: String =
-            Time::from_unix(began.seconds, 0).to_string().chars().filter(char::is_ascii_digit).collect();
-        let (day, time) = digits.split_at(digits.len().saturating_sub(6));
-        let name = format!("{prefix}{}-{day}-{time}", plan.metadata.name);
-        Ok(Run { cluster: Arc::clone(cluster), plan, author, destination, name, began, parts: Mutex::default() })
-    }
-
-    /// The plan's kind, name and uid.
-    pub fn plan_id(&self) -> String {
-        format!("{}/{}/{}", self.plan.kind(), self.plan.metadata.name, self.plan.metadata.uid)
-    }
-
-    /// The manifest of this backup in one repository, without its content.
-    pub fn manifest(&self, namespace: &str) -> Manifest {
-        Manifest {
-            format: 1,
-            name: self.name.clone(),
-            plan: self.plan_id(),
-            namespace: namespace.to_owned(),
-            author: self.author.name.clone(),
-            time_ms: self.began.unix_ms(),
-            ..Manifest::default()
+    pub fn new(cluster: &Arc<Cluster>, plan: BackupPlan) -> Run {
+        let shelf = Arc::new(ClusterShelf::new(cluster, &plan.spec.destination));
+        let found = Destination::find(cluster, shelf.name()).unwrap_or_default();
+        let place = destination::place(&found.spec);
+        Run {
+            place,
+            cluster: Arc::clone(cluster),
+            status: plan.status.clone().into(),
+            plan,
+            shelf,
+            parts: Mutex::default(),
         }
     }
 
-    pub fn may(&self, right: Right) -> bool {
-        self.cluster.chain.access.check(&self.author, &[right]).is_ok()
+    /// The backup has the rights that this user has now.
+    pub fn author(&self) -> Attempt<User> {
+        author::user_of(&self.cluster, &self.plan.metadata)
     }
 
     pub fn count(&self, counter: Arc<AtomicU64>, total_bytes: u64) {
@@ -86,10 +72,92 @@ impl Run {
     }
 
     /// The bytes that are read, and those of all claims that have begun.
-    pub fn progress(&self) -> (u64, u64) {
+    fn progress(&self) -> (u64, u64) {
         let parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
-        let done = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let done_bytes = parts.iter().map(|(counter, _)| done(counter)).sum();
-        (done_bytes, parts.iter().map(|(counter, total)| done(counter).max(*total)).sum())
+        // A node also counts its second pass.
+        let done_bytes = parts.iter().map(|(counter, total)| counter.load(Ordering::Relaxed).min(*total)).sum();
+        (done_bytes, parts.iter().map(|(_, total)| total).sum())
+    }
+
+    /// Writes what the attempt does, or waits for.
+    pub async fn show_progress(&self) {
+        let mut written = self.status.lock().await;
+        let steps = self.shelf.steps().into_iter().take(SHOWN_STEPS).map(|(namespace, step)| {
+            if namespace == self.plan.metadata.namespace {
+                step.to_string()
+            } else {
+                format!("namespace {namespace}: {step}")
+            }
+        });
+        let mut words: Vec<String> = steps.collect();
+        let mut status = written.clone();
+        if status.phase == Phase::Copying {
+            status.unfinished = crate::decide::plan::unfinished(&written).to_owned();
+            words.insert(0, format!("backup {} is being made", status.unfinished));
+            (status.done_bytes, status.total_bytes) = self.progress();
+        } else if words.is_empty() {
+            return;
+        } else {
+            status.phase = Phase::Waiting;
+        }
+        status.message = words.join("; ");
+        if status != *written && self.cluster.write_status(self.plan.kind(), &self.plan.metadata, &status).await.is_ok()
+        {
+            *written = status;
+        }
+    }
+}
+
+impl Origin for Run {
+    fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let nodes = [claim.node().unwrap_or_default()];
+            let copies = [CopyName::of(claim)];
+            let asked = self.cluster.while_heard(&nodes, Agent::inspect(&self.cluster.tunnels, nodes[0], &copies, 0));
+            let answer = tokio::time::timeout(PROBE_TIMEOUT, asked).await;
+            matches!(answer, Ok(Ok(found)) if found.claims.iter().all(|claim| claim.exists))
+        })
+    }
+
+    fn permit(&self, namespace: &str) -> Attempt<()> {
+        let kind = self.plan.kind();
+        let own = &self.plan.metadata.namespace;
+        let mut rights = vec![Right { namespace: own.clone(), ..Right::new("create", kind.group(), kind.plural()) }];
+        if namespace.is_empty() {
+            rights.push(Right::new("create", kind.group(), "stores"));
+            rights.push(Right::new("export", kind.group(), "clusterkeys"));
+        } else {
+            rights.push(objects::right_to_read("", Kind::PersistentVolumeClaim.plural(), namespace));
+        }
+        let allowed = self.cluster.chain.access.check(&self.author()?, &rights);
+        allowed.map_err(|status| Setback::Fail(format!("the plan's author lacks a right: {}", status.message())))?;
+        Destination::check_use(&self.cluster, self.shelf.name(), own)
+    }
+
+    fn begin(&self, status: PlanStatus) -> BoxFuture<'_, Attempt<()>> {
+        Box::pin(async move {
+            Destination::mark_used(&self.cluster, self.shelf.name(), &self.place).await?;
+            let mut written = self.status.lock().await;
+            *written = PlanStatus { done_bytes: 0, total_bytes: 0, ..status };
+            self.cluster.write_status(self.plan.kind(), &self.plan.metadata, &*written).await
+        })
+    }
+
+    fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, Attempt<()>> {
+        Box::pin(async move {
+            let _step = self.shelf.step(pod.namespace(), "a hook runs");
+            exec::run_hook(self, hook, pod).await
+        })
+    }
+
+    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>> {
+        Box::pin(claims::save(self, job))
+    }
+
+    fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>> {
+        match manifest.namespace.is_empty() {
+            true => Box::pin(store::save(self, into, manifest)),
+            false => Box::pin(objects::save(self, into, manifest)),
+        }
     }
 }

@@ -3,27 +3,30 @@
 use std::io::{Cursor, Read};
 
 use bytes::Bytes;
-use minipod_backup::Manifest;
+use minipod_backup::{Manifest, namespace_password};
 use minipod_component_base::{blocking_pipe::Reader, report::chain};
 use minipod_identity::cluster_keys;
-use minipod_proto::data_kinds::{KEYS_FILE, PASSWORDS_FILE, STORE_FILE};
+use minipod_proto::{
+    Kind,
+    data_kinds::{KEYS_FILE, PASSWORDS_FILE, STORE_FILE},
+};
 use tokio::sync::mpsc;
 
 use super::run::Run;
 use crate::{
-    cluster::blocking,
+    protect::LockedRepository,
     setback::{Attempt, Setback},
 };
 
 /// The pieces of the store's snapshot that wait to be saved.
 const QUEUED_PIECES: usize = 16;
 
-pub async fn save(run: &Run, manifest: Manifest) -> Attempt<()> {
+pub async fn save(run: &Run, into: &LockedRepository, manifest: Manifest) -> Attempt<Manifest> {
     let cluster = &*run.cluster;
-    let _turn = cluster.turn(vec![run.destination.turn_name("")]).await;
-    let repository = run.destination.create_repository(cluster, "").await?;
-    let passwords: String =
-        manifest.namespaces.iter().map(|it| format!("{it} {}\n", run.destination.password(it).0)).collect();
+    // A namespace that this backup lacks may have earlier ones.
+    let namespaces = cluster.cache().all(Kind::Namespace);
+    let line = |namespace: &str| format!("{namespace} {}\n", namespace_password(&into.password.0, namespace));
+    let passwords: String = namespaces.iter().map(|entry| line(&entry.key)).collect();
     let (store, store_pieces) = mpsc::channel(QUEUED_PIECES);
     let (keys, key_pieces) = mpsc::channel(2);
     let files: Vec<(String, Box<dyn Read + Send>)> = vec![
@@ -48,5 +51,6 @@ pub async fn save(run: &Run, manifest: Manifest) -> Attempt<()> {
         let _ = keys.send(Bytes::new()).await;
         Attempt::Ok(())
     };
-    tokio::try_join!(feed, blocking(move || repository.finish(&manifest, files))).map(drop)
+    tokio::try_join!(feed, into.call(move |repository| repository.finish(&manifest, files)))
+        .map(|((), written)| written)
 }

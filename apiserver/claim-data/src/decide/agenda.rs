@@ -7,30 +7,36 @@ use minipod_proto::{
     Kind, Resource,
     claim_data::{DataRecord, KEEP_SECONDS, Spare},
     claims::Directory,
-    data_kinds::{self, BackupPlan, Phase, Progress, Typed},
+    data_kinds::{self, BackupDestination, BackupPlan, Phase, Progress, Typed},
     node_loss::is_marked_silent,
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 use minipod_volume_binding::LEAVE_CLAIMS;
 use serde::de::IgnoredAny;
 
-use super::record::{may_be_last, needs_retiring};
+use super::{
+    plan,
+    record::{is_kept_too_long, may_be_last, needs_retiring},
+};
+use crate::destination::{USED_PLACE, place};
 
 /// A failed move of a drain or a failover is kept for this long. The next one has the same name, and so has to wait.
 const AUTOMATIC_RETRY_SECONDS: i64 = 60;
-/// The longest pause after failed backups of a schedule. The first one is a minute.
-const MAX_BACKUP_PAUSE_SECONDS: i64 = 3_600;
-/// The pause after a failed attempt of a single backup, for which a user waits.
-const SINGLE_BACKUP_PAUSE_SECONDS: i64 = 5;
+/// The time between two cares of a destination, and that after a failed one.
+const CARE_SECONDS: i64 = 24 * 3_600;
+const CARE_RETRY_SECONDS: i64 = 3 * 3_600;
+/// The clocks of two API servers may differ by this much.
+const SKEW_MS: i64 = 2_000;
 
 /// The kinds whose changes can change the agenda.
-pub const KINDS: [Kind; 6] = [
+pub const KINDS: [Kind; 7] = [
     Kind::PersistentVolumeClaim,
     Kind::Node,
     Kind::VolumeMove,
     Kind::VolumeRestore,
     Kind::BackupPlan,
     Kind::ClusterBackupPlan,
+    Kind::BackupDestination,
 ];
 
 /// One object, and what to do with it.
@@ -59,6 +65,8 @@ pub enum Action {
     Backup,
     /// Reports that a plan's backup is overdue.
     ReportOverdue,
+    /// Checks and prunes the repositories of a destination.
+    Care,
     /// Brings the standby copy of a claim up to date.
     RenewStandby,
     /// Ends a hold that nobody needs, and retires or deletes spare copies.
@@ -80,7 +88,7 @@ pub fn only_looks(action: Action) -> bool {
 }
 
 /// All jobs that the objects of the cluster need, now or later.
-pub fn agenda(view: &dyn View) -> Vec<Due> {
+pub fn agenda(view: &dyn View, now_ms: i64) -> Vec<Due> {
     let mut all = Vec::new();
     let mut add = |action, kind, key: String, uid: &str, due_ms| {
         all.push((Job { action, kind, key, uid: uid.to_owned() }, due_ms));
@@ -96,43 +104,43 @@ pub fn agenda(view: &dyn View) -> Vec<Due> {
             }
             let is_retried = status.phase == Phase::Failed && metadata.labels.contains_key(data_kinds::CAUSE);
             let kept = if is_retried { AUTOMATIC_RETRY_SECONDS } else { KEEP_SECONDS };
-            add(Action::Expire, kind, object.key(), &metadata.uid, after(status.finished_at, kept));
+            add(Action::Expire, kind, object.key(), &metadata.uid, after(status.finished_at, kept, now_ms));
         }
     }
     for kind in data_kinds::PLAN_KINDS {
         for object in view.list(kind, "") {
-            for (action, due_ms) in BackupPlan::read(&object).as_ref().map(of_plan).unwrap_or_default() {
+            for (action, due_ms) in
+                BackupPlan::read(&object).map(|read| plan::jobs(view, &read, now_ms)).unwrap_or_default()
+            {
                 add(action, kind, object.key(), &object.meta().uid, due_ms);
             }
         }
     }
+    for object in view.list(Kind::BackupDestination, "") {
+        if let Some(due_ms) = BackupDestination::read(&object).and_then(|read| care_at_ms(&read, now_ms)) {
+            add(Action::Care, Kind::BackupDestination, object.key(), &object.meta().uid, due_ms);
+        }
+    }
     for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {
-        for (action, due_ms) in of_claim(view, claim, &running) {
+        for (action, due_ms) in of_claim(view, claim, &running, now_ms) {
             add(action, Kind::PersistentVolumeClaim, claim.key(), claim.uid(), due_ms);
         }
     }
     all
 }
 
-fn after(time: Option<Time>, seconds: i64) -> i64 {
-    time.map_or(0, |time| time.plus_seconds(seconds).unix_ms())
+/// The end of a pause that has begun at `time`. If that lies in the future, a clock was wrong, and the pause is over.
+pub(super) fn after(time: Option<Time>, seconds: i64, now_ms: i64) -> i64 {
+    time.filter(|time| time.unix_ms() <= now_ms + SKEW_MS).map_or(0, |time| time.plus_seconds(seconds).unix_ms())
 }
 
-fn of_plan(plan: &BackupPlan) -> Vec<(Action, i64)> {
-    let status = &plan.status;
-    if plan.spec.schedule.is_empty() {
-        return vec![match status.phase.is_finished() && status.observed_generation == plan.metadata.generation {
-            true => (Action::Expire, after(status.finished_at, KEEP_SECONDS)),
-            false => (Action::Backup, after(status.finished_at, SINGLE_BACKUP_PAUSE_SECONDS)),
-        }];
-    }
-    if status.observed_generation != plan.metadata.generation {
-        return vec![(Action::Schedule, 0)];
-    }
-    let Some(due) = status.due_at else { return Vec::new() };
-    let pause_seconds = (30_i64 << status.failures.min(10)).min(MAX_BACKUP_PAUSE_SECONDS);
-    let retry_ms = after(status.finished_at.filter(|_| status.phase == Phase::Failed), pause_seconds);
-    vec![(Action::Backup, due.unix_ms().max(retry_ms)), (Action::ReportOverdue, after(plan.overdue_at(), 1))]
+/// A cluster that only restores from a destination leaves its care to the cluster that writes there.
+fn care_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64> {
+    let record = destination.care();
+    let seconds = if record.problem.is_empty() { CARE_SECONDS } else { CARE_RETRY_SECONDS };
+    let last = record.cared_at.or(destination.metadata.creation_timestamp);
+    let is_used = destination.metadata.annotations.get(USED_PLACE) == Some(&place(&destination.spec));
+    is_used.then(|| after(last, seconds, now_ms))
 }
 
 /// Whether a node exists and is heard.
@@ -147,7 +155,7 @@ pub fn is_drained(view: &dyn View, node: &str) -> bool {
 }
 
 /// `running` has the uids of the moves and restores that have not finished.
-fn of_claim(view: &dyn View, claim: &Claim, running: &BTreeSet<String>) -> Vec<(Action, i64)> {
+fn of_claim(view: &dyn View, claim: &Claim, running: &BTreeSet<String>, now_ms: i64) -> Vec<(Action, i64)> {
     let data = claim.data();
     if let Some(hold) = &data.hold {
         return Vec::from_iter((!running.contains(&hold.by)).then_some((Action::Tidy, 0)));
@@ -158,10 +166,11 @@ fn of_claim(view: &dyn View, claim: &Claim, running: &BTreeSet<String>) -> Vec<(
     let has_directory = matches!(claim.directory(), Directory::At(_));
     let is_whole = has_directory && !claim.is_lost() && claim.node().is_some_and(|node| is_heard(view, node));
     let tidy_ms = data.spares.iter().filter_map(|spare| tidy_at_ms(view, spare, is_whole)).min();
+    let tidy_ms = data.spares.iter().any(|spare| is_kept_too_long(spare, now_ms)).then_some(0).or(tidy_ms);
     let mut jobs = Vec::from_iter(tidy_ms.map(|due_ms| (Action::Tidy, due_ms)));
     jobs.extend((!data.untold_losses.is_empty()).then_some((Action::TellLosses, 0)));
     if is_whole {
-        jobs.extend(renew_at_ms(&data).map(|due_ms| (Action::RenewStandby, due_ms)));
+        jobs.extend(renew_at_ms(claim, &data, now_ms).map(|due_ms| (Action::RenewStandby, due_ms)));
         if data.policy.is_some_and(|policy| policy.move_on_drain) && is_drained(view, claim.node().unwrap_or_default())
         {
             jobs.push((Action::Drain, 0));
@@ -173,9 +182,11 @@ fn of_claim(view: &dyn View, claim: &Claim, running: &BTreeSet<String>) -> Vec<(
 }
 
 /// A round begins after half of the wanted age, so that it may take the other half.
-fn renew_at_ms(data: &DataRecord) -> Option<i64> {
+fn renew_at_ms(claim: &Claim, data: &DataRecord, now_ms: i64) -> Option<i64> {
     let pause_ms = i64::from(data.standby_policy()?.max_age_seconds) * 500;
-    Some(data.standby.as_ref().map_or(0, |copy| copy.time_ms() + pause_ms))
+    let must_grow = claim.size_bytes() > claim.capacity_bytes() && claim.resize_problem().is_none();
+    let copy = data.standby.as_ref().filter(|copy| !must_grow && copy.time_ms() <= now_ms + SKEW_MS);
+    Some(copy.map_or(0, |copy| copy.time_ms() + pause_ms))
 }
 
 /// When a spare copy needs the next step. `is_whole` says whether the claim's own directory is known to be there.

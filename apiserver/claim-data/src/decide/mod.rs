@@ -1,8 +1,13 @@
 //! The decisions about claims' data. They read a `View` of the cluster, and do no I/O.
 
 pub mod agenda;
+pub mod content;
+pub mod disk;
 pub mod group;
+pub mod images;
+pub mod plan;
 pub mod proof;
 pub mod record;
+pub mod restore;
 pub mod retention;
 pub mod target;

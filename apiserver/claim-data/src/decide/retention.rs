@@ -1,28 +1,95 @@
 //! Chooses the backups that a schedule deletes.
+//!
+//! The plan's numbers count for each claim by itself, so backups that lack a claim never push out those that have it.
+//! The order of backups is that of their sequence numbers. Their times only say to which day they belong.
 
 use std::collections::BTreeSet;
 
-use minipod_backup::Manifest;
+use minipod_backup::{ClaimCopy, Manifest};
+use minipod_controllers::cron_job;
+use minipod_proto::{
+    Resource,
+    data_kinds::{BackupPlan, PlanSpec},
+    v1::{PersistentVolumeClaim as Claim, Time},
+};
 
-/// The backups of a plan beyond the newest `keep` whole ones. `all` has the oldest first. `plan` is its kind and name.
-///
-/// A backup of the cluster is partial if a namespace has failed. It does not count, and goes when a whole one follows.
-pub fn expired<'a>(all: &'a [Manifest], plan: &str, keep: usize) -> Vec<&'a Manifest> {
-    let mut whole = 0;
-    let own = all.iter().rev().filter(|backup| plan_of(backup) == plan);
-    let is_expired = |backup: &&Manifest| {
-        let is_broken = backup.is_partial && backup.namespace.is_empty();
-        let is_expired = whole >= if is_broken { 1 } else { keep };
-        whole += usize::from(!is_broken);
-        is_expired
-    };
-    own.filter(is_expired).collect()
+use super::content::awaits_data;
+
+const DEFAULT_KEEP: u32 = 7;
+
+/// The names of a plan's backups in one repository that nothing needs any more. `all` has the oldest first. `claims`
+/// are those of the repository's namespace. The `pinned` backups stay in any case.
+pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &BTreeSet<String>) -> Vec<String> {
+    if plan.spec.schedule.is_empty() {
+        return Vec::new();
+    }
+    let plan_name = format!("{}/{}", plan.kind(), plan.metadata.name);
+    let own: Vec<&Manifest> = all.iter().rev().filter(|backup| plan_of(backup) == plan_name).collect();
+    // A part of a cluster's backup stays with that backup, which the caller pins.
+    let wholes = own.iter().copied().filter(|backup| backup.namespace == plan.metadata.namespace);
+    // A damaged backup pushes out no good one. It has its full time too, because its files may be away only for a while.
+    let mut kept = choose(&plan.spec, wholes.clone());
+    kept.extend(choose(&plan.spec, wholes.clone().filter(|backup| backup.damage.is_none())));
+    kept.extend(wholes.filter(|backup| is_complete(backup)).take(1).map(name_of));
+    for claim in claims {
+        let copies = copies_of(all, claim.name());
+        let newest_checked = copies.iter().position(|(_, copy)| copy.sequence > 0 && copy.damage.is_none());
+        let irreplaceable = newest_checked.filter(|_| !awaits_data(claim)).map_or(copies.len(), |found| found + 1);
+        kept.extend(copies[..irreplaceable].iter().map(|(backup, _)| name_of(backup)));
+        let is_chosen = plan.spec.claims.is_empty() || own.first().is_some_and(|last| concerns(last, claim.name()));
+        if is_chosen && !plan.spec.excludes(claim.namespace(), claim.name()) {
+            let good = copies.iter().filter(|(backup, copy)| copy.damage.is_none() && plan_of(backup) == plan_name);
+            kept.extend(choose(&plan.spec, good.map(|(backup, _)| *backup)));
+        }
+    }
+    let names = own.into_iter().map(name_of);
+    names.filter(|name| !kept.contains(name) && !pinned.contains(*name)).map(str::to_owned).collect()
 }
 
-/// The newest backup of each of these claims. It stays, however old it is: a lost claim is in no later backup.
-pub fn last_of_claims<'a>(all: &'a [Manifest], claims: &[String]) -> BTreeSet<&'a str> {
-    let newest = |name: &String| all.iter().rev().find(|backup| backup.claims.iter().any(|it| it.name == *name));
-    claims.iter().filter_map(newest).map(|backup| backup.name.as_str()).collect()
+/// The backups that the plan's numbers ask for.
+fn choose<'a>(spec: &PlanSpec, newest_first: impl Iterator<Item = &'a Manifest>) -> BTreeSet<&'a str> {
+    let by_age = [spec.keep_daily, spec.keep_weekly, spec.keep_monthly];
+    let newest = spec.keep.unwrap_or(if by_age.iter().any(Option::is_some) { 1 } else { DEFAULT_KEEP });
+    let timetable = super::plan::timetable(spec);
+    let mut rules = by_age.map(|count| (count.unwrap_or(0) as usize, BTreeSet::new()));
+    let mut kept = BTreeSet::new();
+    for (position, backup) in (0..).zip(newest_first) {
+        let mut is_kept = position < newest;
+        let (day, month) = cron_job::local_day(&timetable, Time::from_unix_ms(backup.time_ms));
+        // Day 0 was a Thursday.
+        for ((count, seen), period) in rules.iter_mut().zip([day, (day + 3).div_euclid(7), month.into()]) {
+            is_kept |= seen.len() < *count && seen.insert(period);
+        }
+        kept.extend(is_kept.then(|| name_of(backup)));
+    }
+    kept
+}
+
+/// All copies of a claim with their backups, the newest first. `all` has the oldest first.
+pub fn copies_of<'a>(all: &'a [Manifest], claim: &str) -> Vec<(&'a Manifest, &'a ClaimCopy)> {
+    let copies = all.iter().rev().flat_map(|backup| backup.claims.iter().map(move |copy| (backup, copy)));
+    let mut copies: Vec<_> = copies.filter(|(_, copy)| copy.name == claim).collect();
+    copies.sort_by_key(|(_, copy)| std::cmp::Reverse(copy.sequence));
+    copies
+}
+
+fn name_of(backup: &Manifest) -> &str {
+    &backup.name
+}
+
+fn concerns(backup: &Manifest, claim: &str) -> bool {
+    backup.claims.iter().map(|copy| &copy.name).chain(&backup.missing).any(|name| name == claim)
+}
+
+/// Whether the backup's files or one of its claims are known to be damaged.
+pub fn is_damaged(backup: &Manifest) -> bool {
+    backup.damage.is_some() || backup.claims.iter().any(|copy| copy.damage.is_some())
+}
+
+/// Whether the backup has all that its plan asked for, as far as its own repository shows.
+pub fn is_complete(backup: &Manifest) -> bool {
+    let lacks_namespace = backup.is_partial && backup.namespace.is_empty();
+    backup.missing.is_empty() && !lacks_namespace && !is_damaged(backup)
 }
 
 /// The kind and name of a backup's plan. The manifest has the plan's uid after them.

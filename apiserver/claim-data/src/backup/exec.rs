@@ -5,11 +5,9 @@ use std::{sync::Arc, time::Duration};
 use futures_util::StreamExt;
 use minipod_apiserver_auth::table::Right;
 use minipod_apiserver_grpc::pod_access::{Outputs, PodAccessApi};
-use minipod_controllers::View;
 use minipod_proto::{
-    Kind, Phase, Resource,
+    Resource,
     data_kinds::Hook,
-    selector::LabelSelector,
     v1::{ExecStart, Pod, exec_frame::Frame},
 };
 
@@ -20,24 +18,12 @@ const DEFAULT_TIMEOUT_SECONDS: u32 = 300;
 /// A message has this much of the end of a failed program's standard error.
 const SHOWN_BYTES: usize = 300;
 
-pub async fn run_all(run: &Run) -> Attempt<()> {
-    for (index, hook) in run.plan.spec.hooks.iter().enumerate() {
-        let selector = LabelSelector::from_message(&hook.selector).map_err(|error| Setback::Fail(error.to_string()))?;
-        let selected = run.cluster.cache().select(Kind::Pod, &run.plan.metadata.namespace, &selector);
-        let pods = selected.iter().filter_map(|object| object.as_pod());
-        let pods: Vec<Pod> =
-            pods.filter(|pod| pod.phase() == Phase::Running && !pod.is_terminating()).cloned().collect();
-        if pods.is_empty() {
-            return Err(Setback::Retry(format!("spec.hooks[{index}]: no running pod has the labels {selector}")));
-        }
-        for pod in &pods {
-            let seconds = hook.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS);
-            let ran = tokio::time::timeout(Duration::from_secs(seconds.into()), run_in(run, hook, pod)).await;
-            let ran = ran.unwrap_or_else(|_| Err(Setback::Fail(format!("it has not ended within {seconds} s"))));
-            ran.map_err(|setback| setback.about(&format!("spec.hooks[{index}] in pod {}", pod.name())))?;
-        }
-    }
-    Ok(())
+pub async fn run_hook(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
+    let seconds = hook.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS);
+    let nodes = [pod.node_name().unwrap_or_default()];
+    let program = run.cluster.while_heard(&nodes, run_in(run, hook, pod));
+    let ran = tokio::time::timeout(Duration::from_secs(seconds.into()), program).await;
+    ran.unwrap_or_else(|_| Err(Setback::Fail(format!("it has not ended within {seconds} s"))))
 }
 
 async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
@@ -49,7 +35,8 @@ async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
         name: name.clone(),
         ..Right::new("create", "", "pods")
     };
-    run.cluster.chain.access.check(&run.author, &[right])?;
+    let author = run.author()?;
+    run.cluster.chain.access.check(&author, &[right])?;
     let start = ExecStart {
         namespace,
         pod: name,
@@ -59,7 +46,7 @@ async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
     };
     let pods = PodAccessApi::new(Arc::clone(&run.cluster.chain), Arc::clone(&run.cluster.tunnels));
     let outputs = Outputs { stdout: true, stderr: true, tty: false };
-    let mut frames = pods.open_exec(&run.author, start, outputs, futures_util::stream::pending()).await?;
+    let mut frames = pods.open_exec(&author, start, outputs, futures_util::stream::pending()).await?;
     let mut errors = Vec::new();
     while let Some(frame) = frames.next().await {
         match frame?.frame {

@@ -1,0 +1,111 @@
+//! Lets a node save a group of claims.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+use minipod_backup::ClaimCopy;
+use minipod_proto::{
+    Resource,
+    claim_work::{BackupSource, CopyName, Report, Work},
+    v1::PersistentVolumeClaim as Claim,
+};
+
+use super::run::Run;
+use crate::{
+    agent::{Agent, wrong_answer},
+    cluster::{at_step, reading_turns},
+    decide::{plan, retention::copies_of},
+    protect::ClaimsJob,
+    setback::{Attempt, Setback},
+};
+
+/// Time limit for measuring a claim, which only the display of the progress needs.
+const MEASURE_MS: u64 = 2_000;
+const DEFAULT_MAX_PAUSE_SECONDS: u32 = 30;
+/// A node that reads no byte for this long hangs. Agents of earlier releases count nothing in their second pass.
+const STALLED: Duration = Duration::from_secs(6 * 3_600);
+/// Pause between two looks at the progress and at the plan.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
+    let cluster = &*run.cluster;
+    let namespace = job.claims.first().map_or("", Resource::namespace);
+    let _step = run.shelf.step(namespace, "a move, a restore or another backup uses a claim");
+    let _turn = cluster.turn(reading_turns(job.claims)).await;
+    let _step = run.shelf.step(namespace, "a node reads claims");
+    // The claims may have moved while earlier groups were saved. If one is gone, the next attempt leaves it out.
+    let present = job.claims.iter().map(|seen| cluster.claim(namespace, seen.name()));
+    let claims = present.collect::<Attempt<Vec<Claim>>>().map_err(|gone| Setback::Retry(gone.message().to_owned()))?;
+    let node = claims.first().and_then(Claim::node).unwrap_or_default();
+    let copies: Vec<CopyName> = claims.iter().map(CopyName::of).collect();
+    let sources: Vec<BackupSource> = copies.iter().map(|claim| source(run, &job, claim, node)).collect();
+    let work = Work::Backup {
+        claims: sources.clone(),
+        backup: job.backup.to_owned(),
+        password: job.into.password.clone(),
+        max_pause_ms: u64::from(run.plan.spec.max_pause_seconds.unwrap_or(DEFAULT_MAX_PAUSE_SECONDS)) * 1_000,
+    };
+    let nodes = [node];
+    let report = cluster.while_heard(&nodes, async {
+        let found = Agent::inspect(&cluster.tunnels, node, &copies, MEASURE_MS).await.map_err(Setback::passing)?;
+        if found.claims.iter().any(|claim| !claim.exists) {
+            return Err(Setback::Retry(format!("node {node} does not have the claim's directory")));
+        }
+        let mut agent = Agent::start(&cluster.tunnels, node, &work).await.map_err(Setback::passing)?;
+        run.count(Arc::clone(&agent.progress), found.claims.iter().map(|claim| claim.bytes).sum());
+        agent.serve(Arc::clone(&job.into.files));
+        at_step("saving", &run.plan.metadata.name).await;
+        until_report(run, &mut agent).await
+    });
+    let Some(Report::Saved { time_ms, snapshots }) = report.await? else { return Err(wrong_answer(node)) };
+    // A directory that the claim has left lacks the writes on the new node.
+    cluster.registry().catch_up().await?;
+    let has_stayed =
+        |seen: &Claim| cluster.claim(namespace, seen.name()).is_ok_and(|now| now.copy_id() == seen.copy_id());
+    if snapshots.len() != copies.len() || !claims.iter().all(has_stayed) {
+        return Err(Setback::Wait("it has moved during its backup".to_owned()));
+    }
+    let saved = sources.into_iter().zip(snapshots).map(|(source, saved)| ClaimCopy {
+        name: source.claim.name,
+        uid: source.claim.uid,
+        node: node.to_owned(),
+        snapshot: saved.snapshot,
+        time_ms,
+        bytes: saved.bytes,
+        files: saved.files,
+        disk_bytes: saved.disk_bytes,
+        // An agent of an earlier release reports no such number, and leaves nothing out.
+        excluded: if saved.disk_bytes.is_some() { source.exclude } else { Vec::new() },
+        ..ClaimCopy::default()
+    });
+    Ok(saved.collect())
+}
+
+fn source(run: &Run, job: &ClaimsJob<'_>, claim: &CopyName, node: &str) -> BackupSource {
+    let mut earlier = copies_of(job.earlier, &claim.name).into_iter().map(|(_, copy)| copy);
+    let parent = earlier.find(|copy| copy.uid == claim.uid && copy.node == node);
+    BackupSource {
+        claim: claim.clone(),
+        parent: parent.map(|copy| copy.snapshot.clone()),
+        exclude: run.plan.spec.excluded_paths(&claim.namespace, &claim.name),
+    }
+}
+
+/// A slow part of the cluster's backup outlives its job, so it has to notice the end of its plan by itself.
+async fn until_report(run: &Run, agent: &mut Agent) -> Attempt<Option<Report>> {
+    let (mut seen_bytes, mut since) = (0, Instant::now());
+    while plan::exists(run.cluster.cache(), &run.plan) {
+        if let Ok(report) = tokio::time::timeout(LOOK_EVERY, agent.next()).await {
+            return report;
+        }
+        let bytes = agent.progress.load(Ordering::Relaxed);
+        if bytes != seen_bytes {
+            (seen_bytes, since) = (bytes, Instant::now());
+        } else if since.elapsed() > STALLED {
+            return Err(Setback::Retry(format!("its node has read nothing for {} hours", STALLED.as_secs() / 3_600)));
+        }
+    }
+    Err(Setback::Retry("the plan is deleted".to_owned()))
+}

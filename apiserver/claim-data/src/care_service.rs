@@ -1,0 +1,83 @@
+//! The gRPC service BackupCare. Every API server answers it.
+
+use minipod_component_base::grpc_service;
+use minipod_proto::v1::{
+    BackupName, DestinationNames, DestinationUsage, PrunedRepository, VerifiedBackups, VerifyBackupsRequest,
+    backup_care_server, destination_usage,
+};
+use tonic::{Request, Response, Status};
+
+use crate::{
+    destination::{Destination, used_bytes},
+    protect,
+    service::ClaimDataApi,
+};
+
+grpc_service! {
+    impl backup_care_server::BackupCare for ClaimDataApi {
+        fn destinations(BackupName) -> DestinationNames;
+        fn usage(BackupName) -> DestinationUsage;
+        fn verify(VerifyBackupsRequest) -> VerifiedBackups;
+        fn prune(BackupName) -> PrunedRepository;
+    }
+}
+
+impl ClaimDataApi {
+    async fn has_repository(&self, request: &BackupName) -> Result<bool, Status> {
+        Ok(self.open(request).await?.repository(&request.namespace).await?.is_some())
+    }
+
+    async fn destinations(&self, request: Request<BackupName>) -> Result<Response<DestinationNames>, Status> {
+        self.0.registry().catch_up().await?;
+        Ok(Response::new(DestinationNames { names: Destination::names_for(&self.0, &request.get_ref().namespace) }))
+    }
+
+    async fn usage(&self, request: Request<BackupName>) -> Result<Response<DestinationUsage>, Status> {
+        let request = request.into_inner();
+        let destination = self.open(&request).await?;
+        let mut namespaces = vec![request.namespace.clone()];
+        if request.namespace.is_empty() {
+            namespaces.extend(destination.namespaces(&self.0).await?);
+        }
+        let mut repositories = Vec::new();
+        for namespace in namespaces {
+            let used_bytes = match used_bytes(destination.files(&namespace)).await {
+                // One repository that cannot be read must not hide the others. Its check reports the failure.
+                Err(_) if namespace != request.namespace => 0,
+                used => used?,
+            };
+            let limit_bytes = destination.limit_bytes(&namespace).unwrap_or(0);
+            repositories.push(destination_usage::Repository { namespace, used_bytes, limit_bytes });
+        }
+        Ok(Response::new(DestinationUsage { repositories }))
+    }
+
+    async fn verify(&self, request: Request<VerifyBackupsRequest>) -> Result<Response<VerifiedBackups>, Status> {
+        let VerifyBackupsRequest { repository, percent } = request.into_inner();
+        let repository = repository.unwrap_or_default();
+        let Ok(percent @ 0..=100) = u8::try_from(percent) else {
+            return Err(Status::invalid_argument(format!("percent: {percent}: want 0 to 100")));
+        };
+        if !self.has_repository(&repository).await? {
+            return Ok(Response::new(VerifiedBackups::default()));
+        }
+        let shelf = self.shelf_to_change(&repository).await?;
+        let found = protect::verify(&shelf, &repository.namespace, percent).await?;
+        Ok(Response::new(VerifiedBackups {
+            read_bytes: found.read_bytes,
+            stored_bytes: found.stored_bytes,
+            damaged_files: found.damaged_files,
+            backups: protect::summaries(&shelf, &repository.namespace).await?,
+        }))
+    }
+
+    async fn prune(&self, request: Request<BackupName>) -> Result<Response<PrunedRepository>, Status> {
+        let request = request.into_inner();
+        if !self.has_repository(&request).await? {
+            return Ok(Response::new(PrunedRepository::default()));
+        }
+        let pruned = protect::prune(&self.shelf_to_change(&request).await?, &request.namespace).await?;
+        let minipod_backup::Pruned { freed_bytes, used_bytes, held_bytes } = pruned;
+        Ok(Response::new(PrunedRepository { freed_bytes, used_bytes, held_bytes }))
+    }
+}

@@ -1,0 +1,107 @@
+//! Chooses the claims that a backup of a namespace saves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_backup::Manifest;
+use minipod_controllers::View;
+use minipod_proto::{
+    Kind, Phase, Resource, claims::Directory, data_kinds::PlanSpec, v1::PersistentVolumeClaim as Claim,
+};
+
+use super::group::{Group, is_ephemeral};
+
+/// The claims of one namespace, as a plan sees them.
+#[derive(Default)]
+pub struct BackupContent {
+    /// The claims with data, in the groups that are saved as of one instant.
+    pub groups: Vec<Group>,
+    /// The claims that belong into the backup but have no data now, each with a sentence.
+    pub absent: BTreeMap<String, String>,
+    /// A sentence for each other claim that the backup lacks.
+    pub notes: Vec<String>,
+}
+
+/// The claims of a namespace. The empty namespace stands for all.
+pub fn claims_of(view: &dyn View, namespace: &str) -> Vec<Claim> {
+    view.list(Kind::PersistentVolumeClaim, namespace).iter().filter_map(|object| object.as_claim().cloned()).collect()
+}
+
+/// Whether a claim has no data until somebody restores it. Its backups and their retention rest meanwhile.
+pub fn awaits_data(claim: &Claim) -> bool {
+    claim.is_directory() && !is_ephemeral(claim) && (claim.is_lost() || claim.data().awaits_restore)
+}
+
+/// Whether a plan names a claim of its namespaces, or takes it with all others.
+pub fn is_wanted(spec: &PlanSpec, claim: &Claim) -> bool {
+    let is_chosen = spec.claims.is_empty() || spec.claims.iter().any(|name| name == claim.name());
+    is_chosen && !spec.excludes(claim.namespace(), claim.name())
+}
+
+/// A deleted claim stays while a pod uses it. A backup may then be the last way to save its data.
+fn is_going(view: &dyn View, claim: &Claim) -> bool {
+    claim.meta().deletion_timestamp.is_some() && Group::of(view, vec![claim.clone()]).bound_pods().next().is_none()
+}
+
+fn why_no_data(view: &dyn View, claim: &Claim) -> Option<&'static str> {
+    if !claim.is_directory() {
+        Some("is no directory of a node")
+    } else if is_ephemeral(claim) {
+        Some("ends with its pod")
+    } else if claim.is_lost() {
+        Some("is Lost")
+    } else if claim.data().awaits_restore {
+        Some("waits for its restore")
+    } else {
+        is_going(view, claim).then_some("is being deleted")
+    }
+}
+
+impl BackupContent {
+    /// The content of a backup that begins now.
+    pub fn of(view: &dyn View, spec: &PlanSpec, namespace: &str) -> BackupContent {
+        let mut content = BackupContent::default();
+        let claims = claims_of(view, namespace);
+        for name in spec.claims.iter().filter(|name| claims.iter().all(|claim| claim.name() != *name)) {
+            content.absent.insert(name.clone(), format!("claim {namespace}/{name} not found"));
+        }
+        let mut taken = BTreeSet::new();
+        for claim in claims.iter().filter(|claim| is_wanted(spec, claim)) {
+            if let Some(reason) = why_no_data(view, claim) {
+                let sentence = format!("claim {} {reason}, so the backup lacks its data", claim.key());
+                if awaits_data(claim) || !spec.claims.is_empty() {
+                    content.absent.insert(claim.name().to_owned(), sentence);
+                } else if !is_ephemeral(claim) {
+                    content.notes.push(sentence);
+                }
+            } else if claim.node().is_some() && !taken.contains(claim.name()) {
+                let mut group = Group::around(view, claim, |other| {
+                    why_no_data(view, other).is_none()
+                        && !taken.contains(other.name())
+                        && !spec.excludes(namespace, other.name())
+                });
+                taken.extend(group.names());
+                // A node makes a claim's directory when the first pod starts. Until it reports that, it may have one.
+                let has_started = group.pods.iter().any(|pod| pod.phase() != Phase::Pending);
+                group.claims.retain(|claim| has_started || claim.directory() != Directory::NotMade);
+                content.groups.extend((!group.claims.is_empty()).then_some(group));
+            }
+        }
+        content
+    }
+
+    /// Leaves what a further attempt may add to a backup. It replaces no copy: the claim may be a new, empty one by now.
+    /// And it adds no claim whose pod has other claims in the backup, because they would be from two instants.
+    pub fn leave_missing(&mut self, earlier: &Manifest) {
+        self.groups.retain(|group| group.names().iter().all(|name| earlier.missing.contains(name)));
+        self.absent.retain(|name, _| earlier.missing.contains(name));
+        let pending: BTreeSet<String> = self.groups.iter().flat_map(Group::names).collect();
+        self.notes.clone_from(&earlier.left_out);
+        for name in &earlier.missing {
+            let subject = format!("claim {}/{name} ", earlier.namespace);
+            self.notes.retain(|note| !note.starts_with(&subject) && !note.starts_with(&format!("claim {name} ")));
+            if !pending.contains(name) {
+                self.absent.entry(name.clone()).or_insert(format!("{subject}was not saved, and has changed since"));
+            }
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! The times and the status of a backup plan. No stored time is trusted: a clock may have been ahead.
+
+use minipod_backup::Manifest;
+use minipod_controllers::{View, cron_job};
+use minipod_proto::{
+    claim_data::KEEP_SECONDS,
+    data_kinds::{BackupPlan, Phase, PlanSpec, PlanStatus},
+    v1::Time,
+};
+
+use super::{
+    agenda::{Action, after},
+    content::{awaits_data, claims_of, is_wanted},
+    retention::{is_complete, is_damaged},
+};
+use crate::setback::{Setback, mebibytes};
+
+/// The names of the cluster's backups begin so. No plan has a dot in its name, so no team's backup begins so.
+pub const CLUSTER_PREFIX: &str = "cluster.";
+/// The attempts of a plan without a schedule.
+const SINGLE_ATTEMPTS: u32 = 3;
+/// The pause after a failed attempt of a single backup, for which a user waits.
+const SINGLE_PAUSE_SECONDS: i64 = 5;
+/// The longest pause after failed backups of a schedule. The first one is a minute.
+const MAX_PAUSE_SECONDS: i64 = 3_600;
+/// A claim that has exceeded its pause is left out for this long. A daily schedule tries it each day.
+const TOO_SLOW_SECONDS: i64 = 20 * 3_600;
+/// The status has at most so many warnings. The backup's manifest has all.
+const MAX_WARNINGS: usize = 20;
+
+/// The fields that a plan shares with a CronJob.
+pub(super) fn timetable(spec: &PlanSpec) -> serde_json::Value {
+    let times = PlanSpec { schedule: spec.schedule.clone(), time_zone: spec.time_zone.clone(), ..PlanSpec::default() };
+    serde_json::json!(times)
+}
+
+/// The schedule's first time after `time`.
+pub fn next_time(plan: &BackupPlan, time: Time) -> Option<Time> {
+    cron_job::next_time(&timetable(&plan.spec), time)
+}
+
+/// The jobs of a plan, with their times in milliseconds since 1970.
+pub(super) fn jobs(view: &dyn View, plan: &BackupPlan, now_ms: i64) -> Vec<(Action, i64)> {
+    let status = &plan.status;
+    let is_seen = status.observed_generation == plan.metadata.generation;
+    if plan.spec.schedule.is_empty() {
+        return match status.phase.is_finished() && is_seen {
+            true => vec![(Action::Expire, after(status.finished_at, KEEP_SECONDS, now_ms))],
+            false if plan.spec.suspend => Vec::new(),
+            false => vec![(Action::Backup, after(status.finished_at, SINGLE_PAUSE_SECONDS, now_ms))],
+        };
+    }
+    let next = next_time(plan, Time::from_unix_ms(now_ms));
+    let is_too_far = status.due_at.zip(next).is_some_and(|(due, next)| due.unix_ms() > next.unix_ms());
+    if !is_seen || is_too_far || has_claims_back(view, plan) {
+        return vec![(Action::Schedule, 0)];
+    }
+    let Some((due, overdue)) = status.due_at.zip(plan.overdue_at()) else { return Vec::new() };
+    let failed_at = status.finished_at.filter(|_| status.phase == Phase::Failed);
+    let pause_seconds = (30_i64 << status.failures.min(10)).min(MAX_PAUSE_SECONDS);
+    // The pause after one claim's failures must not delay the next backup of the others.
+    let regular_ms = failed_at.and_then(|time| next_time(plan, time)).map_or(i64::MAX, |time| time.unix_ms());
+    let retry_ms = after(failed_at, pause_seconds, now_ms).min(regular_ms);
+    vec![(Action::Backup, due.unix_ms().max(retry_ms)), (Action::ReportOverdue, overdue.plus_seconds(1).unix_ms())]
+}
+
+fn has_claims_back(view: &dyn View, plan: &BackupPlan) -> bool {
+    plan.status.awaits_claims
+        && plan.status.phase == Phase::Succeeded
+        && !claims_of(view, "").iter().any(|claim| is_wanted(&plan.spec, claim) && awaits_data(claim))
+}
+
+/// The status after a change of the plan or of the clock. A backup that is due stays due.
+pub fn scheduled(view: &dyn View, plan: &BackupPlan, now: Time) -> PlanStatus {
+    let mut status = plan.status.clone();
+    status.due_at = status.due_at.filter(|due| due.unix_ms() <= now.unix_ms()).or_else(|| next_time(plan, now));
+    if status.observed_generation != plan.metadata.generation {
+        status.observed_generation = plan.metadata.generation;
+        // The change may have mended the cause of a failure, so the next attempt need not wait.
+        status.finished_at = status.finished_at.filter(|_| status.failures == 0);
+        status.too_slow.clear();
+        status.too_slow_at = None;
+    }
+    if has_claims_back(view, plan) {
+        status.awaits_claims = false;
+        status.restored_from.clear();
+    }
+    if plan.spec.suspend {
+        status.due_at = None;
+        status.phase = Phase::Waiting;
+        "the plan is suspended".clone_into(&mut status.message);
+    } else if let Some(due) = status.due_at.filter(|_| status.failures == 0 && status.phase != Phase::Copying) {
+        status.message = format!("the next backup is due at {due}");
+    }
+    status
+}
+
+/// The name of the backup that the plan has begun and not completed. Earlier releases have it only in the message.
+pub fn unfinished(status: &PlanStatus) -> &str {
+    let in_message = status.message.strip_prefix("backup ").and_then(|rest| rest.strip_suffix(" is being made"));
+    in_message.filter(|_| status.unfinished.is_empty()).unwrap_or(&status.unfinished)
+}
+
+/// The status at the start of an attempt, with the backup's name in `unfinished`. `all` are the backups in the plan's
+/// own repository.
+///
+/// An attempt adds to an unfinished backup until the schedule's next time, so that it repeats nothing.
+pub fn begun(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanStatus {
+    let mut status = PlanStatus { phase: Phase::Copying, ..plan.status.clone() };
+    let name = unfinished(&plan.status);
+    let stored = all.iter().find(|backup| backup.name == name);
+    let began = status.unfinished_at.or(stored.map(|backup| Time::from_unix_ms(backup.time_ms)));
+    let is_single = plan.spec.schedule.is_empty();
+    let is_current = began.is_some_and(|began| match next_time(plan, began) {
+        Some(next) => (began.seconds..next.seconds).contains(&now.seconds),
+        None => !plan.status.phase.is_finished(),
+    });
+    // An attempt adds nothing to the backup from which the cluster comes, to a damaged one, or to an earlier release's.
+    let is_closed = name == status.restored_from || stored.is_some_and(|old| is_damaged(old) || old.sequence == 0);
+    if is_current && (!is_closed || stored.is_some_and(is_complete)) {
+        status.unfinished = name.to_owned();
+        status.unfinished_at = began;
+    } else {
+        // A clock that was set back reaches the same second again.
+        let mut names = (now.seconds..).map(|seconds| backup_name(plan, seconds));
+        let free = names.find(|new| new != name && all.iter().all(|backup| backup.name != *new));
+        status.unfinished = free.unwrap_or_default();
+        status.unfinished_at = Some(now);
+        if is_single || after(status.too_slow_at, TOO_SLOW_SECONDS, now.unix_ms()) <= now.unix_ms() {
+            status.too_slow.clear();
+            status.too_slow_at = None;
+        }
+    }
+    status.message = format!("backup {} is being made", status.unfinished);
+    status
+}
+
+fn backup_name(plan: &BackupPlan, seconds: i64) -> String {
+    let prefix = if plan.metadata.namespace.is_empty() { CLUSTER_PREFIX } else { "" };
+    let digits: String = Time::from_unix(seconds, 0).to_string().chars().filter(char::is_ascii_digit).collect();
+    let (day, time) = digits.split_at(digits.len().saturating_sub(6));
+    format!("{prefix}{}-{day}-{time}", plan.metadata.name)
+}
+
+/// The result of an attempt, or of its part in one namespace.
+#[derive(Debug, Default)]
+pub struct AttemptOutcome {
+    /// The manifest that the repository has now.
+    pub manifest: Option<Manifest>,
+    /// The reasons for which the attempt counts as failed.
+    pub failures: Vec<Setback>,
+    /// The claims that have exceeded their pause in this attempt, as `NAMESPACE/NAME`.
+    pub too_slow: Vec<String>,
+    /// Failures that do not concern the backup's content, each with the reason of its event.
+    pub warnings: Vec<(&'static str, String)>,
+}
+
+impl From<Setback> for AttemptOutcome {
+    fn from(setback: Setback) -> AttemptOutcome {
+        AttemptOutcome { failures: vec![setback], ..AttemptOutcome::default() }
+    }
+}
+
+/// The status at the end of an attempt.
+pub fn ended(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStatus {
+    let mut status = plan.status.clone();
+    status.finished_at = Some(now);
+    status.observed_generation = plan.metadata.generation;
+    status.too_slow.extend(outcome.too_slow.iter().cloned());
+    status.too_slow_at = status.too_slow_at.or((!status.too_slow.is_empty()).then_some(now));
+    let left_out = outcome.manifest.iter().flat_map(|manifest| &manifest.left_out);
+    let warnings = outcome.warnings.iter().map(|(_, sentence)| sentence).chain(left_out);
+    status.warnings = warnings.take(MAX_WARNINGS).cloned().collect();
+    if let [first, others @ ..] = &outcome.failures[..] {
+        status.failures += 1;
+        let is_hopeless = outcome.failures.iter().all(|setback| matches!(setback, Setback::Fail(_)));
+        let is_last = is_hopeless || status.failures >= SINGLE_ATTEMPTS;
+        status.phase = if is_last || !plan.spec.schedule.is_empty() { Phase::Failed } else { Phase::Waiting };
+        status.message = match others.len() {
+            0 => first.message().to_owned(),
+            count => format!("{} (further failures: {count})", first.message()),
+        };
+        status.last_failure.clone_from(&status.message);
+    } else if let Some(manifest) = &outcome.manifest {
+        let claims = manifest.total_claims + manifest.claims.len() as u64;
+        let bytes = manifest.total_bytes + manifest.claims.iter().map(|copy| copy.bytes).sum::<u64>();
+        let state = match &manifest.missing[..] {
+            [] => "is complete".to_owned(),
+            [only] => format!("lacks {only}"),
+            [first, others @ ..] => format!("lacks {first} and {} more", others.len()),
+        };
+        status.phase = Phase::Succeeded;
+        status.message = format!("backup {} {state}; claims: {claims}, data: {}", manifest.name, mebibytes(bytes));
+        // A late attempt may end after the schedule's next time, at which the other claims need their next backup.
+        let began = status.unfinished_at.filter(|began| status.failures > 0 && began.seconds < now.seconds);
+        status.due_at = next_time(plan, began.unwrap_or(now));
+        (status.done_bytes, status.total_bytes, status.failures) = (bytes, bytes, 0);
+        status.last_failure.clear();
+        status.last_backup.clone_from(&manifest.name);
+        status.last_backup_at = Some(Time::from_unix_ms(manifest.time_ms));
+        status.unfinished.clear();
+        status.unfinished_at = None;
+    }
+    status
+}
+
+/// Whether the plan is still in the cluster.
+pub fn exists(view: &dyn View, plan: &BackupPlan) -> bool {
+    let key = format!("{}/{}", plan.metadata.namespace, plan.metadata.name);
+    view.get(plan.kind(), key.trim_start_matches('/')).is_some_and(|stored| stored.meta().uid == plan.metadata.uid)
+}

@@ -1,0 +1,188 @@
+//! A lock in the store that makes one API server the only writer of a repository.
+//!
+//! A prune deletes blocks at once, so it must not run beside a backup that relies on them. The holder writes its key
+//! again and again. Another server takes a key that has not changed for [`TAKEOVER`], and the holder has stopped its
+//! writes by then. Both measure with their own monotonic clock.
+
+use std::{
+    io,
+    ops::Range,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use minipod_apiserver_storage::{Guard, Outcome, Write};
+use minipod_backup::{Shared, Storage};
+use tokio::sync::oneshot;
+
+use crate::{Cluster, cluster::POLL};
+
+const RENEW_EVERY: Duration = Duration::from_secs(2);
+/// The holder begins a change of the repository only within this time after it has sent a renewal.
+const VALID: Duration = Duration::from_secs(8);
+const TAKEOVER: Duration = Duration::from_secs(15);
+/// Pause between two looks at a key that another job holds.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+#[derive(Default)]
+struct Lease {
+    /// `None` when the lock is lost or given up.
+    valid_until: Mutex<Option<Instant>>,
+    /// The writes and removals that have begun and not ended.
+    changes: AtomicUsize,
+}
+
+impl Lease {
+    fn set(&self, until: Option<Instant>) {
+        *self.valid_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
+    }
+
+    /// Waits while the store is away. Returns whether this server still has the lock.
+    fn confirm(&self) -> bool {
+        loop {
+            let until = *self.valid_until.lock().unwrap_or_else(PoisonError::into_inner);
+            match until {
+                Some(until) if until <= Instant::now() => std::thread::sleep(POLL),
+                until => return until.is_some(),
+            }
+        }
+    }
+}
+
+/// Dropping it ends the lock, and with it the calls of blocking threads that use its storage.
+pub struct RepositoryLock {
+    lease: Arc<Lease>,
+    _wanted: oneshot::Sender<()>,
+}
+
+impl RepositoryLock {
+    /// Waits for the lock. Cancel safe. `turn` is dropped when the key is free again.
+    pub async fn take(cluster: &Arc<Cluster>, key: Vec<u8>, turn: impl Send + 'static) -> RepositoryLock {
+        let (wanted, unwanted) = oneshot::channel();
+        let (tell, taken) = oneshot::channel();
+        let lock = RepositoryLock { lease: Arc::default(), _wanted: wanted };
+        let token = minipod_backup::new_password().into_bytes();
+        let holder = Holder { cluster: Arc::clone(cluster), key, token, lease: Arc::clone(&lock.lease) };
+        tokio::spawn(async move {
+            holder.run(tell, unwanted).await;
+            drop(turn);
+        });
+        // Without an answer the API server is ending, and the lease permits nothing.
+        let _ = taken.await;
+        lock
+    }
+
+    /// The same files, as long as the lock lasts. A write that finds no room sets `is_full`.
+    pub fn fence(&self, files: Shared, is_full: &Arc<AtomicBool>) -> Shared {
+        Arc::new(Fenced { files, lease: Arc::clone(&self.lease), is_full: Arc::clone(is_full) })
+    }
+}
+
+struct Holder {
+    cluster: Arc<Cluster>,
+    key: Vec<u8>,
+    /// The key's value. It shows whether a write without an answer has happened.
+    token: Vec<u8>,
+    lease: Arc<Lease>,
+}
+
+impl Holder {
+    async fn run(self, tell: oneshot::Sender<()>, mut unwanted: oneshot::Receiver<()>) {
+        let store = &self.cluster.registry().storage;
+        let mut tell = Some(tell);
+        let mut is_wanted = true;
+        // The revision that this server may replace, and that of another holder with the time since which it is known.
+        let mut revision = 0;
+        let mut foreign = (0, Instant::now());
+        loop {
+            let sent = Instant::now();
+            let put = Write::Put(self.key.clone(), self.token.clone());
+            let mut pause = LOOK_EVERY;
+            match store.txn(vec![Guard::new(self.key.clone(), revision)], vec![put]).await {
+                Ok(Outcome::Done { revision: written }) => {
+                    (revision, pause) = (written, RENEW_EVERY);
+                    self.lease.set(is_wanted.then_some(sent + VALID));
+                    if let Some(tell) = tell.take() {
+                        let _ = tell.send(());
+                    }
+                }
+                Ok(Outcome::Lost { present }) => match present.into_iter().flatten().next() {
+                    Some(item) if item.value == self.token => revision = item.revision,
+                    _ if tell.is_none() => return,
+                    Some(item) if item.revision != foreign.0 => foreign = (item.revision, Instant::now()),
+                    Some(item) if foreign.1.elapsed() >= TAKEOVER => revision = item.revision,
+                    _ => revision = 0,
+                },
+                Err(_) => {}
+            }
+            if is_wanted && tokio::time::timeout(pause, &mut unwanted).await.is_ok() {
+                is_wanted = false;
+                self.lease.set(None);
+            }
+            if !is_wanted {
+                // A removal may still be on its way to a slow destination. The key stays until it has arrived.
+                if self.lease.changes.load(Ordering::SeqCst) == 0 {
+                    break;
+                }
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        }
+        // After a failure the next writer takes the key over.
+        let _ = store.txn(vec![Guard::new(self.key.clone(), revision)], vec![Write::Delete(self.key.clone())]).await;
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        self.lease.set(None);
+    }
+}
+
+struct Fenced {
+    files: Shared,
+    lease: Arc<Lease>,
+    is_full: Arc<AtomicBool>,
+}
+
+impl Fenced {
+    fn files(&self) -> io::Result<&Shared> {
+        let lost = || io::Error::other("this API server no longer has the repository's lock");
+        self.lease.confirm().then_some(&self.files).ok_or_else(lost)
+    }
+
+    fn change(&self, change: impl FnOnce(&Shared) -> io::Result<()>) -> io::Result<()> {
+        self.lease.changes.fetch_add(1, Ordering::SeqCst);
+        let changed = self.files().and_then(change);
+        self.lease.changes.fetch_sub(1, Ordering::SeqCst);
+        if changed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
+            self.is_full.store(true, Ordering::Relaxed);
+        }
+        changed
+    }
+}
+
+impl Storage for Fenced {
+    fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
+        self.files()?.list(dir)
+    }
+
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        self.files()?.read(name, range)
+    }
+
+    fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
+        self.change(|files| files.write(name, content))
+    }
+
+    fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
+        self.change(|files| files.write_with_reserve(name, content))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.change(|files| files.remove(name))
+    }
+}

@@ -1,0 +1,139 @@
+//! One attempt of a plan.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, future::BoxFuture, stream};
+use minipod_backup::{Manifest, Repository};
+use minipod_proto::{
+    Kind,
+    claims::Directory,
+    data_kinds::{BackupPlan, Phase, PlanStatus},
+};
+
+use super::{Attempt, Origin, Shelf, UNLIMITED, expiry, part, whole};
+use crate::decide::{
+    content::{awaits_data, claims_of, is_wanted},
+    group::is_ephemeral,
+    plan::{self, AttemptOutcome},
+    retention::is_complete,
+};
+
+/// The claims whose nodes are asked at the same time.
+const CONCURRENT_PROBES: usize = 8;
+const RESTING: &str = "the plan rests until its claims have their data again: start their nodes, or restore them";
+
+/// A backup that has begun.
+pub(super) struct Making {
+    pub shelf: Arc<dyn Shelf>,
+    pub origin: Arc<dyn Origin>,
+    /// With the status of the attempt's start.
+    pub plan: BackupPlan,
+    /// Whether the attempt before has ended without a result.
+    pub was_interrupted: bool,
+}
+
+impl Making {
+    pub fn name(&self) -> &str {
+        &self.plan.status.unfinished
+    }
+
+    /// The manifest of this backup in one repository, without its content.
+    pub fn manifest(&self, namespace: &str) -> Manifest {
+        let plan = &self.plan;
+        Manifest {
+            format: 1,
+            name: self.name().to_owned(),
+            plan: format!("{}/{}/{}", plan.kind(), plan.metadata.name, plan.metadata.uid),
+            namespace: namespace.to_owned(),
+            author: plan.author().unwrap_or_default().name,
+            time_ms: plan.status.unfinished_at.unwrap_or_default().unix_ms(),
+            ..Manifest::default()
+        }
+    }
+
+    /// The manifest that an earlier attempt of this backup has written.
+    pub fn earlier<'a>(&self, all: &'a [Manifest]) -> Option<&'a Manifest> {
+        all.iter().find(|backup| backup.name == self.name())
+    }
+}
+
+/// Makes one attempt, and deletes old backups. Returns the plan's next status, and no outcome if the plan rests.
+pub fn attempt(
+    shelf: Arc<dyn Shelf>,
+    origin: Arc<dyn Origin>,
+    mut plan: BackupPlan,
+) -> BoxFuture<'static, (PlanStatus, Option<AttemptOutcome>)> {
+    Box::pin(async move {
+        let was_interrupted = plan.status.phase == Phase::Copying;
+        plan.status.unfinished = plan::unfinished(&plan.status).to_owned();
+        if must_rest(&*shelf, &*origin, &mut plan).await {
+            return (PlanStatus { phase: Phase::Waiting, message: RESTING.to_owned(), ..plan.status }, None);
+        }
+        let outcome = match begin(&*shelf, &*origin, &mut plan).await {
+            Ok(all) => {
+                let making = Making { shelf: Arc::clone(&shelf), origin, plan: plan.clone(), was_interrupted };
+                save(Arc::new(making), &all).await
+            }
+            Err(setback) => setback.into(),
+        };
+        (plan::ended(&plan, &outcome, shelf.now()), Some(outcome))
+    })
+}
+
+/// Gives the backup its name. Returns the backups in the plan's own repository.
+async fn begin(shelf: &dyn Shelf, origin: &dyn Origin, plan: &mut BackupPlan) -> Attempt<Vec<Manifest>> {
+    origin.permit(&plan.metadata.namespace)?;
+    let all = shelf.lock(&plan.metadata.namespace, UNLIMITED).await?.call(Repository::backups).await?;
+    plan.status = plan::begun(plan, &all, shelf.now());
+    if !plan.status.awaits_claims {
+        plan.status.restored_from.clear();
+    }
+    origin.begin(plan.status.clone()).await.map(|()| all)
+}
+
+async fn save(making: Arc<Making>, all: &[Manifest]) -> AttemptOutcome {
+    let earlier = making.earlier(all).cloned();
+    let mut outcome = match making.plan.metadata.namespace.as_str() {
+        "" if earlier.as_ref().is_some_and(is_complete) => {
+            AttemptOutcome { manifest: earlier, ..AttemptOutcome::default() }
+        }
+        "" => whole::save(&making, earlier).await,
+        namespace => part::save(&making, namespace, UNLIMITED).await,
+    };
+    if let Err(setback) = expiry::apply(&making).await {
+        outcome.warnings.push(("BackupCleanupFailed", format!("old backups are not deleted: {}", setback.message())));
+    }
+    outcome
+}
+
+/// A restored store has the cluster's plan as it was while it saved that store.
+fn suggests_restore(plan: &BackupPlan) -> bool {
+    plan.metadata.namespace.is_empty() && (plan.status.awaits_claims || plan.status.phase == Phase::Copying)
+}
+
+/// Whether the cluster seems to be restored, and the backup would have no data. Notes that in the plan's status.
+async fn must_rest(shelf: &dyn Shelf, origin: &dyn Origin, plan: &mut BackupPlan) -> bool {
+    let is_single = plan.spec.schedule.is_empty();
+    let of_cluster = shelf.view().list(Kind::ClusterBackupPlan, "");
+    let is_restored = of_cluster.iter().filter_map(|object| BackupPlan::read(object)).any(|any| suggests_restore(&any));
+    // A user who asks for a backup now gets one.
+    if !is_restored || (is_single && plan.status.unfinished.is_empty()) {
+        return false;
+    }
+    let mut probes = Vec::new();
+    for claim in claims_of(shelf.view(), &plan.metadata.namespace) {
+        let had_data = awaits_data(&claim) || matches!(claim.directory(), Directory::At(_) | Directory::Made);
+        if had_data && !is_ephemeral(&claim) && is_wanted(&plan.spec, &claim) {
+            probes.push(async move { !awaits_data(&claim) && origin.has_data(&claim).await });
+        }
+    }
+    let found: Vec<bool> = stream::iter(probes).buffer_unordered(CONCURRENT_PROBES).collect().await;
+    let lacks_some = found.contains(&false);
+    let lacks_all = lacks_some && !found.contains(&true);
+    if lacks_all && suggests_restore(plan) && !plan.status.awaits_claims {
+        plan.status.awaits_claims = true;
+        plan.status.restored_from = plan.status.unfinished.clone();
+    }
+    plan.status.awaits_claims &= lacks_some;
+    lacks_all || (is_single && plan.status.awaits_claims)
+}

@@ -1,0 +1,100 @@
+//! Checks and prunes repositories: on request, and all of a destination each day.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use minipod_backup::{Pruned, Repository, Verified};
+use minipod_proto::data_kinds::{BackupDestination, CareRecord};
+
+use super::{Attempt, LockedRepository, Shelf, UNLIMITED, report};
+
+/// The stored files are in so many parts, by the first byte of their hash.
+const PARTS: u16 = 256;
+/// One part is due after this time. That is ten parts a day, and all in 26 days.
+const PART_SECONDS: i64 = 8_640;
+/// A repository that is busy for longer gets its care the next time.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// The `count` parts that come before the part `end`.
+fn parts_before(end: u8, count: u16) -> Vec<u8> {
+    (0..=u8::MAX).take(count.into()).map(|back| end.wrapping_sub(back).wrapping_sub(1)).collect()
+}
+
+/// Walks all backups of a repository, and reads a share of its bytes. Each call begins at another place.
+///
+/// # Errors
+/// When the repository cannot be read. Damage is no error.
+pub async fn verify(shelf: &dyn Shelf, namespace: &str, percent: u8) -> Attempt<Verified> {
+    let parts = parts_before(shelf.now().unix_ms() as u8, (u16::from(percent) * PARTS).div_ceil(100));
+    let locked = shelf.lock(namespace, UNLIMITED).await?;
+    let verified = locked.call(move |repository| repository.verify(&parts)).await?;
+    report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
+}
+
+/// Frees the space in a repository that no backup needs.
+///
+/// # Errors
+/// When the repository cannot be read or changed.
+pub async fn prune(shelf: &dyn Shelf, namespace: &str) -> Attempt<Pruned> {
+    let locked = shelf.lock(namespace, UNLIMITED).await?;
+    let pruned = sweep(&locked).await;
+    report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.and(pruned)
+}
+
+async fn sweep(locked: &LockedRepository) -> Attempt<Pruned> {
+    locked.call(|repository| repository.forget(&[]).and_then(|_| repository.prune())).await
+}
+
+/// Cares for all repositories, also for those of deleted namespaces. Returns the next record. Its `damage` is the old
+/// one, because [`Shelf::note_damage`] keeps that field.
+pub async fn care(shelf: &dyn Shelf, destination: &BackupDestination) -> CareRecord {
+    let mut record = destination.care();
+    let began = shelf.now();
+    let namespaces = match shelf.namespaces().await {
+        Ok(namespaces) => namespaces,
+        Err(setback) => return CareRecord { cared_at: Some(began), problem: setback.message().to_owned(), ..record },
+    };
+    let mut due = None;
+    if destination.spec.verify == Some(true) {
+        // The care makes up for days on which it did not run.
+        let passed = record.verified_at.map(|last| began.seconds - last.seconds).filter(|seconds| *seconds > 0);
+        let count = (passed.unwrap_or(86_400) / PART_SECONDS + 1).min(PARTS.into()) as u16;
+        record.next_part = record.next_part.wrapping_add(count as u8);
+        record.verified_at = Some(began);
+        due = Some(count);
+    }
+    for gone in record.damage.keys() {
+        if !gone.is_empty() && !namespaces.contains(gone) {
+            shelf.note_damage(gone, None).await;
+        }
+    }
+    report::note_vanished(shelf, &namespaces).await;
+    let unread = std::mem::take(&mut record.unread_parts);
+    record.used_bytes = 0;
+    record.problem.clear();
+    for namespace in namespaces.into_iter().chain([String::new()]) {
+        let mut owed = due.map(|count| unread.get(&namespace).unwrap_or(&0).saturating_add(count).min(PARTS));
+        match care_for(shelf, &namespace, record.next_part, &mut owed).await {
+            Ok(used_bytes) => record.used_bytes += used_bytes,
+            Err(setback) => record.problem = format!("{}: {}", report::owner(&namespace), setback.message()),
+        }
+        record.unread_parts.extend(owed.map(|count| (namespace, count)));
+    }
+    CareRecord { cared_at: Some(shelf.now()), ..record }
+}
+
+/// Reads the `owed` parts before `end`, and then clears that number. Returns the repository's size.
+async fn care_for(shelf: &dyn Shelf, namespace: &str, end: u8, owed: &mut Option<u16>) -> Attempt<u64> {
+    let locked = shelf.lock(namespace, PATIENCE).await?;
+    // The prune comes first, because a check needs room for its findings. A repository without any backup is spared:
+    // its first one may be half uploaded, or its directory of snapshots may be away.
+    let pruned = match locked.call(Repository::backups).await?.is_empty() {
+        true => locked.used_bytes().await,
+        false => sweep(&locked).await.map(|pruned| pruned.used_bytes),
+    };
+    match owed.map(|count| parts_before(end, count)) {
+        Some(parts) => locked.call(move |repository| repository.verify(&parts).map(drop)).await?,
+        None => locked.call(Repository::mend).await?,
+    }
+    *owed = None;
+    report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.and(pruned)
+}

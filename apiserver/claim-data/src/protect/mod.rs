@@ -1,0 +1,147 @@
+//! The procedures that make, check and delete backups. They reach the world only through [`Shelf`] and [`Origin`], so
+//! a test plays months with them in seconds.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `attempt.rs` | one attempt of a plan, from its status to the next one |
+//! | `part.rs` | saves the claims and objects of a namespace |
+//! | `whole.rs` | saves all namespaces, and the cluster's store |
+//! | `hooks.rs` | chooses the pods of hooks, and the claims that a failed hook costs |
+//! | `expiry.rs` | deletes backups |
+//! | `care.rs` | checks and prunes a destination each day |
+//! | `report.rs` | tells claims, destinations and lists what the repositories have |
+//!
+//! In all functions the empty namespace stands for the cluster's repository.
+
+mod attempt;
+mod care;
+mod expiry;
+mod hooks;
+mod part;
+mod report;
+mod whole;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use minipod_backup::{ClaimCopy, Manifest, Repository, Shared};
+use minipod_controllers::View;
+use minipod_proto::{
+    claim_data::LastBackup,
+    claim_work::Password,
+    data_kinds::{Hook, PlanStatus},
+    v1::{PersistentVolumeClaim as Claim, Pod, Time},
+};
+
+pub use self::{
+    attempt::attempt,
+    care::{care, prune, verify},
+    expiry::delete,
+    report::{summaries, summary},
+};
+pub use crate::setback::{Attempt, Setback};
+use crate::{cluster::blocking, destination::used_bytes};
+
+/// A destination, and the objects that say what it has.
+pub trait Shelf: Send + Sync {
+    /// The name of the BackupDestination.
+    fn name(&self) -> &str;
+    /// The cluster's objects.
+    fn view(&self) -> &(dyn View + Sync);
+    /// The wall clock.
+    fn now(&self) -> Time;
+    /// Ends when this time has passed since the call.
+    fn timer(&self, time: Duration) -> BoxFuture<'_, ()>;
+    /// The namespaces that have a repository, in order.
+    fn namespaces(&self) -> BoxFuture<'_, Attempt<Vec<String>>>;
+    /// The backups in a repository, the oldest first. It needs no lock.
+    fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Attempt<Vec<Manifest>>>;
+    /// Opens or creates a repository as its only writer. Waits at most `patience` for another writer.
+    fn lock<'a>(&'a self, namespace: &'a str, patience: Duration) -> BoxFuture<'a, Attempt<LockedRepository>>;
+    /// Writes a claim's newest good backup and its problem into the claim's record.
+    fn note_claim<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()>;
+    /// Writes the damage of a repository into the destination's record.
+    fn note_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()>;
+}
+
+/// The nodes, the pods and the store, as the author of one plan may use them.
+pub trait Origin: Send + Sync {
+    /// Whether the claim's node answers, and has the claim's directory.
+    fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool>;
+    /// Checks that the plan may save a namespace.
+    ///
+    /// # Errors
+    /// When the author lacks a right, or the destination is not for this plan.
+    fn permit(&self, namespace: &str) -> Attempt<()>;
+    /// Stores the plan's status before the first byte is saved.
+    fn begin(&self, status: PlanStatus) -> BoxFuture<'_, Attempt<()>>;
+    /// Runs a hook in a pod.
+    fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, Attempt<()>>;
+    /// Saves claims of one node as of one instant.
+    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>>;
+    /// Saves the namespace's objects or the cluster's store, and the manifest. Returns the manifest as it is written.
+    fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>>;
+}
+
+/// The arguments of [`Origin::save_claims`].
+pub struct ClaimsJob<'a> {
+    /// The repository.
+    pub into: &'a LockedRepository,
+    /// The backup's name.
+    pub backup: &'a str,
+    /// The claims.
+    pub claims: &'a [Claim],
+    /// The backups in the repository, the oldest first.
+    pub earlier: &'a [Manifest],
+}
+
+/// A repository that nobody else changes until this is dropped.
+pub struct LockedRepository {
+    /// The repository.
+    pub repository: Arc<Repository>,
+    /// Its files, for a node. They obey `limit_bytes`.
+    pub files: Shared,
+    /// Its password.
+    pub password: Password,
+    /// The largest size that the destination allows.
+    pub limit_bytes: Option<u64>,
+    /// A write sets this when it finds no room.
+    pub is_full: Arc<AtomicBool>,
+    /// The lock, and the connection to the destination.
+    pub guards: Box<dyn Send + Sync>,
+}
+
+impl LockedRepository {
+    /// Makes blocking calls of the repository.
+    ///
+    /// # Errors
+    /// Those of the calls.
+    pub async fn call<T: Send + 'static>(
+        &self,
+        calls: impl FnOnce(&Repository) -> Result<T, minipod_backup::Error> + Send + 'static,
+    ) -> Attempt<T> {
+        let repository = Arc::clone(&self.repository);
+        blocking(move || calls(&repository)).await
+    }
+
+    async fn used_bytes(&self) -> Attempt<u64> {
+        used_bytes(Arc::clone(&self.files)).await
+    }
+
+    /// Frees the uploads of a save that has found no room, so that smaller claims still fit.
+    async fn make_room(&self) {
+        if self.is_full.swap(false, Ordering::Relaxed) {
+            // The failed save is reported, and the daily care reports a prune that keeps failing.
+            let _ = self.call(Repository::prune).await;
+        }
+    }
+}
+
+/// The patience of a job that keeps no other namespace waiting: a year.
+const UNLIMITED: Duration = Duration::from_secs(365 * 86_400);

@@ -1,0 +1,201 @@
+//! Saves the claims and the objects of one namespace. A failure costs only the claims that it concerns.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use minipod_backup::{ClaimCopy, Manifest, Repository};
+use minipod_proto::{Resource, claim_work::PAUSE_EXCEEDED, v1::PersistentVolumeClaim as Claim};
+
+use super::{Attempt, ClaimsJob, LockedRepository, Setback, attempt::Making, hooks::Hooks, report};
+use crate::{
+    decide::{content::BackupContent, group::Group, plan::AttemptOutcome, retention::is_damaged},
+    setback::mebibytes,
+};
+
+const STILL_TOO_SLOW: &str = "its pods were frozen for longer than spec.maxPauseSeconds, so the backups of the next \
+                              20 hours leave it out. Raise that limit to try again sooner";
+
+struct Part<'a> {
+    making: &'a Making,
+    namespace: &'a str,
+    /// The copies of this attempt, and those that an earlier one has made.
+    copies: Vec<ClaimCopy>,
+    /// The claims that this attempt has tried, each with its problem. That of a saved claim is empty.
+    results: BTreeMap<String, String>,
+    is_over_limit: bool,
+    outcome: AttemptOutcome,
+}
+
+/// Waits at most `patience` for another job in the namespace's repository.
+pub(super) async fn save(making: &Arc<Making>, namespace: &str, patience: Duration) -> AttemptOutcome {
+    let (copies, results, outcome) = Default::default();
+    let mut part = Part { making, namespace, copies, results, is_over_limit: false, outcome };
+    let mut hooks = Hooks::new(making, namespace);
+    if let Err(setback) = part.save(&mut hooks, patience).await {
+        part.fail_wholly(setback).await;
+    }
+    part.outcome.warnings.extend(hooks.after().await.into_iter().map(|sentence| ("BackupHookFailed", sentence)));
+    part.outcome
+}
+
+impl Part<'_> {
+    async fn save(&mut self, hooks: &mut Hooks, patience: Duration) -> Attempt<()> {
+        let Making { shelf, origin, plan, .. } = self.making;
+        origin.permit(self.namespace)?;
+        let mut locked = shelf.lock(self.namespace, patience).await?;
+        let all = locked.call(|repository| repository.mend().and_then(|()| repository.backups())).await?;
+        let mut content = BackupContent::of(shelf.view(), &plan.spec, self.namespace);
+        let earlier = self.making.earlier(&all);
+        if let Some(earlier) = earlier {
+            // An attempt that could not open the repository has told these claims of a failure.
+            self.results.extend(earlier.claims.iter().map(|copy| (copy.name.clone(), String::new())));
+            self.outcome.manifest = Some(earlier.clone());
+            // A second manifest would drop the damaged copies, whose files may be away only for a while.
+            if is_damaged(earlier) {
+                return Err(Setback::Retry("this backup is damaged, and the next one begins anew".to_owned()));
+            }
+            self.copies.clone_from(&earlier.claims);
+            content.leave_missing(earlier);
+        }
+        let settled = self.leave_pending(&mut content);
+        if earlier.is_none() || !content.groups.is_empty() {
+            check_limit(&locked)
+                .await
+                .inspect_err(|setback| self.is_over_limit = matches!(setback, Setback::Fail(_)))?;
+            hooks.arm(content.groups.iter().flat_map(Group::names).collect(), settled);
+            if hooks.has_before() {
+                // A hook may take long, and must keep no other plan waiting.
+                drop(locked);
+                let failed = hooks.before().await?;
+                content.groups.retain(|group| {
+                    let setback = group.claims.iter().find_map(|claim| failed.get(claim.name()));
+                    setback.map(|setback| self.fail(group, setback.clone(), false)).is_none()
+                });
+                locked = shelf.lock(self.namespace, patience).await?;
+            }
+            for group in &content.groups {
+                self.save_group(&locked, group, &all).await;
+            }
+        }
+        let finished = self.finish(&locked, content).await;
+        // This removes the snapshots that no manifest names. The daily care does that too, and reports a failure.
+        let _ = locked.call(|repository| repository.forget(&[])).await;
+        locked.make_room().await;
+        finished?;
+        report::refresh(&**shelf, &locked, self.namespace, &self.results).await
+    }
+
+    /// Leaves only the groups that this attempt has to save. Returns the names of the other claims.
+    fn leave_pending(&mut self, content: &mut BackupContent) -> BTreeSet<String> {
+        let plan = &self.making.plan;
+        if !plan.spec.claims.is_empty() {
+            self.outcome.failures.extend(content.absent.values().cloned().map(Setback::Fail));
+        }
+        let is_too_slow = |claim: &Claim| plan.status.too_slow.contains(&claim.key());
+        for group in content.groups.extract_if(.., |group| group.claims.iter().any(is_too_slow)) {
+            self.fail(&group, Setback::Fail(STILL_TOO_SLOW.to_owned()), true);
+        }
+        content.absent.keys().chain(self.results.keys()).cloned().collect()
+    }
+
+    async fn save_group(&mut self, into: &LockedRepository, group: &Group, earlier: &[Manifest]) {
+        let making = self.making;
+        let job = ClaimsJob { into, backup: making.name(), claims: &group.claims, earlier };
+        match making.origin.save_claims(job).await {
+            Ok(saved) => {
+                let number = self.copies.iter().map(|copy| copy.group + 1).max().unwrap_or(0);
+                self.copies.extend(saved.into_iter().map(|copy| ClaimCopy { group: number, ..copy }));
+                self.results.extend(group.names().into_iter().map(|name| (name, String::new())));
+            }
+            Err(setback) => {
+                if setback.message().contains(PAUSE_EXCEEDED) {
+                    self.outcome.too_slow.extend(group.claims.iter().map(Resource::key));
+                }
+                let lies_in_claim = matches!(setback, Setback::Fail(_));
+                self.fail(group, setback, lies_in_claim);
+                into.make_room().await;
+            }
+        }
+    }
+
+    /// A lasting fault that a team has caused is only a warning for the cluster's schedule. The claims report it.
+    fn only_warns(&self, lies_with_team: bool) -> bool {
+        lies_with_team && self.making.plan.metadata.namespace.is_empty() && !self.making.plan.spec.schedule.is_empty()
+    }
+
+    fn fail(&mut self, group: &Group, setback: Setback, lies_in_claim: bool) {
+        let names = group.names();
+        self.results.extend(names.iter().map(|name| (name.clone(), setback.message().to_owned())));
+        if !self.only_warns(lies_in_claim) {
+            self.outcome.failures.push(setback.about(&format!("claim {}", names.join(", "))));
+        }
+    }
+
+    /// Tells each claim that is not saved, because its team may not see the plan.
+    async fn fail_wholly(&mut self, setback: Setback) {
+        let Making { shelf, plan, .. } = self.making;
+        let mut content = BackupContent::of(shelf.view(), &plan.spec, self.namespace);
+        if let Some(stored) = &self.outcome.manifest {
+            content.leave_missing(stored);
+        }
+        let claims: Vec<Claim> = content.groups.into_iter().flat_map(|group| group.claims).collect();
+        for claim in claims {
+            shelf.note_claim(&claim, claim.data().backup, setback.message().to_owned()).await;
+        }
+        if self.only_warns(self.is_over_limit) {
+            let sentence = format!("namespace {}: {}", self.namespace, setback.message());
+            self.outcome.warnings.push(("BackupIncomplete", sentence));
+        } else {
+            self.outcome.failures.push(setback);
+        }
+    }
+
+    /// Writes the manifest, unless it would say nothing new.
+    async fn finish(&mut self, locked: &LockedRepository, content: BackupContent) -> Attempt<()> {
+        let mut lacks = content.absent;
+        for (name, problem) in self.results.iter().filter(|(_, problem)| !problem.is_empty()) {
+            lacks.insert(name.clone(), format!("claim {}/{name} is not saved: {problem}", self.namespace));
+        }
+        let manifest = Manifest {
+            is_partial: !self.making.plan.spec.claims.is_empty(),
+            claims: std::mem::take(&mut self.copies),
+            missing: lacks.keys().cloned().collect(),
+            left_out: lacks.into_values().chain(content.notes).collect(),
+            ..self.making.manifest(self.namespace)
+        };
+        let earlier = self.outcome.manifest.as_ref();
+        let is_known = earlier.is_some_and(|old| old.claims == manifest.claims && old.missing == manifest.missing);
+        let is_empty = manifest.is_partial && manifest.claims.is_empty() && !manifest.missing.is_empty();
+        if is_known || is_empty {
+            return Ok(());
+        }
+        let expected = manifest.missing.clone();
+        let written = match earlier.map(|old| old.objects) {
+            Some(objects) => locked.call(move |repository| repository.amend(&Manifest { objects, ..manifest })).await?,
+            None => self.making.origin.finish(locked, manifest).await?,
+        };
+        for name in written.missing.iter().filter(|name| !expected.contains(name)) {
+            let problem = "its snapshot names blocks that the repository lacks: run minictl backup verify";
+            self.results.insert(name.clone(), problem.to_owned());
+            self.outcome.failures.push(Setback::Retry(format!("claim {name}: {problem}")));
+        }
+        self.outcome.manifest = Some(written);
+        Ok(())
+    }
+}
+
+/// The limit stops a node's writes by itself. This check also stops backups that have only objects.
+async fn check_limit(locked: &LockedRepository) -> Attempt<()> {
+    let Some(limit_bytes) = locked.limit_bytes else { return Ok(()) };
+    if locked.used_bytes().await? < limit_bytes || locked.call(Repository::prune).await?.used_bytes < limit_bytes {
+        return Ok(());
+    }
+    Err(Setback::Fail(format!(
+        "the namespace's backups have reached their limit of {}: delete some, or ask an administrator to raise the \
+         destination's namespaceLimit",
+        mebibytes(limit_bytes)
+    )))
+}

@@ -1,0 +1,169 @@
+//! Tells claims, destinations and lists what the repositories have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, stream};
+use minipod_backup::{Manifest, Repository};
+use minipod_proto::{
+    Resource,
+    claim_data::LastBackup,
+    v1::{BackupSummary, PersistentVolumeClaim as Claim, Time, backup_summary},
+};
+
+use super::{Attempt, LockedRepository, Setback, Shelf};
+use crate::decide::{
+    content::claims_of,
+    retention::{copies_of, is_damaged, plan_of},
+};
+
+/// A claim's problem begins so if it is about damage.
+const DAMAGED: &str = "its newest backup is damaged";
+/// A sentence about damage names so many backups.
+const NAMED_BACKUPS: usize = 3;
+/// The repositories that a list of the cluster's backups reads at the same time.
+const CONCURRENT_LISTS: usize = 4;
+
+pub(super) fn owner(namespace: &str) -> String {
+    if namespace.is_empty() { "the cluster".to_owned() } else { format!("namespace {namespace}") }
+}
+
+/// Brings the records of a destination and of a namespace's claims up to date. `results` has the claims that an attempt
+/// has just tried, each with its problem or with the empty text.
+pub(super) async fn refresh(
+    shelf: &dyn Shelf,
+    locked: &LockedRepository,
+    namespace: &str,
+    results: &BTreeMap<String, String>,
+) -> Attempt<()> {
+    let all = locked.call(Repository::backups).await?;
+    shelf.note_damage(namespace, damage(namespace, &all)).await;
+    let claims = if namespace.is_empty() { Vec::new() } else { claims_of(shelf.view(), namespace) };
+    for claim in claims {
+        let (backup, problem) = protection(&claim, shelf.name(), &all, results.get(claim.name()));
+        let record = claim.data();
+        if (&backup, &problem) != (&record.backup, &record.backup_problem) {
+            shelf.note_claim(&claim, backup, problem).await;
+        }
+    }
+    Ok(())
+}
+
+/// Tells the claims whose last backup was in a repository that is not among these any more.
+pub(super) async fn note_vanished(shelf: &dyn Shelf, namespaces: &[String]) {
+    for claim in claims_of(shelf.view(), "") {
+        let was_here = claim.data().backup.is_some_and(|last| last.destination == shelf.name());
+        // The namespace's first backup may have ended since the list was made.
+        if was_here
+            && namespaces.iter().all(|name| name != claim.namespace())
+            && shelf.backups(claim.namespace()).await.is_ok_and(|all| all.is_empty())
+        {
+            shelf.note_claim(&claim, None, format!("its repository in destination {} is gone", shelf.name())).await;
+        }
+    }
+}
+
+fn damage(namespace: &str, all: &[Manifest]) -> Option<String> {
+    let names: Vec<&str> = all.iter().rev().filter(|backup| is_damaged(backup)).map(|backup| &*backup.name).collect();
+    let (named, others) = names.split_at(names.len().min(NAMED_BACKUPS));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    (!named.is_empty()).then(|| format!("backups of {} are damaged: {}{more}", owner(namespace), named.join(", ")))
+}
+
+/// A claim's newest good backup, and its problem.
+fn protection(
+    claim: &Claim,
+    destination: &str,
+    all: &[Manifest],
+    result: Option<&String>,
+) -> (Option<LastBackup>, String) {
+    let record = claim.data();
+    let mut problem = result.cloned().unwrap_or(record.backup_problem);
+    let is_elsewhere = record.backup.as_ref().is_some_and(|last| last.destination != destination);
+    if is_elsewhere && !result.is_some_and(String::is_empty) {
+        return (record.backup, problem);
+    }
+    let mut copies = copies_of(all, claim.name());
+    copies.retain(|(_, copy)| copy.uid == claim.uid());
+    let about_here = format!("{DAMAGED} in destination {destination}:");
+    if problem.is_empty() || problem.starts_with(&about_here) {
+        let newest = copies.first().and_then(|(backup, copy)| Some((&backup.name, copy.damage.as_ref()?)));
+        problem = newest.map(|(name, damage)| format!("{about_here} {name}: {damage}")).unwrap_or_default();
+    }
+    let last = copies.iter().find(|(_, copy)| copy.damage.is_none()).map(|(backup, copy)| LastBackup {
+        name: backup.name.clone(),
+        destination: destination.to_owned(),
+        time: Time::from_unix(copy.time_ms.div_euclid(1_000), 0),
+    });
+    (last, problem)
+}
+
+/// The backups in a repository, the oldest first. A backup of the cluster is only as good as its parts.
+///
+/// # Errors
+/// When the repository cannot be read.
+pub async fn summaries(shelf: &dyn Shelf, namespace: &str) -> Attempt<Vec<BackupSummary>> {
+    let mut all: Vec<BackupSummary> = shelf.backups(namespace).await?.into_iter().map(summary).collect();
+    if !namespace.is_empty() {
+        return Ok(all);
+    }
+    let namespaces: BTreeSet<String> = all.iter().flat_map(|whole| whole.namespaces.clone()).collect();
+    let mut lists = Vec::new();
+    for namespace in &namespaces {
+        lists.push(async move { (namespace, shelf.backups(namespace).await) });
+    }
+    let mut lists = stream::iter(lists).buffered(CONCURRENT_LISTS);
+    while let Some((namespace, parts)) = lists.next().await {
+        let parts = match parts {
+            Err(setback @ Setback::Wait(_)) => return Err(setback),
+            // One repository that cannot be read must not hide the backups of all others.
+            parts => parts.unwrap_or_default(),
+        };
+        for whole in all.iter_mut().filter(|whole| whole.namespaces.contains(namespace)) {
+            add_part(whole, namespace, parts.iter().find(|part| part.name == whole.name));
+        }
+    }
+    Ok(all)
+}
+
+fn add_part(whole: &mut BackupSummary, namespace: &str, part: Option<&Manifest>) {
+    if part.is_none_or(is_damaged) {
+        whole.damaged_namespaces.push(namespace.to_owned());
+    }
+    for copy in part.iter().flat_map(|part| &part.claims) {
+        whole.total_claims += 1;
+        whole.total_bytes = whole.total_bytes.saturating_add(copy.bytes);
+    }
+}
+
+/// A backup as its own repository shows it.
+pub fn summary(backup: Manifest) -> BackupSummary {
+    let plan = plan_of(&backup).to_owned();
+    let claims = backup.claims.into_iter().map(|copy| backup_summary::Claim {
+        name: copy.name,
+        uid: copy.uid,
+        node: copy.node,
+        snapshot: copy.snapshot,
+        time_ms: copy.time_ms,
+        bytes: copy.bytes,
+        files: copy.files,
+        group: copy.group,
+        damage: copy.damage.unwrap_or_default(),
+        sequence: copy.sequence,
+        disk_bytes: copy.disk_bytes.unwrap_or(0),
+        excluded: copy.excluded,
+    });
+    BackupSummary {
+        name: backup.name,
+        plan,
+        author: backup.author,
+        time_ms: backup.time_ms,
+        is_partial: backup.is_partial,
+        claims: claims.collect(),
+        objects: backup.objects,
+        namespaces: backup.namespaces,
+        left_out: backup.left_out,
+        missing: backup.missing,
+        damage: backup.damage.unwrap_or_default(),
+        ..BackupSummary::default()
+    }
+}

@@ -1,0 +1,150 @@
+//! A real destination as a [`Shelf`]. It has no connection and no place while a job waits.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use minipod_apiserver_storage::keys;
+use minipod_backup::Manifest;
+use minipod_controllers::View;
+use minipod_proto::{
+    Kind, Resource,
+    claim_data::LastBackup,
+    v1::{PersistentVolumeClaim as Claim, Time},
+};
+
+use crate::{
+    Cluster, care,
+    decide::agenda::Action,
+    destination::{self, Destination},
+    lock::RepositoryLock,
+    places::WHY_WAITING,
+    protect::{LockedRepository, Shelf},
+    setback::{Attempt, Setback},
+};
+
+const BUSY: &str = "another backup, check or prune uses the repository";
+
+pub struct ClusterShelf {
+    cluster: Arc<Cluster>,
+    name: String,
+    /// What the job does in each repository. An entry ends with its step.
+    steps: Mutex<BTreeMap<String, Weak<str>>>,
+}
+
+impl ClusterShelf {
+    /// If the destination does not exist, each call says so.
+    pub fn new(cluster: &Arc<Cluster>, name: &str) -> ClusterShelf {
+        let name = Destination::find(cluster, name).map_or_else(|_| name.to_owned(), |found| found.metadata.name);
+        ClusterShelf { cluster: Arc::clone(cluster), name, steps: Mutex::default() }
+    }
+
+    /// Shows a step in [`ClusterShelf::steps`] until the result is dropped.
+    pub fn step(&self, namespace: &str, text: &str) -> Arc<str> {
+        let step = Arc::from(text);
+        self.steps.lock().unwrap_or_else(PoisonError::into_inner).insert(namespace.to_owned(), Arc::downgrade(&step));
+        step
+    }
+
+    /// The namespaces in which the job works or waits, each with its step.
+    pub fn steps(&self) -> Vec<(String, Arc<str>)> {
+        let steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        steps.iter().filter_map(|(namespace, step)| Some((namespace.clone(), step.upgrade()?))).collect()
+    }
+
+    async fn open_locked(&self, namespace: &str, patience: Duration) -> Attempt<LockedRepository> {
+        let cluster = &self.cluster;
+        let address = destination::address(&Destination::find(cluster, &self.name)?.spec);
+        let wait = async {
+            let _step = self.step(namespace, BUSY);
+            let turn = cluster.turn(vec![format!("repository {namespace}/{address}")]).await;
+            let _step = self.step(namespace, WHY_WAITING);
+            let place = cluster.places.take(Action::Backup, namespace).await;
+            let _step = self.step(namespace, BUSY);
+            (RepositoryLock::take(cluster, keys::repository_lock(&address, namespace), turn).await, place)
+        };
+        let (lock, place) = tokio::time::timeout(patience, wait).await.map_err(|_| Setback::Wait(BUSY.to_owned()))?;
+        let destination = Destination::open(cluster, &self.name).await?;
+        if destination::address(&destination.spec) != address {
+            return Err(Setback::Wait(format!("backupdestination {} has got another place", self.name)));
+        }
+        let is_full = Arc::default();
+        let files = destination.paced(lock.fence(destination.files(namespace), &is_full));
+        let repository = destination.create_repository(namespace, files).await?;
+        // The limit is only for nodes, because a prune has to write before it can delete.
+        let limit_bytes = destination.limit_bytes(namespace);
+        let files = match limit_bytes {
+            Some(limit_bytes) => lock.fence(minipod_backup::limited(repository.for_node(), limit_bytes), &is_full),
+            None => repository.for_node(),
+        };
+        let password = destination.password(namespace);
+        let guards = Box::new((lock, place, destination));
+        Ok(LockedRepository { repository, files, password, limit_bytes, is_full, guards })
+    }
+}
+
+impl Shelf for ClusterShelf {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn view(&self) -> &(dyn View + Sync) {
+        self.cluster.cache()
+    }
+
+    fn now(&self) -> Time {
+        self.cluster.registry().now()
+    }
+
+    fn timer(&self, time: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep(time))
+    }
+
+    fn namespaces(&self) -> BoxFuture<'_, Attempt<Vec<String>>> {
+        Box::pin(async { Destination::open(&self.cluster, &self.name).await?.namespaces(&self.cluster).await })
+    }
+
+    fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Attempt<Vec<Manifest>>> {
+        Box::pin(async move { Destination::open(&self.cluster, &self.name).await?.backups(namespace).await })
+    }
+
+    fn lock<'a>(&'a self, namespace: &'a str, patience: Duration) -> BoxFuture<'a, Attempt<LockedRepository>> {
+        Box::pin(self.open_locked(namespace, patience))
+    }
+
+    fn note_claim<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if !problem.is_empty() {
+                self.cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "BackupMissing", problem.clone());
+            }
+            let record = |_, claim: &mut Claim| {
+                claim.change_data(|data| (data.backup, data.backup_problem) = (backup.clone(), problem.clone()));
+                Ok(())
+            };
+            // The claim may have moved or gone since. The next backup or care writes the record again.
+            let _ = self.cluster.change_claims(std::slice::from_ref(claim), &[], record).await;
+        })
+    }
+
+    fn note_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Ok(destination) = Destination::find(&self.cluster, &self.name) else { return };
+            if destination.care().damage.get(namespace) == damage.as_ref() {
+                return;
+            }
+            if let Some(sentence) = &damage {
+                self.cluster.warn(Kind::BackupDestination, &destination.metadata, "BackupDamaged", sentence.clone());
+            }
+            let changed = care::change_record(&self.cluster, &self.name, |mut record| {
+                record.damage.remove(namespace);
+                record.damage.extend(damage.clone().map(|sentence| (namespace.to_owned(), sentence)));
+                record
+            });
+            // The repository has the damage too, so the next backup or care writes the record again.
+            let _ = changed.await;
+        })
+    }
+}
