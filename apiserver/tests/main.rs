@@ -5,8 +5,11 @@ mod support;
 
 // Tests.
 mod api;
+mod backup_model;
 mod binders;
 mod claim_decisions;
+mod claim_disks;
+mod claim_places;
 mod claims;
 mod direct;
 mod evictions;

@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::Duration;
 
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupPlan, PlanStatus};
@@ -24,7 +23,9 @@ kind: BackupPlan
 metadata: {name: hooked}
 spec:
   destination: default
-  hooks: [{selector: {matchLabels: {app: web}}, command: [sh, -c, 'echo dumped >/data/dump']}]";
+  hooks: [{selector: {matchLabels: {app: web}}, command: [sh, -c, 'echo dumped >/data/dump']}]
+  afterHooks: [{selector: {matchLabels: {app: web}}, command: [rm, /data/dump]}]
+  exclude: [{claim: web, path: /note}]";
 
 /// A cluster whose namespace `shop` has the Deployment `web` with a claim.
 struct Shop {
@@ -57,8 +58,6 @@ impl Shop {
 
     /// Lets the plan `nightly` find that its time has come. The shortest schedule would take a minute for each backup.
     async fn make_due(&self) {
-        // The time and the names of backups count seconds.
-        tokio::time::sleep(Duration::from_secs(1)).await;
         let patch = format!(r#"{{"status": {{"dueAt": "{}"}}}}"#, Time::from_unix_ms(now_ms() as i64));
         self.cluster.client().patch_status(Kind::BackupPlan, "shop", "nightly", &patch).await.expect("patched");
     }
@@ -76,6 +75,8 @@ async fn a_namespace_is_saved_and_restored() {
     assert_has(&both(&created), &["complete", "password"]);
     let backup = text(&created.stdout).split(' ').nth(1).expect("the backup's name").to_owned();
     assert_has(&user.ok("backup list"), &[&backup]);
+    damage_is_found_and_heals(&shop, &backup);
+    a_namespace_gets_only_its_share(&shop);
     restic_checks_and_restores(&shop, &backup);
 
     web.write(cluster, "second").await;
@@ -98,6 +99,31 @@ async fn a_namespace_is_saved_and_restored() {
     assert_eq!(user.ok(COLOR).trim(), "red");
     assert_eq!(user.ok("get secret login -o jsonpath={.data.word}").trim(), "c2VzYW1l");
     shop.cluster.local.stop().expect("taken down");
+}
+
+fn damage_is_found_and_heals(shop: &Shop, backup: &str) {
+    let user = &shop.user;
+    let pack = shop.destination.largest_pack("namespaces/shop");
+    let mut content = fs::read(&pack).expect("a pack");
+    let middle = content.len() / 2;
+    content[middle] ^= 1;
+    fs::write(&pack, content).expect("written");
+    user.refused("backup verify", &format!("backup {backup} is damaged: claim web"));
+    assert_has(&user.ok("backup list"), &["damaged"]);
+    assert_has(&both(&user.run("check")), &[&format!("damaged: {backup}")]);
+    user.ok("backup create again");
+    user.ok("backup prune");
+    user.ok("backup verify --cluster");
+    assert!(!both(&user.run("check")).contains("damaged"));
+}
+
+fn a_namespace_gets_only_its_share(shop: &Shop) {
+    let user = &shop.user;
+    user.ok("backup destination default --namespaces bank");
+    user.refused("backup create --to default", "is not for namespace shop");
+    user.ok("backup destination default --namespaces shop --namespace-limit 64Ki");
+    user.refused("backup create", "have reached their limit");
+    user.ok("backup destination default --namespace-limit 0 --bandwidth 100Mi");
 }
 
 fn a_deleted_claim_is_saved_while_its_pod_runs(shop: &Shop) {
@@ -148,6 +174,8 @@ async fn plans_run_hooks_keep_backups_and_report_failures() {
     let target = shop.destination.beside("restored");
     repository.restore_claim(&hooked, "web", &target);
     assert_eq!(fs::read_to_string(target.join("claims/web/dump")).expect("the hook has run before"), "dumped\n");
+    assert!(!target.join("claims/web/note").exists(), "the plan leaves this file out");
+    assert_eq!(shop.web.shell(&shop.cluster, "ls /data").await, "note");
     assert!(!both(&user.run("check")).contains("nightly"));
 
     user.ok("patch backupplan nightly -p '{spec: {overdueSeconds: 1}}'");

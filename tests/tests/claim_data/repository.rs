@@ -30,6 +30,12 @@ impl Destination {
         self.root.path().join(name)
     }
 
+    pub fn largest_pack(&self, repository: &str) -> PathBuf {
+        let entries = |dir: PathBuf| fs::read_dir(dir).expect("a directory").flatten().map(|entry| entry.path());
+        let packs = entries(self.path().join(repository).join("data")).flat_map(entries);
+        packs.max_by_key(|pack| pack.metadata().expect("a file").len()).expect("a pack")
+    }
+
     /// `name` is `cluster` or `namespaces/NAME`.
     pub fn repository(&self, name: &str, password: &str) -> Repository {
         Repository { path: self.path().join(name), password: password.trim().to_owned() }

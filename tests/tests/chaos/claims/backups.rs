@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use minipod_client::DeleteOptions;
 use minipod_proto::Kind;
@@ -47,6 +48,10 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
             plan.begin(run, &writers).await;
         }
         stops.until_reached(run).await;
+        // A prune that did not wait would delete the snapshots that have no manifest yet.
+        let saved = BackupName { destination: "saved".into(), namespace: "default".into(), name: String::new() };
+        let pruned = tokio::time::timeout(Duration::from_millis(500), run.client().prune_backups(&saved)).await;
+        assert!(!matches!(pruned, Ok(Ok(_))), "L: a prune has run beside a backup: {pruned:?}");
         let first_fails = async |run: &Run| assert_eq!(plans[0].end(run).await.phase, Phase::Failed);
         route.strike(run, victim, stops, first_fails).await;
         for plan in plans {
@@ -63,11 +68,13 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
         let password = run.minictl(&["backup", "password", "--from", step]).await;
         for backup in listed {
             check_with_restic(run, &writers, step, password.trim(), &backup);
-            completed.retain(|name| *name != backup.name);
-            first = first.or(Some((step, backup)));
+            if backup.is_complete() {
+                completed.retain(|name| *name != backup.name);
+                first = first.or(Some((step, backup)));
+            }
         }
     }
-    assert!(completed.is_empty(), "L: the backups {completed:?} have succeeded, and are not listed");
+    assert!(completed.is_empty(), "L: the backups {completed:?} have succeeded, and are not listed as complete");
     let (step, backup) = first.expect("a backup");
     restore(run, &writers, step, &backup).await;
     writers.until_all_write(run, &route.sender).await;
@@ -125,7 +132,7 @@ impl Plan {
 
 /// L: restic restores each claim of a listed backup from the directory alone, with every write up to the listed time.
 fn check_with_restic(run: &Run, writers: &Writers, step: &str, password: &str, backup: &BackupSummary) {
-    for claim in claims_of(writers, step) {
+    for claim in claims_of(writers, step).filter(|claim| !backup.missing.contains(&claim.name)) {
         let what = format!("L: the claim {} in the backup {}", claim.name, backup.name);
         let saved = backup.claims.iter().find(|saved| saved.name == claim.name);
         let saved = saved.unwrap_or_else(|| panic!("{what} is missing"));
@@ -153,8 +160,8 @@ async fn restore(run: &Run, writers: &Writers, step: &str, backup: &BackupSummar
             destination: step.to_owned(),
             backup: backup.name.clone(),
             claims: vec![RestoredClaim { name: name.clone(), from: String::new() }],
-            node: String::new(),
             overwrite: true,
+            ..RestoreSpec::default()
         };
         create(run, new_object(Kind::VolumeRestore, &named(name), &spec)).await;
         let status = |object: &Object| VolumeRestore::read(object).map(|it| (it.status.phase, it.status));

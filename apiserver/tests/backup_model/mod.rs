@@ -1,0 +1,153 @@
+//! Plays months of backups in virtual time, with the API server's own procedures and real repositories in memory.
+//! `MINIPOD_BACKUP_SEEDS=100` plays more histories.
+
+mod disk;
+mod judge;
+mod nodes;
+mod stories;
+mod world;
+
+use std::sync::Arc;
+
+use fastrand::Rng;
+use minipod_apiserver_claim_data::protect::{self, Setback, Shelf};
+use minipod_proto::{Kind, claim_work::PAUSE_EXCEEDED};
+
+use self::{
+    judge::Judge,
+    nodes::dir_of,
+    world::{CLAIMS, DAY, HOUR, NAMESPACES, Planted, World},
+};
+
+const DAYS: i64 = 90;
+/// Each plan keeps at most 5 backups by its numbers, for its objects and for each of two claims.
+const MAX_BACKUPS: usize = 2 * 5 * 3;
+
+struct History {
+    world: Arc<World>,
+    judge: Judge,
+    rng: Rng,
+    /// The events so far.
+    told: Vec<String>,
+}
+
+impl History {
+    async fn play(seed: u64, planted: Option<Planted>) -> Result<(), String> {
+        let world = World::new();
+        world.state().planted = planted;
+        world.add_plan("", "'0 3 * * *', keep: 1, keepWeekly: 2").await;
+        world.add_plan("shop", "'0 15 */3 * *', keep: 1").await;
+        let mut history = History { world, judge: Judge::default(), rng: Rng::with_seed(seed), told: Vec::new() };
+        history.steps().await.map_err(|fault| format!("{fault}\nseed {seed}:\n{}", history.told.join("\n")))
+    }
+
+    async fn steps(&mut self) -> Result<(), String> {
+        let world = Arc::clone(&self.world);
+        self.judge.look(&world).await?;
+        while world.state().seconds < DAYS * DAY {
+            let event = self.event().await;
+            self.told.push(format!("hour {}: {event}", world.state().seconds / HOUR));
+            world.pass([2 * HOUR, DAY, DAY, DAY][self.rng.usize(..4)]).await;
+            world.disk.state().changes_left = None;
+            self.judge.look(&world).await?;
+            assert!(world.backups("shop").await.unwrap().len() <= MAX_BACKUPS);
+        }
+        self.heal();
+        world.pass_days(3).await;
+        self.judge.look(&world).await?;
+        let last = world.listed("").await.pop().unwrap_or_default();
+        let is_healed = last.missing.is_empty() && last.total_claims == CLAIMS.len() as u64;
+        if is_healed { Ok(()) } else { Err(format!("backups do not heal: {last:?}")) }
+    }
+
+    fn heal(&self) {
+        self.world.disk.state().capacity_bytes = None;
+        for key in CLAIMS {
+            self.world.revive(key);
+        }
+    }
+
+    async fn event(&mut self) -> String {
+        let world = Arc::clone(&self.world);
+        let claim = CLAIMS[self.rng.usize(..CLAIMS.len())];
+        let namespace = ["", NAMESPACES[0], NAMESPACES[1]][self.rng.usize(..3)];
+        let number = self.rng.usize(..1_000);
+        let events = [
+            "kill", "remove", "too slow", "give up", "revive", "revive", "heal", "heal", "heal", "fill", "crash",
+            "crash", "clock", "delete", "rot", "verify", "verify", "prune", "restore", "nothing", "nothing",
+        ];
+        let event = events[self.rng.usize(..events.len())];
+        match event {
+            "kill" => world.kill_node_of(claim),
+            "remove" => world.remove_node_of(claim),
+            "too slow" => drop(world.state().troubles.insert(claim.into(), Setback::Fail(PAUSE_EXCEEDED.into()))),
+            "give up" => world.remove(Kind::PersistentVolumeClaim, claim),
+            "revive" => world.revive(claim),
+            "heal" => self.heal(),
+            "fill" => {
+                let disk = &mut *world.disk.state();
+                disk.capacity_bytes = Some(disk.used_bytes() + 8 * number);
+            }
+            "crash" => world.disk.state().changes_left = Some(1 + number as u32 % 50),
+            "clock" => world.state().clock_error_seconds = [0, 0, 3 * DAY, 400 * DAY, -30 * DAY][number % 5],
+            "delete" => self.delete(namespace, number).await,
+            "rot" => self.rot(namespace, number),
+            "verify" => {
+                for (namespace, until) in &mut self.judge.rotten_until {
+                    protect::verify(&*world, namespace, 100).await.unwrap();
+                    *until = 0;
+                }
+            }
+            "prune" => assert_eq!(protect::prune(&*world, namespace).await.err(), None),
+            "restore" => {
+                if let Some(backup) = world.listed("").await.iter().rfind(|backup| backup.damage.is_empty()) {
+                    world.restore_store(&backup.name);
+                }
+            }
+            _ => {}
+        }
+        format!("{event} ({claim}, {namespace:?}, {number})")
+    }
+
+    async fn delete(&mut self, namespace: &str, number: usize) {
+        let all = self.world.backups(namespace).await.unwrap();
+        if let Some(backup) = all.get(number % all.len().max(1)) {
+            protect::delete(&*self.world, namespace, backup).await.unwrap();
+            self.judge.excuse(namespace);
+        }
+    }
+
+    /// A pack gets a wrong bit, or is lost.
+    fn rot(&mut self, namespace: &str, number: usize) {
+        let now = self.world.state().seconds;
+        let mut disk = self.world.disk.state();
+        let packs = disk.packs(&dir_of(namespace));
+        let Some(name) = packs.get(number / 2 % packs.len().max(1)) else { return };
+        if number.is_multiple_of(2) {
+            disk.flip_first_bit(name);
+        } else {
+            disk.files.remove(name);
+        }
+        self.judge.rotten_until.insert(namespace.to_owned(), now + 31 * DAY);
+    }
+}
+
+#[tokio::test]
+async fn backups_keep_their_promises_through_months_of_failures() {
+    let seeds = std::env::var("MINIPOD_BACKUP_SEEDS").map_or(2, |seeds| seeds.parse().expect("a number of seeds"));
+    for seed in 0..seeds {
+        History::play(seed, None).await.unwrap_or_else(|fault| panic!("{fault}"));
+    }
+}
+
+#[tokio::test]
+async fn the_model_finds_a_planted_fault_against_each_promise() {
+    for (seed, planted, promise) in [
+        (0, Planted::WrongUpload, judge::RESTORES),
+        (0, Planted::BlindRetention, judge::LAST_STAYS),
+        (0, Planted::TrustedTime, judge::TOLD),
+    ] {
+        let fault = History::play(seed, Some(planted)).await.expect_err(promise);
+        assert!(fault.starts_with(promise), "{fault}");
+    }
+}

@@ -1,0 +1,198 @@
+//! The model's side of [`Shelf`] and [`Origin`]. Its nodes save real files with the real library.
+
+use std::{fs, io::Cursor, sync::Arc, time::Duration};
+
+use futures_util::future::{BoxFuture, pending, ready};
+use minipod_apiserver_claim_data::protect::{Attempt, ClaimsJob, LockedRepository, Origin, Setback, Shelf};
+use minipod_backup::{ClaimCopy, Manifest, Repository, Tree};
+use minipod_controllers::View;
+use minipod_proto::{
+    Resource,
+    claim_data::LastBackup,
+    data_kinds::{Hook, OBJECTS_FILE, PlanStatus},
+    v1::{PersistentVolumeClaim as Claim, Pod, Time},
+};
+use minipod_tree_copy::SyncPoint;
+use tempfile::TempDir;
+
+use super::world::{Planted, World};
+
+/// A directory in memory, because a restore syncs its file system.
+pub fn scratch() -> TempDir {
+    tempfile::tempdir_in("/dev/shm").unwrap()
+}
+
+/// The files of a claim at a time. All backups share the first one, which is also restic's record of an empty directory.
+pub fn files_of(claim: &str, seconds: i64) -> [(&'static str, String); 2] {
+    [("constant", "{\"nodes\":[]}\n".to_owned()), ("changing", format!("{claim} at {seconds}"))]
+}
+
+/// The directory of a repository.
+pub fn dir_of(namespace: &str) -> String {
+    format!("of-{namespace}-")
+}
+
+impl World {
+    pub fn repository(&self, namespace: &str) -> Arc<Repository> {
+        let files = minipod_backup::below(self.disk.clone(), &dir_of(namespace));
+        let create = || Arc::new(Repository::open_or_create(files, "password").unwrap());
+        Arc::clone(self.state().repositories.entry(namespace.to_owned()).or_insert_with(create))
+    }
+
+    fn is_stuck(&self) -> bool {
+        let state = self.state();
+        let held = state.locks.values().filter(|lock| Arc::strong_count(lock) > 1);
+        !state.stuck.is_empty() && held.count() == state.stuck.len()
+    }
+}
+
+impl Shelf for World {
+    fn name(&self) -> &str {
+        "nas"
+    }
+
+    fn view(&self) -> &(dyn View + Sync) {
+        self
+    }
+
+    fn now(&self) -> Time {
+        Time::from_unix(self.clock_seconds(), 0)
+    }
+
+    /// Work takes no time here, so a timer ends only when all work that is left hangs.
+    fn timer(&self, _: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                tokio::task::yield_now().await;
+                if self.is_stuck() {
+                    return;
+                }
+            }
+        })
+    }
+
+    fn namespaces(&self) -> BoxFuture<'_, Attempt<Vec<String>>> {
+        Box::pin(ready(Ok(self.state().repositories.keys().filter(|name| !name.is_empty()).cloned().collect())))
+    }
+
+    fn backups<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Attempt<Vec<Manifest>>> {
+        Box::pin(ready(self.repository(namespace).backups().map_err(Setback::from)))
+    }
+
+    fn lock<'a>(&'a self, namespace: &'a str, _: Duration) -> BoxFuture<'a, Attempt<LockedRepository>> {
+        let lock = Arc::clone(self.state().locks.entry(namespace.to_owned()).or_default());
+        if Arc::strong_count(&lock) > 2 {
+            return Box::pin(ready(Err(Setback::Wait("the repository is busy".to_owned()))));
+        }
+        let repository = self.repository(namespace);
+        Box::pin(ready(Ok(LockedRepository {
+            files: repository.for_node(),
+            repository,
+            password: Default::default(),
+            limit_bytes: None,
+            is_full: Arc::clone(&self.disk.is_full),
+            guards: Box::new(lock),
+        })))
+    }
+
+    fn note_claim<'a>(&'a self, claim: &'a Claim, backup: Option<LastBackup>, problem: String) -> BoxFuture<'a, ()> {
+        let mut claim = claim.clone();
+        claim.change_data(|data| (data.backup, data.backup_problem) = (backup, problem));
+        self.put(claim);
+        Box::pin(ready(()))
+    }
+
+    fn note_damage<'a>(&'a self, namespace: &'a str, damage: Option<String>) -> BoxFuture<'a, ()> {
+        let mut record = self.destination().care();
+        record.damage.remove(namespace);
+        record.damage.extend(damage.map(|sentence| (namespace.to_owned(), sentence)));
+        self.set_care(&record);
+        Box::pin(ready(()))
+    }
+}
+
+pub struct ModelOrigin {
+    pub world: Arc<World>,
+    /// The plan's namespace.
+    pub namespace: String,
+}
+
+impl ModelOrigin {
+    fn save_claim(&self, job: &ClaimsJob<'_>, claim: &Claim) -> Attempt<ClaimCopy> {
+        let time_ms = self.world.now().unix_ms();
+        let mut state = self.world.state();
+        state.journal.push(claim.key());
+        state.troubles.get(&claim.key()).cloned().map_or(Ok(()), Err)?;
+        let (dir, seconds) = (scratch(), state.seconds);
+        let root = dir.path().join("volume");
+        fs::create_dir_all(root.join("empty")).unwrap();
+        for (name, content) in files_of(&claim.key(), seconds) {
+            fs::write(root.join(name), content).unwrap();
+        }
+        let tree = Tree {
+            root,
+            claim: claim.name().to_owned(),
+            backup: job.backup.to_owned(),
+            host: "node".to_owned(),
+            scratch: dir.path().to_owned(),
+            sync: SyncPoint::now(),
+            exclude: Vec::new(),
+            stop: Arc::default(),
+        };
+        let snapshot = job.into.repository.save_still(&tree, None, Arc::default())?.snapshot;
+        state.saved.insert(snapshot.clone(), (claim.key(), seconds));
+        Ok(ClaimCopy { name: tree.claim, uid: claim.uid().to_owned(), snapshot, time_ms, ..ClaimCopy::default() })
+    }
+
+    fn write(&self, repository: &Repository, manifest: &Manifest) -> Attempt<Manifest> {
+        if manifest.namespace.is_empty() {
+            self.world.save_store(&manifest.name);
+        }
+        let objects = Box::new(Cursor::new(manifest.name.clone()));
+        let written = repository.finish(manifest, vec![(OBJECTS_FILE.to_owned(), objects)])?;
+        let planted = self.world.state().planted;
+        if planted == Some(Planted::WrongUpload) {
+            let mut disk = self.world.disk.state();
+            let newest = disk.packs("").pop().unwrap();
+            disk.flip_first_bit(&newest);
+        } else if planted == Some(Planted::BlindRetention) {
+            let names = repository.backups()?.into_iter().map(|backup| backup.name);
+            repository.forget(&Vec::from_iter(names.filter(|name| *name != written.name)))?;
+        }
+        Ok(written)
+    }
+}
+
+impl Origin for ModelOrigin {
+    fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
+        Box::pin(ready(!matches!(self.world.state().troubles.get(&claim.key()), Some(Setback::Wait(_)))))
+    }
+
+    fn permit(&self, _: &str) -> Attempt<()> {
+        Ok(())
+    }
+
+    fn begin(&self, status: PlanStatus) -> BoxFuture<'_, Attempt<()>> {
+        self.world.set_status(&self.namespace, &status);
+        Box::pin(ready(Ok(())))
+    }
+
+    /// The program `false` fails.
+    fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, Attempt<()>> {
+        self.world.state().journal.push(format!("{} in {}", hook.command[0], pod.name()));
+        Box::pin(ready(if hook.command[0] == "false" { Err(Setback::Fail("exit code 1".to_owned())) } else { Ok(()) }))
+    }
+
+    fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>> {
+        if self.world.state().hanging == job.claims[0].key() {
+            self.world.state().stuck.insert(job.claims[0].namespace().to_owned());
+            return Box::pin(pending());
+        }
+        Box::pin(ready(job.claims.iter().map(|claim| self.save_claim(&job, claim)).collect()))
+    }
+
+    fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>> {
+        Box::pin(ready(self.write(&into.repository, &manifest)))
+    }
+}

@@ -1,0 +1,237 @@
+//! Single histories, with their exact results.
+
+use minipod_apiserver_claim_data::{
+    decide::retention::expired,
+    protect::{self, Setback, Shelf},
+};
+use minipod_backup::{ClaimCopy, Manifest};
+use minipod_proto::{
+    Kind, Resource,
+    claim_work::PAUSE_EXCEEDED,
+    data_kinds::{Phase, newest_good_copy},
+    v1::{BackupSummary, Time},
+};
+
+use super::{
+    judge::restore,
+    nodes::dir_of,
+    world::{CLAIMS, DAY, HOUR, World},
+};
+
+const NIGHTLY: &str = "'0 3 * * *', keep: 1";
+
+/// Each backup as its month and day, and its claims. `!` marks one that is not complete.
+async fn shown(world: &World, namespace: &str) -> Vec<String> {
+    world.listed(namespace).await.iter().map(describe).collect()
+}
+
+fn describe(backup: &BackupSummary) -> String {
+    let day = &backup.name.rsplit('-').nth(1).unwrap()[4..];
+    let claims: String = backup.claims.iter().flat_map(|copy| [" ", &copy.name]).collect();
+    format!("{day}{}{claims}", if backup.is_complete() { "" } else { "!" })
+}
+
+fn journal(world: &World) -> Vec<String> {
+    std::mem::take(&mut world.state().journal)
+}
+
+#[tokio::test]
+async fn a_dead_node_costs_only_its_claim_and_a_retry_repeats_nothing() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    world.pass_days(1).await;
+    world.kill_node_of("shop/db");
+    world.pass_days(3).await;
+    assert_eq!(shown(&world, "shop").await, ["0106 db files", "0109! files"]);
+    assert_eq!(world.plan("").status.message, "namespace shop: claim db: its node is silent");
+    assert_eq!(world.claim("shop/db").unwrap().data().backup_problem, "its node is silent");
+
+    journal(&world);
+    world.pass(HOUR).await;
+    world.revive("shop/db");
+    world.pass(HOUR).await;
+    assert_eq!(journal(&world), ["shop/db", "shop/db"]);
+    assert_eq!(shown(&world, "shop").await, ["0109 files db"]);
+    assert_eq!(shown(&world, "").await, ["0109"]);
+    assert_eq!(world.claim("shop/db").unwrap().data().backup_problem, "");
+}
+
+#[tokio::test]
+async fn a_retry_keeps_the_claims_and_namespaces_that_were_deleted_since_the_first_attempt() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    world.kill_node_of("shop/db");
+    world.pass_days(1).await;
+    let first = world.listed("shop").await.remove(0);
+    let mut made_anew = world.claim("shop/files").unwrap();
+    made_anew.meta_mut().uid = "empty".into();
+    world.put(made_anew);
+    world.remove(Kind::Namespace, "blog");
+    world.revive("shop/db");
+    world.pass(HOUR).await;
+    assert_eq!(shown(&world, "shop").await, ["0106 files db"]);
+    assert_eq!(world.listed("shop").await[0].claims[0], first.claims[0]);
+    assert_eq!(world.listed("").await[0].namespaces, ["blog", "shop"]);
+    world.restore_store(&first.name);
+    assert_eq!(world.claim("shop/files").unwrap().uid(), "files");
+}
+
+#[tokio::test]
+async fn a_restored_cluster_writes_nothing_before_a_claim_is_back_and_keeps_what_it_needs() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    world.add_plan("blog", NIGHTLY).await;
+    world.pass_days(1).await;
+    world.kill_node_of("shop/db");
+    world.pass_days(1).await;
+    let before = (world.listed("").await, world.listed("blog").await);
+    world.restore_store(&before.0[1].name);
+    world.pass_days(1).await;
+    for key in CLAIMS {
+        world.remove_node_of(key);
+    }
+    world.pass_days(1).await;
+    assert_eq!((world.listed("").await, world.listed("blog").await), before);
+
+    world.revive("blog/posts");
+    world.pass_days(2).await;
+    assert_eq!(shown(&world, "").await, ["0106", "0107!", "0111!"]);
+    assert_eq!(shown(&world, "shop").await, ["0106 db files", "0107! files", "0111!"]);
+    assert!(world.plan("").status.awaits_claims);
+
+    world.revive("shop/db");
+    world.remove(Kind::PersistentVolumeClaim, "shop/files");
+    world.pass(HOUR).await;
+    assert!(!world.plan("").status.awaits_claims);
+    world.pass_days(1).await;
+    assert_eq!(shown(&world, "shop").await, ["0112 db"]);
+}
+
+#[tokio::test]
+async fn a_schedule_goes_on_after_a_clock_was_ahead() {
+    let world = World::new();
+    world.add_plan("blog", "'0 3 * * *', keep: 2").await;
+    world.state().clock_error_seconds = 31 * DAY;
+    world.pass(0).await;
+    world.state().clock_error_seconds = 0;
+    world.pass(0).await;
+    world.pass_days(1).await;
+    assert_eq!(shown(&world, "blog").await, ["0205 posts", "0106 posts"]);
+    assert_eq!(describe(newest_good_copy(&world.listed("blog").await, "posts").unwrap().0), "0106 posts");
+    assert_eq!(world.destination().care().cared_at, Some(world.now()));
+}
+
+#[tokio::test]
+async fn a_claim_that_exceeds_its_pause_is_frozen_once_a_day_and_only_warns_the_cluster() {
+    for (namespace, phase) in [("blog", Phase::Failed), ("", Phase::Succeeded)] {
+        let world = World::new();
+        world.add_plan(namespace, "'0 * * * *', keep: 1").await;
+        world.state().troubles.insert("blog/posts".into(), Setback::Fail(PAUSE_EXCEEDED.into()));
+        for (seconds, freezes) in [(HOUR, true), (120, false), (HOUR, false), (18 * HOUR, false), (HOUR, true)] {
+            world.pass(seconds).await;
+            assert_eq!(journal(&world).contains(&"blog/posts".to_owned()), freezes, "after {seconds} s");
+            let status = world.plan(namespace).status;
+            assert!(status.phase == phase && status.warnings[0].contains("blog/posts"), "{status:?}");
+        }
+        assert_eq!(shown(&world, namespace).await, ["0106!"]);
+    }
+}
+
+#[tokio::test]
+async fn a_namespace_that_hangs_delays_neither_the_others_nor_the_store() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    world.state().hanging = "blog/posts";
+    world.pass_days(2).await;
+    assert_eq!(shown(&world, "shop").await, ["0107 db files"]);
+    assert_eq!(world.listed("").await[0].missing, ["blog/"]);
+    assert!(world.plan("").status.message.starts_with("namespace blog: "));
+    assert_eq!(Vec::from_iter(world.destination().care().unread_parts.into_keys()), ["blog"]);
+}
+
+#[tokio::test]
+async fn a_failed_hook_costs_the_claims_of_its_pod_and_the_hooks_after_a_backup_always_run() {
+    let world = World::new();
+    for name in ["db", "files"] {
+        let object = world.apply(&format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{namespace: shop, name: {name}, labels: {{app: {name}}}}}, \
+             spec: {{volumes: [{{name: data, persistentVolumeClaim: {{claimName: {name}}}}}]}}}}"
+        ));
+        let mut pod = object.as_pod().unwrap().clone();
+        pod.status_mut().phase = "Running".to_owned();
+        world.put(pod);
+    }
+    let spec = "'0 3 * * *', exclude: [{namespace: blog}], \
+                hooks: [{namespace: shop, selector: {matchLabels: {app: db}}, command: ['false']}, \
+                        {namespace: shop, selector: {matchLabels: {app: asleep}}, command: [dump]}, \
+                        {namespace: shop, selector: {}, command: [lock]}], \
+                afterHooks: [{namespace: shop, selector: {}, command: [unlock]}]";
+    world.add_plan("", spec).await;
+    world.pass_days(1).await;
+    assert_eq!(journal(&world), ["false in db", "lock in files", "shop/files", "unlock in db", "unlock in files"]);
+    world.pass(HOUR).await;
+    assert_eq!(journal(&world), ["false in db", "unlock in db"]);
+    assert_eq!(world.listed("").await[0].missing, ["shop/db"]);
+    assert!(world.plan("").status.warnings[0].starts_with("spec.hooks[1]: no running pod"));
+}
+
+#[tokio::test]
+async fn the_daily_care_finds_rot_within_a_month_and_the_next_backup_stores_the_blocks_anew() {
+    let world = World::new();
+    world.add_plan("blog", "'0 3 6 * *'").await;
+    world.pass_days(1).await;
+    let packs = world.disk.state().packs(&dir_of("blog"));
+    for name in &packs {
+        world.disk.state().flip_first_bit(name);
+    }
+    world.pass_days(27).await;
+    assert_eq!(shown(&world, "blog").await, ["0106! posts"]);
+    assert!(world.destination().care().damage["blog"].ends_with("damaged: auto-20260106-120000"));
+    let record = world.claim("blog/posts").unwrap().data();
+    assert!(record.backup.is_none() && record.backup_problem.contains("damaged"), "{record:?}");
+
+    world.pass_days(4).await;
+    let newest = world.listed("blog").await.pop().unwrap();
+    assert_eq!(describe(&newest), "0206 posts");
+    restore(&world, "blog", &newest).unwrap();
+}
+
+#[tokio::test]
+async fn a_deletion_makes_room_in_a_full_destination() {
+    let world = World::new();
+    world.add_plan("blog", "'0 3 * * *'").await;
+    world.pass_days(2).await;
+    let used_bytes = world.disk.state().used_bytes();
+    world.disk.state().capacity_bytes = Some(used_bytes);
+    world.pass_days(1).await;
+    assert_eq!(world.plan("blog").status.phase, Phase::Failed);
+    for backup in world.backups("blog").await.unwrap() {
+        protect::delete(&*world, "blog", &backup).await.unwrap();
+    }
+    assert_eq!((world.disk.state().used_bytes(), world.claim("blog/posts").unwrap().data().backup), (0, None));
+    world.pass(HOUR).await;
+    assert_eq!(shown(&world, "blog").await, ["0108 posts"]);
+}
+
+#[tokio::test]
+async fn retention_by_age_keeps_the_last_backup_of_each_period_once_a_backup_is_checked() {
+    let world = World::new();
+    world.add_plan("blog", "'0 3 * * *', keepDaily: 2, keepWeekly: 3, keepMonthly: 3").await;
+    let times = (0..2 * 67 - 1).map(|half_days| Time::from_unix(world.clock_seconds() + half_days * 12 * HOUR, 0));
+    let mut all = Vec::from_iter(times.map(|time| Manifest {
+        name: time.to_string()[5..13].to_owned(),
+        namespace: "blog".into(),
+        plan: "BackupPlan/auto/uid".into(),
+        time_ms: time.unix_ms(),
+        claims: vec![ClaimCopy { name: "posts".into(), ..ClaimCopy::default() }],
+        ..Manifest::default()
+    }));
+    all[0].plan = "BackupPlan/other/uid".into();
+    let (plan, claims) = (world.plan("blog"), [world.claim("blog/posts").unwrap()]);
+    assert_eq!(expired(&plan, &all, &claims, &[].into()), [""; 0]);
+
+    all.last_mut().unwrap().claims[0].sequence = 1;
+    let gone = expired(&plan, &all, &claims, &["02-02T00".to_owned()].into());
+    let kept = Vec::from_iter(all.into_iter().map(|backup| backup.name).filter(|name| !gone.contains(name)));
+    assert_eq!(kept, ["01-05T12", "01-31T12", "02-02T00", "02-28T12", "03-01T12", "03-08T12", "03-11T12", "03-12T12"]);
+}

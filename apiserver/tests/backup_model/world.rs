@@ -1,0 +1,275 @@
+//! The model's cluster: its objects, its clock, and what users and machines do to it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use minipod_apiserver_claim_data::{
+    decide::{
+        agenda::{Action, Job, agenda},
+        content::claims_of,
+        plan,
+    },
+    protect::{self, Setback, Shelf},
+};
+use minipod_backup::Repository;
+use minipod_controllers::{SharedObject, View};
+use minipod_proto::{
+    Kind, Resource,
+    data_kinds::{BackupDestination, BackupPlan, CARE, CareRecord, PlanStatus},
+    manifest,
+    selector::LabelSelector,
+    v1::{BackupSummary, Object, PersistentVolumeClaim as Claim},
+};
+
+use super::{disk::ModelDisk, nodes::ModelOrigin};
+
+pub const HOUR: i64 = 3_600;
+pub const DAY: i64 = 24 * HOUR;
+/// Monday, 5 January 2026, at noon.
+const START_SECONDS: i64 = 1_767_614_400;
+pub const NAMESPACES: [&str; 2] = ["blog", "shop"];
+pub const CLAIMS: [&str; 3] = ["blog/posts", "shop/db", "shop/files"];
+const DESTINATION: &str = "{apiVersion: minipod.dev/v1, kind: BackupDestination, spec: {verify: true}, \
+                           metadata: {name: nas, annotations: {minipod.dev/used-place: '{}'}}}";
+
+type Objects = BTreeMap<(Kind, String), SharedObject>;
+
+/// A fault that the judge must find.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Planted {
+    /// A bit of each backup changes on its way to the destination.
+    WrongUpload,
+    /// Each backup deletes those before it, whatever it lacks.
+    BlindRetention,
+    /// A schedule waits for its stored time, however far away that is.
+    TrustedTime,
+}
+
+#[derive(Default)]
+pub struct World {
+    state: Mutex<WorldState>,
+    pub disk: Arc<ModelDisk>,
+}
+
+#[derive(Default)]
+pub struct WorldState {
+    objects: Objects,
+    /// The true time since the start. Each running claim has this number as its data.
+    pub seconds: i64,
+    pub clock_error_seconds: i64,
+    /// The claims that cannot be saved. `Wait` stands for a dead node.
+    pub troubles: BTreeMap<String, Setback>,
+    /// The claim whose backup never ends.
+    pub hanging: &'static str,
+    /// The claim and the true time of each snapshot.
+    pub saved: BTreeMap<String, (String, i64)>,
+    /// The store in each backup of the cluster.
+    stores: BTreeMap<String, Objects>,
+    /// Each claim that a node was asked to save, and each hook that ran.
+    pub journal: Vec<String>,
+    pub repositories: BTreeMap<String, Arc<Repository>>,
+    pub locks: BTreeMap<String, Arc<()>>,
+    /// The namespaces in which a backup hangs now.
+    pub stuck: BTreeSet<String>,
+    pub planted: Option<Planted>,
+}
+
+struct Stored(Object);
+
+impl AsRef<Object> for Stored {
+    fn as_ref(&self) -> &Object {
+        &self.0
+    }
+}
+
+impl View for World {
+    fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
+        self.state().objects.get(&(kind, key.to_owned())).cloned()
+    }
+
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject> {
+        let state = self.state();
+        let of_kind = state.objects.iter().filter(|((own, _), _)| *own == kind).map(|(_, object)| object);
+        let found = of_kind.filter(|object| namespace.is_empty() || object.meta().namespace == namespace);
+        found.filter(|object| labels.matches(&object.meta().labels)).cloned().collect()
+    }
+
+    fn dependents(&self, _: &str) -> Vec<SharedObject> {
+        Vec::new()
+    }
+
+    fn obeys_owners(&self, _: &str) -> bool {
+        true
+    }
+}
+
+impl World {
+    pub fn new() -> Arc<World> {
+        let world = World::default();
+        world.apply(DESTINATION);
+        for name in NAMESPACES {
+            world.apply(&format!("{{apiVersion: v1, kind: Namespace, metadata: {{name: {name}}}}}"));
+        }
+        for key in CLAIMS {
+            world.revive(key);
+        }
+        Arc::new(world)
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, WorldState> {
+        self.state.lock().unwrap()
+    }
+
+    pub fn clock_seconds(&self) -> i64 {
+        let state = self.state();
+        START_SECONDS + state.seconds + state.clock_error_seconds
+    }
+
+    pub fn put(&self, object: impl Into<Object>) {
+        let object = object.into();
+        self.state().objects.insert((object.kind_of().unwrap(), object.key()), SharedObject(Arc::new(Stored(object))));
+    }
+
+    pub fn remove(&self, kind: Kind, key: &str) {
+        self.state().objects.remove(&(kind, key.to_owned()));
+    }
+
+    pub fn apply(&self, text: &str) -> Object {
+        let mut object = manifest::parse(text).unwrap_or_else(|problems| panic!("{text}: {problems}")).remove(0);
+        object.meta_mut().unwrap().generation = 1;
+        self.put(object.clone());
+        object
+    }
+
+    /// Adds the plan `auto` of a namespace, or of the cluster. `spec` begins with the schedule.
+    pub async fn add_plan(self: &Arc<Self>, namespace: &str, spec: &str) {
+        let kind = if namespace.is_empty() { Kind::ClusterBackupPlan } else { Kind::BackupPlan };
+        self.apply(&format!(
+            "{{apiVersion: minipod.dev/v1, kind: {kind}, metadata: {{namespace: '{namespace}', name: auto}}, \
+             spec: {{destination: nas, timeZone: UTC, schedule: {spec}}}}}"
+        ));
+        self.pass(0).await;
+    }
+
+    fn plan_object(&self, namespace: &str) -> SharedObject {
+        let kind = if namespace.is_empty() { Kind::ClusterBackupPlan } else { Kind::BackupPlan };
+        self.list(kind, namespace).remove(0)
+    }
+
+    pub fn plan(&self, namespace: &str) -> BackupPlan {
+        BackupPlan::read(&self.plan_object(namespace)).unwrap()
+    }
+
+    pub fn set_status(&self, namespace: &str, status: &PlanStatus) {
+        let mut object = Object::clone(&self.plan_object(namespace));
+        minipod_apiserver_kinds::set_status(object.as_document_mut().unwrap(), serde_json::json!(status));
+        self.put(object);
+    }
+
+    pub fn destination(&self) -> BackupDestination {
+        BackupDestination::read(&self.get(Kind::BackupDestination, "nas").unwrap()).unwrap()
+    }
+
+    pub fn set_care(&self, record: &CareRecord) {
+        let mut object = Object::clone(&self.get(Kind::BackupDestination, "nas").unwrap());
+        object.meta_mut().unwrap().annotations.insert(CARE.to_owned(), serde_json::to_string(record).unwrap());
+        self.put(object);
+    }
+
+    pub fn claim(&self, key: &str) -> Option<Claim> {
+        self.get(Kind::PersistentVolumeClaim, key)?.as_claim().cloned()
+    }
+
+    /// The claim is created, or restored, or its node is back.
+    pub fn revive(&self, key: &str) {
+        let (namespace, name) = key.split_once('/').unwrap();
+        let mut claim = self.claim(key).unwrap_or_default();
+        let meta = claim.meta_mut();
+        (meta.namespace, meta.name, meta.uid) = (namespace.into(), name.into(), name.into());
+        claim.bind(name);
+        claim.mark_found(&format!("/claims/{namespace}_{name}_{name}"));
+        self.put(claim);
+        self.state().troubles.remove(key);
+    }
+
+    pub fn kill_node_of(&self, key: &str) {
+        self.state().troubles.insert(key.to_owned(), Setback::Wait("its node is silent".to_owned()));
+    }
+
+    pub fn remove_node_of(&self, key: &str) {
+        self.kill_node_of(key);
+        if let Some(mut claim) = self.claim(key) {
+            claim.mark_lost();
+            self.put(claim);
+        }
+    }
+
+    pub fn save_store(&self, backup: &str) {
+        let state = &mut *self.state();
+        state.stores.insert(backup.to_owned(), state.objects.clone());
+    }
+
+    /// All machines are lost, and a new one starts with the store of this backup.
+    pub fn restore_store(&self, backup: &str) {
+        let objects = self.state().stores[backup].clone();
+        self.state().objects = objects;
+        for claim in claims_of(self, "") {
+            self.kill_node_of(&claim.key());
+        }
+    }
+
+    pub async fn listed(&self, namespace: &str) -> Vec<BackupSummary> {
+        protect::summaries(self, namespace).await.unwrap()
+    }
+
+    /// Lets time pass, and then runs each job that is due once.
+    pub async fn pass(self: &Arc<Self>, seconds: i64) {
+        self.state().seconds += seconds;
+        for action in [Action::Schedule, Action::Backup, Action::Care] {
+            let now_ms = self.now().unix_ms();
+            for (job, due_ms) in agenda(&**self, now_ms) {
+                if job.action == action && due_ms <= now_ms {
+                    self.perform(&job).await;
+                }
+            }
+        }
+    }
+
+    pub async fn pass_days(self: &Arc<Self>, days: u32) {
+        for _ in 0..days {
+            self.pass(DAY).await;
+        }
+    }
+
+    async fn perform(self: &Arc<Self>, job: &Job) {
+        let namespace = job.key.split_once('/').map_or("", |(namespace, _)| namespace);
+        match job.action {
+            Action::Schedule => {
+                let stored = self.plan(namespace);
+                if stored.status.due_at.is_none() || self.state().planted != Some(Planted::TrustedTime) {
+                    self.set_status(namespace, &plan::scheduled(&**self, &stored, self.now()));
+                }
+            }
+            Action::Backup => {
+                let origin = Arc::new(ModelOrigin { world: Arc::clone(self), namespace: namespace.to_owned() });
+                let (status, _) = protect::attempt(self.clone(), origin, self.plan(namespace)).await;
+                if self.has_survived() {
+                    self.set_status(namespace, &status);
+                }
+            }
+            _ => {
+                let record = protect::care(&**self, &self.destination()).await;
+                if self.has_survived() {
+                    self.set_care(&CareRecord { damage: self.destination().care().damage, ..record });
+                }
+            }
+        }
+    }
+
+    /// Whether the API server has lived to the end of its job. Otherwise it starts again.
+    fn has_survived(&self) -> bool {
+        self.disk.state().changes_left.take_if(|left| *left == 0).is_none()
+    }
+}
