@@ -55,9 +55,16 @@ spec:
   destination: nas
   claims: [notes]
   schedule: "0 3 * * *"
-  keep: 7
+  keepDaily: 7
+  keepWeekly: 4
+  exclude:
+    - path: "*.tmp"
   hooks:
     # A database would write a checkpoint or a dump here.
     - selector:
         matchLabels: {app: notebook}
       command: ["sh", "-c", "wc -l </data/notes >/data/count"]
+  afterHooks:
+    - selector:
+        matchLabels: {app: notebook}
+      command: ["rm", "-f", "/data/count"]
