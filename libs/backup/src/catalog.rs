@@ -137,7 +137,7 @@ impl Repository {
             }
         }
         backups.reverse();
-        backups.sort_by_key(|manifest| (manifest.sequence, manifest.time_ms));
+        backups.sort_by_key(|manifest| (manifest.place(), manifest.time_ms));
         Ok(backups)
     }
 

@@ -1,7 +1,7 @@
 //! Checks the snapshots of a backup, and writes its last one.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{Cursor, Read},
     sync::Arc,
 };
@@ -31,12 +31,39 @@ impl Repository {
     /// Each snapshot is first walked against the stored index. If one lacks something, the claims of its group move to
     /// [`Manifest::missing`].
     pub fn finish(&self, manifest: &Manifest, files: Vec<(String, Box<dyn Read + Send>)>) -> Result<Manifest, Error> {
-        self.write_manifest(manifest.clone(), files).context(format_args!("finish backup {}", manifest.name))
+        let finish = || {
+            check_names(&files)?;
+            let manifest = Manifest { first_sequence: None, ..manifest.clone() };
+            self.write_manifest(&Catalog::load(&self.files)?, manifest, None, files)
+        };
+        finish().context(format_args!("finish backup {}", manifest.name))
     }
 
-    fn write_manifest(&self, mut manifest: Manifest, mut files: Vec<NamedFile>) -> Result<Manifest, Error> {
-        check_names(&files)?;
-        let catalog = Catalog::load(&self.files)?;
+    /// As [`Repository::finish`], for a backup that exists. It keeps its files, and its place among the backups.
+    pub fn amend(&self, manifest: &Manifest) -> Result<Manifest, Error> {
+        let amend = || {
+            let catalog = Catalog::load(&self.files)?;
+            let old = catalog.visible(&manifest.name).filter(|old| old.is_readable());
+            let old = old.ok_or_else(|| Error::new("the repository has no readable backup of this name"))?;
+            let manifest = Manifest { first_sequence: Some(old.manifest.place()), ..manifest.clone() };
+            let written = self.write_manifest(&catalog, manifest, old.top, Vec::new());
+            if written.as_ref().is_err_and(Error::is_damage) {
+                // The list of backups then shows that another try is of no use.
+                self.reassess(BTreeSet::new())?;
+            }
+            written
+        };
+        amend().context(format_args!("add to backup {}", manifest.name))
+    }
+
+    /// The snapshot also gets the files of the directory `base`.
+    fn write_manifest(
+        &self,
+        catalog: &Catalog,
+        mut manifest: Manifest,
+        base: Option<Id>,
+        mut files: Vec<NamedFile>,
+    ) -> Result<Manifest, Error> {
         let reader = Reader::reliable(&self.files)?;
         let mut walk = Walk::new(&reader);
         let mut faults = BTreeMap::new();
@@ -49,7 +76,7 @@ impl Repository {
         settle(&mut manifest, last.saturating_add(1), &faults);
         let json = manifest.encode()?;
         files.push((MANIFEST_FILE.to_owned(), Box::new(Cursor::new(json.clone()))));
-        let top = self.store_files(&reader, files)?;
+        let top = self.store_files(&reader, base, files)?;
 
         // A fault may concern older backups too, and the new blobs may have healed some.
         let suspects = reader.suspects();
@@ -62,20 +89,26 @@ impl Repository {
             self.reassess(suspects)?;
         }
         if Walk::new(&Reader::reliable(&self.files)?).judge(top)? != Verdict::Whole {
-            return Err(Error::damage("the storage has not kept the files that were just written"));
+            return Err(Error::damage(BLOCKS_GONE));
         }
         self.files.write_json(SNAPSHOTS, &Snapshot::of_manifest(top, &manifest.name, json))?;
         Ok(manifest)
     }
 
     /// Returns their directory.
-    fn store_files(&self, reader: &Reader, files: Vec<NamedFile>) -> Result<Id, Error> {
+    fn store_files(&self, reader: &Reader, base: Option<Id>, files: Vec<NamedFile>) -> Result<Id, Error> {
         let mut writer = Writer::new(self, &reader.index, Arc::default(), Arc::default());
         let mut nodes = BTreeMap::new();
+        if let Some(base) = base {
+            let mut old = reader.nodes(base)?;
+            while let Some(node) = old.next::<Node>()? {
+                nodes.insert(node.name(), node);
+            }
+        }
         for (name, content) in files {
             let mut node = Node::private(&name, Type::File);
             writer.store_file(&mut node, Stream::new(content), format!("/{name}").as_bytes())?;
-            nodes.insert(name, node);
+            nodes.insert(name.into_bytes(), node);
         }
         let mut outline = Outline::new(self.files.may_compress);
         nodes.into_values().try_for_each(|node| outline.add(0, node, &mut writer))?;

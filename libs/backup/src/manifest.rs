@@ -37,6 +37,8 @@ pub struct Manifest {
     /// Each manifest of a repository has a higher number than those before it, whatever the clocks say. Manifests of
     /// earlier releases have 0. All others were written after a walk of their snapshots against the index.
     pub sequence: u64,
+    /// For an amended backup, the `sequence` of its first manifest. That is its place among the backups.
+    pub first_sequence: Option<u64>,
     /// The claims whose data the backup should have, but lacks. A backup of the cluster has `NAMESPACE/NAME` here, or
     /// `NAMESPACE/` for a whole namespace. `left_out` has the reasons.
     pub missing: Vec<String>,
@@ -96,6 +98,10 @@ fn check_format(format: u32) -> Result<(), Error> {
 }
 
 impl Manifest {
+    pub(crate) fn place(&self) -> u64 {
+        self.first_sequence.unwrap_or(self.sequence)
+    }
+
     pub(crate) fn encode(&self) -> Result<String, Error> {
         check_format(self.format)?;
         serde_json::to_string(&Manifest { format: FORMAT, ..self.clone() }).context("encode the manifest")

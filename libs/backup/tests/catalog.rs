@@ -2,7 +2,7 @@
 
 use std::{fs, io::Cursor, sync::Arc};
 
-use minipod_backup::{Manifest, Repository, namespace_password, new_password};
+use minipod_backup::{ClaimCopy, Manifest, Repository, namespace_password, new_password};
 
 use crate::fixture::{Fixture, PASSWORD, flip, noise};
 
@@ -83,4 +83,29 @@ fn a_damaged_snapshot_file_is_shown_and_costs_no_data_until_it_is_deleted() {
         fixture.repository.prune().unwrap();
         assert_eq!((fixture.files("data").len(), fixture.files("index").len()), (0, 0));
     }
+}
+
+#[test]
+fn an_amended_backup_keeps_its_files_and_its_place() {
+    let fixture = Fixture::new();
+    let repository = &fixture.repository;
+    let mut first = Manifest { name: "first".into(), ..Manifest::default() };
+    assert!(repository.amend(&first).is_err());
+    repository.finish(&first, vec![("store".into(), Box::new(Cursor::new(noise(1, 50_000))))]).unwrap();
+    let second = fixture.finish("second", &fixture.save("second", None));
+    repository.amend(&first).unwrap();
+    let snapshot = fixture.save("first", None).snapshot;
+    first.claims.push(ClaimCopy { name: "data".into(), snapshot, ..ClaimCopy::default() });
+    let first = repository.amend(&first).unwrap();
+    assert!(first.claims[0].sequence > second.claims[0].sequence);
+    assert_eq!(repository.forget(&[]).unwrap(), 2);
+    repository.prune().unwrap();
+    assert_eq!(repository.backups().unwrap(), [first.clone(), second]);
+    let mut store = Vec::new();
+    repository.read_file("first", "store", &mut store).unwrap();
+    assert!(store == noise(1, 50_000));
+
+    fs::remove_file(fixture.files("data").pop().unwrap()).unwrap();
+    assert!(repository.amend(&first).unwrap_err().to_string().ends_with("missing or damaged"));
+    assert_eq!(fixture.damaged(), ["first"]);
 }
