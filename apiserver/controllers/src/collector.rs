@@ -78,7 +78,7 @@ pub(crate) fn may_lack_its_end(object: &Object) -> bool {
 fn end_unbound(object: &Object, context: &Context, plan: &mut Plan) {
     let Some(pod) = object.as_pod().filter(|pod| may_lack_its_end(object) && pod.node_name().is_none()) else { return };
     let due = object.meta().deletion_timestamp.unwrap_or(context.now).plus_seconds(UNBOUND_GRACE_S);
-    if context.is_past(due) {
+    if context.is_past(due) || context.is_ahead(due) {
         let mut pod = pod.clone();
         pod.status_mut().phase = Phase::Failed.as_str().to_owned();
         plan.writes.push(Write::Status(pod.into()));

@@ -271,6 +271,14 @@ impl Cluster {
         self.settle()
     }
 
+    /// Corrects a wall clock that was ahead. As in the API server, each timer keeps its remaining time.
+    pub fn set_clock_back(&mut self, seconds: i64) -> &mut Cluster {
+        for time in self.timers.values_mut().chain([&mut self.now]) {
+            *time = time.plus_seconds(-seconds);
+        }
+        self
+    }
+
     /// Applies a merge patch in YAML to an object such as `Pod a`.
     pub fn patch(&mut self, object: &str, patch: &str) -> &mut Cluster {
         let ((kind, key), patch) = (named(object), manifest::parse_value(patch).expect("YAML").to_string());

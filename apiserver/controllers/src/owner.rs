@@ -8,7 +8,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Change, ObjectRef, Plan, SharedObject, View, Write};
+use crate::{Change, Context, ObjectRef, Plan, SharedObject, View, Write};
 
 /// An object that is stored as JSON, with that JSON parsed.
 pub(crate) struct Owner {
@@ -176,6 +176,12 @@ pub(crate) fn time(value: &Json) -> Option<Time> {
 /// The time of an object's creation, for sorting.
 pub(crate) fn created_ms(object: &Object) -> i64 {
     object.meta().creation_timestamp.map_or(0, |time| time.unix_ms())
+}
+
+/// Orders objects from the oldest to the newest. Those from a clock that was ahead count as the oldest.
+pub(crate) fn creation_order(object: &Object, context: &Context) -> (bool, i64) {
+    let created = object.meta().creation_timestamp.unwrap_or_default();
+    (!context.is_ahead(created), created.unix_ms())
 }
 
 /// A hash of `text` for use in names: `length` consonants and digits. The hash has enough bits for 13 characters, and

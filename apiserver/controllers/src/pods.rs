@@ -110,9 +110,20 @@ pub(crate) fn delete_ended(owned: &[SharedObject], context: &Context, plan: &mut
     let mut old_enough = Vec::new();
     for (object, _) in pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating()) {
         match Time::from_unix_ms(created_ms(object)).plus_seconds(LEAST_AGE_S) {
-            due if context.is_past(due) => old_enough.push(object),
+            due if context.is_past(due) || context.is_ahead(due) => old_enough.push(object),
             due => plan.wake_at(due),
         }
     }
     plan.delete_pods(old_enough, "an ended pod makes room for a new one");
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::fake::{Cluster, TEMPLATE};
+
+    #[test]
+    fn an_ended_pod_makes_room_after_the_clock_was_ahead() {
+        let mut cluster = Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}"));
+        assert_eq!(cluster.set_clock_back(86_400).set_phase("", "Failed").pass(3).pending(), ["a-0"]);
+    }
 }

@@ -77,4 +77,16 @@ impl Context<'_> {
     pub(crate) fn is_past(&self, time: Time) -> bool {
         time.unix_ms() <= self.now.unix_ms()
     }
+
+    /// Whether the stored time of a past event comes from a clock that was ahead. Nothing may wait for such a time.
+    pub(crate) fn is_ahead(&self, event: Time) -> bool {
+        /// The controllers wait out a smaller difference, so that a small step of the clock repeats no work.
+        const TOLERANCE_S: i64 = 300;
+        !self.is_past(event.plus_seconds(-TOLERANCE_S))
+    }
+
+    /// The stored time of a past event, or the present if that time [is ahead](Self::is_ahead).
+    pub(crate) fn corrected(&self, event: Time) -> Time {
+        if self.is_ahead(event) { self.now } else { event }
+    }
 }

@@ -26,7 +26,7 @@ use crate::{
         job::Job,
     },
     lenient,
-    owner::{at_most, created_ms, document, name_with},
+    owner::{at_most, creation_order, document, name_with},
 };
 
 /// The annotation that holds a Job's scheduled time.
@@ -62,14 +62,7 @@ impl Timetable {
                 Rule::Extended(Box::new(parser.build().parse(schedule).map_err(|_| wrong(&why))?))
             }
         };
-        let zone = match timing.time_zone.as_str() {
-            "" | "UTC" | "Etc/UTC" => TimeZone::UTC,
-            name => TimeZone::get(name).map_err(|_| {
-                let wanted = "a zone such as Europe/Berlin, from the package tzdata on the API server's machine";
-                Problem::invalid("spec.timeZone", name, format!("unknown time zone: want {wanted}"))
-            })?,
-        };
-        Ok(Timetable { rule, zone })
+        Ok(Timetable { rule, zone: zone_of(&timing)? })
     }
 
     /// The last scheduled time up to `now`, and the first scheduled time after `now`. `since` is the time of the last
@@ -106,6 +99,27 @@ pub fn next_time(spec: &Json, now: Time) -> Option<Time> {
     Timetable::of(spec).ok()?.around(now, None).1
 }
 
+/// The day and the month of `time` in the `timeZone` of a spec: the days since 1970-01-01, and `year * 12 + month`. An
+/// unknown zone counts as UTC.
+#[must_use]
+pub fn local_day(spec: &Json, time: Time) -> (i64, i32) {
+    let zone = zone_of(&lenient::read(spec)).unwrap_or(TimeZone::UTC);
+    let moment = Timestamp::from_second(time.seconds).unwrap_or(Timestamp::UNIX_EPOCH);
+    let local_s = moment.as_second() + i64::from(zone.to_offset(moment).seconds());
+    let date = zone.to_datetime(moment).date();
+    (local_s.div_euclid(86_400), i32::from(date.year()) * 12 + i32::from(date.month()))
+}
+
+fn zone_of(timing: &Timing) -> Result<TimeZone, Problem> {
+    match timing.time_zone.as_str() {
+        "" | "UTC" | "Etc/UTC" => Ok(TimeZone::UTC),
+        name => TimeZone::get(name).map_err(|_| {
+            let wanted = "a zone such as Europe/Berlin, from the package tzdata on the API server's machine";
+            Problem::invalid("spec.timeZone", name, format!("unknown time zone: want {wanted}"))
+        }),
+    }
+}
+
 fn wrong_schedule(schedule: &str, why: &str) -> Problem {
     Problem::invalid("spec.schedule", schedule, format!("want five fields such as \"*/5 * * * *\" ({why})"))
 }
@@ -125,13 +139,17 @@ fn end_event(name: &str, jobs: &HashMap<&str, &Job>) -> Option<(&'static str, St
 
 pub(crate) fn plan(cron: &CronJob, context: &Context, plan: &mut Plan) {
     let Some(mut jobs) = Job::read_all(cron.children(context.view, Kind::Job), plan) else { return };
-    jobs.sort_by_key(|job| created_ms(&job.object));
+    jobs.sort_by_key(|job| creation_order(&job.object, context));
     let active: Vec<&Job> = jobs.iter().filter(|job| job::end(&job.status).is_none()).collect();
     let latest = |stored: Option<Time>, of_job: &dyn Fn(&Job) -> Option<Time>| {
-        jobs.iter().filter_map(of_job).chain(stored).max_by_key(Time::unix_ms)
+        let of_jobs = jobs.iter().filter_map(of_job).filter(|time| !context.is_ahead(*time));
+        of_jobs.chain(stored.map(|time| context.corrected(time))).max_by_key(Time::unix_ms)
     };
-    let last = latest(cron.status.last_schedule_time, &|job| job.meta().annotations.get(SCHEDULED)?.parse().ok());
-    let since = last.or(cron.meta().creation_timestamp);
+    // After a clock was ahead, the schedule counts from the present. Only the status can keep that moment.
+    let created = cron.meta().creation_timestamp;
+    let stored = cron.status.last_schedule_time.or(created.filter(|time| context.is_ahead(*time)));
+    let last = latest(stored, &|job| job.meta().annotations.get(SCHEDULED)?.parse().ok());
+    let since = last.or(created);
     let times = Timetable::of(cron.spec()).map(|timetable| timetable.around(context.now, since));
     let (due, next) = times.as_ref().ok().copied().unwrap_or_default();
     let due = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms()));
@@ -251,6 +269,47 @@ mod tests {
             };
             assert_eq!(found.map_or_else(|problem| problem.path, |found| times(found).join(" ")), want, "{schedule}");
         }
+    }
+
+    #[test]
+    fn days_and_months_begin_in_the_zone_of_the_schedule() {
+        for (time, zone, want) in [
+            ("1970-01-01T00:00:00Z", "", (0, 1970 * 12 + 1)),
+            ("1970-01-01T00:00:00Z", "America/New_York", (-1, 1969 * 12 + 12)),
+            ("2026-06-30T21:59:59Z", "Europe/Berlin", (20_634, 2026 * 12 + 6)),
+            ("2026-06-30T22:00:00Z", "Europe/Berlin", (20_635, 2026 * 12 + 7)),
+            ("2026-06-30T22:00:00Z", "Mars", (20_634, 2026 * 12 + 6)),
+        ] {
+            assert_eq!(local_day(&json!({"timeZone": zone}), time.parse().expect("a time")), want, "{time} {zone}");
+        }
+    }
+
+    #[test]
+    fn a_schedule_goes_on_after_the_clock_was_ahead() {
+        // With 0 s, only the CronJob's creation lies in the future.
+        for (schedule, ahead_for_s) in [("* * * * *", 60), ("* * * * *", 0), ("@every 1m", 60), ("@every 1m", 0)] {
+            let fields = format!("schedule: '{schedule}', successfulJobsHistoryLimit: 1");
+            let spec = format!("{{{fields}, jobTemplate: {{spec: {{{TEMPLATE}}}}}}}");
+            let mut cluster = Cluster::with(&format!("kind: CronJob\nmetadata: {{name: a}}\nspec: {spec}"));
+            cluster.pass(ahead_for_s).set_phase("", "Succeeded").set_clock_back(3 * 86_400).pass(60);
+            let before = cluster.created(Kind::Job);
+            for _ in 0..3 {
+                cluster.pass(60).set_phase("", "Succeeded");
+            }
+            assert_eq!(cluster.created(Kind::Job) - before, 3, "{schedule} {ahead_for_s}");
+            let now = cluster.context().now.to_string();
+            assert_eq!(cluster.column("CronJob", "/status/lastSuccessfulTime"), now);
+            assert_eq!(cluster.column("Job", "/metadata/creationTimestamp"), now, "the history has the last job");
+        }
+    }
+
+    #[test]
+    fn a_small_step_of_the_clock_repeats_no_job() {
+        let fields = "schedule: '@hourly', successfulJobsHistoryLimit: 0";
+        let spec = format!("{{{fields}, jobTemplate: {{spec: {{{TEMPLATE}}}}}}}");
+        let mut cluster = Cluster::with(&format!("kind: CronJob\nmetadata: {{name: a}}\nspec: {spec}"));
+        cluster.pass(3_600).set_phase("", "Succeeded").set_clock_back(200).pass(60).pass(200);
+        assert_eq!(cluster.created(Kind::Job), 1);
     }
 
     #[test]

@@ -147,6 +147,8 @@ fn note_progress(
         conditions.renew(PROGRESSING, "Unknown", "DeploymentResumed", "the deployment is resumed");
     } else if reason == TIMED_OUT {
         return;
+    } else if conditions.touched_at(PROGRESSING).is_some_and(|time| context.is_ahead(time)) {
+        conditions.renew(PROGRESSING, "True", "ReplicaSetUpdated", &format!("{set} makes progress"));
     }
     // The stored time is rounded down to whole seconds, so add one second.
     match conditions.touched_at(PROGRESSING).unwrap_or(context.now).plus_seconds(deadline_s + 1) {

@@ -42,6 +42,14 @@ fn only_an_update_has_a_deadline() {
 }
 
 #[test]
+fn the_deadline_begins_again_after_the_clock_was_ahead() {
+    let mut cluster = cluster("replicas: 2, progressDeadlineSeconds: 60");
+    let reason = |cluster: &mut Cluster| cluster.column("Deployment", "/status/conditions/1/reason");
+    assert_eq!(reason(cluster.patch("Deployment a", NEW_IMAGE).set_clock_back(86_400).pass(61)), "ReplicaSetUpdated");
+    assert_eq!(reason(cluster.pass(61)), "ProgressDeadlineExceeded");
+}
+
+#[test]
 fn recreate_waits_until_the_old_pods_are_gone() {
     let mut cluster = cluster("replicas: 1, strategy: {type: Recreate}");
     let old = format!("Pod {}", cluster.names("Pod"));

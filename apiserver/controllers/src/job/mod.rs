@@ -45,7 +45,8 @@ pub(crate) fn plan(job: &Job, context: &Context, plan: &mut Plan) {
     let tally = Tally::of(job, &owned, &conditions, context, plan);
     let is_suspended = job.spec.suspend;
     let is_resumed = !is_suspended && conditions.is_true("Suspended");
-    let start = job.status.start_time.filter(|_| !is_resumed).or((!is_suspended).then_some(context.now));
+    let stored_start = job.status.start_time.filter(|_| !is_resumed).map(|time| context.corrected(time));
+    let start = stored_start.or((!is_suspended).then_some(context.now));
 
     if !conditions.is_true(SUCCESS.0) && !conditions.is_true(FAILURE.0) {
         if let Some((kind, reason, message)) =

@@ -11,7 +11,7 @@ use super::count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, waits_for
 use crate::{
     Change, Context, Plan, SharedObject,
     kinds::job::{Action, Job},
-    owner::{at_most, count, created_ms, letters, name_with},
+    owner::{at_most, count, creation_order, letters, name_with},
     pods::{self, BURST},
 };
 
@@ -117,16 +117,16 @@ fn ended(pod: &Pod, context: &Context) -> Time {
 /// pod. `None` if there are no such pods.
 fn failures_in_a_row(owned: &[SharedObject], context: &Context) -> Option<(i64, Time)> {
     let with = |phase: Phase| pods::pods(owned).filter(move |(_, pod)| pod.phase() == phase);
-    let since = with(Phase::Succeeded).map(|(pod, _)| created_ms(pod)).max();
-    let failed: Vec<_> = with(Phase::Failed).filter(|(pod, _)| Some(created_ms(pod)) > since).collect();
-    let (_, last) = failed.iter().max_by_key(|(pod, _)| created_ms(pod))?;
+    let since = with(Phase::Succeeded).map(|(pod, _)| creation_order(pod, context)).max();
+    let failed: Vec<_> = with(Phase::Failed).filter(|(pod, _)| Some(creation_order(pod, context)) > since).collect();
+    let (_, last) = failed.iter().max_by_key(|(pod, _)| creation_order(pod, context))?;
     Some((count(&failed), ended(last, context)))
 }
 
 /// Whether the pause after failures still lasts. If so, this asks for a new plan at the end of the pause. `failures`
 /// has their number, and the time of the last failure.
 fn pauses(failures: Option<(i64, Time)>, context: &Context, plan: &mut Plan) -> bool {
-    let failures = failures.filter(|(count, _)| *count > 0);
+    let failures = failures.filter(|(count, last)| *count > 0 && !context.is_ahead(*last));
     let due = failures.map(|(count, last)| last.plus_seconds((PAUSE_S.0 << (count - 1).min(10)).min(PAUSE_S.1)));
     due.filter(|due| !context.is_past(*due)).map(|due| plan.wake_at(due)).is_some()
 }

@@ -63,3 +63,22 @@ fn a_replacement_never_has_the_name_of_an_earlier_pod() {
         }
     }
 }
+
+#[test]
+fn pods_are_replaced_after_the_clock_was_ahead() {
+    let mut cluster = Cluster::with(&job("backoffLimit: 3"));
+    assert_eq!(cluster.set_clock_back(86_400).set_phase("", "Failed").pending().len(), 1);
+    assert!(cluster.set_phase("", "Failed").pass(19).pending().is_empty(), "later failures have their pause");
+    assert_eq!(cluster.pass(1).pending().len(), 1);
+
+    let mut cluster = Cluster::with(&job("podReplacementPolicy: Failed"));
+    cluster.delete(&format!("Pod {}", cluster.names("Pod"))).set_clock_back(86_400).pass(5).pass(15);
+    assert_eq!((cluster.column("Job", "/status/failed").as_str(), cluster.pending().len()), ("1", 1));
+}
+
+#[test]
+fn the_deadline_begins_again_after_the_clock_was_ahead() {
+    let mut cluster = Cluster::with(&job("activeDeadlineSeconds: 100"));
+    assert_eq!(cluster.set_clock_back(86_400).pass(100).pass(99).column("Job", "/status/conditions/0/reason"), "");
+    assert_eq!(cluster.pass(1).column("Job", "/status/conditions/0/reason"), "DeadlineExceeded");
+}

@@ -41,7 +41,7 @@ pub(crate) fn next_condition(
     let settings = settings_of(workload.meta())?;
     let owned = owned();
     let pods = pods::pods(&owned).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect();
-    let stored = Sleeping::of(workload.status());
+    let stored = Sleeping::of(workload.status()).map(|old| Sleeping { since: context.corrected(old.since), ..old });
     let facts = Facts { workload, settings, rollout, pods, stored: stored.as_ref(), context };
     let (state, message) = facts.next(plan);
     let same = stored.as_ref().filter(|stored| stored.state == state);
@@ -89,7 +89,8 @@ impl Facts<'_> {
         let has_settled = !matches!(state, None | Some(State::RollingOut | State::Refused));
         if let Some(reason) = refusal(self.workload, self.settings.depth, self.context.view) {
             let created = self.workload.meta().creation_timestamp.unwrap_or_default();
-            let is_final = has_come(created.plus_seconds(MANIFEST_S), self.context, plan);
+            let is_final =
+                self.context.is_ahead(created) || has_come(created.plus_seconds(MANIFEST_S), self.context, plan);
             return if is_final { (State::Refused, reason) } else { (State::RollingOut, ROLLING_OUT.to_owned()) };
         }
         if self.rollout.replicas == 0 {

@@ -298,3 +298,13 @@ fn the_autoscaler_of_a_sleeping_workload_rests() {
     assert!(cluster.column("HorizontalPodAutoscaler", "/status/conditions").contains("TargetSleeping"));
     assert_eq!(cluster.column("Deployment", "/spec/replicas"), "2");
 }
+
+#[test]
+fn a_workload_sleeps_or_is_refused_after_the_clock_was_ahead() {
+    let mut cluster = running(&[&workload("Deployment", "Stop", ""), SERVICE]);
+    assert_eq!(state(rest(&mut cluster, Depth::Stop).set_clock_back(86_400).pass(3)), "FallingAsleep");
+    assert_eq!(state(cluster.pass(3)), "Stopped");
+
+    let mut without_service = running(&[&workload("Deployment", "Stop", "")]);
+    assert_eq!(state(without_service.set_clock_back(86_400).pass(5)), "Refused");
+}
