@@ -42,7 +42,7 @@ usage: cargo xtask COMMAND
   arm-test [--release DIR]   install the release for arm64 in a virtual machine, and run pods there
   chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
   chaos --all             every fault with all its seeds; goes on where it was stopped
-  upgrade-test            build versions 0.1.0 and 0.1.1, and upgrade their clusters while pods run
+  upgrade-test [VERSION]  build the earlier releases or one of them, and upgrade their clusters while pods run
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
                          (--arch arm64: for ARM machines; --programs DIR: pack these programs instead, for tests)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
@@ -76,7 +76,8 @@ fn main() -> ExitCode {
         ["vm-test", filters @ ..] => vm::test(filters),
         ["arm-test", arguments @ ..] => vm::arm::test(arguments),
         ["chaos", arguments @ ..] => chaos::run(arguments),
-        ["upgrade-test"] => upgrade::test(),
+        ["upgrade-test"] => upgrade::test(None),
+        ["upgrade-test", version] => upgrade::test(Some(version)),
         ["dist", arguments @ ..] => dist::run(arguments),
         ["install-test"] => install_test::run(),
         ["judge"] => judge::run(),

@@ -10,22 +10,40 @@ struct Release {
     commit: &'static str,
     /// The environment variable that names a directory with its programs. If it is unset, xtask builds them.
     variable: &'static str,
+    /// The modules of `tests/tests/upgrade` that start from it.
+    tests: &'static [&'static str],
 }
 
-const RELEASES: [Release; 2] = [
-    Release { version: "0.1.0", commit: "892139e", variable: "MINIPOD_FIRST_RELEASE_BIN" },
-    Release { version: "0.1.1", commit: "43d67794", variable: "MINIPOD_SECOND_RELEASE_BIN" },
+const RELEASES: [Release; 3] = [
+    Release { version: "0.1.0", commit: "892139e", variable: "MINIPOD_FIRST_RELEASE_BIN", tests: &["first_release::"] },
+    Release {
+        version: "0.1.1",
+        commit: "43d67794",
+        variable: "MINIPOD_SECOND_RELEASE_BIN",
+        tests: &["second_release::", "disagreeing::"],
+    },
+    Release {
+        version: "0.1.2",
+        commit: "bd4dcf0b",
+        variable: "MINIPOD_THIRD_RELEASE_BIN",
+        tests: &["third_release::"],
+    },
 ];
 
-/// Builds all versions, and runs `tests/tests/upgrade`.
+/// Builds the earlier releases, and runs `tests/tests/upgrade`. `only` chooses one release by its version or commit.
 ///
 /// # Errors
-/// When a build or a test fails.
-pub fn test() -> Result<(), String> {
+/// When `only` names no release, or a build or a test fails.
+pub fn test(only: Option<&str>) -> Result<(), String> {
+    let only = only.map(find).transpose()?;
     setup::install(setup::BASE)?;
+    setup::install(setup::CHAOS)?;
     run::step("build the binaries");
     let mut test = crate::programs::build_one("upgrade")?.command();
-    test.envs(earlier_programs()?);
+    match only {
+        Some(release) => test.env(release.variable, programs(release)?).args(release.tests),
+        None => test.envs(earlier_programs()?),
+    };
     images::build_base()?;
     run::step("upgrade");
     run::command(test.arg("--include-ignored"))
@@ -36,15 +54,24 @@ pub fn test() -> Result<(), String> {
 /// # Errors
 /// When a variable names no directory, or a build fails.
 pub fn earlier_programs() -> Result<Vec<(&'static str, PathBuf)>, String> {
-    let programs = |release @ Release { variable, .. }: &Release| match std::env::var_os(variable).map(PathBuf::from) {
-        Some(dir) => dir.canonicalize().map_err(|e| format!("{variable}={}: {e}", dir.display())),
-        None => build(release),
-    };
     RELEASES.iter().map(|release| Ok((release.variable, programs(release)?))).collect()
 }
 
+fn find(name: &str) -> Result<&'static Release, String> {
+    let found = RELEASES.iter().find(|release| name == release.version || name == release.commit);
+    let versions = RELEASES.map(|release| release.version).join(", ");
+    found.ok_or_else(|| format!("there is no earlier release {name:?}: want one of {versions}"))
+}
+
+fn programs(release @ Release { variable, .. }: &Release) -> Result<PathBuf, String> {
+    match std::env::var_os(variable).map(PathBuf::from) {
+        Some(dir) => dir.canonicalize().map_err(|e| format!("{variable}={}: {e}", dir.display())),
+        None => build(release),
+    }
+}
+
 /// Builds a release in `target/releases/VERSION`. Returns the directory of its programs.
-fn build(Release { version, commit, variable }: &Release) -> Result<PathBuf, String> {
+fn build(Release { version, commit, variable, .. }: &Release) -> Result<PathBuf, String> {
     run::step(&format!("build version {version}"));
     let dir = run::target().join("releases").join(version);
     std::fs::create_dir_all(&dir).map_err(|e| format!("create {}: {e}", dir.display()))?;

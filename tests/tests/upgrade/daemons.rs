@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use minipod_tests::cluster::{bin_dir, text};
+use minipod_tests::wait::PATIENCE;
 use tempfile::TempDir;
 
 use crate::support::{Process, until};
@@ -21,7 +22,8 @@ pub fn run(command: &mut Command) -> Result<String, String> {
 
 /// Runs the minictl in the directory `bin`, with the configuration `config.yaml` in `home`.
 pub fn minictl(bin: &Path, home: &TempDir, arguments: &[&str]) -> Result<String, String> {
-    let mut command = Command::new(bin.join("minictl"));
+    let mut command = Command::new("timeout");
+    command.args(["--foreground", "--verbose", &PATIENCE.as_secs().to_string()]).arg(bin.join("minictl"));
     run(command.env_remove("MINIPOD_SERVER").env("MINIPOD_CONFIG", home.path().join("config.yaml")).args(arguments))
 }
 

@@ -4,7 +4,7 @@ use minipod_proto::v1::{PatchRequest, objects_client::ObjectsClient};
 use minipod_tests::cluster::bin_dir;
 
 use crate::daemons::{Daemons, SERVERS, minictl};
-use crate::second_release::OldUser;
+use crate::old_user::OldUser;
 use crate::support::{planted, until};
 
 const REQUEST: &str = include_str!("../../../apiserver/testdata/request.base64");

@@ -3,7 +3,7 @@
 use minipod_tests::cluster::bin_dir;
 
 use crate::daemons::minictl;
-use crate::second_release::OldUser;
+use crate::old_user::OldUser;
 use crate::support::{planted, until};
 
 const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";

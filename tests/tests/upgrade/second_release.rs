@@ -2,15 +2,16 @@
 //! restart, no workload may roll, no request may fail, and a NetworkPolicy must hold all the time.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use minipod_tests::cluster::{bin_dir, example, image};
-use tempfile::TempDir;
+use minipod_tests::cluster::{bin_dir, example};
 
-use crate::daemons::{Daemons, NODES, SERVERS, minictl, old_programs};
-use crate::support::{planted, temporary, until};
+use crate::daemons::{Daemons, NODES, SERVERS, minictl};
+use crate::evidence::{assert_same, await_more_lines};
+use crate::old_user::OldUser;
+use crate::support::{planted, temporary};
 use crate::{dormant, pod_defaults};
 
 /// The manifests beside the example shop.
@@ -39,82 +40,19 @@ const UNCHANGED: [(&str, &str); 11] = [
     ("backups", "{.metadata.generation} {.spec}"),
 ];
 
-/// A user who keeps the minictl of version 0.1.1.
-pub struct OldUser {
-    bin: PathBuf,
-    pub home: TempDir,
-}
-
-impl OldUser {
-    fn try_once(&self, arguments: &[&str]) -> Result<String, String> {
-        minictl(&self.bin, &self.home, arguments)
+fn create_workloads(user: &OldUser, evidence: &Path) {
+    let objects = OBJECTS.replace("EVIDENCE", &evidence.to_string_lossy());
+    for manifest in [&planted::secret("one"), &example("shop.yaml"), CUSTOM_RESOURCES, &objects] {
+        planted::apply(manifest, |apply| user.run(apply));
     }
-
-    /// Runs minictl until it succeeds.
-    pub fn run(&self, arguments: &[&str]) -> String {
-        until(&format!("minictl {arguments:?}"), || self.try_once(arguments))
+    // The example's backup must not begin during the test, whatever the time of day.
+    user.run(&["patch", "cronjob", "backup", "-p", r#"{"spec":{"suspend":true}}"#]);
+    for workload in WORKLOADS {
+        user.run(&["rollout", "status", workload]);
     }
-
-    /// Starts a cluster, and makes it the current context.
-    fn start_cluster(&self, store: &str) -> Daemons {
-        let message = self.try_once(&["up", "--isolated", "--apiservers=3", "--store", store]).expect("a cluster");
-        let servers = message.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER=")).expect("addresses");
-        self.run(&["config", "set-context", "old", "--server", servers]);
-        self.run(&["config", "use-context", "old"]);
-        Daemons::find(&self.run(&["get", "node", NODES[0], "-o", "jsonpath={.status.addresses[0].address}"]))
+    for pod in PODS_WITH_DATA {
+        user.run(&["exec", pod, "--", "sh", "-c", "echo $HOSTNAME >/data/mark"]);
     }
-
-    fn create_workloads(&self, evidence: &Path) {
-        self.run(&["image", "load", &image("busybox").to_string_lossy()]);
-        self.run(&["create", "namespace", "probes"]);
-        let objects = OBJECTS.replace("EVIDENCE", &evidence.to_string_lossy());
-        for manifest in [&planted::secret("one"), &example("shop.yaml"), CUSTOM_RESOURCES, &objects] {
-            planted::apply(manifest, |apply| self.run(apply));
-        }
-        // The example's backup must not begin during the test, whatever the time of day.
-        self.run(&["patch", "cronjob", "backup", "-p", r#"{"spec":{"suspend":true}}"#]);
-        for workload in WORKLOADS {
-            self.run(&["rollout", "status", workload]);
-        }
-        for pod in PODS_WITH_DATA {
-            self.run(&["exec", pod, "--", "sh", "-c", "echo $HOSTNAME >/data/mark"]);
-        }
-    }
-
-    /// Proves that controllers, scheduler and agents have done their work: a new DaemonSet gets a ready pod on each
-    /// node.
-    fn await_a_round_of_work(&self, name: &str) {
-        let manifest = format!(
-            "{{apiVersion: apps/v1, kind: DaemonSet, metadata: {{name: {name}, namespace: probes}}, spec: {{selector: \
-             {{matchLabels: {{app: {name}}}}}, template: {{metadata: {{labels: {{app: {name}}}}}, spec: {{containers: \
-             [{{name: main, image: minipod.local/busybox, imagePullPolicy: Never, command: [sleep, '3600']}}]}}}}}}}}"
-        );
-        planted::apply(&manifest, |apply| self.run(apply));
-        let ready = ["get", "daemonset", name, "-n", "probes", "-o", "jsonpath={.status.numberReady}"];
-        until("a pod on each node", || match self.try_once(&ready)? {
-            count if count.trim() == NODES.len().to_string() => Ok(()),
-            count => Err(format!("{count} are ready")),
-        });
-    }
-
-    /// One line for each object, with the fields of [`UNCHANGED`].
-    fn state(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        for (kind, fields) in UNCHANGED {
-            let format =
-                format!(r#"jsonpath={{range .items[*]}}{{.metadata.name}} {{.metadata.uid}} {fields}{{"\n"}}{{end}}"#);
-            let objects = self.run(&["get", kind, "-o", &format]);
-            assert!(!objects.trim().is_empty(), "there are no {kind}");
-            lines.extend(objects.lines().map(|object| format!("{kind} {object}")));
-        }
-        lines
-    }
-}
-
-/// The lines that a pod has written so far.
-fn lines_of(file: &Path) -> Vec<String> {
-    let text = fs::read_to_string(file).unwrap_or_default();
-    text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')).map(str::to_owned).collect()
 }
 
 /// Waits for more requests of the clients and of the stranger, and checks all that they have made so far.
@@ -124,11 +62,7 @@ fn assert_served(evidence: &Path, after: &str) {
         _ => line == "tea" || line == "version 1 sells tea",
     };
     for (writer, more) in [(NODES[0], 20), (NODES[1], 20), ("stranger", 2)] {
-        let file = evidence.join(writer);
-        let wanted = lines_of(&file).len() + more;
-        let lines = until("more requests", || {
-            Some(lines_of(&file)).filter(|lines| lines.len() >= wanted).ok_or_else(|| format!("{writer} makes none"))
-        });
+        let lines = await_more_lines(&evidence.join(writer), more);
         let wrong: Vec<_> = lines.iter().filter(|line| !is_right(writer, line)).collect();
         assert!(wrong.is_empty(), "{writer} after {after}: {wrong:?}");
     }
@@ -136,23 +70,15 @@ fn assert_served(evidence: &Path, after: &str) {
 
 /// Replaces all daemons in the documented order, and checks the cluster after each.
 fn upgrade_all(user: &OldUser, daemons: &mut Daemons, evidence: &Path) {
-    let before = user.state();
+    let before = user.state("default", &UNCHANGED);
     let scheduler = daemons.scheduler();
     for name in SERVERS.into_iter().chain([scheduler.as_str()]).chain(NODES) {
-        let line = daemons.command_line(name);
-        daemons.replace(name, line.clone());
-        if let Some(port) = line.iter().find_map(|word| word.strip_prefix("--local-port=")) {
-            user.run(&["--server", &format!("http://127.0.0.1:{port}"), "get", "secrets"]);
-        }
-        user.await_a_round_of_work(name);
+        user.upgrade(daemons, name);
         if name == scheduler {
             pod_defaults::with_old_agents(user);
         }
         assert_served(evidence, name);
-        let now = user.state();
-        let gone: Vec<_> = before.iter().filter(|line| !now.contains(line)).collect();
-        let new: Vec<_> = now.iter().filter(|line| !before.contains(line)).collect();
-        assert!(gone.is_empty() && new.is_empty(), "after {name}, {gone:#?} became {new:#?}");
+        assert_same(&before, &user.state("default", &UNCHANGED), name);
     }
 }
 
@@ -160,10 +86,10 @@ fn upgrade_all(user: &OldUser, daemons: &mut Daemons, evidence: &Path) {
 #[ignore = "needs the programs of version 0.1.1: cargo xtask upgrade-test"]
 fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
     for store in ["embedded", "etcd"] {
-        let user = OldUser { bin: old_programs("MINIPOD_SECOND_RELEASE_BIN"), home: temporary() };
+        let user = OldUser::of("MINIPOD_SECOND_RELEASE_BIN");
         let evidence = temporary();
         let mut daemons = user.start_cluster(store);
-        user.create_workloads(evidence.path());
+        create_workloads(&user, evidence.path());
         dormant::store(&user, &daemons);
         user.await_a_round_of_work("start");
         fs::write(evidence.path().join("go"), "").expect("written");

@@ -32,7 +32,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("deploy/systemd/", "install"),
     ("docs/", "manual"),
     ("docs/install.md", "install"),
-    ("libs/backup/", "claim_data"),
+    ("libs/backup/", "claim_data upgrade"),
     ("libs/columns/", "kubectl"),
     ("libs/component-base/", "shutdown tracing"),
     ("libs/identity/", "logins"),
@@ -57,6 +57,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("tests/src/", "check examples schedule_e2e"),
     ("tests/testdata/", "logins"),
     ("tests/testdata/0.1.0/", "upgrade"),
+    ("tests/testdata/0.1.2/", "upgrade"),
     ("tests/tests/support/", "secrets store upgrade"),
 ];
 

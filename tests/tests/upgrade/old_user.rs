@@ -1,0 +1,115 @@
+//! Starts a cluster of an earlier release, and uses it with that release's minictl.
+
+use std::path::{Path, PathBuf};
+
+use minipod_tests::cluster::{bin_dir, image};
+use tempfile::TempDir;
+
+use crate::daemons::{Daemons, NODES, minictl, old_programs};
+use crate::support::{planted, temporary, until};
+
+/// A user who keeps the minictl of an earlier release.
+pub struct OldUser {
+    bin: PathBuf,
+    pub home: TempDir,
+}
+
+impl OldUser {
+    /// `variable` names the directory of the release's programs.
+    pub fn of(variable: &str) -> OldUser {
+        OldUser { bin: old_programs(variable), home: temporary() }
+    }
+
+    /// Runs the old minictl once. Blanks separate the arguments.
+    #[track_caller]
+    pub fn old(&self, line: &str) -> String {
+        self.once(&self.bin, line)
+    }
+
+    /// As [`OldUser::old`], with the minictl of this tree.
+    #[track_caller]
+    pub fn current(&self, line: &str) -> String {
+        self.once(&bin_dir(), line)
+    }
+
+    #[track_caller]
+    fn once(&self, bin: &Path, line: &str) -> String {
+        match minictl(bin, &self.home, &Vec::from_iter(line.split(' '))) {
+            Ok(output) => output.trim().to_owned(),
+            Err(error) => panic!("{}/minictl {line}: {error}", bin.display()),
+        }
+    }
+
+    /// Repeats a command of the old minictl until its output is the wanted one, and returns that.
+    pub fn await_output(&self, line: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+        until(&format!("another output of minictl {line}"), || {
+            let output = self.try_once(&Vec::from_iter(line.split(' ')))?.trim().to_owned();
+            if is_wanted(&output) { Ok(output) } else { Err(output) }
+        })
+    }
+
+    pub fn apply(&self, namespace: &str, manifest: &str) {
+        planted::apply(manifest, |apply| self.run(&[apply, &["-n", namespace]].concat()));
+    }
+
+    pub fn try_once(&self, arguments: &[&str]) -> Result<String, String> {
+        minictl(&self.bin, &self.home, arguments)
+    }
+
+    /// Runs minictl until it succeeds.
+    pub fn run(&self, arguments: &[&str]) -> String {
+        until(&format!("minictl {arguments:?}"), || self.try_once(arguments))
+    }
+
+    /// Starts a cluster, and makes it the current context.
+    pub fn start_cluster(&self, store: &str) -> Daemons {
+        let message = self.try_once(&["up", "--isolated", "--apiservers=3", "--store", store]).expect("a cluster");
+        let servers = message.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER=")).expect("addresses");
+        self.run(&["config", "set-context", "old", "--server", servers]);
+        self.run(&["config", "use-context", "old"]);
+        let daemons =
+            Daemons::find(&self.run(&["get", "node", NODES[0], "-o", "jsonpath={.status.addresses[0].address}"]));
+        self.run(&["image", "load", &image("busybox").to_string_lossy()]);
+        self.run(&["create", "namespace", "probes"]);
+        daemons
+    }
+
+    /// Replaces one daemon, and waits until it works.
+    pub fn upgrade(&self, daemons: &mut Daemons, name: &str) {
+        let line = daemons.command_line(name);
+        daemons.replace(name, line.clone());
+        if let Some(port) = line.iter().find_map(|word| word.strip_prefix("--local-port=")) {
+            self.run(&["--server", &format!("http://127.0.0.1:{port}"), "get", "secrets"]);
+        }
+        self.await_a_round_of_work(name);
+    }
+
+    /// Proves that controllers, scheduler and agents have done their work: a new DaemonSet gets a ready pod on each
+    /// node.
+    pub fn await_a_round_of_work(&self, name: &str) {
+        let manifest = format!(
+            "{{apiVersion: apps/v1, kind: DaemonSet, metadata: {{name: {name}, namespace: probes}}, spec: {{selector: \
+             {{matchLabels: {{app: {name}}}}}, template: {{metadata: {{labels: {{app: {name}}}}}, spec: {{containers: \
+             [{{name: main, image: minipod.local/busybox, imagePullPolicy: Never, command: [sleep, '3600']}}]}}}}}}}}"
+        );
+        planted::apply(&manifest, |apply| self.run(apply));
+        let ready = ["get", "daemonset", name, "-n", "probes", "-o", "jsonpath={.status.numberReady}"];
+        until("a pod on each node", || match self.try_once(&ready)? {
+            count if count.trim() == NODES.len().to_string() => Ok(()),
+            count => Err(format!("{count} are ready")),
+        });
+    }
+
+    /// One line for each object of these kinds, with the fields beside the kind.
+    pub fn state(&self, namespace: &str, kinds: &[(&str, &str)]) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (kind, fields) in kinds {
+            let format =
+                format!(r#"jsonpath={{range .items[*]}}{{.metadata.name}} {{.metadata.uid}} {fields}{{"\n"}}{{end}}"#);
+            let objects = self.run(&["get", kind, "-n", namespace, "-o", &format]);
+            assert!(!objects.trim().is_empty(), "there are no {kind}");
+            lines.extend(objects.lines().map(|object| format!("{kind} {object}")));
+        }
+        lines
+    }
+}

@@ -1,0 +1,84 @@
+//! A site with a Sidecar behind an Ingress and an HTTPRoute, and two sleeping apps.
+
+use std::fs;
+
+use minipod_tests::cluster::example;
+use minipod_tests::web;
+use tempfile::TempDir;
+
+use super::POD_FIELDS;
+use crate::daemons::NODES;
+use crate::evidence::await_more_lines;
+use crate::old_user::OldUser;
+use crate::support::temporary;
+
+/// The apps of the example, each with the state in which it sleeps.
+const SLEEPERS: [(&str, &str); 2] = [("notes", "Frozen"), ("wiki", "Stopped")];
+const UNCHANGED: [(&str, &str); 6] = [
+    ("pods", POD_FIELDS),
+    ("deployments", "{.metadata.generation} {.spec}"),
+    ("replicasets", "{.metadata.generation} {.spec}"),
+    ("controllerrevisions", "{.revision}"),
+    ("sidecars", "{.metadata.generation} {.spec}"),
+    ("services", "{.spec}"),
+];
+
+pub struct Apps<'a> {
+    user: &'a OldUser,
+    evidence: TempDir,
+}
+
+impl Apps<'_> {
+    pub fn start(user: &OldUser) -> Apps<'_> {
+        let apps = Apps { user, evidence: temporary() };
+        let site = include_str!("apps.yaml").replace("EVIDENCE", &apps.evidence.path().to_string_lossy());
+        for manifest in [example("sleep.yaml"), web::definitions(), site] {
+            user.apply("default", &manifest);
+        }
+        for workload in ["deployment/site", "daemonset/visitor", "sidecar/helper"] {
+            user.old(&format!("rollout status {workload}"));
+        }
+        apps.await_sleep();
+        user.await_output("get pods -l app=wiki -o name", str::is_empty);
+        fs::write(apps.evidence.path().join("go"), "").expect("written");
+        apps.assert_served("the start");
+        apps
+    }
+
+    /// All that the upgrade must leave as it is.
+    pub fn state(&self) -> Vec<String> {
+        self.user.state("default", &UNCHANGED)
+    }
+
+    /// Waits for more visits, and checks all so far.
+    pub fn assert_served(&self, after: &str) {
+        for node in NODES {
+            let mut wrong = await_more_lines(&self.evidence.path().join(node), 5);
+            wrong.retain(|line| line != "site helper 1");
+            assert!(wrong.is_empty(), "the visitor on {node} after {after}: {wrong:?}");
+        }
+    }
+
+    fn await_sleep(&self) {
+        for (app, state) in SLEEPERS {
+            let reasons = format!("get deployment {app} -o jsonpath={{.status.conditions[*].reason}}");
+            self.user.await_output(&reasons, |reasons| reasons.contains(state));
+        }
+    }
+
+    /// A request wakes each sleeping app, and the pod of an old supervisor gets a new helper without a restart.
+    pub fn wake_and_release(self) {
+        let user = self.user;
+        user.old("delete daemonset visitor");
+        let fetch = |address: &str| format!("exec deployment/site -c main -- wget -qO- http://{address}/");
+        self.await_sleep();
+        for (app, _) in SLEEPERS {
+            assert_eq!(user.old(&fetch(app)), app);
+        }
+        let container = "get pods -l app=site -o jsonpath={.items[*].status.containerStatuses[0].state}";
+        let before = user.old(container);
+        user.old(r#"patch sidecar helper -p {"spec":{"files":{"/www/index.html":"released"}}}"#);
+        user.await_output(&fetch("main-minipod"), |answer| answer == "released");
+        assert_eq!(user.old(container), before);
+    }
+}

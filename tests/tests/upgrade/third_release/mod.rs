@@ -1,0 +1,48 @@
+//! Upgrades from version 0.1.2, as commit bd4dcf0b has it.
+
+mod apps;
+mod backups;
+mod claims;
+mod recorded;
+
+use crate::daemons::{NODES, SERVERS};
+use crate::evidence::assert_same;
+use crate::old_user::OldUser;
+use apps::Apps;
+use backups::Backups;
+
+/// The fields of a pod that show the restart of a container or a helper.
+const POD_FIELDS: &str = "{.status.podIP} {.status.containerStatuses[*].restartCount} \
+    {.status.containerStatuses[*].state} {.status.initContainerStatuses[*].state}";
+
+#[test]
+#[ignore = "needs the programs of version 0.1.2: cargo xtask upgrade-test"]
+fn a_rolling_upgrade_keeps_apps_copies_and_backups() {
+    let user = OldUser::of("MINIPOD_THIRD_RELEASE_BIN");
+    let mut daemons = user.start_cluster("embedded");
+    claims::create(&user);
+    let mut backups = Backups::create(&user);
+    let apps = Apps::start(&user);
+    let state = || [apps.state(), claims::state(&user)].concat();
+    let before = state();
+
+    let scheduler = daemons.scheduler();
+    for name in SERVERS.into_iter().chain([scheduler.as_str()]).chain(NODES) {
+        user.upgrade(&mut daemons, name);
+        claims::await_standby_round(&user);
+        // With two old agents, with one, and with none.
+        if !SERVERS.contains(&name) {
+            backups.add(name);
+            claims::move_there_and_back(&user);
+        }
+        apps.assert_served(name);
+        assert_same(&before, &state(), name);
+    }
+    user.current("check");
+    apps.wake_and_release();
+    backups.assert_stored_settings_hold();
+    backups.verify_and_prune();
+    claims::change_to_standby(&user);
+    backups.restore_each();
+    backups.restore_deleted_namespace();
+}
