@@ -30,7 +30,8 @@ use crate::node::pressure::eviction::{
 use crate::node::pressure::thresholds::Signal;
 use crate::paths::Paths;
 use crate::pod::host::PodHost;
-use crate::pod::images::Images;
+use crate::pod::images::{Images, Remover};
+use crate::pod::named_images::NamedImages;
 use crate::pod::pods::Pods;
 use crate::pod::state::PodStates;
 
@@ -58,6 +59,7 @@ pub struct Housekeeper {
     pods: Arc<Pods>,
     states: Arc<PodStates>,
     images: Arc<Images>,
+    named_images: NamedImages,
     metrics: Arc<Metrics>,
     history: ThresholdHistory,
     pending: PendingEvictions,
@@ -70,6 +72,7 @@ impl Housekeeper {
     #[must_use]
     pub fn new(settings: HousekeepingSettings, pods: Arc<Pods>, host: &PodHost) -> Self {
         let mut keeper = Self {
+            named_images: NamedImages::new(host.tokens.sessions(), settings.interval),
             settings,
             paths: host.paths.clone(),
             node: host.node.clone(),
@@ -153,7 +156,7 @@ impl Housekeeper {
     /// Removes unused images if the disk use is above the limit in `settings.images`, or if the node has disk pressure
     /// (`disk_is_short`). Also removes images that were unused for longer than their maximum age. Returns whether that
     /// freed anything, or `None` while the agent does not know which images are in use.
-    fn remove_images(&self, disk_is_short: bool) -> Option<bool> {
+    fn remove_images(&mut self, disk_is_short: bool) -> Option<bool> {
         let dropped_blobs = disk_is_short && self.images.puller.drop_kept_blobs();
         if self.states.images_in_use().is_none() {
             tracing::debug!("not all pods are known yet: every image stays");
@@ -161,11 +164,12 @@ impl Housekeeper {
         }
         let disk = disk(&self.settings.data_dir).unwrap_or_default();
         let store = &self.images.store;
-        let choose = |images: &[gc::Candidate]| {
+        let plan = |images: &[gc::Candidate]| {
             let times = (store.opened_wall_ms(), store.now_ms());
             gc::plan(&self.settings.images, (disk.bytes, disk.free_bytes), images, times, disk_is_short)
         };
-        match self.images.remove_unused(choose) {
+        let choose = |all: &[gc::Candidate]| self.named_images.choose(&self.images, all, plan);
+        match self.images.remove_unused(Remover::Collection, choose) {
             Ok(removed) => Some(dropped_blobs || !removed.is_empty()),
             Err(error) => {
                 tracing::warn!(error = crate::report::chain(&error), "an unused image stays");

@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 
+use minipod_proto::claim_work::{self, Password, WantedImage, Work};
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
@@ -91,6 +92,31 @@ fn a_full_disk_costs_the_images_that_nobody_uses() {
         wait_images(&node, &[]).await;
         wait_layers(&node, 0).await;
         node.wait_gone("uid-user").await;
+    });
+}
+
+#[test]
+fn a_loaded_image_stays_while_a_workload_may_name_it() {
+    on_a_node(|| async {
+        let mut node = Node::new().await;
+        node.flags.retain(|flag| !flag.starts_with("--image-gc"));
+        let flags = ["--image-gc-high-threshold=1", "--image-gc-low-threshold=0", "--image-minimum-gc-age=0s"];
+        node.flags.extend(flags.map(str::to_owned));
+        node.flags.push("--housekeeping-interval-ms=100".to_owned());
+        node.api.name_images(None);
+        node.start(&[]);
+        let has_asked_twice = || node.agent_log().matches("the server does not tell").nth(1).map(drop);
+        node.api.wait_for("two rounds without an answer", has_asked_twice, || node.agent_log()).await;
+        assert_eq!(names(&node).await, [BUSYBOX, TOOLBOX]);
+
+        node.api.name_images(Some(&[TOOLBOX]));
+        let event =
+            node.api.wait_for("an event", || node.api.told("", "ImageRemoved").pop(), || node.agent_log()).await;
+        assert!(event.contains(BUSYBOX) && event.contains("image load"), "{event}");
+        assert_eq!(names(&node).await, [TOOLBOX]);
+
+        node.api.name_images(Some(&[]));
+        wait_images(&node, &[]).await;
     });
 }
 
@@ -357,6 +383,26 @@ fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
             image_names_in_answer(&node, pull_request(private_image.clone(), &[(".dockerconfigjson", &right)])).await;
         // The node already has this image and its layer under another name.
         assert_eq!(pulled, [private_image.as_str(), BUSYBOX]);
+
+        // Before a move, the node answers as it would for the pod.
+        registry.push_as(&images()[0], "team/moving:1", &["--dest-creds=user:word"]);
+        for (policy, words, refusal) in [
+            ("Never", "word", "is not on this node"),
+            ("IfNotPresent", "wrong", "wants credentials"),
+            ("IfNotPresent", "wrong word", ""),
+            ("Never", "word", ""),
+            ("Never", "wrong", "credentials that this one does not have"),
+        ] {
+            let secrets = words.split(' ').map(|word| [(".dockerconfigjson".into(), Password(config(word)))].into());
+            let reference = format!("{}/team/moving:1", registry.host);
+            let work = Work::ProvideImage(WantedImage { reference, policy: policy.into(), secrets: secrets.collect() });
+            let mut tunnel = node.api.open("", Request::ClaimWork(claim_work::encode(&work))).await;
+            let Some(Frame::End(end)) = tunnel.next().await else { panic!("{}", node.agent_log()) };
+            assert!(
+                (end.code == 0) == refusal.is_empty() && end.message.contains(refusal),
+                "{policy} {words}: {end:?}"
+            );
+        }
 
         let before = layers(&node).len();
         let mut tunnel = node.api.open("", pull_request(format!("{}/a/b:1", liar.host), &[])).await;

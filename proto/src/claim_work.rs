@@ -3,6 +3,8 @@
 //! the API server passes from one node to the other.
 #![allow(missing_docs, reason = "the variants describe their fields")]
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -14,6 +16,9 @@ use crate::{
 
 /// Maximum size of a `data` frame of this work. Large frames cost less processor time.
 pub const FRAME_BYTES: usize = 256 << 10;
+
+/// The error of a backup that has exceeded its pause has these words, in every release.
+pub const PAUSE_EXCEEDED: &str = "the pods would be frozen for more than";
 
 /// One copy of a claim's data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +41,7 @@ impl CopyName {
             name: claim.name().to_owned(),
             uid: claim.uid().to_owned(),
             epoch: data.epoch,
-            disk_bytes: data.standby_policy().map(|_| claim.size_bytes()),
+            disk_bytes: data.standby_policy().map(|_| claim.new_disk_bytes()),
         }
     }
 
@@ -90,6 +95,24 @@ pub enum Work {
     Retire { claim: CopyName },
     /// Deletes a spare copy. `present_epoch` is the claim's; `None` if the claim is deleted.
     Remove { claim: CopyName, role: Role, present_epoch: Option<u64> },
+    /// Lets the claim's disk grow to its `disk_bytes`.
+    Grow { claim: CopyName },
+    /// Finds a replaced copy, which has one of these epochs, and makes it the directory of `next_epoch`. Without
+    /// `next_epoch` it renames nothing. Reports [`Report::Sealed`].
+    Revive { claim: CopyName, epochs: Vec<u64>, next_epoch: Option<u64> },
+    /// Finds or pulls an image as the start of a pod would. FAILED_PRECONDITION says why the pod could not get it.
+    ProvideImage(WantedImage),
+}
+
+/// An image that a pod will need.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WantedImage {
+    pub reference: String,
+    /// The `imagePullPolicy`.
+    pub policy: String,
+    /// The data of the pod's pull secrets.
+    pub secrets: Vec<BTreeMap<String, Password>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +121,8 @@ pub struct BackupSource {
     pub claim: CopyName,
     /// The claim's snapshot in an earlier backup, whose unchanged files need not be read.
     pub parent: Option<String>,
+    /// The patterns of the paths that the backup leaves out.
+    pub exclude: Vec<String>,
 }
 
 /// A message from the API server during a work.
@@ -145,6 +170,8 @@ pub struct Inspection {
     pub why_no_disks: Option<String>,
     /// In the order of the work's claims.
     pub claims: Vec<InspectedClaim>,
+    /// The newest complete snapshot that the node's standby copies of all these claims have.
+    pub newest_snapshot: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +185,9 @@ pub struct InspectedClaim {
     pub files: u64,
     /// Whether the measurement has seen all files.
     pub is_complete: bool,
+    /// The size that the claim's disk enforces; `bytes` then is the amount that counts against it. An earlier agent
+    /// reports none.
+    pub limit_bytes: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,6 +196,8 @@ pub struct SavedClaim {
     pub snapshot: String,
     pub bytes: u64,
     pub files: u64,
+    /// The space that a restore needs: without holes, and with each hard link once. An earlier agent reports none.
+    pub disk_bytes: Option<u64>,
 }
 
 /// The size of the file that holds a claim with a standby copy. A snapshot can keep as much again as the claim has, and

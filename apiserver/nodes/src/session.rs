@@ -34,7 +34,7 @@ use minipod_apiserver_write::{
 };
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
-    Kind,
+    Kind, images,
     node_loss::{is_marked_silent, is_stopped_by_shutdown},
     v1::{
         AgentHello, ApiServers, Heartbeat, Node, NodeStatus, Object, Pod, PodGone, PodStatus, PodStatusAck,
@@ -318,6 +318,11 @@ impl Session<'_> {
             agent_message::Message::WakeRequest(request) => drop(self.wakes.try_send(request)),
             agent_message::Message::PodStatus(report) => self.reports.pod(report.into())?,
             agent_message::Message::NodeStatus(status) => self.reports.node(status),
+            agent_message::Message::Event(event) if event.pod.is_empty() && event.reason == images::REMOVED => {
+                if let Some(node) = self.shared.registry.cache.get(Kind::Node, self.node) {
+                    self.shared.recorder.of_node(node.object.meta(), (&event.r#type, images::REMOVED, event.message));
+                }
+            }
             agent_message::Message::Event(event) => match keys::object_key(Kind::Pod, &event.namespace, &event.pod) {
                 Ok(_) => self.shared.recorder.reported(event, self.node),
                 Err(error) => tracing::debug!(node = self.node, %error, "an event is refused"),

@@ -33,6 +33,10 @@ impl<T: PartialEq + Clone> RecentSet<T> {
         self.0.contains(value)
     }
 
+    pub(super) fn values(&self) -> &[T] {
+        &self.0
+    }
+
     /// Adds the values of another set. They count as older than all values of this set.
     pub fn add_older(&mut self, older: &Self) {
         let others: Vec<T> = older.0.iter().filter(|value| !self.contains(value)).cloned().collect();

@@ -117,6 +117,9 @@ pub struct ImageRecord {
     /// has one, otherwise of the manifest. A name that was loaded from a file has no entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pulled: BTreeMap<String, Digest>,
+    /// Whether all names were from registries, when the image last lost one to a newer image.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_pulled: bool,
     /// How to run the image's program.
     pub config: ImageConfig,
     /// The architecture in the image's config, if it is not the node's. Otherwise empty.
@@ -154,6 +157,18 @@ impl ImageRecord {
         let pulled: BTreeSet<String> = self.pulled.keys().filter_map(|name| self.pulled_as(name)).collect();
         let names = self.names.iter().filter(|name| !pulled.contains(*name)).cloned().collect::<Vec<_>>();
         pulled.into_iter().chain(names).collect()
+    }
+
+    /// Whether the image may come from a file, so that no registry could give it back.
+    #[must_use]
+    pub fn may_be_loaded(&self) -> bool {
+        (self.names.is_empty() && !self.was_pulled) || self.names.iter().any(|name| self.pulled_as(name).is_none())
+    }
+
+    /// The image's names, its id, and the digests of its manifests.
+    pub fn names_and_digests(&self) -> impl Iterator<Item = &str> {
+        let digests = self.digests.values().flat_map(RecentSet::values).chain([&self.id]);
+        self.names.iter().map(String::as_str).chain(digests.map(Digest::as_str))
     }
 
     /// A warning when the image is for another architecture than the node's.

@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex};
 use minipod_client::Servers;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::v1::{
-    DaemonEndpoint, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, RefusedPort, Taint,
+    DaemonEndpoint, EventReport, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, RefusedPort,
+    Taint,
 };
 
 use super::address::{address_towards, is_for_others};
@@ -190,6 +191,16 @@ impl LocalNode {
     /// Measures the node now and reports its status.
     pub fn report_status(&self) {
         self.inputs.outbox.node_status(self.measure());
+    }
+
+    /// Reports an event about the node.
+    pub fn report_event(&self, event: EventReport) {
+        self.inputs.outbox.event(event);
+    }
+
+    /// Whether the API server of the session belongs to another cluster than the node's pods.
+    pub fn is_connected_to_other_cluster(&self) -> bool {
+        self.inputs.cluster.is_connected_to_other_cluster()
     }
 
     /// The node's conditions for memory, disk and process ids.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use minipod_podshim::file_error::FileError;
+use minipod_proto::v1::EventReport;
 use tokio::sync::watch;
 
 use super::state::{PodStates, STATE_PATIENCE};
@@ -16,6 +17,15 @@ use crate::node::local::LocalNode;
 
 /// Pause between two checks whether the state of all pods is known.
 const STATE_CHECK_PAUSE: Duration = Duration::from_millis(20);
+
+/// The cause of an image's removal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Remover {
+    /// The garbage collection.
+    Collection,
+    /// A user's request.
+    User,
+}
 
 /// The images of this node.
 #[derive(Debug)]
@@ -61,7 +71,8 @@ impl Images {
     /// At the first image that cannot be removed, and when the agent cannot find out which images the pods use.
     pub fn remove_unused(
         &self,
-        choose: impl Fn(&[Candidate]) -> Vec<Digest>,
+        remover: Remover,
+        choose: impl FnOnce(&[Candidate]) -> Vec<Digest>,
     ) -> Result<Vec<(ImageRecord, u64)>, ImageError> {
         let checked_at_ms = self.store.now_ms();
         let in_use = self.wait_for_images_in_use()?;
@@ -80,7 +91,8 @@ impl Images {
             .collect();
         let mut removed = Vec::new();
         for id in choose(&candidates) {
-            removed.extend(self.store.remove_unused(&id, checked_at_ms)?);
+            let gone = self.store.remove_unused(&id, checked_at_ms)?;
+            removed.extend(gone.inspect(|(image, _)| self.report_removal(image, remover)));
         }
         if !removed.is_empty() {
             tracing::info!(images = ?removed.iter().map(|(image, _)| &image.names).collect::<Vec<_>>(), "unused images are removed");
@@ -111,8 +123,26 @@ impl Images {
                 removed.ok_or_else(|| ImageError::InUse(reference.to_owned()))?
             }
         };
+        self.report_removal(&removed.0, Remover::User);
         self.node.report_changed_status();
         Ok(Some(removed))
+    }
+
+    fn report_removal(&self, image: &ImageRecord, remover: Remover) {
+        let name = if image.names.is_empty() { image.id.to_string() } else { image.names.join(", ") };
+        let (severity, why) = match remover {
+            Remover::User => ("Normal", "at a user's request"),
+            Remover::Collection if image.may_be_loaded() && !image.names.is_empty() => {
+                ("Warning", "to free disk space; no workload names it, and only minictl image load brings it back")
+            }
+            Remover::Collection => ("Normal", "to free disk space"),
+        };
+        self.node.report_event(EventReport {
+            r#type: severity.to_owned(),
+            reason: minipod_proto::images::REMOVED.to_owned(),
+            message: format!("the node has removed image {name} {why}"),
+            ..EventReport::default()
+        });
     }
 
     /// Tells waiting pods and the API server about new images.

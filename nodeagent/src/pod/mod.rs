@@ -16,6 +16,7 @@ pub mod failpoints;
 mod handover_tests;
 pub mod host;
 pub mod images;
+pub mod named_images;
 pub mod plan;
 pub mod pods;
 pub mod probe;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minipod_proto::claim_work::WantedImage;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
     ImageInfo, ImageListResponse, ImageLoadResponse, ImageLoadStart, ImagePullProgress, ImagePullRequest,
@@ -17,8 +18,10 @@ use tonic::{Code, Status};
 
 use super::tunnel::{FRAME_QUEUE, Tunnel};
 use crate::image::pull::{Fetched, Progress, PullError};
-use crate::image::{ImageError, ImageRecord, LoadOptions, gc, secrets};
-use crate::pod::images::Images;
+use crate::image::{ImageError, ImageRecord, Keyring, LoadOptions, gc, secrets};
+use crate::pod::execute::find_image;
+use crate::pod::images::{Images, Remover};
+use crate::report::chain;
 
 /// Maximum number of bytes of an archive in one frame.
 const PIECE_BYTES: usize = 64 << 10;
@@ -66,7 +69,7 @@ pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -
 }
 
 fn load_status(error: &ImageError) -> Status {
-    let text = crate::report::chain(error);
+    let text = chain(error);
     match error {
         ImageError::Io { .. } | ImageError::Locked(_) => Status::internal(text),
         ImageError::TooBig { .. } => Status::resource_exhausted(text),
@@ -86,7 +89,9 @@ pub async fn list(images: &Images, tunnel: &Tunnel) -> Result<(), Status> {
 pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, all: bool) -> Result<(), Status> {
     images.puller.drop_kept_blobs();
     let task_images = images.clone();
-    let pruned = tokio::task::spawn_blocking(move || task_images.remove_unused(|images| gc::prune(images, all))).await;
+    let pruned =
+        tokio::task::spawn_blocking(move || task_images.remove_unused(Remover::User, |images| gc::prune(images, all)))
+            .await;
     let removed_images =
         pruned.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))?;
     tunnel.send(Frame::Images(ImageListResponse { images: removed_images.iter().map(removed).collect() })).await
@@ -164,8 +169,32 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
     }
 }
 
+/// Finds or pulls an image for a pod that is about to follow its data to this node.
+pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage) -> Result<(), Status> {
+    let mut keys = Keyring::default();
+    for secret in &wanted.secrets {
+        let data = secret.iter().map(|(key, value)| (key.clone(), value.0.clone().into_bytes())).collect();
+        // A pod starts with a malformed Secret too.
+        keys.append(secrets::read(&data).unwrap_or_default());
+    }
+    let provided = async {
+        let found = find_image(images, &wanted.reference, &wanted.policy, &keys).await;
+        if found.map_err(|error| Status::failed_precondition(chain(&error)))?.is_none() {
+            let pulled = images.puller.pull(&wanted.reference, &keys, &Progress::default()).await;
+            pulled.map_err(|error| Status::failed_precondition(chain(&error)))?;
+            images.note_loaded();
+        }
+        Ok(())
+    };
+    // The API server sends nothing more, so the second arm only notices its end.
+    tokio::select! {
+        provided = Box::pin(provided) => provided,
+        _ = tunnel.incoming.message() => Err(Status::cancelled("the API server has ended the work")),
+    }
+}
+
 fn pull_status(error: &PullError) -> Status {
-    let text = crate::report::chain(error);
+    let text = chain(error);
     match error.of_registry() {
         PullError::Reference(_) => Status::invalid_argument(text),
         PullError::NotFound { .. } => Status::not_found(text),

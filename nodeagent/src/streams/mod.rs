@@ -180,7 +180,7 @@ impl Streams {
             Some(Request::ImagePull(request)) => images::pull(&self.images, tunnel, request).await,
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
-            Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, &work).await,
+            Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, &self.images, &work).await,
             Some(Request::Inspect(_)) => {
                 inspect::send(tunnel, self.paths.clone(), self.cgroup_root.clone(), self.network.now()).await
             }

@@ -12,13 +12,14 @@ use std::time::{Duration, Instant};
 
 use minipod_proto::conditions::after_report;
 use minipod_proto::v1::agent_message::Message as FromAgent;
+use minipod_proto::v1::node_images_server::{NodeImages, NodeImagesServer};
 use minipod_proto::v1::nodes_server::{Nodes, NodesServer};
 use minipod_proto::v1::server_message::Message as ToAgent;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
-    AgentMessage, EventReport, Heartbeat, LogsRequest, NodeCondition, NodeStatus, OpenStream, Pod, PodGone, PodList,
-    PodStatus, PodStatusAck, PodStatusReport, RegisterRequest, RegisterResponse, ServerMessage, Time, TunnelFrame,
-    open_stream,
+    AgentMessage, EventReport, Heartbeat, LogsRequest, NamedImages, NamedImagesRequest, NodeCondition, NodeStatus,
+    OpenStream, Pod, PodGone, PodList, PodStatus, PodStatusAck, PodStatusReport, RegisterRequest, RegisterResponse,
+    ServerMessage, Time, TunnelFrame, open_stream,
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -47,6 +48,10 @@ struct State {
     tunnels: HashMap<String, (OpenStream, oneshot::Sender<Tunnel>)>,
     sessions: usize,
     next_stream: usize,
+    /// The images that the cluster's workloads name.
+    named_images: Vec<String>,
+    /// Whether questions about them fail, as in a server of an earlier release.
+    hides_images: bool,
 }
 
 /// The API server's end of a tunnel.
@@ -90,6 +95,7 @@ impl FakeApi {
         let api = Self { state, changed: Arc::default(), pod_cidr: pod_cidr.to_owned(), address };
         let server = tonic::transport::Server::builder()
             .add_service(NodesServer::new(api.clone()))
+            .add_service(NodeImagesServer::new(api.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         (api, tokio::spawn(async move { server.await.expect("serve") }))
     }
@@ -98,6 +104,13 @@ impl FakeApi {
     pub async fn restart(&self) -> (Self, tokio::task::JoinHandle<()>) {
         self.state.lock().expect("lock").session = None;
         Self::start_at(self.address, &self.pod_cidr, self.state.clone()).await
+    }
+
+    /// Sets the images that workloads name. With `None` the server does not tell.
+    pub fn name_images(&self, images: Option<&[&str]>) {
+        let mut state = self.state.lock().expect("lock");
+        state.hides_images = images.is_none();
+        state.named_images = images.unwrap_or_default().iter().map(|&image| image.to_owned()).collect();
     }
 
     pub fn url(&self) -> String {
@@ -352,5 +365,18 @@ impl Nodes for FakeApi {
         let (_, waiting) = waiting.ok_or_else(|| Status::not_found("nobody waits for this stream"))?;
         let _ = waiting.send(Tunnel { incoming, sender });
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+    }
+}
+
+#[tonic::async_trait]
+impl NodeImages for FakeApi {
+    async fn named(&self, request: Request<NamedImagesRequest>) -> Result<Response<NamedImages>, Status> {
+        let state = self.state.lock().expect("lock");
+        if state.hides_images {
+            return Err(Status::unimplemented("the server does not tell"));
+        }
+        let mut references = request.into_inner().references;
+        references.retain(|reference| state.named_images.contains(reference));
+        Ok(Response::new(NamedImages { references }))
     }
 }

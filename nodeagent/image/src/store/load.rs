@@ -178,6 +178,7 @@ impl ImageStore {
             manifest_digest: image.manifests.first().cloned(),
             digests: BTreeMap::new(),
             pulled: BTreeMap::new(),
+            was_pulled: false,
             config: image.config,
             foreign_architecture: image.foreign_architecture,
             layers,
@@ -285,6 +286,7 @@ impl ImageStore {
                 );
             } else if other.names.iter().any(|name| record.names.contains(name)) {
                 let mut other = ImageRecord::clone(&other);
+                other.was_pulled = !other.may_be_loaded();
                 other.names.retain(|name| !record.names.contains(name));
                 other.pulled.retain(|name, _| !record.names.contains(name));
                 changed.push(other);

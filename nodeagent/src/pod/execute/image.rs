@@ -9,7 +9,8 @@ use super::{Job, StepError, StepOutput, container};
 use crate::api::events::{Severity, pod_event, pull_progress};
 use crate::clock::boot_ms;
 use crate::image::pull::Progress;
-use crate::image::{Digest, ImageRecord, Reference, secrets};
+use crate::image::{Digest, ImageRecord, Keyring, Reference, secrets};
+use crate::pod::images::Images;
 
 /// The agent reports the progress of a pull that takes longer than this.
 const FIRST_PROGRESS_DELAY: Duration = Duration::from_secs(2);
@@ -79,29 +80,8 @@ pub(super) async fn obtain_image(
         let reason = "FailedToRetrieveImagePullSecret";
         job.host.outbox.event(pod_event(&job.pod, &job.uid, Severity::Warning, reason, problem));
     }
-    let pod_credentials = |repository: &str| puller.credentials_for(repository, &keys);
-    let may_use = |record: &ImageRecord| match Reference::parse(image).ok().filter(|_| Digest::parse(image).is_none()) {
-        Some(reference) => record.access.allows(&record.id, &reference.repository, pod_credentials),
-        None => record.access.allows_in_any_repository(&record.id, pod_credentials),
-    };
-    match (policy, images.get_for_use(image)) {
-        ("Never", None) => return Err(StepError::ImageAbsent { image: image.to_owned() }),
-        ("Never" | "IfNotPresent", Some(record)) if may_use(&record) => return Ok((record, ImageOrigin::Present)),
-        ("Never", Some(_)) => return Err(StepError::ImageOfOthers { image: image.to_owned() }),
-        (_, Some(record)) => {
-            let must_ask = !may_use(&record);
-            let unconfirmed = |source| {
-                if must_ask { pull_error(source) } else { StepError::Unconfirmed { image: image.to_owned(), source } }
-            };
-            // Looks up the image again, because it may have been removed in the meantime. In that case the agent pulls
-            // it.
-            if Box::pin(puller.confirm(image, &keys, &record, must_ask)).await.map_err(unconfirmed)?
-                && let Some(record) = images.get_for_use(record.id.as_str())
-            {
-                return Ok((record, ImageOrigin::Confirmed));
-            }
-        }
-        (_, None) => {}
+    if let Some(found) = find_image(&job.host.images, image, policy, &keys).await? {
+        return Ok(found);
     }
     job.add_event(name, "Pulling", format!("Pulling image \"{image}\""));
     let began_ms = boot_ms();
@@ -117,6 +97,47 @@ pub(super) async fn obtain_image(
     // unused for a long time.
     let record = images.get_for_use(record.id.as_str()).unwrap_or(record);
     Ok((record, ImageOrigin::Pulled { ms: boot_ms() - began_ms }))
+}
+
+/// Finds an image on the node that a pod with this policy and these credentials may use. `None` calls for a pull.
+///
+/// # Errors
+/// When the policy forbids that pull, or the registry does not confirm the image.
+pub async fn find_image(
+    images: &Images,
+    image: &str,
+    policy: &str,
+    keys: &Keyring,
+) -> Result<Option<(ImageRecord, ImageOrigin)>, StepError> {
+    let Images { store: images, puller, .. } = images;
+    let pull_error = |source| StepError::Pull { image: image.to_owned(), source };
+    let pod_credentials = |repository: &str| puller.credentials_for(repository, keys);
+    let may_use = |record: &ImageRecord| match Reference::parse(image).ok().filter(|_| Digest::parse(image).is_none()) {
+        Some(reference) => record.access.allows(&record.id, &reference.repository, pod_credentials),
+        None => record.access.allows_in_any_repository(&record.id, pod_credentials),
+    };
+    match (policy, images.get_for_use(image)) {
+        ("Never", None) => return Err(StepError::ImageAbsent { image: image.to_owned() }),
+        ("Never" | "IfNotPresent", Some(record)) if may_use(&record) => {
+            return Ok(Some((record, ImageOrigin::Present)));
+        }
+        ("Never", Some(_)) => return Err(StepError::ImageOfOthers { image: image.to_owned() }),
+        (_, Some(record)) => {
+            let must_ask = !may_use(&record);
+            let unconfirmed = |source| {
+                if must_ask { pull_error(source) } else { StepError::Unconfirmed { image: image.to_owned(), source } }
+            };
+            // Looks up the image again, because it may have been removed in the meantime. In that case the agent pulls
+            // it.
+            if Box::pin(puller.confirm(image, keys, &record, must_ask)).await.map_err(unconfirmed)?
+                && let Some(record) = images.get_for_use(record.id.as_str())
+            {
+                return Ok(Some((record, ImageOrigin::Confirmed)));
+            }
+        }
+        (_, None) => {}
+    }
+    Ok(None)
 }
 
 /// Reports the progress of a long pull as events. The time between two events doubles, so that even a very long pull

@@ -47,7 +47,7 @@ use sandbox::{attach_network, create_sandbox, detach_network, stop_sandbox};
 pub use containers::make_mount_points;
 pub use error::StepError;
 pub use helpers::PreparedHelper;
-pub use image::ImageOrigin;
+pub use image::{ImageOrigin, find_image};
 
 /// The data that a step needs, as it was when the step began.
 #[derive(Debug, Clone)]
