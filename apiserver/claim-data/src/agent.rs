@@ -9,14 +9,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
+use minipod_apiserver_tunnels::{Party, Tunnel, Tunnels, frame};
 use minipod_component_base::blocking_pipe::{Reader, Writer};
 use minipod_proto::{
     claim_work::{self, CopyName, FRAME_BYTES, Inspection, Order, Report, Work},
     v1::{TunnelFrame, open_stream::Request, tunnel_frame::Frame},
 };
 use tokio::{sync::mpsc, task::JoinSet};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::setback::{Attempt, Setback};
 
@@ -44,13 +44,14 @@ pub struct Agent {
 
 impl Agent {
     pub async fn start(tunnels: &Tunnels, node: &str, work: &Work) -> Attempt<Agent> {
-        let tunnel = tunnels.open(node, Request::ClaimWork(claim_work::encode(work)), "").await?;
+        let tunnel = tunnels.open_for(party_of(work), node, Request::ClaimWork(claim_work::encode(work)), "").await?;
         let (data_sender, data) = mpsc::channel(QUEUED_FRAMES);
         let (report_sender, reports) = mpsc::channel(QUEUED_REPORTS);
         let progress = Arc::<AtomicU64>::default();
         let outbound = tunnel.outbound.clone();
         let mut tasks = JoinSet::new();
-        tasks.spawn(sort_frames(tunnel, data_sender, report_sender, Arc::clone(&progress)));
+        let has_one_pass = matches!(work, Work::Restore { .. });
+        tasks.spawn(sort_frames(tunnel, data_sender, report_sender, Arc::clone(&progress), has_one_pass));
         Ok(Agent { node: node.to_owned(), outbound, reports, data: Some(data), progress, tasks })
     }
 
@@ -132,6 +133,36 @@ impl Agent {
     }
 }
 
+/// Nodes and servers limit the tunnels of each party. The short works of a promotion count for no namespace, so that
+/// the namespace's other jobs cannot keep it waiting.
+fn party_of(work: &Work) -> Party {
+    let claim = match work {
+        Work::Promote { .. }
+        | Work::Inspect { measure_ms: 0, .. }
+        | Work::ServeDirectory { .. }
+        | Work::ProvideImage(_) => None,
+        Work::Inspect { claims, .. } | Work::Snapshot { claims, .. } => {
+            claims.first().filter(|first| claims.iter().all(|claim| claim.namespace == first.namespace))
+        }
+        Work::Backup { claims, .. } => claims.first().map(|source| &source.claim),
+        Work::Send { claim }
+        | Work::Receive { claim }
+        | Work::SendSnapshot { claim, .. }
+        | Work::ReceiveSnapshot { claim, .. }
+        | Work::Restore { claim, .. }
+        | Work::Retire { claim }
+        | Work::Remove { claim, .. }
+        | Work::Grow { claim }
+        | Work::Revive { claim, .. } => Some(claim),
+    };
+    claim.map_or(Party::SERVER, |claim| Party::claims(&claim.namespace))
+}
+
+/// The agents of all releases refuse a tunnel beyond a party's share in these words, and with the code of a full disk.
+fn is_busy(status: &Status) -> bool {
+    status.code() == Code::ResourceExhausted && status.message().starts_with("the node serves ")
+}
+
 pub fn wrong_answer(node: &str) -> Setback {
     Setback::Retry(format!("node {node} has given an unexpected answer"))
 }
@@ -149,17 +180,28 @@ async fn sort_frames(
     data: mpsc::Sender<Bytes>,
     reports: mpsc::Sender<Attempt<Option<Report>>>,
     progress: Arc<AtomicU64>,
+    has_one_pass: bool,
 ) {
+    let mut data = Some(data);
     let end = loop {
         match tunnel.next().await {
-            Ok(Some(Frame::Data(piece))) if !piece.is_empty() => drop(data.send(piece).await),
+            Ok(Some(Frame::Data(piece))) if !piece.is_empty() => {
+                if let Some(data) = &data {
+                    let _ = data.send(piece).await;
+                }
+            }
             Ok(Some(Frame::ClaimWork(bytes))) => match claim_work::decode(&bytes) {
                 Ok(Report::Progress { bytes }) => progress.store(bytes, Ordering::Relaxed),
-                Ok(report) => drop(reports.send(Ok(Some(report))).await),
+                Ok(report) => {
+                    // This ends the thread that serves the repository. The work may then wait for days.
+                    data.take_if(|_| has_one_pass);
+                    let _ = reports.send(Ok(Some(report))).await;
+                }
                 Err(status) => break Err(status),
             },
             Ok(Some(_)) => {}
             Ok(None) => break Ok(None),
+            Err(status) if is_busy(&status) => break Err(Status::unavailable(status.message())),
             Err(status) => break Err(status),
         }
     };

@@ -1,9 +1,8 @@
 //! The parts of the API server that the jobs use, and their writes to the store.
 
 use std::{
-    collections::HashSet,
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -22,12 +21,20 @@ use minipod_proto::{
 };
 use serde::Serialize;
 
-use crate::setback::{Attempt, Setback};
+pub(crate) use crate::turns::Turn;
+use crate::{
+    places::Places,
+    setback::{Attempt, Setback},
+    turns::Turns,
+};
 
 /// Pause between two looks at something that only the cache or another job changes.
 pub(crate) const POLL: Duration = Duration::from_millis(20);
 /// Pause between two checks whether the nodes of a running copy are still there.
 const NODE_POLL: Duration = Duration::from_millis(250);
+/// Two sorts for [`request_turn`].
+pub(crate) const MOVE: &str = "move";
+pub(crate) const PROMOTION: &str = "promotion";
 
 /// The API server's parts.
 pub struct Cluster {
@@ -37,20 +44,8 @@ pub struct Cluster {
     pub(crate) keeper: Arc<Keeper>,
     /// How long a node may be silent.
     pub(crate) node_grace: Duration,
-    /// The uids of the claims, and the names of the repositories, that a job of this server changes now.
-    busy: Mutex<HashSet<String>>,
-}
-
-/// The right to change some claims or a repository. Correctness does not rest on it, because it binds only this server.
-pub(crate) struct Turn<'a> {
-    cluster: &'a Cluster,
-    names: Vec<String>,
-}
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        self.cluster.busy.lock().unwrap_or_else(PoisonError::into_inner).retain(|name| !self.names.contains(name));
-    }
+    pub(crate) places: Places,
+    pub(crate) turns: Turns,
 }
 
 /// The state of a node and of its lease, with guards that make a transaction fail if either changes.
@@ -77,7 +72,8 @@ impl Cluster {
             sessions: Arc::clone(sessions),
             keeper: Arc::clone(keeper),
             node_grace,
-            busy: Mutex::default(),
+            places: Places::default(),
+            turns: Turns::default(),
         })
     }
 
@@ -143,22 +139,12 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn try_turn(&self, names: Vec<String>) -> Option<Turn<'_>> {
-        let mut busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
-        if names.iter().any(|name| busy.contains(name)) {
-            return None;
-        }
-        busy.extend(names.iter().cloned());
-        Some(Turn { cluster: self, names })
+    pub(crate) fn try_turn(&self, names: Vec<String>) -> Option<Turn> {
+        self.turns.try_take(names)
     }
 
-    pub(crate) async fn turn(&self, names: Vec<String>) -> Turn<'_> {
-        loop {
-            if let Some(turn) = self.try_turn(names.clone()) {
-                return turn;
-            }
-            tokio::time::sleep(POLL).await;
-        }
+    pub(crate) async fn turn(&self, names: Vec<String>) -> Turn {
+        self.turns.take(names).await
     }
 
     /// Changes claims in one transaction, and waits until the cache has the change. The transaction fails if a claim
@@ -232,11 +218,23 @@ impl Cluster {
     }
 }
 
+/// These are also the turns of a standby round, of a promotion, and of another change from its hold to its commit. A
+/// promotion needs no others.
 pub(crate) fn uids(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| claim.uid().to_owned()).collect()
 }
 
-/// The turns that a backup has while it reads claims, and a change from its hold to its commit.
+/// The turns that a move or a restore has during a whole attempt. Nobody else deletes spare copies meanwhile.
+pub(crate) fn changing_turns(claims: &[Claim]) -> Vec<String> {
+    claims.iter().map(|claim| format!("change {}", claim.uid())).collect()
+}
+
+/// The turn that the first of the requests of one sort has during all its attempts. The others then cost nothing.
+pub(crate) fn request_turn(sort: &str, namespace: &str, claim: &str) -> String {
+    format!("{sort} of {namespace}/{claim}")
+}
+
+/// The turns that a backup has while it reads claims. A change has them from its hold on, unless its pods end slowly.
 pub(crate) fn reading_turns(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| format!("read {}", claim.uid())).collect()
 }

@@ -7,11 +7,11 @@ use std::{
 };
 
 use minipod_apiserver_cache::entry::Entry;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use crate::{
-    Cluster, backup, change,
-    decide::agenda::{Action, Job, KINDS, agenda, only_looks},
+    Cluster, backup, care, change,
+    decide::agenda::{Action, Due, Job, KINDS, agenda, only_looks},
     setback::Attempt,
     standby, upkeep,
 };
@@ -20,12 +20,10 @@ use crate::{
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// While jobs run or wait, the lead is confirmed this often.
 const TICK: Duration = Duration::from_millis(500);
-/// The longest sleep. The times of jobs are those of the wall clock, which may be set meanwhile.
-const MAX_SLEEP: Duration = Duration::from_secs(60);
+/// The agenda is read again after this time. The times of jobs are those of the wall clock, which may be set meanwhile.
+const MAX_SLEEP: Duration = Duration::from_secs(10);
 /// Pause after a job that has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// The jobs of one action that run at once. Each holds some connections, and a few megabytes.
-const JOBS_AT_ONCE: usize = 16;
 
 /// The election of the API server that does the cluster's work.
 pub trait Lead: Send + Sync {
@@ -41,6 +39,11 @@ struct Jobs {
     tasks: JoinSet<(Job, Duration)>,
     running: HashMap<Job, AbortHandle>,
     not_before: HashMap<Job, Instant>,
+    agenda: Vec<Due>,
+    /// `None` after a change of the objects.
+    agenda_read_at: Option<Instant>,
+    /// The time that the reading took. It decodes every request, also thousands that only wait.
+    agenda_cost: Duration,
 }
 
 /// Runs the jobs of all claims and plans.
@@ -49,22 +52,31 @@ pub async fn run(cluster: Arc<Cluster>, lead: Arc<impl Lead>) {
     let mut jobs = Jobs::default();
     let mut sleep = None;
     loop {
-        // All arms are cancel safe.
+        // All arms are cancel safe. The changes come first, so that no job starts again from an older agenda.
         tokio::select! {
-            _ = follower.next() => tokio::time::sleep(DEBOUNCE).await,
-            Some(done) = jobs.tasks.join_next() => {
-                if let Ok((job, pause)) = done {
-                    jobs.running.remove(&job);
-                    jobs.not_before.insert(job, Instant::now() + pause);
-                }
+            biased;
+            _ = follower.next() => {
+                jobs.agenda_read_at = None;
+                tokio::time::sleep((jobs.agenda_cost * 10).clamp(DEBOUNCE, TICK)).await;
             }
+            Some(done) = jobs.tasks.join_next() => jobs.note_end(done),
             () = tokio::time::sleep(sleep.unwrap_or(MAX_SLEEP)), if sleep.is_some() => {}
+        }
+        while let Some(done) = jobs.tasks.try_join_next() {
+            jobs.note_end(done);
         }
         sleep = jobs.start_due(&cluster, &*lead).await;
     }
 }
 
 impl Jobs {
+    fn note_end(&mut self, done: Result<(Job, Duration), JoinError>) {
+        if let Ok((job, pause)) = done {
+            self.running.remove(&job);
+            self.not_before.insert(job, Instant::now() + pause);
+        }
+    }
+
     /// Returns the time until the next call; `None` if only a change can bring work.
     async fn start_due(&mut self, cluster: &Arc<Cluster>, lead: &impl Lead) -> Option<Duration> {
         let may_lead = lead.may_lead();
@@ -78,15 +90,19 @@ impl Jobs {
         let now = Instant::now();
         let now_ms = cluster.now_ms();
         self.not_before.retain(|_, time| *time > now);
+        if self.agenda_read_at.is_none_or(|read_at| now - read_at >= MAX_SLEEP) {
+            self.agenda = agenda(cluster.cache(), now_ms);
+            (self.agenda_read_at, self.agenda_cost) = (Some(now), now.elapsed());
+        }
         let mut next = None;
         let mut due = Vec::new();
-        for (job, due_ms) in agenda(cluster.cache()) {
-            let pause = self.not_before.get(&job).map_or(Duration::ZERO, |time| *time - now);
+        for (job, due_ms) in &self.agenda {
+            let pause = self.not_before.get(job).map_or(Duration::ZERO, |time| *time - now);
             let wait = Duration::from_millis(u64::try_from(due_ms - now_ms).unwrap_or(0)).max(pause);
             if !wait.is_zero() {
                 next = Some(wait.min(next.unwrap_or(MAX_SLEEP)));
-            } else if !self.running.contains_key(&job) {
-                due.push(job);
+            } else if !self.running.contains_key(job) {
+                due.push(job.clone());
             }
         }
         if due.is_empty() && self.running.is_empty() {
@@ -96,10 +112,8 @@ impl Jobs {
         // The first call after a takeover only takes the lead. The jobs read their objects again anyway.
         if may_lead && (!needs_lead || lead.confirm().await || lead.confirm().await) {
             for job in due {
-                if self.running.keys().filter(|other| other.action == job.action).count() < JOBS_AT_ONCE {
-                    let task = self.tasks.spawn(perform(Arc::clone(cluster), job.clone()));
-                    self.running.insert(job, task);
-                }
+                let task = self.tasks.spawn(perform(Arc::clone(cluster), job.clone()));
+                self.running.insert(job, task);
             }
         }
         Some(next.map_or(TICK, |next| next.min(TICK)))
@@ -112,10 +126,7 @@ fn object_of(cluster: &Cluster, job: &Job) -> Option<Arc<Entry>> {
 
 /// Does a job. Returns it with the pause before it may run again.
 async fn perform(cluster: Arc<Cluster>, job: Job) -> (Job, Duration) {
-    let outcome = match object_of(&cluster, &job) {
-        Some(entry) => Box::pin(dispatch(&cluster, &job, entry)).await,
-        None => Ok(Duration::ZERO),
-    };
+    let outcome = in_place(&cluster, &job).await;
     let pause = outcome.unwrap_or_else(|setback| {
         tracing::debug!(action = ?job.action, key = job.key, reason = setback.message(), "a job is tried again");
         RETRY_PAUSE
@@ -123,14 +134,29 @@ async fn perform(cluster: Arc<Cluster>, job: Job) -> (Job, Duration) {
     (job, pause.max(DEBOUNCE))
 }
 
+async fn in_place(cluster: &Arc<Cluster>, job: &Job) -> Attempt<Duration> {
+    let Some(seen) = object_of(cluster, job) else { return Ok(Duration::ZERO) };
+    let _place = match job.action {
+        // The first three take a place only while they copy, and a failover waits for none.
+        Action::Change | Action::Backup | Action::RenewStandby | Action::FailOver => None,
+        action => Some(cluster.places.take(action, &seen.object.meta().namespace).await),
+    };
+    // A finished plan may have got a new spec during the wait.
+    match object_of(cluster, job).filter(|entry| job.action != Action::Expire || entry.revision == seen.revision) {
+        Some(entry) => Box::pin(dispatch(cluster, job, entry)).await,
+        None => Ok(Duration::ZERO),
+    }
+}
+
 async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<Entry>) -> Attempt<Duration> {
     let object = &*entry.object;
     let claim = object.as_claim().cloned().unwrap_or_default();
     match job.action {
-        Action::Change => change::run(cluster, object).await?,
+        Action::Change => change::run(cluster, object).await.map(|()| care::after_change(cluster, object))?,
         Action::Expire => upkeep::delete(cluster, job.kind, object.meta()).await?,
         Action::Schedule => backup::schedule(cluster, object).await?,
         Action::Backup => backup::run(cluster, object).await?,
+        Action::Care => care::run(cluster, object).await?,
         Action::ReportOverdue => return Ok(backup::report_overdue(cluster, object)),
         Action::RenewStandby => return standby::renew(cluster, &claim).await,
         Action::TellLosses => return upkeep::tell_losses(cluster, &claim).await.map(|()| Duration::ZERO),

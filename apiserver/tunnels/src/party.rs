@@ -19,6 +19,11 @@ impl Party {
         }
     }
 
+    /// The moves, backups and standby copies of a namespace.
+    pub fn claims(namespace: &str) -> Party {
+        Party(format!("the claims of namespace {namespace:?}"))
+    }
+
     /// The calls of the API server to the webhooks behind one Service.
     pub fn webhook(namespace: &str, service: &str) -> Party {
         Party(format!("the webhooks of service {:?}", format!("{namespace}/{service}")))
@@ -41,6 +46,7 @@ mod tests {
             person("bob"),
             person(""),
             Party::webhook("shop", "a"),
+            Party::claims("shop"),
             Party::SERVER,
         ];
         for party in &all {

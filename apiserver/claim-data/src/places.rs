@@ -1,0 +1,117 @@
+//! Limits the jobs that work at once. Each holds some connections, and a few megabytes.
+//!
+//! Each action has its own places, and each namespace has a *share* of them. All namespaces together get two shares.
+//! Beyond that, a namespace without a place still gets one, up to four shares. The cluster itself always gets one.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use tokio::sync::oneshot;
+
+use crate::decide::agenda::Action;
+
+/// The status of a job that waits for a place.
+pub const WHY_WAITING: &str = "it waits for a place, because other jobs of this kind copy data now";
+
+fn share_of(action: Action) -> usize {
+    if matches!(action, Action::Change | Action::Backup) { 8 } else { 16 }
+}
+
+/// The places of this API server. The empty namespace stands for the cluster.
+#[derive(Clone, Default)]
+pub struct Places(Arc<Mutex<HashMap<Action, PlacesOfAction>>>);
+
+#[derive(Default)]
+struct PlacesOfAction {
+    namespaces: HashMap<String, JobsOfNamespace>,
+    taken: usize,
+    last_ticket: u64,
+}
+
+#[derive(Default)]
+struct JobsOfNamespace {
+    taken: usize,
+    /// The value of `last_ticket` when the namespace last got a place.
+    served: u64,
+    /// By ticket.
+    waiting: BTreeMap<u64, oneshot::Sender<()>>,
+}
+
+/// The place of one job. Dropping it frees the place.
+pub struct Place {
+    places: Places,
+    action: Action,
+    namespace: String,
+    ticket: u64,
+}
+
+impl Places {
+    /// Waits for a place. Cancel safe.
+    pub async fn take(&self, action: Action, namespace: &str) -> Place {
+        let (place, granted) = self.enqueue(action, namespace);
+        // The sender stays in the queue until it has sent.
+        let _ = granted.await;
+        place
+    }
+
+    /// Takes a place if one is free.
+    pub fn try_take(&self, action: Action, namespace: &str) -> Option<Place> {
+        let (place, mut granted) = self.enqueue(action, namespace);
+        granted.try_recv().is_ok().then_some(place)
+    }
+
+    fn enqueue(&self, action: Action, namespace: &str) -> (Place, oneshot::Receiver<()>) {
+        let (sender, granted) = oneshot::channel();
+        let mut all = self.lock();
+        let places = all.entry(action).or_default();
+        places.last_ticket += 1;
+        let ticket = places.last_ticket;
+        places.namespaces.entry(namespace.to_owned()).or_default().waiting.insert(ticket, sender);
+        places.grant(share_of(action));
+        (Place { places: self.clone(), action, namespace: namespace.to_owned(), ticket }, granted)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Action, PlacesOfAction>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl PlacesOfAction {
+    /// Gives each free place to the namespace that has the fewest, and among those has waited longest.
+    fn grant(&mut self, share: usize) {
+        loop {
+            let admitted = self.namespaces.iter_mut().filter(|(namespace, jobs)| match jobs.taken {
+                0 => self.taken < 4 * share || namespace.is_empty(),
+                own => own < share && self.taken < 2 * share,
+            });
+            let waiting = admitted.filter_map(|(_, jobs)| Some((jobs.served.max(*jobs.waiting.keys().next()?), jobs)));
+            let Some((_, jobs)) = waiting.min_by_key(|(since, jobs)| (jobs.taken, *since)) else { return };
+            self.taken += 1;
+            self.last_ticket += 1;
+            jobs.taken += 1;
+            jobs.served = self.last_ticket;
+            if let Some((_, sender)) = jobs.waiting.pop_first() {
+                // A job that is ending just now frees the place when it drops its `Place`.
+                let _ = sender.send(());
+            }
+        }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut all = self.places.lock();
+        let places = all.entry(self.action).or_default();
+        let Some(jobs) = places.namespaces.get_mut(&self.namespace) else { return };
+        if jobs.waiting.remove(&self.ticket).is_none() {
+            jobs.taken -= 1;
+            places.taken -= 1;
+        }
+        if jobs.taken == 0 && jobs.waiting.is_empty() {
+            places.namespaces.remove(&self.namespace);
+        }
+        places.grant(share_of(self.action));
+    }
+}

@@ -1,0 +1,92 @@
+//! Lets the jobs of this server take turns at things with a name, such as claims and repositories.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use tokio::sync::oneshot;
+
+/// The names that jobs have or wait for.
+#[derive(Clone, Default)]
+pub struct Turns(Arc<Mutex<TurnTable>>);
+
+#[derive(Default)]
+struct TurnTable {
+    taken: HashSet<String>,
+    /// By ticket. A waiting job has none of its names.
+    waiting: BTreeMap<u64, (Vec<String>, oneshot::Sender<()>)>,
+    last_ticket: u64,
+}
+
+/// The right to change some things. Correctness does not rest on it, because it binds only this server.
+pub struct Turn {
+    turns: Turns,
+    names: Vec<String>,
+    ticket: u64,
+}
+
+impl Turns {
+    /// Takes all these names, if no job has one of them.
+    pub fn try_take(&self, names: Vec<String>) -> Option<Turn> {
+        let (turn, granted) = self.enqueue(names);
+        granted.is_none().then_some(turn)
+    }
+
+    /// Waits for all these names. Jobs that want the same names get them in the order of their calls. Cancel safe.
+    pub async fn take(&self, names: Vec<String>) -> Turn {
+        let (turn, granted) = self.enqueue(names);
+        if let Some(granted) = granted {
+            // The sender stays in the queue until it has sent.
+            let _ = granted.await;
+        }
+        turn
+    }
+
+    /// Whether a job has this name.
+    pub fn is_taken(&self, name: &str) -> bool {
+        self.lock().taken.contains(name)
+    }
+
+    /// Returns a receiver if the job has to wait.
+    fn enqueue(&self, names: Vec<String>) -> (Turn, Option<oneshot::Receiver<()>>) {
+        let mut table = self.lock();
+        table.last_ticket += 1;
+        let turn = Turn { turns: self.clone(), names, ticket: table.last_ticket };
+        if take_if_free(&mut table.taken, &turn.names) {
+            return (turn, None);
+        }
+        let (sender, granted) = oneshot::channel();
+        table.waiting.insert(turn.ticket, (turn.names.clone(), sender));
+        (turn, Some(granted))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, TurnTable> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn take_if_free(taken: &mut HashSet<String>, names: &[String]) -> bool {
+    let is_free = names.iter().all(|name| !taken.contains(name));
+    if is_free {
+        taken.extend(names.iter().cloned());
+    }
+    is_free
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let mut table = self.turns.lock();
+        let TurnTable { taken, waiting, .. } = &mut *table;
+        if waiting.remove(&self.ticket).is_some() {
+            return;
+        }
+        for name in &self.names {
+            taken.remove(name);
+        }
+        for (_, (_, sender)) in waiting.extract_if(.., |_, (names, _)| take_if_free(taken, names)) {
+            // A job that is ending just now frees the names when it drops its `Turn`.
+            let _ = sender.send(());
+        }
+    }
+}
