@@ -3,11 +3,13 @@
 
 use std::time::{Duration, SystemTime};
 
+use minipod_client::Query;
 use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod, measured_claims::Claim as Measured};
 use minipod_proto::{Resource, claims, node_loss};
 
 use crate::connection::Connection;
 use crate::view::claim_data::{self, NodeState};
+use crate::view::why_operations;
 
 /// How long the user waits for the size, which is only one detail of the answer.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,8 +35,18 @@ pub async fn measure(connection: &Connection, claim: &PersistentVolumeClaim) -> 
 /// The lines about one claim.
 pub async fn of_claim(connection: &Connection, claim: &PersistentVolumeClaim) -> Vec<String> {
     let now = SystemTime::now().into();
-    let (state, measured) = tokio::join!(node_state(connection, claim), measure(connection, claim));
-    claim_data::lines(claim, measured.as_ref(), state, now)
+    let (state, measured, operations) =
+        tokio::join!(node_state(connection, claim), measure(connection, claim), operations(connection, claim));
+    [claim_data::lines(claim, measured.as_ref(), state, now), operations].concat()
+}
+
+async fn operations(connection: &Connection, claim: &PersistentVolumeClaim) -> Vec<String> {
+    let mut all = Vec::new();
+    for kind in why_operations::KINDS.into_iter().filter(|_| claim.is_directory()) {
+        let listed = connection.client.list_objects(kind, &Query::namespace(claim.namespace())).await;
+        all.extend(listed.map(|list| list.items).unwrap_or_default());
+    }
+    why_operations::lines(claim.name(), &all)
 }
 
 /// The lines about the directories that outlive a pod.

@@ -17,6 +17,7 @@ pub mod timeline;
 pub mod usage;
 pub mod why;
 pub mod why_held;
+pub mod why_operations;
 pub mod why_placement;
 pub mod why_sleep;
 pub mod why_workload;

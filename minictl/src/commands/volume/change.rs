@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use minipod_proto::data_kinds::{MoveSpec, Phase, Progress, VolumeMove};
-use minipod_proto::v1::Time;
+use minipod_proto::data_kinds::{MoveSpec, Phase, Progress, VolumeMove, new_object};
+use minipod_proto::v1::{ObjectMeta, Time};
 use minipod_proto::{Kind, Resource, claims};
 
 use crate::args::duration_or_unlimited;
@@ -97,7 +97,10 @@ pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(
 
 async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) -> Result<Progress, CliError> {
     let limit = TimeLimit::from_now(timeout);
-    let running = operations::start_move(connection, &connection.namespace, spec).await?;
+    let mut running = operations::start_move(connection, &connection.namespace, spec).await?;
+    if spec.promote && !running.spec.promote {
+        running = promote_beside_move(connection, spec).await?;
+    }
     if !fulfils(&running, spec) {
         let name = &running.metadata.name;
         let aim = match &running.spec {
@@ -110,6 +113,17 @@ async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) ->
         return Err(CliError::failed(message, format!("wait for its end, or stop it: {cancel}")));
     }
     Ok(operations::progress(&operations::follow(connection, Kind::VolumeMove, &running.metadata, limit).await?))
+}
+
+/// A move may wait for the lost node for any time, and has the name that the promotion would get.
+async fn promote_beside_move(connection: &Connection, spec: &MoveSpec) -> Result<VolumeMove, CliError> {
+    let moves = operations::moves_of(connection, &connection.namespace, &spec.claim).await?;
+    if let Some(promotion) = moves.into_iter().find(|running| running.spec.promote) {
+        return Ok(promotion);
+    }
+    let meta = ObjectMeta { generate_name: "promote-".to_owned(), ..operations::named(&connection.namespace, "") };
+    let created = connection.client.create_object(new_object(Kind::VolumeMove, &meta, spec), false).await?;
+    Ok(VolumeMove { metadata: created.meta().clone(), spec: spec.clone(), status: Progress::default() })
 }
 
 /// Whether a running move does what `wanted` asks for.

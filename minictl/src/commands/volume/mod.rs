@@ -1,6 +1,7 @@
-//! `volume`: shows the data of claims, moves it, and promotes or discards its copies.
+//! `volume`: shows the data of claims, moves it, and promotes, brings back or discards its copies.
 
 mod change;
+mod undo;
 
 use std::time::SystemTime;
 
@@ -17,6 +18,7 @@ use crate::operations;
 use crate::view::claim_data::{self, Layout};
 use crate::view::text;
 use change::{MoveArgs, PromoteArgs};
+use undo::UndoArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
@@ -27,6 +29,8 @@ pub enum VolumeCommand {
     Move(MoveArgs),
     /// Go on with a claim's standby copy after the loss of its node. The writes since that copy are then missing.
     Promote(PromoteArgs),
+    /// Get back the data that the last restore has replaced, in all claims of that restore. Their pods restart.
+    Undo(UndoArgs),
     /// Delete the old copies that a move, a restore or a promotion has left of a claim.
     Discard(DiscardArgs),
 }
@@ -53,6 +57,7 @@ pub async fn run(connection: &Connection, command: &VolumeCommand) -> Result<(),
         VolumeCommand::List(options) => list(connection, options).await,
         VolumeCommand::Move(options) => change::move_claim(connection, options).await,
         VolumeCommand::Promote(options) => change::promote(connection, options).await,
+        VolumeCommand::Undo(options) => undo::run(connection, options).await,
         VolumeCommand::Discard(options) => discard(connection, options).await,
     }
 }
