@@ -5,21 +5,23 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use minipod_apiserver_claim_data::decide::{
     agenda::{Action, agenda},
     group::Group,
+    images::wanted_by,
     proof::{Proof, check_loss, proof},
     record::{self, Commit},
-    retention,
+    restore::{node_for_undo, replaced_together, saved_copy},
     target::{Search, check_disk},
 };
+use minipod_apiserver_grpc::node_images::named_among;
 use minipod_apiserver_storage::ledger::Ledger;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_controllers::{SharedObject, View};
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Hold, Policy, Role, Standby, StandbyPolicy},
+    claim_data::{Hold, Policy, Role, Spare, Standby, StandbyPolicy},
     claim_work::{CopyName, InspectedClaim, Inspection},
     features, manifest, node_loss,
     selector::LabelSelector,
-    v1::{Node, Object, PersistentVolumeClaim as Claim, Time},
+    v1::{ContainerImage, Node, Object, PersistentVolumeClaim as Claim, Taint, Time},
 };
 
 const AUTOMATIC: StandbyPolicy = StandbyPolicy { max_age_seconds: 10, is_automatic: true, max_loss_seconds: 60 };
@@ -118,7 +120,7 @@ impl World {
     }
 
     fn actions(&self) -> Vec<(Action, i64)> {
-        agenda(self).into_iter().map(|(job, due_ms)| (job.action, due_ms / 1_000)).collect()
+        agenda(self, 1_000_000).into_iter().map(|(job, due_ms)| (job.action, due_ms / 1_000)).collect()
     }
 }
 
@@ -163,7 +165,7 @@ fn a_partial_copy_counts_as_room() {
     let fits = |disk_bytes, free_bytes, present_bytes| {
         let claims = vec![InspectedClaim { bytes: present_bytes, ..InspectedClaim::default() }];
         let copy = CopyName { disk_bytes, ..CopyName::default() };
-        check_disk(&[copy], &[1_000], &Inspection { free_bytes, claims, why_no_disks: None }).is_ok()
+        check_disk(&[copy], &[1_000], &Inspection { free_bytes, claims, ..Inspection::default() }).is_ok()
     };
     assert!(fits(None, 1_100, 0) && !fits(None, 1_099, 0) && fits(None, 550, 500));
     assert!(!fits(Some(1 << 30), 2 << 30, 0) && fits(Some(1 << 30), 3 << 30, 0));
@@ -205,6 +207,7 @@ fn the_age_of_a_copy_counts_from_the_last_heartbeat() {
         check_loss(AUTOMATIC, &copy, Some(&silent("a")), at(9_999), Duration::from_secs(15)).is_ok()
     };
     assert!(is_promoted(925) && !is_promoted(924));
+    assert!(is_promoted(1_005) && !is_promoted(1_011) && !is_promoted(99_999), "a clock was ahead");
 }
 
 #[test]
@@ -273,26 +276,161 @@ fn a_failed_move_of_the_cluster_makes_way_for_the_next_after_a_minute() {
     }
 }
 
+const SCALED_DOWN: &str = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {namespace: n, name: db}, \
+    spec: {replicas: 0, volumeClaimTemplates: [{metadata: {name: data}}, {metadata: {name: log}}], \
+    template: {spec: {containers: [{name: c, image: mariadb}], tolerations: [{key: db, operator: Exists}]}}}}";
+
 #[test]
-fn a_schedule_keeps_its_newest_whole_backups_and_the_last_of_each_claim() {
-    let backup = |(name, plan, claim, is_partial): (&str, &str, &str, bool)| Manifest {
-        name: name.into(),
-        plan: format!("ClusterBackupPlan/{plan}/uid"),
-        claims: vec![ClaimCopy { name: claim.into(), ..ClaimCopy::default() }],
-        is_partial,
-        ..Manifest::default()
-    };
-    let all = [
-        ("1", "night", "lost", false),
-        ("2", "other", "db", false),
-        ("3", "night", "db", false),
-        ("4", "night", "db", true),
-        ("5", "night", "db", false),
-        ("6", "night", "db", true),
-    ];
-    let all = all.map(backup);
-    let expired: Vec<&str> =
-        retention::expired(&all, "ClusterBackupPlan/night", 2).iter().map(|it| &*it.name).collect();
-    assert_eq!(expired, ["4", "1"]);
-    assert_eq!(Vec::from_iter(retention::last_of_claims(&all, &["lost".into(), "db".into()])), ["1", "6"]);
+fn the_claims_of_a_workload_without_pods_move_together() {
+    let mut world = World::default();
+    world.put(parse(SCALED_DOWN)).put(claim("data-db-0", "a")).put(claim("data-db-1", "a"));
+    assert_eq!(Group::moving(&world, &claim("log-db-1", "a")).names(), ["data-db-1", "log-db-1"]);
+    assert_eq!(Group::moving(world.pod("p", "data-db-1", ""), &claim("log-db-1", "a")).names(), ["log-db-1"]);
+}
+
+#[test]
+fn a_node_needs_a_pod_that_tolerates_it_and_comes_first_with_the_images() {
+    let mut world = World::default();
+    for (name, taint, image) in [("a", "home", ""), ("b", "", ""), ("c", "db", "docker.io/library/mariadb:latest")] {
+        let mut node = node(name);
+        let taint = Taint { key: taint.into(), effect: "NoSchedule".into(), ..Taint::default() };
+        node.spec_mut().taints.extend(Some(taint).filter(|taint| !taint.key.is_empty()));
+        node.status_mut().images.push(ContainerImage { names: vec![image.into()], size_bytes: 1 });
+        world.put(node);
+    }
+    world.put(parse(SCALED_DOWN));
+    for (name, want) in [("data-db-x", "a b"), ("data-db-1", "c a b")] {
+        let mut group = Group::of(&world, vec![claim(name, "a")]);
+        group.pods = group.templates(&world);
+        let search =
+            Search { view: &world, group: &group, ledger_of: &|_| None, wanted: "", except: "", preferred: &[] };
+        assert_eq!(search.rank().nodes.join(" "), want, "{name}");
+    }
+}
+
+#[test]
+fn a_node_gets_only_the_logins_of_the_pods_secrets() {
+    let mut world = World::default();
+    world.put(parse(
+        "{apiVersion: v1, kind: Secret, metadata: {namespace: n, name: s}, data: {.dockercfg: e30=, key: e30=}}",
+    ));
+    let spec =
+        "containers: [{name: c, image: app, imagePullPolicy: Always}], imagePullSecrets: [{name: s}, {name: gone}]";
+    world.pod("p", "data", spec).pod("q", "data", spec);
+    let wanted = wanted_by(&world, &Group::of(&world, vec![claim("data", "a")]).pods);
+    let want = serde_json::json!([{"reference": "app", "policy": "Always", "secrets": [{".dockercfg": "{}"}]}]);
+    assert_eq!(serde_json::json!(wanted), want);
+}
+
+#[test]
+fn pods_templates_and_sidecars_name_images() {
+    let mut world = World::default();
+    world.put(parse(SCALED_DOWN)).pod("p", "", "initContainers: [{name: c, image: 'init:1@sha256:12'}]");
+    world.put(parse(
+        "{apiVersion: batch/v1, kind: CronJob, metadata: {name: c}, \
+         spec: {jobTemplate: {spec: {template: {spec: {volumes: [{name: v, image: {reference: 'r:5000/model'}}]}}}}}}",
+    ));
+    world.put(parse(
+        "{apiVersion: minipod.dev/v1, kind: ClusterSidecar, metadata: {name: s}, \
+         spec: {container: {image: 'me/log:2'}}}",
+    ));
+    let named = ["docker.io/library/mariadb:latest", "sha256:12", "r:5000/model:latest", "docker.io/me/log:2"];
+    let others = ["docker.io/library/mariadb:10", "docker.io/library/init:1", "r:5000/me/log:2"];
+    assert_eq!(named_among(&world, named.into_iter().chain(others).map(str::to_owned).collect()), named);
+}
+
+/// Changes the record as a whole "move", "restore" or "undo" does. A "failed undo" ends after its hold.
+fn change(claim: &mut Claim, sort: &str, node: &str) {
+    let epoch = claim.data().last_epoch + 1;
+    let hold = Hold { by: format!("{sort} {epoch}"), node: node.into(), epoch, ..Hold::default() };
+    let is_undo = sort.ends_with("undo");
+    claim.change_data(
+        |data| {
+            if is_undo { record::hold_for_undo(data, &hold) } else { record::hold(data, &hold, at(0)) }
+        },
+    );
+    match sort {
+        "failed undo" => return,
+        "move" => {}
+        _ => record::note_restore(claim, &hold),
+    }
+    record::commit(
+        claim,
+        &Commit { hold: &hold, path: "/new", former: Role::Replaced, takes_standby: false, now: at(0) },
+    );
+}
+
+#[test]
+fn a_claim_keeps_two_replaced_copies_and_that_for_the_undo_is_one_of_them() {
+    let mut claim = claim("data", "a");
+    for (sort, node, epochs, undo_on) in [
+        ("move", "b", &[0][..], None),
+        ("restore", "b", &[0, 1], Some("b")),
+        ("move", "a", &[1, 2], Some("b")),
+        ("move", "c", &[1, 3], Some("b")),
+        ("failed undo", "b", &[3, 1, 5], Some("b")),
+        ("undo", "b", &[3, 4], Some("c")),
+        ("restore", "b", &[4, 6], Some("b")),
+        ("restore", "b", &[4, 7], Some("b")),
+        ("move", "a", &[4, 7], Some("b")),
+    ] {
+        change(&mut claim, sort, node);
+        claim.change_data(|data| data.spares.retain(|spare| spare.until != Some(at(0))));
+        let spares = claim.data().spares;
+        assert_eq!(Vec::from_iter(spares.iter().map(|spare| spare.epoch)), epochs, "{sort} to {node}");
+        assert!(spares.iter().all(|spare| spare.role == Role::Replaced && spare.until == Some(at(86_400))));
+        assert_eq!(node_for_undo(std::slice::from_ref(&claim)).ok().as_deref(), undo_on, "{sort} to {node}");
+    }
+}
+
+#[test]
+fn no_limit_deletes_a_copy_that_may_be_the_last_or_is_of_an_earlier_release() {
+    use Role::{Partial, Replaced, SetAside, Standby, Unused};
+    let mut data = claim("data", "a").data();
+    let roles = [Replaced, Replaced, Replaced, SetAside, Unused, Standby, Partial];
+    data.spares.extend((1..).zip(roles).map(|(epoch, role)| Spare {
+        node: "b".into(),
+        epoch,
+        role,
+        ..Spare::default()
+    }));
+    assert_eq!(record::surplus_of_replaced(&data), []);
+    data.spares.iter_mut().for_each(|spare| spare.by_restore = Some(false));
+    for (target, is_whole, want) in [("b", true, &[1, 5, 6][..]), ("c", true, &[1, 5, 6, 7]), ("c", false, &[7])] {
+        let surplus = record::surplus(&data, Some(target), is_whole);
+        assert_eq!(Vec::from_iter(surplus.iter().map(|spare| spare.epoch)), want, "{target} {is_whole}");
+    }
+}
+
+#[test]
+fn a_copy_whose_time_lies_far_ahead_gets_a_new_one() {
+    let mut moved = claim("data", "a");
+    moved.change_data(|data| record::announce_copy(data, "b", Role::Partial, at(400 * 86_400)));
+    assert_eq!(World::default().put(node("a")).put(node("b")).put(moved).actions(), [(Action::Tidy, 0)]);
+}
+
+#[test]
+fn an_undo_takes_all_claims_of_the_restore_or_none() {
+    let [mut db, mut log, other] = ["db", "log", "other"].map(|name| claim(name, "a"));
+    change(&mut db, "restore", "a");
+    change(&mut log, "restore", "a");
+    let mut together = replaced_together(World::default().put(db.clone()).put(log).put(other), vec![db]);
+    assert_eq!(Vec::from_iter(together.iter().map(Resource::name)), ["db", "log"]);
+    together[1].change_data(|data| data.spares.clear());
+    assert!(node_for_undo(&together).expect_err("discarded").message().contains("claim log no longer has"));
+}
+
+#[test]
+fn a_restore_refuses_only_known_damage_and_a_known_lack_of_room() {
+    let backups =
+        [("old", None, None), ("sparse", Some(4), None), ("large", Some(200), None), ("torn", Some(4), Some("cut"))];
+    let all = backups.map(|(name, disk_bytes, damage)| {
+        let damage = damage.map(str::to_owned);
+        let copy = ClaimCopy { name: "vm".into(), bytes: 200, disk_bytes, damage, ..ClaimCopy::default() };
+        Manifest { name: name.into(), claims: vec![copy], ..Manifest::default() }
+    });
+    let into = CopyName { name: "vm".into(), uid: "new".into(), disk_bytes: Some(100), ..CopyName::default() };
+    let [old, sparse, large, torn] = all.each_ref().map(|backup| saved_copy(&all, backup, "vm", &into));
+    assert!(old.is_ok() && sparse.is_ok() && large.expect_err("too large").message().contains("too small"));
+    assert!(torn.expect_err("damaged").message().ends_with("cut; its newest good backup is large"));
 }

@@ -13,8 +13,9 @@ use minipod_apiserver_write::{
 use minipod_controllers::View;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Role, Spare},
+    claim_data::{KEEP_SECONDS, Role, Spare},
     claim_work::{CopyName, Work},
+    claims::Directory,
     data_kinds::{self, MoveSpec, VolumeMove},
     node_loss, scheduling,
     v1::{ObjectMeta, PersistentVolumeClaim as Claim},
@@ -23,11 +24,12 @@ use minipod_proto::{
 use crate::{
     Cluster,
     agent::{Agent, sealed_path},
+    cluster::{MOVE, PROMOTION, changing_turns, request_turn, uids},
     decide::{
         agenda::{is_heard, tidy_at_ms},
         group::{Group, has_standby},
         proof::{Proof, check_loss, proof},
-        record::{may_be_last, needs_retiring},
+        record::{is_kept_too_long, may_be_last, needs_retiring, surplus, surplus_of_replaced},
         target::Search,
     },
     setback::{Attempt, Setback},
@@ -37,6 +39,8 @@ use crate::{
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
 /// Pause between two looks at a claim on a cordoned node, or at one that cannot fail over.
 const SLOW_PAUSE: Duration = Duration::from_secs(1);
+/// Pause between two looks at a claim whose move or restore may wait for long.
+const CHANGE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The reason of the event about a promotion.
 pub(crate) const PROMOTED: &str = "Promoted";
@@ -81,56 +85,105 @@ pub(crate) async fn tidy(cluster: &Cluster, seen: &Claim) -> Attempt<Duration> {
         };
         return cluster.change_claims(own, &[], release).await.map(|()| Duration::ZERO);
     }
+    let now = cluster.registry().now();
+    let shorten = |_, claim: &mut Claim| {
+        claim.change_data(|data| {
+            for spare in data.spares.iter_mut().filter(|spare| is_kept_too_long(spare, now.unix_ms())) {
+                spare.until = Some(now.plus_seconds(KEEP_SECONDS));
+            }
+        });
+        Ok(())
+    };
+    cluster.change_claims(own, &[], shorten).await?;
+    let changing_turn = cluster.try_turn(changing_turns(own));
     let mut outcome = Ok(Duration::ZERO);
     for spare in &data.spares {
         if tidy_at_ms(cluster.cache(), spare, true).is_none_or(|due_ms| due_ms > cluster.now_ms()) {
             continue;
         }
-        match next_state(cluster, &claim, spare).await {
-            Ok(next) => {
-                let record = |_, claim: &mut Claim| {
-                    claim.change_data(|data| {
-                        let Some(at) = data.spares.iter().position(|it| it.is_same_copy(spare)) else { return };
-                        match &next {
-                            Some(path) => data.spares[at].path.clone_from(path),
-                            None => drop(data.spares.remove(at)),
-                        }
-                    });
-                    Ok(())
-                };
-                cluster.change_claims(own, &[], record).await?;
-            }
-            Err(setback) => outcome = Err(setback),
+        if needs_retiring(spare) && cluster.cache().has(Kind::Node, &spare.node) {
+            outcome = retire(cluster, &claim, spare).await.and(outcome);
+        } else if changing_turn.is_some() {
+            outcome = remove(cluster, &claim, spare).await.and(outcome);
+        } else {
+            outcome = outcome.and(Ok(CHANGE_PAUSE));
         }
     }
     outcome
 }
 
-/// Retires or deletes a spare copy. Returns its new path, or `None` if it is gone.
-async fn next_state(cluster: &Cluster, claim: &Claim, spare: &Spare) -> Attempt<Option<String>> {
-    let tunnels = &cluster.tunnels;
-    let present = CopyName::of(claim);
-    let copy = present.at(spare.epoch);
-    if !cluster.cache().has(Kind::Node, &spare.node) {
-        return Ok(None);
-    }
-    if needs_retiring(spare) {
-        return match Agent::ask(tunnels, &spare.node, &Work::Retire { claim: copy }).await {
-            Ok(report) => sealed_path(report, &spare.node).map(Some),
-            // The node does not have the copy.
-            Err(Setback::Fail(_)) => Ok(None),
-            Err(setback) => Err(setback),
-        };
-    }
-    if may_be_last(spare) {
-        let found =
-            Agent::inspect(tunnels, claim.node().unwrap_or_default(), std::slice::from_ref(&present), 0).await?;
-        if found.claims.iter().any(|it| !it.exists) {
-            return Err(Setback::Wait("the claim's own directory is gone".to_owned()));
+/// Deletes the [`surplus`] of some claims. The caller has their [`changing_turns`]. A silent node keeps its copies
+/// until their time, and gets no new ones.
+pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: Option<&str>) -> Attempt<()> {
+    let _turn = cluster.turn(uids(claims)).await;
+    for seen in claims {
+        let claim = cluster.claim(seen.namespace(), seen.name())?;
+        let has_directory = matches!(claim.directory(), Directory::At(_)) && !claim.is_lost();
+        let is_whole = has_directory && claim.node().is_some_and(|node| is_heard(cluster.cache(), node));
+        for spare in surplus(&claim.data(), target, is_whole) {
+            if is_heard(cluster.cache(), &spare.node) {
+                remove(cluster, &claim, &spare).await.map_err(|setback| setback.about("delete an older copy"))?;
+            }
         }
     }
-    let work = Work::Remove { claim: copy, role: spare.role, present_epoch: Some(present.epoch) };
-    Agent::ask(tunnels, &spare.node, &work).await.map(|_| None)
+    Ok(())
+}
+
+/// Deletes the replaced copies that a commit has pushed beyond the limit. After a failure, [`tidy`] does that.
+pub(crate) async fn remove_pushed_out(cluster: &Cluster, claims: &[Claim]) {
+    for seen in claims {
+        let Ok(claim) = cluster.claim(seen.namespace(), seen.name()) else { continue };
+        for spare in surplus_of_replaced(&claim.data()) {
+            let Spare { node, epoch, .. } = &spare;
+            let message =
+                format!("the claim has too many replaced copies, so node {node} deletes that of epoch {epoch}");
+            cluster.normal(Kind::PersistentVolumeClaim, claim.meta(), "CopyDiscarded", message);
+            let _ = remove(cluster, &claim, &spare).await;
+        }
+    }
+}
+
+async fn retire(cluster: &Cluster, claim: &Claim, spare: &Spare) -> Attempt<()> {
+    let work = Work::Retire { claim: CopyName::of(claim).at(spare.epoch) };
+    let path = match cluster.while_heard(&[&spare.node], Agent::ask(&cluster.tunnels, &spare.node, &work)).await {
+        Ok(report) => Some(sealed_path(report, &spare.node)?),
+        // The node does not have the copy.
+        Err(Setback::Fail(_)) => None,
+        Err(setback) => return Err(setback),
+    };
+    record_path(cluster, claim, spare, path).await
+}
+
+async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> Attempt<()> {
+    if cluster.cache().has(Kind::Node, &spare.node) {
+        let present = CopyName::of(claim);
+        if may_be_last(spare) {
+            let node = claim.node().unwrap_or_default();
+            let inspection = Agent::inspect(&cluster.tunnels, node, std::slice::from_ref(&present), 0);
+            if cluster.while_heard(&[node], inspection).await?.claims.iter().any(|found| !found.exists) {
+                return Err(Setback::Wait("the claim's own directory is gone".to_owned()));
+            }
+        }
+        let work =
+            Work::Remove { claim: present.at(spare.epoch), role: spare.role, present_epoch: Some(present.epoch) };
+        cluster.while_heard(&[&spare.node], Agent::ask(&cluster.tunnels, &spare.node, &work)).await?;
+    }
+    record_path(cluster, claim, spare, None).await
+}
+
+/// Without a path, the copy is gone.
+async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Option<String>) -> Attempt<()> {
+    let record = |_, claim: &mut Claim| {
+        claim.change_data(|data| {
+            let Some(at) = data.spares.iter().position(|other| other.is_same_copy(spare)) else { return };
+            match &path {
+                Some(path) => data.spares[at].path.clone_from(path),
+                None => drop(data.spares.remove(at)),
+            }
+        });
+        Ok(())
+    };
+    cluster.change_claims(std::slice::from_ref(claim), &[], record).await
 }
 
 /// Lets the nodes delete the further copies of a deleted claim. A node that is silent keeps its copies. If the claim's
@@ -163,7 +216,7 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
     let data = claim.data();
     let Some((policy, copy)) = data.standby_policy().zip(data.standby) else { return Ok(SLOW_PAUSE) };
     let is_first = group.claims.first().is_some_and(|first| first.uid() == claim.uid());
-    if !is_first || !group.claims.iter().all(|it| it.data().fails_over()) || has_running_move(cluster, &group) {
+    if !is_first || !group.claims.iter().all(|it| it.data().fails_over()) || is_requested(cluster, &group, PROMOTION) {
         return Ok(SLOW_PAUSE);
     }
     match proof(state.node.as_ref(), state.has_lease_ended, &group) {
@@ -184,7 +237,10 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
     };
     let Some(refusal) = refusal else {
         let name = format!("failover-{}-{}", claim.uid(), copy.snapshot);
-        return create_move(cluster, claim, name, data_kinds::FAILOVER).await.map(|()| SLOW_PAUSE);
+        if !has_running_move(cluster, &group, true) {
+            create_move(cluster, claim, name, data_kinds::FAILOVER).await?;
+        }
+        return Ok(SLOW_PAUSE);
     };
     // The age in the text grows, so only the first refusal is recorded.
     if !data.standby_problem.starts_with("no automatic failover") {
@@ -205,7 +261,11 @@ pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> Attempt<Du
     let waits = group.pods.iter().any(|pod| !scheduling::tolerates_unschedulable(&pod.spec().tolerations));
     let all_may_move = group.claims.iter().all(|it| it.data().policy.is_some_and(|policy| policy.move_on_drain));
     let is_first = group.claims.first().is_some_and(|first| first.uid() == claim.uid());
-    if !waits || !all_may_move || !is_first || group.bound_pods().next().is_some() || has_running_move(cluster, &group)
+    if !waits
+        || !all_may_move
+        || !is_first
+        || group.bound_pods().next().is_some()
+        || is_requested(cluster, &group, MOVE)
     {
         return Ok(SLOW_PAUSE);
     }
@@ -213,17 +273,22 @@ pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> Attempt<Du
     let ranking =
         Search { view: cluster.cache(), group: &group, ledger_of: &|_| None, wanted: "", except, preferred: &[] }
             .rank();
-    if !ranking.nodes.is_empty() {
+    if !ranking.nodes.is_empty() && !has_running_move(cluster, &group, false) {
         create_move(cluster, claim, format!("drain-{}", claim.copy_id()), data_kinds::DRAIN).await?;
     }
     Ok(SLOW_PAUSE)
 }
 
-fn has_running_move(cluster: &Cluster, group: &Group) -> bool {
+/// Whether this server works on such a request. Unlike [`has_running_move`], this decodes no object.
+fn is_requested(cluster: &Cluster, group: &Group, sort: &str) -> bool {
+    group.claims.iter().any(|claim| cluster.turns.is_taken(&request_turn(sort, claim.namespace(), claim.name())))
+}
+
+fn has_running_move(cluster: &Cluster, group: &Group, is_promotion: bool) -> bool {
     let names = group.names();
     let moves = View::list(cluster.cache(), Kind::VolumeMove, group.claims.first().map_or("", Resource::namespace));
     let mut moves = moves.iter().filter_map(|object| VolumeMove::read(object));
-    moves.any(|it| !it.status.phase.is_finished() && names.contains(&it.spec.claim))
+    moves.any(|it| !it.status.phase.is_finished() && it.spec.promote == is_promotion && names.contains(&it.spec.claim))
 }
 
 async fn create_move(cluster: &Cluster, claim: &Claim, name: String, cause: &str) -> Attempt<()> {

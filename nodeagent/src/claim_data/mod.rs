@@ -7,10 +7,12 @@
 //! | `places.rs` | the names of a claim's copies; seals, retires and deletes them |
 //! | `transfer.rs` | sends and receives plain directories |
 //! | `standby.rs` | sends and receives snapshots, and promotes them |
+//! | `pause.rs` | freezes the pods of claims for a limited time |
 //! | `backup.rs` | saves and restores |
 
 mod backup;
 pub mod link;
+mod pause;
 mod places;
 mod standby;
 mod transfer;
@@ -74,7 +76,7 @@ impl ClaimData {
                 link.report(&Report::Inspected(places.inspect(&claims, Duration::from_millis(measure_ms))?))
             }
             Work::Send { claim } => transfer::send(places, &claim, link),
-            Work::Receive { claim } => self.in_turn(&claim, || transfer::receive(places, &claim, link)),
+            Work::Receive { claim } => self.in_partial_turn(&claim, || transfer::receive(places, &claim, link)),
             Work::Snapshot { claims, recorded } => {
                 let _turns = claims.iter().map(|claim| self.turn(claim)).collect::<Result<Vec<_>, _>>()?;
                 link.report(&Report::Snapshots(vec![standby::snapshot(places, &self.freezer, &claims, recorded)?]))
@@ -93,19 +95,29 @@ impl ClaimData {
             }
             Work::Restore { claim, snapshot, source, password } => {
                 let from = backup::Origin { snapshot, source, password };
-                self.in_turn(&claim, || backup::restore(places, &claim, &from, link))
+                self.in_partial_turn(&claim, || backup::restore(places, &claim, &from, link))
             }
             Work::ServeDirectory { path } => backup::serve_directory(path.as_ref(), link),
             Work::Retire { claim } => link.report(&sealed(self.in_turn(&claim, || places.retire(&claim))?)),
             Work::Remove { claim, role, present_epoch } => {
-                self.in_turn(&claim, || places.remove(&claim, role, present_epoch))
+                self.in_partial_turn(&claim, || self.in_turn(&claim, || places.remove(&claim, role, present_epoch)))
             }
+            Work::Grow { claim } => self.in_turn(&claim, || standby::grow(places, &claim)),
+            Work::Revive { claim, epochs, next_epoch } => {
+                link.report(&sealed(self.in_turn(&claim, || places.revive(&claim, &epochs, next_epoch))?))
+            }
+            Work::ProvideImage(_) => Err(Status::invalid_argument("an image is no copy of a claim")),
         }
     }
 
     fn in_turn<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
         let _turn = self.turn(claim)?;
         work()
+    }
+
+    /// The partial copy has a turn of its own, so that a long restore stops neither snapshots nor a promotion.
+    fn in_partial_turn<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {
+        self.in_turn(&CopyName { uid: format!("partial-{}", claim.uid), ..claim.clone() }, work)
     }
 
     fn turn(&self, claim: &CopyName) -> Result<Turn<'_>, Status> {

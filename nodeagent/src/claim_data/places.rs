@@ -26,6 +26,7 @@ use crate::pod::state::{PodState, PodStates};
 use crate::stats::disks::FileSystem;
 use crate::volumes::claims;
 use crate::volumes::disk::{self, Disk, sync_parent};
+use crate::volumes::quota::Quota;
 
 /// With less free room, index files go to the run directory. A full disk is a common reason for a move.
 const MIN_SCRATCH_BYTES: u64 = 512 << 20;
@@ -123,10 +124,19 @@ impl Places {
             }
             let bytes = if exists { usage.bytes } else { usage.bytes.max(self.standby_disk(copy)?.file_bytes()) };
             let is_used = !self.users(&dir).is_empty();
-            claims.push(InspectedClaim { exists, is_used, bytes, files: usage.files, is_complete: usage.is_complete });
+            let quota = Quota::of_directory(&dir).map_err(failed)?;
+            claims.push(InspectedClaim {
+                exists,
+                is_used,
+                bytes: quota.map_or(bytes, |quota| quota.used_bytes),
+                files: usage.files,
+                is_complete: usage.is_complete || quota.is_some(),
+                limit_bytes: quota.map(|quota| quota.limit_bytes),
+            });
         }
         let why_no_disks = copies.iter().any(|copy| copy.disk_bytes.is_some()).then(disk::lack).flatten();
-        Ok(Inspection { free_bytes: self.free_bytes(), why_no_disks, claims })
+        let newest_snapshot = super::standby::newest_common(self, copies)?;
+        Ok(Inspection { free_bytes: self.free_bytes(), why_no_disks, claims, newest_snapshot })
     }
 
     /// Renames a copy that is no longer the claim's. If the store is restored to an earlier state, the claim then
@@ -140,6 +150,20 @@ impl Places {
         }
         former.symlink_metadata().map_err(|_| Status::not_found(format!("{} does not exist", dir.display())))?;
         Ok(former)
+    }
+
+    /// See [`minipod_proto::claim_work::Work::Revive`].
+    pub fn revive(&self, present: &CopyName, epochs: &[u64], next_epoch: Option<u64>) -> Result<PathBuf, Status> {
+        for copy in epochs.iter().filter(|epoch| **epoch != present.epoch).map(|epoch| present.at(*epoch)) {
+            let names = [self.former(&copy)?, self.directory(&copy)?];
+            let Some(found) = names.into_iter().find(|path| path.is_dir()) else { continue };
+            self.check_unused(&found)?;
+            let Some(next_epoch) = next_epoch else { return Ok(found) };
+            let dir = self.directory(&present.at(next_epoch))?;
+            rename_new(&found, &dir).map_err(failed)?;
+            return Ok(dir);
+        }
+        Err(Status::not_found(format!("the replaced data of claim {} is gone", present.name)))
     }
 
     /// Deletes a spare copy. See [`minipod_proto::claim_work::Work::Remove`].
@@ -187,6 +211,22 @@ pub(super) fn rename_new(from: &Path, to: &Path) -> Result<(), FileError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_second_attempt_finds_the_copy_that_an_undo_has_renamed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let places = Places { paths: Paths::new(dir.path(), dir.path()), pods: Arc::default() };
+        let present = CopyName { namespace: "n".into(), name: "c".into(), uid: "u".into(), epoch: 1, disk_bytes: None };
+        for (epoch, content) in [(0, "old"), (1, "new")] {
+            std::fs::create_dir_all(places.directory(&present.at(epoch)).expect("a name").join(content)).expect("made");
+        }
+        let former = places.retire(&present.at(0)).expect("retired");
+        assert_eq!(places.revive(&present, &[0], None).expect("found"), former);
+        places.revive(&present, &[0], Some(2)).expect("renamed");
+        assert!(places.revive(&present, &[0, 1], Some(3)).is_err(), "the present copy stays");
+        let revived = places.revive(&present, &[0, 2], Some(3)).expect("renamed again");
+        assert!(revived.ends_with("n_c_3.u") && revived.join("old").exists());
+    }
 
     #[test]
     fn no_work_harms_the_present_copy_or_one_that_a_pod_has() {

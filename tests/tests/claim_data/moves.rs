@@ -6,10 +6,12 @@ use minipod_client::Query;
 use minipod_proto::claim_data::{ANNOTATION, DataRecord};
 use minipod_proto::data_kinds::{CAUSE, DRAIN, Phase, VolumeMove};
 use minipod_proto::{Kind, Resource};
-use minipod_tests::cluster::Cluster;
+use minipod_tests::cluster::{Cluster, image};
+use minipod_tests::databases::now_ms;
 use minipod_tests::wait;
 
-use super::claims::{Keeper, claim, claim_manifest, node_of, two_nodes};
+use super::claims::{Keeper, claim, claim_manifest, node_of, other_node, standby_class, two_nodes, until_standby_has};
+use super::repository::Destination;
 use super::user::{User, assert_has};
 
 const BUDGET: &str = "apiVersion: policy/v1
@@ -38,6 +40,8 @@ async fn claims_follow_their_pods() {
     assert_has(&admin.ok("volume list"), &["web", "bare", "node-b"]);
 
     a_target_that_does_not_fit_stops_no_pod(&cluster, &bare).await;
+    a_node_without_the_image_gets_no_claim(&cluster, &bare).await;
+    a_template_stands_for_the_pods_that_admission_allows(&cluster, &web).await;
     clients_cannot_write_the_record(&cluster).await;
     a_move_waits_for_a_budget_and_outlives_minictl(&cluster, &web).await;
     an_eviction_from_a_cordoned_node_moves_the_claim(&cluster, &web).await;
@@ -57,6 +61,38 @@ async fn a_target_that_does_not_fit_stops_no_pod(cluster: &Cluster, bare: &Keepe
     admin.ok("volume move bare --to node-b");
     assert_eq!(bare.running(cluster).await.uid(), before.uid());
     assert_eq!(node_of(cluster, "bare").await, "node-b");
+}
+
+async fn a_node_without_the_image_gets_no_claim(cluster: &Cluster, bare: &Keeper) {
+    let admin = User::admin(cluster);
+    let before = bare.running(cluster).await;
+    admin.until_says("image rm minipod.local/busybox --node node-a", &["busybox"]).await;
+    admin.until_says("events --for node/node-a", &["ImageRemoved", "busybox"]).await;
+    admin.refused("volume move bare", "node node-a lacks image minipod.local/busybox");
+    assert_eq!(bare.running(cluster).await.uid(), before.uid());
+}
+
+/// `node-a` lacks the image, so each refusal shows how far the choice has come.
+async fn a_template_stands_for_the_pods_that_admission_allows(cluster: &Cluster, web: &Keeper) {
+    let admin = User::admin(cluster);
+    admin.ok("taint node node-a repair:NoSchedule");
+    admin.ok("scale deployment web --replicas 0");
+    wait::until("the pod to end", || async {
+        let pods = cluster.client().list_objects(Kind::Pod, &Query::all().with_labels("app=web")).await.expect("pods");
+        if pods.items.is_empty() { Ok(()) } else { Err(format!("{:?}", pods.items)) }
+    })
+    .await;
+    admin.refused("volume move web", "taint repair");
+    admin.ok("patch deployment web -p '{spec: {template: {spec: {tolerations: [{key: repair, operator: Exists}]}}}}'");
+    admin.refused("volume move web", "lacks image");
+    admin.ok("label namespace default pod-security.kubernetes.io/enforce=restricted");
+    admin.refused("volume move web", "taint repair");
+
+    admin.ok("label namespace default pod-security.kubernetes.io/enforce-");
+    admin.ok("taint node node-a repair:NoSchedule-");
+    admin.ok(&format!("image load {} --node node-a", image("busybox").display()));
+    admin.ok("scale deployment web --replicas 1");
+    web.running(cluster).await;
 }
 
 /// The record names the directory that pods get, and the copies that nodes delete.
@@ -154,6 +190,39 @@ async fn a_drain_can_leave_the_claims(cluster: &Cluster, web: &Keeper) {
     assert_eq!(web.read(cluster).await, "before the eviction");
     let node = admin.ok("get node node-b -o jsonpath={.metadata}");
     assert!(!node.contains("\"minipod.dev/leave-claims\""), "a later drain would leave the claims too: {node}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_requests_stop_neither_a_standby_copy_nor_its_promotion() {
+    let cluster = two_nodes(&["--node-grace=5s"]).await;
+    let admin = User::admin(&cluster);
+    admin.apply(&format!("{}---\n{}", standby_class("Automatic"), claim_manifest("web", "standby")));
+    let web = Keeper::pod(&cluster, &admin, "web").await;
+    let lost = node_of(&cluster, "web").await;
+    let _destination = Destination::create(&admin, &lost);
+    let backup = admin.ok("backup create -o name").trim().to_owned();
+    web.write(&cluster, "after the backup").await;
+    admin.ok(&format!("backup restore {backup} --overwrite"));
+    admin.ok("volume undo web");
+
+    admin.apply(BUDGET);
+    let restore = format!("destination: default, backup: {backup}, overwrite: true, claims: [{{name: web}}]");
+    admin.apply(&requests("VolumeRestore", 20, &restore));
+    admin.until_says("why web", &["budget", "and 18 more: Waiting: it waits for an earlier restore"]).await;
+    admin.apply(&requests("VolumeMove", 2, "claim: web"));
+    until_standby_has(&cluster, "web", now_ms()).await;
+    let old = web.running(&cluster).await;
+    cluster.cut_link(&lost, true);
+    cluster.until_moved(&old).await;
+    assert_eq!(web.running(&cluster).await.node_name(), Some(other_node(&lost)));
+    assert_eq!(web.read(&cluster).await, "after the backup");
+    cluster.local.stop().expect("taken down");
+}
+
+/// The manifests of equal requests, with the names `r0`, `r1` and so on.
+pub fn requests(kind: &str, count: usize, spec: &str) -> String {
+    let head = format!("apiVersion: minipod.dev/v1, kind: {kind}, spec: {{{spec}}}");
+    Vec::from_iter((0..count).map(|number| format!("{{{head}, metadata: {{name: r{number}}}}}"))).join("\n---\n")
 }
 
 async fn moves(cluster: &Cluster, labels: &str) -> Vec<VolumeMove> {

@@ -2,9 +2,12 @@
 
 use std::fs;
 
+use minipod_proto::v1::PersistentVolumeClaim;
 use minipod_tests::cluster::Cluster;
+use minipod_tests::wait;
 
-use super::claims::{Keeper, options};
+use super::claims::{Keeper, claim_manifest, options};
+use super::moves::requests;
 use super::repository::Destination;
 use super::user::{User, assert_has, both};
 
@@ -86,6 +89,7 @@ async fn a_team_reaches_only_its_own_backups() {
     planner.until_says("get backupplan hooked -o yaml", &["Failed", "pods/exec"]).await;
     assert_eq!(web.shell(&cluster, "ls /data").await, "note");
 
+    editor.refused("volume undo web", "nothing to undo");
     web.write(&cluster, "second").await;
     root.ok("delete role/guarded-role resourcequota/guarded-quota configmap/settings");
     let said = both(&editor.run(&format!("backup restore {of_root} --overwrite")));
@@ -94,5 +98,60 @@ async fn a_team_reaches_only_its_own_backups() {
     root.refused("get role guarded-role", "does not exist");
     root.refused("get resourcequota guarded-quota", "does not exist");
     assert_has(&said, &["cannot create resourcequotas", "may not list them: rolebindings, roles"]);
+
+    for note in ["second", "first"] {
+        editor.ok("volume undo web");
+        assert_eq!(web.read(&cluster).await, note);
+    }
+    a_restore_needs_rights_in_the_namespace_of_its_backup(&editor, &of_bank).await;
+    restores_leave_two_copies_and_name_a_missing_image(&cluster, &root, &of_root).await;
+    a_pod_that_does_not_end_stops_no_backup(&cluster, &editor, &of_root).await;
     cluster.local.stop().expect("taken down");
+}
+
+async fn a_restore_needs_rights_in_the_namespace_of_its_backup(editor: &User, of_bank: &str) {
+    editor.apply(&restores(1, of_bank, "fromNamespace: bank, claims: [{name: web}]"));
+    editor.until_says("get volumerestore r0 -o jsonpath={.status}", &["Failed", "cannot get backups"]).await;
+    editor.ok("delete volumerestore r0");
+}
+
+async fn restores_leave_two_copies_and_name_a_missing_image(cluster: &Cluster, root: &User, of_shop: &str) {
+    let bank = root.in_namespace("bank");
+    bank.apply(&format!("{}\n---\n{}", claim_manifest("copy", "local-path"), slow_pod("copy", "absent")));
+    wait::until("the claim's node", || async {
+        let claim: PersistentVolumeClaim = cluster.client().get("bank", "copy").await.expect("the claim");
+        claim.node().map(drop).ok_or_else(|| format!("{claim:?}"))
+    })
+    .await;
+    bank.apply(&restores(4, of_shop, "fromNamespace: shop, claims: [{name: copy, from: web}]"));
+    let all_done = ["Succeeded"; 4].join(" ");
+    bank.until_says("get volumerestores -o 'jsonpath={.items[*].status.phase}'", &[&all_done]).await;
+    assert_has(&bank.ok("get volumerestores -o jsonpath={.items}"), &["lacks image minipod.local/absent"]);
+    let claims = cluster.local.names().expect("the cluster is up").node_data_dir(0).join("claims");
+    let names = fs::read_dir(claims).expect("listed").flatten().map(|entry| entry.file_name());
+    assert_eq!(names.filter(|name| name.to_string_lossy().contains("bank_copy_")).count(), 3);
+}
+
+async fn a_pod_that_does_not_end_stops_no_backup(cluster: &Cluster, editor: &User, backup: &str) {
+    editor.apply(&slow_pod("web", "busybox"));
+    Keeper::of(cluster, editor, "slow").await;
+    editor.apply(&restores(1, backup, "claims: [{name: web}]"));
+    editor.until_says("why pvc/web", &["volumerestore/r0: Switching: it waits for the end of pod slow"]).await;
+    editor.ok("backup create");
+    editor.ok("delete pod slow --grace-period 1");
+}
+
+fn restores(count: usize, backup: &str, fields: &str) -> String {
+    requests("VolumeRestore", count, &format!("destination: default, backup: {backup}, overwrite: true, {fields}"))
+}
+
+/// A pod that ignores SIGTERM for a day.
+fn slow_pod(claim: &str, image: &str) -> String {
+    format!(
+        "{{apiVersion: v1, kind: Pod, metadata: {{name: slow, labels: {{app: slow}}}}, \
+         spec: {{terminationGracePeriodSeconds: 86400, \
+         containers: [{{name: app, image: minipod.local/{image}, imagePullPolicy: Never, \
+         command: [sh, -c, 'trap : TERM; while :; do sleep 99; done'], volumeMounts: [{{name: d, mountPath: /d}}]}}], \
+         volumes: [{{name: d, persistentVolumeClaim: {{claimName: {claim}}}}}]}}}}"
+    )
 }

@@ -1,31 +1,30 @@
-//! Checks the request of a move, a promotion or a restore, chooses the node, and opens the source of the data.
+//! Checks a request, and begins a move or a promotion.
 
 use minipod_apiserver_storage::{Guard, planted::Bug};
-use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{LastBackup, Role},
-    claim_work::CopyName,
-    data_kinds::{self, MoveSpec, Phase, RestoreSpec},
+    claim_data::Role,
+    claim_work::{CopyName, WantedImage},
+    data_kinds::{self, MoveSpec, RestoreSpec},
     features,
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
-use super::{source::Source, status::Status};
+use super::{choice::WithoutImage, source::Source, status::Status};
 use crate::{
     Cluster,
     agent::Agent,
-    backup::expiry,
+    cluster::{MOVE, PROMOTION},
     decide::{
         agenda::is_drained,
         group::{Group, has_standby, is_ephemeral},
+        images::wanted_by,
         proof::{Proof, proof, why_missing},
-        record,
-        target::Search,
+        restore::replaced_together,
     },
-    destination::Destination,
-    setback::{Attempt, Setback, mebibytes},
-    standby::first_with_room,
+    future_pods,
+    places::Place,
+    setback::{Attempt, Setback},
     upkeep::PROMOTED,
 };
 
@@ -54,6 +53,10 @@ pub struct Change {
     pub former: Role,
     /// The reason and the message of the event.
     pub event: (&'static str, String),
+    /// The place for the first copy.
+    pub place: Option<Place>,
+    /// A sentence for each image that the node of a restore cannot get.
+    pub missing_images: Vec<String>,
 }
 
 pub enum Begun {
@@ -69,6 +72,19 @@ impl Request {
         match self {
             Request::Move(spec) => &spec.claim,
             Request::Restore(spec) => spec.claims.first().map_or("", |claim| &claim.name),
+        }
+    }
+
+    pub fn is_promotion(&self) -> bool {
+        matches!(self, Request::Move(MoveSpec { promote: true, .. }))
+    }
+
+    /// The requests of one sort wait for the same things. A restore need not wait for the node that a move waits for.
+    pub fn sort(&self) -> String {
+        match self {
+            Request::Move(spec) => if spec.promote { PROMOTION } else { MOVE }.to_owned(),
+            Request::Restore(spec) if spec.undo => "undo".to_owned(),
+            Request::Restore(spec) => format!("restore (from {})", spec.destination),
         }
     }
 
@@ -90,13 +106,14 @@ impl Request {
         let first = read(self.first_claim())?;
         let group = match self {
             Request::Restore(spec) => {
-                Group::of(cluster.cache(), spec.claims.iter().map(|it| read(&it.name)).collect::<Attempt<_>>()?)
+                let named = spec.claims.iter().map(|claim| read(&claim.name)).collect::<Attempt<_>>()?;
+                Group::of(cluster.cache(), if spec.undo { replaced_together(cluster.cache(), named) } else { named })
             }
             Request::Move(spec) if spec.promote => {
                 let copy_node = |claim: &Claim| claim.data().standby.map(|copy| copy.node);
                 Group::around(cluster.cache(), &first, |it| has_standby(it) && copy_node(it) == copy_node(&first))
             }
-            Request::Move(_) => Group::around(cluster.cache(), &first, Claim::is_directory),
+            Request::Move(_) => Group::moving(cluster.cache(), &first),
         };
         if group.claims.len() > MAX_CLAIMS {
             let count = group.claims.len();
@@ -119,9 +136,12 @@ pub async fn begin(cluster: &Cluster, request: &Request, status: &Status, group:
         return Err(Setback::Fail(format!("persistentvolumeclaim {:?} is being deleted", deleted.name())));
     }
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
-    let beginning = Beginning { cluster, status, first, group };
+    let group = if request.is_promotion() { group } else { future_pods::add_to(cluster, &group).await };
+    let images = wanted_by(cluster.cache(), &group.pods);
+    let beginning = Beginning { cluster, status, first, group, images };
     let spec = match request {
         Request::Move(spec) => spec,
+        Request::Restore(spec) if spec.undo => return beginning.undo(spec).await,
         Request::Restore(spec) => return beginning.restore(spec).await,
     };
     let Some(node) = beginning.first.node() else {
@@ -137,26 +157,39 @@ pub async fn begin(cluster: &Cluster, request: &Request, status: &Status, group:
     if spec.promote { beginning.promote(spec).await } else { beginning.move_away(spec).await }
 }
 
-struct Beginning<'a> {
-    cluster: &'a Cluster,
-    status: &'a Status,
-    first: Claim,
-    group: Group,
+pub struct Beginning<'a> {
+    pub cluster: &'a Cluster,
+    pub status: &'a Status,
+    /// The claim that the request names first.
+    pub first: Claim,
+    pub group: Group,
+    /// The images of the group's pods.
+    pub images: Vec<WantedImage>,
 }
 
 impl Beginning<'_> {
-    fn node(&self) -> &str {
+    pub fn node(&self) -> &str {
         self.first.node().unwrap_or_default()
     }
 
-    fn copies(&self) -> Vec<CopyName> {
+    pub fn copies(&self) -> Vec<CopyName> {
         self.group.claims.iter().map(CopyName::of).collect()
     }
 
-    fn change(self, target: String, source: Source, event: (&'static str, String)) -> Change {
+    pub fn change(self, target: String, source: Source, event: (&'static str, String)) -> Change {
         self.status.change(|progress| progress.to_node.clone_from(&target));
         let subject = self.first.name().to_owned();
-        Change { subject, group: self.group, target, source, ended: None, former: Role::Replaced, event }
+        Change {
+            subject,
+            group: self.group,
+            target,
+            source,
+            ended: None,
+            former: Role::Replaced,
+            event,
+            place: None,
+            missing_images: Vec::new(),
+        }
     }
 
     async fn move_away(self, spec: &MoveSpec) -> Attempt<Begun> {
@@ -174,15 +207,18 @@ impl Beginning<'_> {
         if state.is_some_and(|node| !node.status().declared_features.iter().any(|it| it == features::CLAIM_WORK)) {
             return Err(Setback::Fail(format!("no node fits: the agent of node {from} is too old to send data")));
         }
-        let found = Agent::inspect(&cluster.tunnels, &from, &self.copies(), MEASURE_MS).await?;
+        let place = Some(status.place(cluster).await);
+        let found =
+            cluster.while_heard(&[&from], Agent::inspect(&cluster.tunnels, &from, &self.copies(), MEASURE_MS)).await?;
         if let Some((claim, _)) = self.group.claims.iter().zip(&found.claims).find(|(_, found)| !found.exists) {
             return Err(Setback::Retry(format!("node {from} has no directory for claim {}", claim.name())));
         }
         let data_bytes: Vec<u64> = found.claims.iter().map(|it| it.bytes).collect();
-        let target = self.choose(&spec.node, &from, &[], &data_bytes).await?;
+        let target = self.choose(self.rank(&spec.node, &from, &[])?, &data_bytes, WithoutImage::Refuse).await?.name;
+        self.announce(&target, data_bytes.iter().sum()).await?;
         let source = Source::from_node(cluster, &self.group, &target).await?;
         let event = ("Moved", format!("the data has moved from node {from} to node {target}"));
-        Ok(Begun::Change(Box::new(self.change(target, source, event))))
+        Ok(Begun::Change(Box::new(Change { place, ..self.change(target, source, event) })))
     }
 
     async fn promote(self, spec: &MoveSpec) -> Attempt<Begun> {
@@ -215,113 +251,28 @@ impl Beginning<'_> {
             return Err(Setback::Fail(format!("node {}, which had the copy, is deleted: restore a backup", copy.node)));
         }
         // A node may be away without being marked as silent. After the hold, that would use up an attempt.
-        cluster.while_heard(&[&copy.node], Agent::inspect(&cluster.tunnels, &copy.node, &[], 0)).await?;
-        let since = Time::from_unix_ms(copies.iter().map(|copy| copy.time_ms()).min().unwrap_or_default());
+        let found =
+            cluster.while_heard(&[&copy.node], Agent::inspect(&cluster.tunnels, &copy.node, &self.copies(), 0)).await?;
+        // A store that comes from a backup names a snapshot that the node has replaced since.
+        let newer = found.newest_snapshot.filter(|newest| copies.iter().all(|copy| copy.snapshot < *newest));
+        let recorded_ms = copies.iter().map(|copy| copy.time_ms()).min().unwrap_or_default();
+        let since = Time::from_unix_ms(recorded_ms.max(self.time_of_snapshot_ms(newer)));
         let message = format!(
             "the standby copy on node {} is now the claim's data: writes on node {from} since {since} are missing",
             copy.node
         );
-        let source = Source::Standby(copies.iter().map(|copy| copy.snapshot).collect());
+        let source = Source::Standby(copies.iter().map(|copy| newer.unwrap_or(copy.snapshot)).collect());
         let change = self.change(copy.node, source, (PROMOTED, message));
         Ok(Begun::Change(Box::new(Change { ended, former: Role::SetAside, ..change })))
     }
 
-    async fn restore(self, spec: &RestoreSpec) -> Attempt<Begun> {
-        let Beginning { cluster, status, .. } = self;
-        let has_data = |claim: &&Claim| !claim.data().awaits_restore && !claim.is_lost();
-        if let Some(used) = self.group.claims.iter().find(has_data).filter(|_| !spec.overwrite) {
-            let advice = "restore into a new claim, or say overwrite to replace its data";
-            return Err(Setback::Fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
-        }
-        let ended = self.fence()?;
-        let destination = Destination::open(cluster, &spec.destination).await?;
-        let namespace = &status.meta.namespace;
-        let backups = expiry::list(&destination, namespace).await?;
-        let missing =
-            || format!("destination {} has no backup {:?} of namespace {namespace}", spec.destination, spec.backup);
-        let backup = backups.iter().rfind(|it| it.name == spec.backup).ok_or_else(|| Setback::Fail(missing()))?;
-        let mut saved = Vec::new();
-        for (wanted, copy) in spec.claims.iter().zip(self.copies()) {
-            let Some(found) = backup.claims.iter().find(|it| it.name == wanted.source()) else {
-                return Err(Setback::Fail(format!(
-                    "backup {} has no data of a claim {:?}",
-                    backup.name,
-                    wanted.source()
-                )));
-            };
-            if copy.disk_bytes.is_some_and(|size| size < found.bytes) {
-                let size = mebibytes(found.bytes);
-                return Err(Setback::Fail(format!(
-                    "claim {} is too small for {size} of data: raise its size",
-                    copy.name
-                )));
-            }
-            saved.push(found.clone());
-        }
-        if !spec.overwrite {
-            self.check_standby_is_older(&saved).await?;
-        }
-        let data_bytes: Vec<u64> = saved.iter().map(|it| it.bytes).collect();
-        let siblings = self.node_of_siblings();
-        let wanted = if spec.node.is_empty() { siblings.as_deref().unwrap_or_default() } else { &spec.node };
-        let preferred = [self.node(), saved.first().map_or("", |it| &it.node)];
-        let target = self.choose(wanted, "", &preferred, &data_bytes).await?;
-        let since = Time::from_unix_ms(saved.iter().map(|it| it.time_ms).min().unwrap_or_default());
-        let event = ("Restored", format!("node {target} has the data of backup {}, as of {since}", backup.name));
-        let note_backup = |position: usize, claim: &mut Claim| {
-            if let Some(copy) =
-                saved.get(position).filter(|it| it.name == claim.name() && claim.data().backup.is_none())
-            {
-                let time = Time::from_unix_ms(copy.time_ms);
-                let last = LastBackup { name: backup.name.clone(), destination: destination.name.clone(), time };
-                claim.change_data(|data| data.backup = Some(last));
-            }
-            Ok(())
-        };
-        cluster.change_claims(&self.group.claims, &[], note_backup).await?;
-        let is_doubtful = ended.is_some() || self.group.claims.iter().any(Claim::is_lost);
-        let source = Source::from_backup(cluster, &self.group, &target, destination, &saved).await?;
-        let change = self.change(target, source, event);
-        Ok(Begun::Change(Box::new(Change {
-            ended,
-            former: if is_doubtful { Role::SetAside } else { Role::Replaced },
-            ..change
-        })))
-    }
-
-    /// Refuses to restore a lost claim whose standby copy has more than the backup.
-    async fn check_standby_is_older(&self, saved: &[ClaimCopy]) -> Attempt<()> {
-        for (claim, saved) in self.group.claims.iter().zip(saved) {
-            let Some(copy) = claim.data().standby.filter(|copy| copy.time_ms() > saved.time_ms) else { continue };
-            if !self.cluster.cache().has(Kind::Node, &copy.node) {
-                continue;
-            }
-            // After a restore of the whole cluster, a new machine may have that node's name.
-            let found = Agent::inspect(&self.cluster.tunnels, &copy.node, &[CopyName::of(claim)], 0).await;
-            if found.is_ok_and(|found| found.claims.iter().all(|it| it.bytes == 0)) {
-                continue;
-            }
-            let name = claim.name();
-            return Err(Setback::Fail(format!(
-                "node {} has a standby copy of claim {name} that is newer than the backup: run minictl volume promote \
-                 {name}, or say overwrite",
-                copy.node
-            )));
-        }
-        Ok(())
-    }
-
-    /// The node of the other claims of the group's pods. The pods can run nowhere else.
-    fn node_of_siblings(&self) -> Option<String> {
-        let names = self.group.names();
-        let others = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
-        let others = others.filter(|name| names.iter().all(|own| own != name));
-        let mut others = others.filter_map(|name| self.cluster.claim(self.first.namespace(), name).ok());
-        others.find_map(|claim| claim.node().filter(|_| !claim.is_lost()).map(str::to_owned))
+    /// A snapshot's number is its time on the clock of its node. Returns 0 if that time cannot be right.
+    pub fn time_of_snapshot_ms(&self, number: Option<u64>) -> i64 {
+        number.and_then(|number| i64::try_from(number).ok()).filter(|ms| *ms <= self.cluster.now_ms()).unwrap_or(0)
     }
 
     /// See [`Change::ended`].
-    fn fence(&self) -> Attempt<Option<Vec<Guard>>> {
+    pub fn fence(&self) -> Attempt<Option<Vec<Guard>>> {
         let Some(node) = self.group.claims.iter().find_map(Claim::node) else { return Ok(None) };
         if self.group.claims.iter().filter_map(Claim::node).any(|other| other != node) {
             return Err(Setback::Fail("the claims are on several nodes: restore those of each node apart".to_owned()));
@@ -334,35 +285,5 @@ impl Beginning<'_> {
             Proof::AfterLease => Err(Setback::Wait(format!("the lease of the pods on node {node} has not ended yet"))),
             Proof::Missing => Err(Setback::Fail(why_missing(node))),
         }
-    }
-
-    /// Chooses the node, and records that it gets a copy. `data_bytes` has the amount of each claim.
-    async fn choose(&self, wanted: &str, except: &str, preferred: &[&str], data_bytes: &[u64]) -> Attempt<String> {
-        let Beginning { cluster, status, group, .. } = self;
-        // An earlier try or the standby copy has a part of the data already.
-        let data = self.first.data();
-        let partial = data.spares.iter().filter(|it| it.role == Role::Partial).map(|it| it.node.as_str());
-        let standby = data.standby.iter().map(|it| it.node.as_str());
-        let preferred: Vec<&str> = preferred.iter().copied().chain(partial).chain(standby).collect();
-        let ranking = {
-            let ledger_of = |node: &str| Some(cluster.cache().ledgers(std::iter::once(node)).pop()??.0);
-            Search { view: cluster.cache(), group, ledger_of: &ledger_of, wanted, except, preferred: &preferred }.rank()
-        };
-        // The node of an earlier attempt may only be rebooting.
-        let earlier = status.get().to_node;
-        let is_away = cluster.node_state(&earlier).node.is_some_and(|node| !node.is_ready());
-        if ranking.nodes.is_empty() && is_away {
-            return Err(Setback::Wait(ranking.why_none()));
-        }
-        let target = first_with_room(cluster, ranking, group, data_bytes).await?;
-        let now = cluster.registry().now();
-        let announce = |_, claim: &mut Claim| {
-            claim.change_data(|data| record::announce_copy(data, &target, Role::Partial, now));
-            Ok(())
-        };
-        cluster.change_claims(&group.claims, &[], announce).await?;
-        status.set(Phase::Copying, format!("node {target} is getting the data"));
-        status.change(|progress| progress.total_bytes = data_bytes.iter().sum());
-        Ok(target)
     }
 }

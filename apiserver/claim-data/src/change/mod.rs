@@ -9,12 +9,16 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `begin.rs` | checks the request, and chooses the node |
-//! | `source.rs` | fills the new directories: from a node, a standby copy or a backup |
+//! | `begin.rs`, `restore.rs` | check the request, and open the source |
+//! | `choice.rs`, `images.rs` | choose the node, and bring the images there |
+//! | `source.rs` | fills the new directories: from a node, a standby copy, a backup or a replaced copy |
 //! | `switch.rs` | the steps from the hold to the commit |
 //! | `status.rs` | shows the progress |
 
 mod begin;
+mod choice;
+mod images;
+mod restore;
 mod source;
 mod status;
 mod switch;
@@ -24,7 +28,7 @@ use std::time::{Duration, Instant};
 use minipod_proto::{
     Kind, Resource,
     data_kinds::{Phase, VolumeMove, VolumeRestore},
-    v1::{Object, PersistentVolumeClaim as Claim},
+    v1::{Object, PersistentVolumeClaim as Claim, Pod},
 };
 
 use self::{
@@ -33,7 +37,7 @@ use self::{
 };
 use crate::{
     Cluster,
-    cluster::{POLL, at_step, uids},
+    cluster::{POLL, Turn, at_step, changing_turns, request_turn, uids},
     decide::group::Group,
     setback::{Attempt, Setback},
     upkeep,
@@ -41,8 +45,9 @@ use crate::{
 
 /// So many attempts may fail with an error, or after they have ended the pods.
 const ATTEMPTS: u32 = 3;
-/// Pause between two attempts.
+/// The shortest and the longest pause between two attempts, and between two questions to a disruption budget.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(15);
 /// The operation waits this long for its pods. A pod that takes longer has a problem of its own.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -57,10 +62,11 @@ pub async fn run(cluster: &Cluster, object: &Object) -> Attempt<()> {
             (Request::Restore(spec), Status::new(Kind::VolumeRestore, metadata, status))
         }
     };
+    let stored = status.get();
     // The writer of the status never ends by itself.
     let outcome = tokio::select! {
         outcome = Box::pin(attempts(cluster, &request, &status)) => outcome,
-        () = status.keep_written(cluster) => return Ok(()),
+        () = status.keep_written(cluster, stored) => return Ok(()),
     };
     match outcome {
         Ok(Some(message)) => status.finish(cluster, Phase::Succeeded, message).await,
@@ -77,9 +83,19 @@ pub async fn run(cluster: &Cluster, object: &Object) -> Attempt<()> {
 
 /// Returns the last message. `None` means that the cluster has made the request by itself, and needs it no longer.
 async fn attempts(cluster: &Cluster, request: &Request, status: &Status) -> Result<Option<String>, String> {
+    let mut first_in_line = None;
+    // After a change of the leader, a request that has committed must notice that before the next one commits.
+    if !is_committed(cluster, request, status) {
+        // This records the claims and their node before the wait. The first attempt reports an error.
+        let _ = request.group(cluster, status);
+        let sort = request.sort();
+        let name = request_turn(&sort, &status.meta.namespace, request.first_claim());
+        first_in_line = Some(status.turn(cluster, vec![name], &format!("an earlier {sort}")).await);
+    }
+    let begun = Instant::now();
     let mut failures = 0;
     loop {
-        let setback = match attempt(cluster, request, status).await {
+        let setback = match Box::pin(attempt(cluster, request, status, &mut first_in_line)).await {
             Ok(message) => return Ok(message),
             Err(setback) => setback,
         };
@@ -91,25 +107,39 @@ async fn attempts(cluster: &Cluster, request: &Request, status: &Status) -> Resu
             return Err(setback.message().to_owned());
         }
         status.set(Phase::Waiting, setback.message().to_owned());
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(if request.is_promotion() { RETRY_PAUSE } else { pause_after(begun) }).await;
     }
+}
+
+/// The pause grows with the wait, so that a request which waits for days costs little.
+fn pause_after(begun: Instant) -> Duration {
+    (begun.elapsed() / 20).clamp(RETRY_PAUSE, MAX_PAUSE)
 }
 
 fn is_committed(cluster: &Cluster, request: &Request, status: &Status) -> bool {
     cluster.claim(&status.meta.namespace, request.first_claim()).is_ok_and(|it| it.data().changed_by == status.meta.uid)
 }
 
-async fn attempt(cluster: &Cluster, request: &Request, status: &Status) -> Attempt<Option<String>> {
+async fn attempt(
+    cluster: &Cluster,
+    request: &Request,
+    status: &Status,
+    first_in_line: &mut Option<Turn>,
+) -> Attempt<Option<String>> {
     cluster.registry().catch_up().await?;
     let mut stopped = None;
     if !is_committed(cluster, request, status) {
         let wanted = request.group(cluster, status)?;
-        let _turn = cluster.turn(uids(&wanted.claims)).await;
+        let _turn = if request.is_promotion() {
+            status.turn(cluster, uids(&wanted.claims), "the last step of another job").await
+        } else {
+            status.turn(cluster, changing_turns(&wanted.claims), "another move or restore").await
+        };
         let group = request.group(cluster, status)?;
         if uids(&group.claims) != uids(&wanted.claims) {
             return Err(Setback::Wait("the pods of the claim have changed".to_owned()));
         }
-        switch::release(cluster, &group).await?;
+        switch::release(cluster, &group, request.is_promotion()).await?;
         let mut change = match Box::pin(begin::begin(cluster, request, status, group.clone())).await? {
             Begun::Change(change) => change,
             Begun::Done(message) => return Ok(Some(message)),
@@ -118,11 +148,13 @@ async fn attempt(cluster: &Cluster, request: &Request, status: &Status) -> Attem
         let switched = Box::pin(switch::switch(cluster, &mut change, status)).await;
         if switched.is_err() {
             // If this fails too, the next attempt or the upkeep ends the hold.
-            let _ = switch::release(cluster, &group).await;
+            let _ = switch::release(cluster, &group, request.is_promotion()).await;
         }
         stopped = Some(switched?);
         at_step("committed", request.first_claim()).await;
+        upkeep::remove_pushed_out(cluster, &group.claims).await;
     }
+    *first_in_line = None;
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
     Ok(Some(until_started(cluster, &first, stopped, status).await))
 }
@@ -136,10 +168,16 @@ async fn until_started(cluster: &Cluster, first: &Claim, stopped: Option<switch:
         node.clone_into(&mut progress.to_node);
         progress.done_bytes = progress.total_bytes;
     });
+    if stopped.as_ref().is_some_and(|stopped| stopped.lacks_images) {
+        return done;
+    }
     let begun = Instant::now();
     while begun.elapsed() < START_TIMEOUT {
         let pods = Group::around(cluster.cache(), first, |_| true).pods;
-        let is_running = |pod: &minipod_proto::v1::Pod| pod.phase() == minipod_proto::Phase::Running;
+        if let Some(pod) = pods.iter().find(|pod| lacks_image(pod)) {
+            return format!("{done}, but pod {} cannot get an image: ask minictl why", pod.name());
+        }
+        let is_running = |pod: &Pod| pod.phase() == minipod_proto::Phase::Running;
         // A controller needs a moment for the successor of a pod. A user may also have scaled it down meanwhile.
         let is_complete =
             pods.len() >= stopped.as_ref().map_or(0, |it| it.pods) || begun.elapsed() > START_TIMEOUT / 10;
@@ -155,4 +193,11 @@ async fn until_started(cluster: &Cluster, first: &Claim, stopped: Option<switch:
         tokio::time::sleep(POLL.max(begun.elapsed() / 20)).await;
     }
     format!("{done}, but a pod of claim {} does not run yet: ask minictl why", first.name())
+}
+
+fn lacks_image(pod: &Pod) -> bool {
+    let containers = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
+    let mut waiting = containers.filter_map(|container| container.state.as_ref()?.waiting.as_ref());
+    pod.phase() == minipod_proto::Phase::Pending
+        && waiting.any(|waiting| matches!(&*waiting.reason, "ErrImageNeverPull" | "ImagePullBackOff"))
 }

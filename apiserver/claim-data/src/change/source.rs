@@ -20,6 +20,7 @@ use minipod_proto::{
 use crate::{
     Cluster,
     agent::{Agent, sealed_path},
+    cluster::uids,
     decide::group::{Group, has_standby},
     destination::Destination,
     setback::Attempt,
@@ -37,6 +38,8 @@ pub enum Source {
     /// The numbers of the snapshots of the standby copy.
     Standby(Vec<u64>),
     Backup(FromBackup),
+    /// The copies that the last restore has replaced.
+    Replaced,
 }
 
 pub struct FromNode {
@@ -49,9 +52,8 @@ pub struct FromNode {
 
 pub struct FromBackup {
     restores: Vec<Agent>,
-    is_restored: bool,
-    /// Keeps the way to the repository open.
-    _destination: Destination,
+    /// Keeps the way to the repository open; `None` when the data is restored.
+    destination: Option<Box<Destination>>,
 }
 
 /// Both ends of the copy of a plain directory.
@@ -99,11 +101,13 @@ impl Source {
         Ok(Source::Node(Box::new(FromNode { pipes, disks, disk_progress: Arc::default() })))
     }
 
+    /// `namespace` is that of the backup.
     pub async fn from_backup(
         cluster: &Cluster,
         group: &Group,
         target: &str,
         destination: Destination,
+        namespace: &str,
         saved: &[ClaimCopy],
     ) -> Attempt<Source> {
         let mut restores = Vec::new();
@@ -112,13 +116,13 @@ impl Source {
                 claim: CopyName::of(claim),
                 snapshot: saved.snapshot.clone(),
                 source: saved.name.clone(),
-                password: destination.password(claim.namespace()),
+                password: destination.password(namespace),
             };
             let mut agent = Agent::start(&cluster.tunnels, target, &work).await?;
-            agent.serve(minipod_backup::read_only(destination.files(claim.namespace())));
+            agent.serve(minipod_backup::read_only(destination.files(namespace)));
             restores.push(agent);
         }
-        Ok(Source::Backup(FromBackup { restores, is_restored: false, _destination: destination }))
+        Ok(Source::Backup(FromBackup { restores, destination: Some(Box::new(destination)) }))
     }
 
     /// The counters of the bytes that are done.
@@ -128,14 +132,19 @@ impl Source {
             Source::Node(from) => {
                 from.pipes.iter().flatten().map(|it| of(&it.sender)).chain([Arc::clone(&from.disk_progress)]).collect()
             }
-            Source::Standby(_) => Vec::new(),
+            Source::Standby(_) | Source::Replaced => Vec::new(),
             Source::Backup(from) => from.restores.iter().map(of).collect(),
         }
     }
 
     /// Whether the new directory of this claim is made from its standby copy.
     pub fn takes_standby(&self, claim: &Claim) -> bool {
-        has_standby(claim) && !matches!(self, Source::Backup(_))
+        has_standby(claim) && !self.is_restore()
+    }
+
+    /// Whether the claims get another content.
+    pub fn is_restore(&self) -> bool {
+        matches!(self, Source::Backup(_) | Source::Replaced)
     }
 
     /// Copies all that can be copied while the pods run. A further call copies what has changed since.
@@ -153,11 +162,11 @@ impl Source {
                     previous = took;
                 }
             }
-            Source::Backup(from) if !from.is_restored => {
+            Source::Backup(from) if from.destination.is_some() => {
                 try_join_all(from.restores.iter_mut().map(Agent::passed)).await?;
-                from.is_restored = true;
+                from.destination = None;
             }
-            Source::Backup(_) | Source::Standby(_) => {}
+            Source::Backup(_) | Source::Standby(_) | Source::Replaced => {}
         }
         Ok(())
     }
@@ -201,15 +210,27 @@ impl Source {
                     paths.push(agent.sealed().await?);
                 }
             }
+            Source::Replaced => paths = revive(cluster, group, target, Some(epoch)).await?,
         }
         Ok(paths)
     }
+}
+
+/// See [`Work::Revive`].
+pub async fn revive(cluster: &Cluster, group: &Group, node: &str, next_epoch: Option<u64>) -> Attempt<Vec<String>> {
+    let mut paths = Vec::new();
+    for claim in &group.claims {
+        let work = Work::Revive { claim: CopyName::of(claim), epochs: claim.data().undo_epochs, next_epoch };
+        paths.push(sealed_path(Agent::ask(&cluster.tunnels, node, &work).await?, node)?);
+    }
+    Ok(paths)
 }
 
 impl FromNode {
     async fn pass(&mut self, cluster: &Cluster, target: &str) -> Attempt<()> {
         try_join_all(self.pipes.iter_mut().flatten().map(Pipe::pass)).await?;
         if !self.disks.claims.is_empty() {
+            let _turn = cluster.turn(uids(&self.disks.claims)).await;
             self.disk_progress.store(0, Ordering::Relaxed);
             standby::round(cluster, &self.disks, target, &self.disk_progress).await?;
         }

@@ -13,8 +13,15 @@ use minipod_proto::{
     data_kinds::{self, Phase, Progress},
     v1::ObjectMeta,
 };
+use tokio::sync::Notify;
 
-use crate::{Cluster, setback::Attempt};
+use crate::{
+    Cluster,
+    decide::agenda::Action,
+    places::{Place, WHY_WAITING},
+    setback::Attempt,
+    turns::Turn,
+};
 
 /// Pause between two writes of a status that changes.
 const WRITE_EVERY: Duration = Duration::from_millis(500);
@@ -23,13 +30,14 @@ pub struct Status {
     pub kind: Kind,
     pub meta: ObjectMeta,
     progress: Mutex<Progress>,
+    changed: Notify,
     /// The bytes that each running copy has done.
     counters: Mutex<Vec<Arc<AtomicU64>>>,
 }
 
 impl Status {
     pub fn new(kind: Kind, meta: ObjectMeta, stored: Progress) -> Status {
-        Status { kind, meta, progress: Mutex::new(stored), counters: Mutex::default() }
+        Status { kind, meta, progress: Mutex::new(stored), changed: Notify::new(), counters: Mutex::default() }
     }
 
     /// Whether the API server has created the object for this cause.
@@ -42,7 +50,12 @@ impl Status {
     }
 
     pub fn change(&self, change: impl FnOnce(&mut Progress)) {
-        change(&mut self.progress.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = progress.clone();
+        change(&mut progress);
+        if *progress != before {
+            self.changed.notify_one();
+        }
     }
 
     pub fn set(&self, phase: Phase, message: String) {
@@ -52,15 +65,36 @@ impl Status {
         });
     }
 
+    /// Takes a turn. If another job has it, the status names that `other` job.
+    pub async fn turn(&self, cluster: &Cluster, names: Vec<String>, other: &str) -> Turn {
+        if let Some(turn) = cluster.try_turn(names.clone()) {
+            return turn;
+        }
+        self.set(Phase::Waiting, format!("it waits for {other} of the claim"));
+        cluster.turn(names).await
+    }
+
+    /// Takes a place. If none is free, the status says so.
+    pub async fn place(&self, cluster: &Cluster) -> Place {
+        if let Some(place) = cluster.places.try_take(Action::Change, &self.meta.namespace) {
+            return place;
+        }
+        self.set(Phase::Waiting, WHY_WAITING.to_owned());
+        cluster.places.take(Action::Change, &self.meta.namespace).await
+    }
+
     /// Counts the done bytes with these counters, from zero.
     pub fn count(&self, counters: Vec<Arc<AtomicU64>>) {
         *self.counters.lock().unwrap_or_else(PoisonError::into_inner) = counters;
         self.change(|progress| progress.done_bytes = 0);
     }
 
-    pub async fn keep_written(&self, cluster: &Cluster) {
-        let mut written = self.get();
+    /// `written` is the status in the store.
+    pub async fn keep_written(&self, cluster: &Cluster, mut written: Progress) {
         loop {
+            if written.phase != Phase::Copying && self.get() == written {
+                self.changed.notified().await;
+            }
             tokio::time::sleep(WRITE_EVERY).await;
             let counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner).clone();
             let counted: u64 = counters.iter().map(|counter| counter.load(Ordering::Relaxed)).sum();
@@ -69,8 +103,13 @@ impl Status {
                 progress.done_bytes = progress.done_bytes.max(counted);
                 progress.total_bytes = progress.total_bytes.max(counted);
             });
+            if self.get() == written {
+                continue;
+            }
+            // Thousands of new requests of one team must not fill the store's queue.
+            let _turn = cluster.turn(vec![format!("status in {}", self.meta.namespace)]).await;
             let present = self.get();
-            if present != written && cluster.write_status(self.kind, &self.meta, &present).await.is_ok() {
+            if cluster.write_status(self.kind, &self.meta, &present).await.is_ok() {
                 written = present;
             }
         }

@@ -13,20 +13,26 @@ use minipod_proto::{
     v1::{EvictRequest, PersistentVolumeClaim as Claim, Pod},
 };
 
-use super::{begin::Change, source::Source, status::Status};
+use super::{
+    begin::Change,
+    images::{ImageSupply, MOVE_TIMEOUT},
+    pause_after,
+    source::Source,
+    status::Status,
+};
 use crate::{
     Cluster,
     agent::{Agent, wrong_answer},
     cluster::{POLL, Turn, at_step, reading_turns, uids},
-    decide::{agenda::is_drained, group::Group, record},
+    decide::{agenda::is_drained, group::Group, images::wanted_by, record},
     setback::{Attempt, Setback},
     upkeep,
 };
 
-/// Pause between two questions to a disruption budget.
-const BUDGET_PAUSE: Duration = Duration::from_secs(1);
-/// While a budget lets a move wait, the copy is renewed this often.
-const REFRESH_EVERY: Duration = Duration::from_secs(5);
+/// Backups wait this long for pods that end. A team can make its pods take days.
+const BACKUPS_WAIT: Duration = Duration::from_secs(5);
+/// The longest pause between two looks at pods that end.
+const MAX_POLL: Duration = Duration::from_secs(2);
 
 /// The result of a switch.
 pub struct Stopped {
@@ -35,10 +41,17 @@ pub struct Stopped {
     pub since: Instant,
     /// The text for users.
     pub message: String,
+    /// Whether a pod cannot start for lack of an image.
+    pub lacks_images: bool,
 }
 
-/// Ends the hold of the group's claims. The caller has their turn, so any hold is left over from an earlier attempt.
-pub async fn release(cluster: &Cluster, group: &Group) -> Attempt<()> {
+/// Ends the hold of the group's claims. A change has their turn during its hold, so this one is of an earlier attempt.
+pub async fn release(cluster: &Cluster, group: &Group, has_turn: bool) -> Attempt<()> {
+    let is_held = |seen: &Claim| cluster.claim(seen.namespace(), seen.name()).is_ok_and(|it| it.data().hold.is_some());
+    if !group.claims.iter().any(is_held) {
+        return Ok(());
+    }
+    let _turn = if has_turn { None } else { Some(cluster.turn(uids(&group.claims)).await) };
     let release = |_, claim: &mut Claim| {
         if claim.data().hold.is_some() {
             claim.change_data(|data| data.hold = None);
@@ -62,7 +75,7 @@ struct Switch<'a> {
     status: &'a Status,
 }
 
-impl<'a> Switch<'a> {
+impl Switch<'_> {
     async fn run(mut self) -> Attempt<Stopped> {
         let cluster = self.cluster;
         let subject = self.change.subject.clone();
@@ -70,12 +83,13 @@ impl<'a> Switch<'a> {
         if !matches!(self.change.source, Source::Standby(_)) {
             at_step("copying", &subject).await;
         }
-        let _turn = self.copy_until_pods_may_end().await?;
+        let (_turn, reading) = self.copy_until_pods_may_end().await?.unzip();
         at_step("copied", &subject).await;
         let since = Instant::now();
         let hold = self.hold().await?;
         at_step("held", &subject).await;
         let pods = self.end_pods().await?;
+        let _reading = self.until_pods_have_ended(reading).await?;
         if Bug::OldCopyDeletedEarly.is_planted() {
             self.delete_old_copies().await?;
         }
@@ -84,7 +98,9 @@ impl<'a> Switch<'a> {
         let paths = source.complete(cluster, group, target, hold.epoch).await?;
         at_step("sealed", &subject).await;
         self.commit(&hold, &paths).await?;
-        Ok(Stopped { pods, since, message: self.change.event.1.clone() })
+        let Change { event: (_, done), missing_images, .. } = &*self.change;
+        let message = [std::slice::from_ref(done), missing_images].concat().join("; ");
+        Ok(Stopped { pods, since, message, lacks_images: !missing_images.is_empty() })
     }
 
     /// The group's claims with the pods that they have now.
@@ -96,23 +112,63 @@ impl<'a> Switch<'a> {
         self.change.ended.as_deref().unwrap_or_default()
     }
 
-    /// Returns the turn that keeps backups from the claims. A running backup would have to begin again after a change.
-    async fn copy_until_pods_may_end(&mut self) -> Attempt<Turn<'a>> {
+    /// Returns the turn of the claims, and the one that keeps backups from them: a running backup would have to begin
+    /// again after a change. A promotion has the first one already, and no backup can read a lost claim.
+    async fn copy_until_pods_may_end(&mut self) -> Attempt<Option<(Turn, Turn)>> {
+        if matches!(self.change.source, Source::Standby(_)) {
+            return self.refusal_of_budgets().await?.map_or(Ok(None), |refusal| Err(Setback::Wait(refusal)));
+        }
+        let begun = Instant::now();
         loop {
-            self.change.source.catch_up(self.cluster, &self.change.target).await?;
-            let copied = Instant::now();
-            while copied.elapsed() < REFRESH_EVERY {
-                let refusal = match self.refusal_of_budgets().await? {
-                    Some(refusal) => refusal,
-                    None => match self.cluster.try_turn(reading_turns(&self.change.group.claims)) {
-                        Some(turn) => return Ok(turn),
-                        None => "a backup of the claim is running".to_owned(),
-                    },
-                };
-                self.status.set(Phase::Waiting, refusal);
-                tokio::time::sleep(BUDGET_PAUSE).await;
+            self.copy().await?;
+            if let Some(turns) = self.turns_if_pods_may_end().await? {
+                return Ok(Some(turns));
+            }
+            while self.turns_if_pods_may_end().await?.is_none() {
+                tokio::time::sleep(pause_after(begun)).await;
             }
         }
+    }
+
+    /// Copies all that can be copied while the pods run, and frees the place.
+    async fn copy(&mut self) -> Attempt<()> {
+        let (cluster, status) = (self.cluster, self.status);
+        let mut place = self.change.place.take();
+        let is_move = !self.change.source.is_restore();
+        if is_move && place.is_none() {
+            place = Some(status.place(cluster).await);
+            status.set(Phase::Copying, format!("node {} is getting the latest changes", self.change.target));
+        }
+        self.change.source.catch_up(cluster, &self.change.target).await?;
+        if is_move {
+            // During a long copy the node may have collected an image, or the pods may have got another one.
+            let wanted = &wanted_by(cluster.cache(), &self.present().pods);
+            let deadline = tokio::time::Instant::now() + MOVE_TIMEOUT;
+            let supply = ImageSupply { cluster, namespace: &status.meta.namespace, wanted, deadline };
+            if let Some(why) = supply.missing_on(&self.change.target).await?.pop() {
+                return Err(Setback::Retry(why));
+            }
+        }
+        drop(place);
+        Ok(())
+    }
+
+    /// If the pods may not end now, the status gets the reason.
+    async fn turns_if_pods_may_end(&self) -> Attempt<Option<(Turn, Turn)>> {
+        let (cluster, claims) = (self.cluster, &self.change.group.claims);
+        // This writes nothing, and fails if a promotion has come first.
+        cluster.change_claims(claims, &[], |_, _| Ok(())).await?;
+        let mut refusal = self.refusal_of_budgets().await?;
+        if refusal.is_none() {
+            let turn = self.status.turn(cluster, uids(claims), "a standby round").await;
+            // A budget that refuses after the hold fails the change, so the answer must be a new one.
+            refusal = self.refusal_of_budgets().await?;
+            if let Some(reading) = cluster.try_turn(reading_turns(claims)).filter(|_| refusal.is_none()) {
+                return Ok(Some((turn, reading)));
+            }
+        }
+        self.status.set(Phase::Waiting, refusal.unwrap_or_else(|| "a backup of the claim is running".to_owned()));
+        Ok(None)
     }
 
     async fn refusal_of_budgets(&self) -> Attempt<Option<String>> {
@@ -159,14 +215,18 @@ impl<'a> Switch<'a> {
             if data.hold.is_some() || data.last_epoch >= hold.epoch || claim.meta().deletion_timestamp.is_some() {
                 return Err(Setback::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
             }
-            claim.change_data(|data| record::hold(data, &hold, now));
+            claim.change_data(|data| match change.source {
+                Source::Replaced => record::hold_for_undo(data, &hold),
+                _ => record::hold(data, &hold, now),
+            });
             Ok(())
         };
         cluster.change_claims(&group.claims, self.guards(), set).await?;
         // The cache has the hold now, and so every pod that was bound before it.
-        if let (Source::Node(_), Some(first)) = (&change.source, group.claims.first())
-            && uids(&Group::around(cluster.cache(), first, Claim::is_directory).claims) != uids(&group.claims)
-        {
+        let moving = uids(&group.claims);
+        let around = |claim: &Claim| uids(&Group::around(cluster.cache(), claim, Claim::is_directory).claims);
+        let is_move = matches!(change.source, Source::Node(_));
+        if is_move && group.claims.iter().flat_map(around).any(|uid| !moving.contains(&uid)) {
             return Err(Setback::Wait("the pods of the claim have changed".to_owned()));
         }
         status.set(Phase::Switching, format!("the pods end, and node {} gets the rest of the data", change.target));
@@ -194,11 +254,25 @@ impl<'a> Switch<'a> {
                 other => other.into(),
             })?;
         }
-        let begun = Instant::now();
-        while self.present().bound_pods().next().is_some() || self.is_used().await? {
-            tokio::time::sleep(POLL.max(begun.elapsed() / 20)).await;
-        }
         Ok(count)
+    }
+
+    /// `reading` keeps backups from the claims. A backup that begins without it fails at the commit, and is repeated.
+    async fn until_pods_have_ended(&self, mut reading: Option<Turn>) -> Attempt<Option<Turn>> {
+        let begun = Instant::now();
+        while self.change.ended.is_none() {
+            let pod = self.present().bound_pods().next().map(|pod| format!("pod {}", pod.name()));
+            if pod.is_none() && !self.is_used().await? {
+                break;
+            }
+            if begun.elapsed() > BACKUPS_WAIT {
+                reading = None;
+                let pod = pod.as_deref().unwrap_or("a deleted pod");
+                self.status.set(Phase::Switching, format!("it waits for the end of {pod}"));
+            }
+            tokio::time::sleep((begun.elapsed() / 20).clamp(POLL, MAX_POLL)).await;
+        }
+        Ok(reading.or_else(|| self.cluster.try_turn(reading_turns(&self.change.group.claims))))
     }
 
     /// Asks the claims' node. A pod that a user has deleted by force runs for a moment without its object.
@@ -230,6 +304,9 @@ impl<'a> Switch<'a> {
             let path = paths.get(position).filter(|path| claims::is_path_for(path, &copy_id(claim.uid(), hold.epoch)));
             let path = path.ok_or_else(|| wrong_answer(&hold.node))?;
             let takes_standby = change.source.takes_standby(claim);
+            if change.source.is_restore() {
+                record::note_restore(claim, hold);
+            }
             record::commit(claim, &record::Commit { hold, path, former: change.former, takes_standby, now });
             // This server may lose the store or end right after the transaction, and a queued event would end with it.
             if loses_writes {
@@ -240,6 +317,9 @@ impl<'a> Switch<'a> {
         cluster.change_claims(&change.group.claims, self.guards(), commit).await?;
         for claim in change.group.claims.iter().filter(|_| !loses_writes) {
             cluster.normal(Kind::PersistentVolumeClaim, claim.meta(), reason, message.clone());
+            for missing in &change.missing_images {
+                cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "ImageMissing", missing.clone());
+            }
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_controllers::View;
 use minipod_proto::{
-    Kind, Resource, claims,
+    Kind, Resource, claims, templates,
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
 
@@ -13,7 +13,7 @@ use minipod_proto::{
 pub struct Group {
     /// In the order of their names.
     pub claims: Vec<Claim>,
-    /// The pods that have not ended, with or without a node.
+    /// The pods that have not ended, with or without a node. A pod without a uid stands for a template.
     pub pods: Vec<Pod>,
 }
 
@@ -40,12 +40,44 @@ impl Group {
         Group { claims: members.into_values().collect(), pods }
     }
 
+    /// The claims that move with `first`. A workload without pods could never start again with claims on two nodes.
+    pub fn moving(view: &dyn View, first: &Claim) -> Group {
+        let mut group = Group::around(view, first, Claim::is_directory);
+        let templates = if group.pods.is_empty() { group.templates(view) } else { Vec::new() };
+        for name in BTreeSet::from_iter(templates.iter().flat_map(claims::of_pod)) {
+            let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", first.namespace()));
+            let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { continue };
+            // The move stops no pod of another workload.
+            let is_idle = Group::of(view, vec![claim.clone()]).pods.is_empty();
+            if is_idle && name != first.name() && claim.is_directory() && claim.node() == first.node() {
+                group.claims.push(claim.clone());
+            }
+        }
+        group.claims.sort_by(|left, right| left.name().cmp(right.name()));
+        group
+    }
+
     /// Exactly these claims of one namespace, with their pods.
     pub fn of(view: &dyn View, members: Vec<Claim>) -> Group {
         let names: BTreeSet<&str> = members.iter().map(Resource::name).collect();
         let mut pods = users(view, members.first().map_or("", Resource::namespace));
         pods.retain(|pod| !claims::of_pod(pod).is_disjoint(&names));
         Group { claims: members, pods }
+    }
+
+    /// The pod of each workload whose template uses one of the claims.
+    pub fn templates(&self, view: &dyn View) -> Vec<Pod> {
+        let namespace = self.claims.first().map_or("", Resource::namespace);
+        // A Job without a pod has usually ended.
+        let kinds = templates::KINDS.into_iter().filter(|kind| *kind != Kind::Job);
+        let workloads = kinds.flat_map(|kind| view.list(kind, namespace));
+        // The ReplicaSets of a Deployment have its former templates too.
+        workloads
+            .filter(|workload| workload.kind_of() != Some(Kind::ReplicaSet) || workload.meta().controller().is_none())
+            .filter_map(|workload| {
+                self.claims.iter().find_map(|claim| templates::pod_with_claim(&workload, claim.name()))
+            })
+            .collect()
     }
 
     /// The pods that have a node.

@@ -12,6 +12,9 @@ use minipod_proto::{
 
 use super::group::Group;
 
+/// The clocks of two API servers may differ by this much.
+const MAX_SKEW_MS: i64 = 10_000;
+
 /// How the API server can know that the pods have ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof {
@@ -67,10 +70,18 @@ pub fn check_loss(
     grace: Duration,
 ) -> Result<(), String> {
     let silent_since = node.and_then(node_loss::unreachable).and_then(|taint| taint.time_added);
-    let last_heard_ms = match silent_since {
-        Some(since) => since.unix_ms() - i64::try_from(grace.as_millis()).unwrap_or(0),
-        None => now.unix_ms(),
-    };
+    let mut noticed_ms = silent_since.unwrap_or(now).unix_ms();
+    // If both times lie in the future, they are from the same wrong clock, and their difference is right.
+    if copy.time_ms() <= now.unix_ms() {
+        noticed_ms = noticed_ms.min(now.unix_ms());
+    }
+    if copy.time_ms() > noticed_ms + MAX_SKEW_MS {
+        let time = Time::from_unix_ms(copy.time_ms());
+        return Err(format!(
+            "no automatic failover: the copy's age is unknown, because a wrong clock has dated it {time}"
+        ));
+    }
+    let last_heard_ms = noticed_ms - silent_since.map_or(0, |_| i64::try_from(grace.as_millis()).unwrap_or(0));
     let age_seconds = (last_heard_ms - copy.time_ms()) / 1_000;
     if age_seconds > i64::from(policy.max_loss_seconds) {
         return Err(format!(

@@ -5,6 +5,9 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
+/// A claim has at most so many replaced copies after a change. No quota counts them.
+const MAX_REPLACED: usize = 2;
+
 /// The end of a move, a promotion or a restore.
 #[derive(Debug, Clone)]
 pub struct Commit<'a> {
@@ -21,7 +24,7 @@ pub struct Commit<'a> {
 }
 
 fn spare(node: &str, epoch: u64, role: Role, until: Option<Time>) -> Spare {
-    Spare { node: node.to_owned(), epoch, role, until, path: String::new() }
+    Spare { node: node.to_owned(), epoch, role, until, ..Spare::default() }
 }
 
 /// Records a copy before a node begins it, so that it is deleted some day whatever happens.
@@ -37,6 +40,66 @@ pub fn hold(data: &mut DataRecord, hold: &Hold, now: Time) {
     data.last_epoch = hold.epoch;
     data.add_spare(spare(&hold.node, hold.epoch, Role::Unused, Some(now)));
     data.hold = Some(hold.clone());
+}
+
+/// As [`hold`]. An undo renames the only copy of the replaced data, so a failure must not make it [`Role::Unused`]. The
+/// record gets an entry for each name. If the undo fails, the node is asked to retire both, and tells which one it has.
+pub fn hold_for_undo(data: &mut DataRecord, hold: &Hold) {
+    let entries = data.spares.extract_if(.., |spare| is_for_undo(&data.undo_epochs, spare));
+    let mut entries: Vec<Spare> = entries.map(|spare| Spare { path: String::new(), ..spare }).collect();
+    entries.extend(entries.last().map(|last| Spare { epoch: hold.epoch, ..last.clone() }));
+    data.undo_epochs = entries.iter().map(|spare| spare.epoch).collect();
+    data.spares.extend(entries);
+    data.last_epoch = hold.epoch;
+    data.hold = Some(hold.clone());
+}
+
+/// Whether a spare copy has the data that the claim's last restore has replaced.
+pub fn is_for_undo(undo_epochs: &[u64], spare: &Spare) -> bool {
+    matches!(spare.role, Role::Replaced | Role::SetAside) && undo_epochs.contains(&spare.epoch)
+}
+
+/// Records that a restore or an undo replaces the claim's data. Call it right before [`commit`].
+pub fn note_restore(claim: &mut Claim, hold: &Hold) {
+    let has_data = claim.node().is_some() && !claim.is_lost();
+    claim.change_data(|data| {
+        if data.undo_epochs.contains(&hold.epoch) {
+            data.spares.retain(|spare| !is_for_undo(&data.undo_epochs, spare));
+        }
+        data.restored_by = if has_data { hold.by.clone() } else { String::new() };
+        data.undo_epochs = Vec::from_iter(has_data.then_some(data.epoch));
+    });
+}
+
+/// The spare copies that have to go before a change. `target` is the node that gets a new copy; an undo has none.
+/// `is_whole` says whether the claim's own directory is known to be there.
+pub fn surplus(data: &DataRecord, target: Option<&str>, is_whole: bool) -> Vec<Spare> {
+    let replaced = surplus_of_replaced(data);
+    let all = data.spares.iter().filter(|spare| match spare.role {
+        Role::Partial => Some(&*spare.node) != target,
+        Role::Standby => Some(&*spare.node) != target || spare.epoch != data.epoch,
+        Role::Replaced => replaced.contains(spare),
+        Role::Unused => true,
+        Role::SetAside => false,
+    });
+    all.filter(|spare| is_whole || !may_be_last(spare)).cloned().collect()
+}
+
+/// The replaced copies beyond the limit. The copy for an undo stays first. Then comes the oldest one that a restore has
+/// replaced: if a user tries several backups, only that one has the live data. Then come the newest.
+pub fn surplus_of_replaced(data: &DataRecord) -> Vec<Spare> {
+    let limited = data.spares.iter().filter(|spare| spare.role == Role::Replaced && spare.by_restore.is_some());
+    let (for_undo, mut others): (Vec<Spare>, Vec<_>) =
+        limited.cloned().partition(|spare| is_for_undo(&data.undo_epochs, spare));
+    let original = others.iter().filter(|spare| spare.by_restore == Some(true)).map(|spare| spare.epoch).min();
+    others.sort_by_key(|spare| (Some(spare.epoch) == original, spare.epoch));
+    others.truncate(others.len().saturating_sub(MAX_REPLACED - usize::from(!for_undo.is_empty())));
+    others
+}
+
+/// Whether a clock that was ahead has set the time of a spare copy.
+pub fn is_kept_too_long(spare: &Spare, now_ms: i64) -> bool {
+    spare.until.is_some_and(|until| until.unix_ms() > now_ms + 2_000 * KEEP_SECONDS)
 }
 
 /// Records a complete standby copy. One on another node becomes a spare.
@@ -58,10 +121,17 @@ pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
         let is_taken = |it: &Spare| it.role == Role::Partial || (it.role == Role::Unused && it.epoch == hold.epoch);
         data.spares.retain(|it| !(it.node == hold.node && is_taken(it)));
         if let Some(node) = &former_node {
-            data.add_spare(spare(node, data.epoch, former, tomorrow.filter(|_| former != Role::SetAside)));
+            let until = tomorrow.filter(|_| former != Role::SetAside);
+            data.add_spare(Spare {
+                by_restore: Some(data.restored_by == hold.by),
+                ..spare(node, data.epoch, former, until)
+            });
         }
         if let Some(standby) = data.standby.take().filter(|_| !takes_standby) {
             data.add_spare(spare(&standby.node, data.epoch, Role::Standby, tomorrow));
+        }
+        for surplus in surplus_of_replaced(data) {
+            data.add_spare(Spare { until: Some(now), ..surplus });
         }
         data.epoch = hold.epoch;
         data.changed_by.clone_from(&hold.by);

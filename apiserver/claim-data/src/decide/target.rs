@@ -8,15 +8,14 @@ use minipod_controllers::{SharedObject, View, volumes};
 use minipod_proto::{
     Kind, Resource,
     claim_work::{CopyName, Inspection, disk_file_bytes},
-    claims, features,
+    claims, features, images,
     rules::{Rules, Term},
-    scheduling,
+    scheduling, templates,
     v1::{Node, PersistentVolumeClaim as Claim, Pod},
 };
 use minipod_volume_binding::{Host, Inventory};
-use serde::Deserialize;
 
-use super::group::Group;
+use super::{group::Group, images::wanted_by};
 use crate::setback::mebibytes;
 
 /// A message names at most so many nodes.
@@ -39,7 +38,7 @@ pub struct Search<'a> {
 }
 
 /// The nodes that fit, the best first, and the reasons against the others.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ranking {
     /// The names of the nodes that fit.
     pub nodes: Vec<String>,
@@ -59,19 +58,23 @@ impl Ranking {
 }
 
 impl Search<'_> {
-    /// Among equal nodes, the one with the fewest claims comes first.
+    /// After the preferred nodes come those that lack the fewest images, and among them those with the fewest claims.
     pub fn rank(&self) -> Ranking {
         let mut counts = BTreeMap::<String, usize>::new();
         for claim in self.view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|it| it.as_claim()) {
             *counts.entry(claim.node().unwrap_or_default().to_owned()).or_default() += 1;
         }
         let others = Others::read(self);
+        let wanted_images = wanted_by(self.view, &self.group.pods);
+        let mut lacking = BTreeMap::new();
         let mut ranking = Ranking::default();
         for node in self.view.list(Kind::Node, "").iter().filter_map(|it| it.as_node()) {
             let name = node.name();
             if name == self.except || !(self.wanted.is_empty() || self.wanted == name) {
                 continue;
             }
+            let absent = wanted_images.iter().filter(|image| !images::is_on(node, &image.reference));
+            lacking.insert(name.to_owned(), absent.count());
             match self.check(node, &others) {
                 Ok(()) => ranking.nodes.push(name.to_owned()),
                 Err(why) => ranking.refusals.push(format!("node {name}: {why}")),
@@ -81,7 +84,7 @@ impl Search<'_> {
             ranking.refusals.push(format!("node {:?} does not exist", self.wanted));
         }
         let preference = |name: &str| self.preferred.iter().position(|it| *it == name).unwrap_or(usize::MAX);
-        ranking.nodes.sort_by_key(|name| (preference(name), counts.get(name).copied()));
+        ranking.nodes.sort_by_key(|name| (preference(name), lacking.get(name).copied(), counts.get(name).copied()));
         ranking
     }
 
@@ -93,10 +96,19 @@ impl Search<'_> {
         } else if !node.status().declared_features.iter().any(|it| it == features::CLAIM_WORK) {
             return Err("its agent is too old, and needs an upgrade".to_owned());
         }
+        // Without a pod, data may stay where it is, as in a restore in place.
+        let is_home = self.group.claims.iter().any(|claim| claim.node() == Some(node.name()));
+        if self.group.pods.is_empty()
+            && !is_home
+            && let Some(taint) = scheduling::untolerated(&node.spec().taints, &[])
+        {
+            return Err(format!("the claim has no pod that tolerates its taint {}:{}", taint.key, taint.effect));
+        }
         let mut room = (self.ledger_of)(node.name()).map(|ledger| Ledger::clone(&ledger));
-        for pod in self.group.pods.iter().filter(|pod| pod.node_name() != Some(node.name())) {
-            // A terminating pod and its successor would count twice.
-            let room = room.as_mut().filter(|_| !pod.is_terminating());
+        let is_there = |pod: &Pod| if is_template(pod) { is_home } else { pod.node_name() == Some(node.name()) };
+        for pod in self.group.pods.iter().filter(|pod| !is_there(pod)) {
+            // A terminating pod and its successor would count twice, and a template needs no room yet.
+            let room = room.as_mut().filter(|_| !pod.is_terminating() && !is_template(pod));
             self.check_pod(pod, node, others, room).map_err(|why| format!("pod {} {why}", pod.name()))?;
         }
         Ok(())
@@ -108,7 +120,9 @@ impl Search<'_> {
             return Err("has a nodeSelector or a node affinity that excludes it".to_owned());
         }
         if let Some(taint) = scheduling::untolerated(&node.spec().taints, &spec.tolerations) {
-            return Err(format!("does not tolerate its taint {}:{}", taint.key, taint.effect));
+            let refusal = Some(&pod.status().message).filter(|refusal| is_template(pod) && !refusal.is_empty());
+            let cause = refusal.map(|refusal| format!(", because it cannot be created: {refusal}")).unwrap_or_default();
+            return Err(format!("does not tolerate its taint {}:{}{cause}", taint.key, taint.effect));
         }
         if let Some(named) = node_of_template(self.view, pod).filter(|named| named != node.name()) {
             return Err(format!("has a template with nodeName: {named}"));
@@ -183,25 +197,18 @@ impl Others {
     }
 }
 
+fn is_template(pod: &Pod) -> bool {
+    pod.uid().is_empty()
+}
+
 /// The node that the template of a pod's controller names. The pod's successor could run nowhere else.
 fn node_of_template(view: &dyn View, pod: &Pod) -> Option<String> {
-    #[derive(Deserialize)]
-    struct WithSpec<T> {
-        spec: T,
-    }
-    #[derive(Deserialize)]
-    struct WithTemplate {
-        template: WithSpec<WithNode>,
-    }
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct WithNode {
-        node_name: String,
+    if is_template(pod) {
+        return pod.node_name().map(str::to_owned);
     }
     let owner = pod.meta().controller()?;
     let stored = view.get(Kind::from_name(&owner.kind)?, &format!("{}/{}", pod.namespace(), owner.name))?;
-    let workload: WithSpec<WithTemplate> = serde_json::from_str(&stored.as_document()?.content).ok()?;
-    Some(workload.spec.template.spec.node_name).filter(|name| !name.is_empty())
+    templates::pod_of(&stored)?.node_name().map(str::to_owned)
 }
 
 /// Checks that a node has the disk space and the programs for some copies. `data_bytes` has the amount of each.

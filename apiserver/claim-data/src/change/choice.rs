@@ -1,0 +1,96 @@
+//! Chooses the node of a move or a restore, and prepares it for the copy.
+
+use minipod_proto::{Resource, claim_data::Role, data_kinds::Phase, v1::PersistentVolumeClaim as Claim};
+use tokio::time::Instant;
+
+use super::{
+    begin::Beginning,
+    images::{ImageSupply, MOVE_TIMEOUT, RESTORE_TIMEOUT},
+};
+use crate::{
+    decide::{
+        record,
+        target::{Ranking, Search},
+    },
+    setback::{Attempt, Setback},
+    standby::first_with_room,
+    upkeep,
+};
+
+/// The node that gets the data.
+pub struct ChosenNode {
+    pub name: String,
+    /// A sentence for each image that the node cannot get.
+    pub missing_images: Vec<String>,
+}
+
+/// The effect of an image that no node can get.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum WithoutImage {
+    /// A move would only stop a pod that works.
+    Refuse,
+    /// A restore still brings the data back.
+    GoOn,
+}
+
+impl Beginning<'_> {
+    /// See [`Search`] for the arguments.
+    pub fn rank(&self, wanted: &str, except: &str, preferred: &[&str]) -> Attempt<Ranking> {
+        let Beginning { cluster, status, group, .. } = self;
+        // An earlier try or the standby copy has a part of the data already.
+        let data = self.first.data();
+        let partial = data.spares.iter().filter(|spare| spare.role == Role::Partial).map(|spare| spare.node.as_str());
+        let standby = data.standby.iter().map(|copy| copy.node.as_str());
+        let preferred: Vec<&str> = preferred.iter().copied().chain(partial).chain(standby).collect();
+        let ledger_of = |node: &str| Some(cluster.cache().ledgers(std::iter::once(node)).pop()??.0);
+        let ranking =
+            Search { view: cluster.cache(), group, ledger_of: &ledger_of, wanted, except, preferred: &preferred }
+                .rank();
+        // The node of an earlier attempt may only be rebooting.
+        let is_away = cluster.node_state(&status.get().to_node).node.is_some_and(|node| !node.is_ready());
+        match ranking.nodes.is_empty() {
+            true if is_away => Err(Setback::Wait(ranking.why_none())),
+            true => Err(Setback::Fail(ranking.why_none())),
+            false => Ok(ranking),
+        }
+    }
+
+    pub fn image_supply(&self, without: WithoutImage) -> ImageSupply<'_> {
+        let deadline = Instant::now() + if without == WithoutImage::Refuse { MOVE_TIMEOUT } else { RESTORE_TIMEOUT };
+        ImageSupply { cluster: self.cluster, namespace: self.first.namespace(), wanted: &self.images, deadline }
+    }
+
+    /// The first node that has the room and gets the images. `data_bytes` has the amount of each claim.
+    pub async fn choose(&self, mut ranking: Ranking, data_bytes: &[u64], without: WithoutImage) -> Attempt<ChosenNode> {
+        let supply = self.image_supply(without);
+        let mut tried: Vec<ChosenNode> = Vec::new();
+        loop {
+            let name = match first_with_room(self.cluster, ranking.clone(), &self.group, data_bytes).await {
+                Ok(name) => name,
+                Err(setback) if without == WithoutImage::Refuse => return Err(setback),
+                Err(setback) => return tried.into_iter().min_by_key(|node| node.missing_images.len()).ok_or(setback),
+            };
+            self.status.set(Phase::Waiting, format!("node {name} is getting the images of the pods"));
+            let node = ChosenNode { missing_images: supply.missing_on(&name).await?, name };
+            let Some(why) = node.missing_images.first() else { return Ok(node) };
+            ranking.nodes.retain(|other| *other != node.name);
+            ranking.refusals.insert(0, why.clone());
+            tried.push(node);
+        }
+    }
+
+    /// Deletes the copies that a new one would bring above the limit, and records that `target` gets that one.
+    pub async fn announce(&self, target: &str, total_bytes: u64) -> Attempt<()> {
+        let Beginning { cluster, status, group, .. } = self;
+        upkeep::remove_surplus(cluster, &group.claims, Some(target)).await?;
+        let now = cluster.registry().now();
+        let announce = |_, claim: &mut Claim| {
+            claim.change_data(|data| record::announce_copy(data, target, Role::Partial, now));
+            Ok(())
+        };
+        cluster.change_claims(&group.claims, &[], announce).await?;
+        status.set(Phase::Copying, format!("node {target} is getting the data"));
+        status.change(|progress| progress.total_bytes = total_bytes);
+        Ok(())
+    }
+}

@@ -1,0 +1,98 @@
+//! Brings the images of some pods to the node that gets their data.
+
+use minipod_apiserver_tunnels::Party;
+use minipod_proto::{
+    claim_work::{self, WantedImage, Work},
+    images,
+    v1::{ImagePullRequest, open_stream::Request},
+};
+use tokio::time::{Duration, Instant, timeout_at};
+use tonic::{Code, Status};
+
+use crate::{
+    Cluster,
+    setback::{Attempt, Setback},
+};
+
+/// Time limit for the pulls of a move. A team may control the registry.
+pub const MOVE_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// The same for a restore, which goes on without the images.
+pub const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pull policy that asks no registry.
+const NEVER: &str = "Never";
+
+/// The images for the pods of one namespace.
+pub struct ImageSupply<'a> {
+    pub cluster: &'a Cluster,
+    pub namespace: &'a str,
+    pub wanted: &'a [WantedImage],
+    /// After this time, only the images that a node has already count.
+    pub deadline: Instant,
+}
+
+impl ImageSupply<'_> {
+    /// Lets a node pull the images that it lacks. Returns a sentence for each one that it cannot get.
+    pub async fn missing_on(&self, node: &str) -> Attempt<Vec<String>> {
+        let mut missing = Vec::new();
+        for image in self.wanted {
+            let why = self.cluster.while_heard(&[node], self.provide_in_time(node, image)).await?;
+            missing.extend(why.map(|why| format!("node {node} lacks image {}: {why}", image.reference)));
+        }
+        Ok(missing)
+    }
+
+    /// This function and the next two return the reason if the node cannot get the image.
+    async fn provide_in_time(&self, node: &str, image: &WantedImage) -> Attempt<Option<String>> {
+        if Instant::now() < self.deadline
+            && let Ok(answer) = timeout_at(self.deadline, self.provide(node, image)).await
+        {
+            return answer;
+        }
+        let why = self.provide(node, &WantedImage { policy: NEVER.to_owned(), ..image.clone() }).await?;
+        Ok(why.map(|_| "the pulls have taken too long; try minictl image pull".to_owned()))
+    }
+
+    async fn provide(&self, node: &str, image: &WantedImage) -> Attempt<Option<String>> {
+        let work = Work::ProvideImage(image.clone());
+        let Some(refusal) = self.refusal(node, Request::ClaimWork(claim_work::encode(&work))).await? else {
+            return Ok(None);
+        };
+        match refusal.code() {
+            Code::FailedPrecondition => Ok(Some(refusal.message().to_owned())),
+            Code::Unimplemented => self.provide_by_earlier_agent(node, image).await,
+            _ => Err(Setback::Wait(format!("node {node}: {}", refusal.message()))),
+        }
+    }
+
+    async fn provide_by_earlier_agent(&self, node: &str, image: &WantedImage) -> Attempt<Option<String>> {
+        let is_listed = self.cluster.node_state(node).node.is_some_and(|node| images::is_on(&node, &image.reference));
+        // A node's status has no ids.
+        if (is_listed && image.policy != "Always") || image.reference.starts_with("sha256:") {
+            return Ok(None);
+        }
+        if image.policy == NEVER {
+            return Ok(Some("imagePullPolicy is Never: load it with minictl image load".to_owned()));
+        }
+        let mut first_refusal = None;
+        let mut logins = image.secrets.clone();
+        logins.push(Default::default());
+        for login in logins {
+            let secret = login.into_iter().map(|(key, value)| (key, value.0.into())).collect();
+            let pull = ImagePullRequest { image: image.reference.clone(), secret, ..ImagePullRequest::default() };
+            let Some(refusal) = self.refusal(node, Request::ImagePull(pull)).await? else { return Ok(None) };
+            first_refusal.get_or_insert(refusal.message().to_owned());
+        }
+        Ok(first_refusal)
+    }
+
+    /// Waits for the end of a request, and returns the agent's error.
+    async fn refusal(&self, node: &str, request: Request) -> Attempt<Option<Status>> {
+        let mut tunnel = self.cluster.tunnels.open_for(Party::claims(self.namespace), node, request, "").await?;
+        loop {
+            match tunnel.next().await {
+                Ok(Some(_)) => {}
+                end => return Ok(end.err()),
+            }
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Begins a restore, or the undo of one.
+
+use minipod_apiserver_auth::table::Right;
+use minipod_backup::ClaimCopy;
+use minipod_proto::{
+    Kind, Resource,
+    claim_data::{LastBackup, Role},
+    claim_work::CopyName,
+    data_kinds::RestoreSpec,
+    v1::{PersistentVolumeClaim as Claim, Time},
+};
+
+use super::{
+    begin::{Beginning, Begun, Change},
+    choice::{ChosenNode, WithoutImage},
+    source::{Source, revive},
+};
+use crate::{
+    agent::Agent,
+    author,
+    cluster::{changing_turns, request_turn},
+    decide::restore::{node_for_undo, saved_copy},
+    destination::Destination,
+    setback::{Attempt, Setback},
+    upkeep,
+};
+
+impl Beginning<'_> {
+    pub async fn restore(self, spec: &RestoreSpec) -> Attempt<Begun> {
+        let Beginning { cluster, status, .. } = self;
+        let has_data = |claim: &&Claim| !claim.data().awaits_restore && !claim.is_lost();
+        if let Some(used) = self.group.claims.iter().find(has_data).filter(|_| !spec.overwrite) {
+            let advice = "restore into a new claim, or say overwrite to replace its data";
+            return Err(Setback::Fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
+        }
+        let namespace = if spec.from_namespace.is_empty() { &status.meta.namespace } else { &spec.from_namespace };
+        let is_own = *namespace == status.meta.namespace;
+        if !is_own {
+            self.check_rights(spec).map_err(|setback| setback.about("spec.fromNamespace"))?;
+        }
+        let ended = self.fence()?;
+        let place = Some(status.place(cluster).await);
+        let destination = Destination::open(cluster, &spec.destination).await?;
+        let backups = destination.backups(namespace).await?;
+        let missing =
+            || format!("destination {} has no backup {:?} of namespace {namespace}", spec.destination, spec.backup);
+        let backup = backups.iter().rfind(|it| it.name == spec.backup).ok_or_else(|| Setback::Fail(missing()))?;
+        let mut saved = Vec::new();
+        for (wanted, copy) in spec.claims.iter().zip(self.copies()) {
+            saved.push(saved_copy(&backups, backup, wanted.source(), &copy)?);
+        }
+        if !spec.overwrite {
+            self.check_standby_is_older(&saved).await?;
+        }
+        // The restores of two claims of one pod must choose the same node.
+        let of_pods = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
+        let names = of_pods.map(|claim| request_turn("choice", &status.meta.namespace, claim)).collect();
+        let choosing = cluster.turn(names).await;
+        let ChosenNode { name: target, missing_images } = self.choose_for(spec, &saved).await?;
+        self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
+        self.announce(&target, saved.iter().map(|copy| copy.bytes).sum()).await?;
+        drop(choosing);
+        let since = Time::from_unix_ms(saved.iter().map(|it| it.time_ms).min().unwrap_or_default());
+        let event = ("Restored", format!("node {target} has the data of backup {}, as of {since}", backup.name));
+        let note_backup = |position: usize, claim: &mut Claim| {
+            if let Some(copy) =
+                saved.get(position).filter(|it| is_own && it.name == claim.name() && claim.data().backup.is_none())
+            {
+                let time = Time::from_unix_ms(copy.time_ms);
+                let last = LastBackup { name: backup.name.clone(), destination: destination.name.clone(), time };
+                claim.change_data(|data| data.backup = Some(last));
+            }
+            Ok(())
+        };
+        cluster.change_claims(&self.group.claims, &[], note_backup).await?;
+        let former = self.role_after_restore(ended.is_some());
+        let source = Source::from_backup(cluster, &self.group, &target, destination, namespace, &saved).await?;
+        let change = self.change(target, source, event);
+        Ok(Begun::Change(Box::new(Change { ended, former, place, missing_images, ..change })))
+    }
+
+    pub async fn undo(self, spec: &RestoreSpec) -> Attempt<Begun> {
+        let cluster = self.cluster;
+        let target = node_for_undo(&self.group.claims)?;
+        let refusal = |why: String| Setback::Fail(format!("the replaced data is on node {target}, but {why}"));
+        if !spec.node.is_empty() && spec.node != target {
+            return Err(refusal(format!("spec.node is {}", spec.node)));
+        }
+        if let Some(other) = self.node_of_siblings().filter(|other| *other != target) {
+            return Err(refusal(format!(
+                "the pods have other claims on node {other}: first move them all to {target}"
+            )));
+        }
+        let ended = self.fence()?;
+        self.rank(&target, "", &[])
+            .map_err(|setback| setback.about(&format!("the replaced data is on node {target}")))?;
+        let _place = self.status.place(cluster).await;
+        cluster.while_heard(&[&target], revive(cluster, &self.group, &target, None)).await?;
+        let missing_images = self.image_supply(WithoutImage::GoOn).missing_on(&target).await?;
+        self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
+        upkeep::remove_surplus(cluster, &self.group.claims, None).await?;
+        let former = self.role_after_restore(ended.is_some());
+        let event = ("RestoreUndone", format!("node {target} has the data from before the last restore again"));
+        let change = self.change(target, Source::Replaced, event);
+        Ok(Begun::Change(Box::new(Change { ended, former, missing_images, ..change })))
+    }
+
+    /// Refuses to take a running pod to a node that lacks its image, unless the user has named that node.
+    fn check_no_pod_is_stranded(&self, spec: &RestoreSpec, target: &str, missing_images: &[String]) -> Attempt<()> {
+        let runs = self.group.bound_pods().any(|pod| pod.phase() == minipod_proto::Phase::Running);
+        let leaves =
+            runs && target != self.node() && !self.first.is_lost() && self.cluster.check_node(self.node()).is_ok();
+        match missing_images.first().filter(|_| leaves && spec.node.is_empty()) {
+            Some(why) => {
+                Err(Setback::Fail(format!("the running pods would have to leave node {}, but {why}", self.node())))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn role_after_restore(&self, is_node_away: bool) -> Role {
+        if is_node_away || self.group.claims.iter().any(Claim::is_lost) { Role::SetAside } else { Role::Replaced }
+    }
+
+    /// Only a user who could restore a backup in its own namespace may take its data elsewhere.
+    fn check_rights(&self, spec: &RestoreSpec) -> Attempt<()> {
+        let author = author::user_of(self.cluster, &self.status.meta)?;
+        let group = Kind::VolumeRestore.group();
+        let read = Right { name: spec.backup.clone(), ..Right::new("get", group, "backups") };
+        let rights = [read, Right::new("create", group, Kind::VolumeRestore.plural())];
+        let rights = rights.map(|right| Right { namespace: spec.from_namespace.clone(), ..right });
+        Ok(self.cluster.chain.access.check(&author, &rights)?)
+    }
+
+    async fn choose_for(&self, spec: &RestoreSpec, saved: &[ClaimCopy]) -> Attempt<ChosenNode> {
+        let siblings = self.node_of_siblings();
+        let wanted = if spec.node.is_empty() { siblings.as_deref().unwrap_or_default() } else { &spec.node };
+        let ranking = self.rank(wanted, "", &[self.node(), saved.first().map_or("", |copy| &copy.node)])?;
+        // A backup of an earlier release has only the lengths of the files, and they may need far less room.
+        let most_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(copy.bytes)).collect();
+        let least_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(0)).collect();
+        match self.choose(ranking.clone(), &most_bytes, WithoutImage::GoOn).await {
+            Err(Setback::Fail(_)) if least_bytes != most_bytes => {
+                self.choose(ranking, &least_bytes, WithoutImage::GoOn).await
+            }
+            chosen => chosen,
+        }
+    }
+
+    /// Refuses to restore a lost claim whose standby copy has more than the backup.
+    async fn check_standby_is_older(&self, saved: &[ClaimCopy]) -> Attempt<()> {
+        for (claim, saved) in self.group.claims.iter().zip(saved) {
+            // A backup with a time in the future may be of any age.
+            let saved_ms = if saved.time_ms > self.cluster.now_ms() { 0 } else { saved.time_ms };
+            let Some(copy) = claim.data().standby else { continue };
+            if !self.cluster.cache().has(Kind::Node, &copy.node) {
+                continue;
+            }
+            // After a restore of the whole cluster, the record is old, and a new machine may have that node's name.
+            let copies = [CopyName::of(claim)];
+            let inspection = Agent::inspect(&self.cluster.tunnels, &copy.node, &copies, 0);
+            let found = self.cluster.while_heard(&[&copy.node], inspection).await.ok();
+            let newest_ms = self.time_of_snapshot_ms(found.as_ref().and_then(|found| found.newest_snapshot));
+            let is_gone = found.is_some_and(|found| found.claims.iter().all(|claim| claim.bytes == 0));
+            if is_gone || copy.time_ms().max(newest_ms) <= saved_ms {
+                continue;
+            }
+            let name = claim.name();
+            return Err(Setback::Fail(format!(
+                "node {} has a standby copy of claim {name} that is newer than the backup: run minictl volume promote \
+                 {name}, or say overwrite",
+                copy.node
+            )));
+        }
+        Ok(())
+    }
+
+    /// The node of the other claims of the group's pods. The pods can run nowhere else.
+    fn node_of_siblings(&self) -> Option<String> {
+        let names = self.group.names();
+        let others = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
+        let others = others.filter(|name| names.iter().all(|own| own != name));
+        let mut others = others.filter_map(|name| self.cluster.claim(self.first.namespace(), name).ok());
+        others.find_map(|claim| self.present_or_next_node(&claim))
+    }
+
+    /// For a claim without data, this is the node on which a running restore has begun its copy.
+    fn present_or_next_node(&self, claim: &Claim) -> Option<String> {
+        if let Some(node) = claim.node().filter(|_| !claim.is_lost()) {
+            return Some(node.to_owned());
+        }
+        let is_changing =
+            changing_turns(std::slice::from_ref(claim)).iter().any(|name| self.cluster.turns.is_taken(name));
+        let begun = claim.data().spares.into_iter().rfind(|spare| is_changing && spare.role == Role::Partial)?;
+        self.cluster.check_node(&begun.node).is_ok().then_some(begun.node)
+    }
+}

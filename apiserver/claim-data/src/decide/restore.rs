@@ -1,0 +1,69 @@
+//! Finds the data for a restore: in a backup, or for an undo on a node. The errors are texts for users.
+
+use minipod_backup::{ClaimCopy, Manifest};
+use minipod_controllers::View;
+use minipod_proto::{Kind, Resource, claim_work::CopyName, v1::PersistentVolumeClaim as Claim};
+
+use super::record;
+use crate::setback::{Attempt, Setback, mebibytes};
+
+/// The copy of the claim `source` in a backup, if it is whole and fits `into`. `all` has the order of the repository.
+pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &CopyName) -> Attempt<ClaimCopy> {
+    let name = &backup.name;
+    let Some(found) = backup.claims.iter().find(|copy| copy.name == source) else {
+        return Err(Setback::Fail(format!("backup {name} has no data of a claim {source:?}: {}", advice(all, source))));
+    };
+    if let Some(damage) = &found.damage {
+        let advice = advice(all, source);
+        return Err(Setback::Fail(format!("claim {source} is damaged in backup {name}: {damage}; {advice}")));
+    }
+    // An earlier release has recorded only the lengths of the files, which say nothing about holes and hard links.
+    let Some((size_bytes, needed_bytes)) = into.disk_bytes.zip(found.disk_bytes) else { return Ok(found.clone()) };
+    // A fast writer gets a little beyond the size of its claim. Its backup must still go back into that claim.
+    let slack_bytes = if found.name == into.name { size_bytes / 4 } else { 0 };
+    if found.uid != into.uid && needed_bytes.saturating_sub(slack_bytes) > size_bytes {
+        let needed = mebibytes(needed_bytes);
+        return Err(Setback::Fail(format!("claim {} is too small for {needed} of data: raise its size", into.name)));
+    }
+    Ok(found.clone())
+}
+
+fn advice(all: &[Manifest], claim: &str) -> String {
+    let copies = all.iter().flat_map(|backup| backup.claims.iter().map(move |copy| (backup, copy)));
+    let good = copies.filter(|(_, copy)| copy.name == claim && copy.damage.is_none());
+    match good.max_by_key(|(_, copy)| copy.sequence) {
+        Some((backup, _)) => format!("its newest good backup is {}", backup.name),
+        None => "the destination has no good backup of it".to_owned(),
+    }
+}
+
+/// The named claims of one namespace, and all others whose data the same restores have replaced.
+pub fn replaced_together(view: &dyn View, mut named: Vec<Claim>) -> Vec<Claim> {
+    let restores: Vec<String> =
+        named.iter().map(|claim| claim.data().restored_by).filter(|by| !by.is_empty()).collect();
+    let all = view.list(Kind::PersistentVolumeClaim, named.first().map_or("", Resource::namespace));
+    for claim in all.iter().filter_map(|object| object.as_claim()) {
+        if restores.contains(&claim.data().restored_by) && named.iter().all(|other| other.name() != claim.name()) {
+            named.push(claim.clone());
+        }
+    }
+    named
+}
+
+/// The node that has the replaced data of all these claims.
+pub fn node_for_undo(claims: &[Claim]) -> Attempt<String> {
+    let mut nodes = claims.iter().map(node_of_replaced).collect::<Attempt<Vec<String>>>()?;
+    nodes.dedup();
+    let apart = || Setback::Fail("the replaced data is on several nodes: undo each restore apart".to_owned());
+    nodes.pop().filter(|_| nodes.is_empty()).ok_or_else(apart)
+}
+
+fn node_of_replaced(claim: &Claim) -> Attempt<String> {
+    let data = claim.data();
+    let why = match data.spares.iter().find(|spare| record::is_for_undo(&data.undo_epochs, spare)) {
+        Some(spare) => return Ok(spare.node.clone()),
+        None if data.restored_by.is_empty() => "has no record of a restore that has replaced its data",
+        None => "no longer has the data that its last restore has replaced: a node keeps it for a day",
+    };
+    Err(Setback::Fail(format!("there is nothing to undo, because claim {} {why}", claim.name())))
+}

@@ -1,0 +1,55 @@
+//! Finds the pods that claims will get while they have none: their workload sleeps, is scaled down, or is just being
+//! restored. The node for the data has to fit these pods.
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_write::request::{Operation, WriteRequest};
+use minipod_controllers::quota;
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Object, ObjectMeta, Pod},
+};
+
+use crate::{Cluster, decide::group::Group};
+
+/// Each of them passes admission, and with it the webhooks.
+const MAX_PODS: usize = 8;
+
+/// The group for the choice of a node. The added pods have no uid, and a refusal as their status.
+pub async fn add_to(cluster: &Cluster, group: &Group) -> Group {
+    let mut group = group.clone();
+    if group.pods.is_empty() {
+        let templates = group.templates(cluster.cache());
+        for template in templates.into_iter().take(MAX_PODS) {
+            group.pods.push(admit(cluster, template).await);
+        }
+    }
+    group
+}
+
+/// Admission adds pull secrets and helpers. It also decides about tolerations: a team can write any toleration into a
+/// template, although a policy forbids it in pods.
+async fn admit(cluster: &Cluster, mut template: Pod) -> Pod {
+    let name = std::mem::take(&mut template.meta_mut().name);
+    template.meta_mut().generate_name = format!("{name}-");
+    // With a node, admission would refuse the pod for the present place of its claims.
+    let node = std::mem::take(&mut template.spec_mut().node_name);
+    let mut object = Object::from(template);
+    minipod_proto::defaults::apply(&mut object);
+    let request = WriteRequest::by_controller(Operation::Create, Kind::Pod).with_dry_run(true);
+    let admitted = match cluster.chain.create(&request, object.clone()).await {
+        // The quota is the last step, so all policies have accepted the pod.
+        Err(ApiError::Forbidden(why)) if why.starts_with(quota::EXCEEDED) => {
+            cluster.chain.preview(object.clone()).await
+        }
+        created => created.and_then(|stored| stored.object()),
+    };
+    let refusal = admitted.as_ref().err().map(ApiError::to_string);
+    let mut pod = Pod::try_from(admitted.unwrap_or(object)).unwrap_or_default();
+    if let Some(refusal) = refusal {
+        pod.status_mut().message = refusal;
+        pod.spec_mut().tolerations.clear();
+    }
+    pod.spec_mut().node_name = node;
+    *pod.meta_mut() = ObjectMeta { name, uid: String::new(), ..pod.meta().clone() };
+    pod
+}
