@@ -396,6 +396,7 @@ fn recover_claims(paths: &Paths, config: &Config) -> Freezer {
     let freezer = Freezer::new(&config.cgroup_root);
     freezer.thaw_all();
     crate::volumes::disk::mount_all(&paths.claims());
+    crate::volumes::quota::watch_all(&paths.claims());
     freezer
 }
 

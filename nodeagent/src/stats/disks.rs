@@ -13,6 +13,7 @@ use super::background::{Background, Timing};
 use crate::node::pressure::disk_usage::{Usage, measure};
 use crate::paths::Paths;
 use crate::pod::state::PodStates;
+use crate::volumes::quota::Quota;
 
 /// A file system answers at once, unless its server is gone.
 const FILE_SYSTEMS: Timing =
@@ -49,6 +50,15 @@ impl FileSystem {
             inodes: stat.files(),
             inodes_used: stat.files().saturating_sub(stat.files_free()),
         })
+    }
+
+    /// The same for a pod's link to a claim. A claim with an enforced size has the figures of its quota.
+    fn of_claim(link: &Path) -> Option<FileSystem> {
+        let whole = FileSystem::of(link)?;
+        let quota = link.read_link().ok().and_then(|dir| Quota::of_directory(&dir).ok()?);
+        let Some(Quota { used_bytes, limit_bytes }) = quota else { return Some(whole) };
+        let available_bytes = limit_bytes.saturating_sub(used_bytes);
+        Some(FileSystem { available_bytes, capacity_bytes: limit_bytes, used_bytes, ..whole })
     }
 }
 
@@ -88,7 +98,7 @@ impl Disks {
             for volume in &state.pod.spec().volumes {
                 if let Some(claim) = ClaimName::of(&state.pod, volume) {
                     let dir = paths.pod(&uid).volume(&volume.name);
-                    jobs.insert(claim, move || FileSystem::of(&dir));
+                    jobs.insert(claim, move || FileSystem::of_claim(&dir));
                 }
             }
         }

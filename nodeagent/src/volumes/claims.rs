@@ -112,7 +112,7 @@ pub fn create_on_disk(dir: &Path, size: u64, group: Option<u32>, creation_lock: 
     disk.provide(size)?;
     let live = disk.create_subvolume(LIVE)?;
     own(&live, memory_owner(None, group), open_mode(group))?;
-    disk.limit(&live, size)?;
+    super::quota::enforce(&disk, &live, size)?;
     disk.link(LIVE, dir)
 }
 

@@ -81,7 +81,7 @@ pub fn failure(program: &str, stderr: &[u8]) -> io::Error {
     io::Error::other(format!("{program}: {}", words.join(" ")))
 }
 
-fn btrfs(words: &str, paths: &[&Path]) -> io::Result<String> {
+pub(super) fn btrfs(words: &str, paths: &[&Path]) -> io::Result<String> {
     run(Command::new("btrfs").args(words.split(' ')).args(paths))
 }
 
@@ -124,33 +124,69 @@ impl Disk {
         self.file().metadata().map_or(0, |meta| meta.len())
     }
 
+    /// The size of the largest claim that fits the disk.
+    pub(super) fn claim_bytes(&self) -> u64 {
+        self.file_bytes().saturating_sub(disk_file_bytes(0)) / 2
+    }
+
+    /// The loop device of a mounted disk.
+    pub(super) fn device(&self) -> io::Result<PathBuf> {
+        let mut findmnt = Command::new("findmnt");
+        Ok(run(findmnt.args(["--noheadings", "--first-only", "--output=SOURCE"]).arg(&self.top))?.trim().into())
+    }
+
+    /// As [`Disk::provide`], but an existing disk that cannot grow keeps its size.
+    ///
+    /// # Errors
+    /// When the disk cannot be created or mounted.
+    pub fn provide_or_keep(&self, claim_bytes: u64) -> Result<(), FileError> {
+        self.provide(claim_bytes).or_else(|error| if self.file().exists() { self.mount() } else { Err(error) })
+    }
+
     /// Creates the disk or lets it grow, so that it fits a claim of this size, and mounts it.
     ///
     /// # Errors
     /// When the node lacks the room or the programs.
     pub fn provide(&self, claim_bytes: u64) -> Result<(), FileError> {
         let file = self.file();
-        let wanted_bytes = disk_file_bytes(claim_bytes);
         if !file.exists() {
             let draft = self.top.with_added_extension("new");
-            let made = format(&draft, wanted_bytes).and_then(|()| std::fs::rename(&draft, &file));
-            // A failed reservation keeps the blocks that it has got.
+            let made = format(&draft, disk_file_bytes(claim_bytes)).and_then(|()| std::fs::rename(&draft, &file));
             let _ = std::fs::remove_file(&draft);
             made.and_then(|()| sync_parent(&file)).map_err(file_error("create the disk", &file))?;
         }
         self.mount()?;
-        self.grow(wanted_bytes).map_err(file_error("enlarge the disk", &file))
+        self.grow(claim_bytes).map_err(file_error("enlarge the disk", &file))
     }
 
-    fn grow(&self, wanted_bytes: u64) -> io::Result<()> {
+    /// The free room within a mounted disk.
+    pub(super) fn free_bytes(&self) -> io::Result<u64> {
+        let size = nix::sys::statvfs::statvfs(&self.top)?;
+        Ok(size.blocks_available().saturating_mul(size.fragment_size()))
+    }
+
+    /// Lets a nearly full disk grow by a step, at most to that of a claim of twice the size. Snapshots can fill a disk,
+    /// because each keeps partly overwritten extents of its own.
+    pub fn make_room(&self, claim_bytes: u64) {
+        let claim_bytes = claim_bytes.min(self.claim_bytes());
+        if self.free_bytes().is_ok_and(|free_bytes| free_bytes < claim_bytes / 4) {
+            // If the node has no room, the claim shows as nearly full, or its round fails.
+            let _ = self.grow((self.claim_bytes() + claim_bytes / 8).min(claim_bytes * 2));
+        }
+    }
+
+    fn grow(&self, claim_bytes: u64) -> io::Result<()> {
+        let wanted_bytes = disk_file_bytes(claim_bytes);
         let size = nix::sys::statvfs::statvfs(&self.top)?;
         // btrfs rounds its size down to whole sectors.
-        if size.blocks() * size.fragment_size() + (1 << 20) >= wanted_bytes {
+        if size.blocks() * size.fragment_size() + (1 << 20) >= wanted_bytes && self.file_bytes() >= wanted_bytes {
             return Ok(());
         }
-        reserve(&File::options().write(true).open(self.file())?, wanted_bytes)?;
-        let device = run(Command::new("findmnt").args(["--noheadings", "--output=SOURCE"]).arg(&self.top))?;
-        run(Command::new("losetup").args(["--set-capacity", device.trim()]))?;
+        let file = File::options().write(true).open(self.file())?;
+        // A failed reservation cuts the file back, which must not undo the growth by another thread.
+        file.lock()?;
+        reserve(&file, wanted_bytes)?;
+        run(Command::new("losetup").arg("--set-capacity").arg(self.device()?))?;
         btrfs("filesystem resize max", &[&self.top]).map(drop)
     }
 
@@ -244,23 +280,6 @@ impl Disk {
         entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(|it| it.starts_with(prefix)).collect()
     }
 
-    /// Lets a subvolume hold at most this many bytes.
-    ///
-    /// # Errors
-    /// When btrfs fails.
-    pub fn limit(&self, subvolume: &Path, claim_bytes: u64) -> Result<(), FileError> {
-        let note = self.top.join("limit");
-        let path = subvolume.canonicalize().map_err(file_error("resolve", subvolume))?;
-        let wanted = format!("{} {claim_bytes}", path.file_name().unwrap_or_default().display());
-        if std::fs::read_to_string(&note).is_ok_and(|present| present == wanted) {
-            return Ok(());
-        }
-        let set = btrfs("quota enable", &[&self.top])
-            .and_then(|_| btrfs(&format!("qgroup limit {claim_bytes}"), &[subvolume]))
-            .and_then(|_| std::fs::write(&note, wanted));
-        set.map_err(file_error("limit the size of", subvolume))
-    }
-
     /// Makes `dir` the claim's directory for a subvolume, after everything in the disk is safe from a power cut.
     ///
     /// # Errors
@@ -292,12 +311,15 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
 fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     let free = nix::sys::statvfs::fstatvfs(file)?;
     let free_bytes = free.blocks_available().saturating_mul(free.fragment_size());
-    let missing_bytes = bytes.saturating_sub(file.metadata()?.len());
+    let present_bytes = file.metadata()?.len();
+    let missing_bytes = bytes.saturating_sub(present_bytes);
     if free_bytes < missing_bytes {
         let text = format!("it needs {} MiB, and the node has {} MiB free", missing_bytes >> 20, free_bytes >> 20);
         return Err(io::Error::new(io::ErrorKind::StorageFull, text));
     }
-    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes)?)
+    let reserved = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes);
+    // A failed reservation keeps the blocks that it has got.
+    Ok(reserved.inspect_err(|_| drop(file.set_len(present_bytes)))?)
 }
 
 fn format(file: &Path, bytes: u64) -> io::Result<()> {

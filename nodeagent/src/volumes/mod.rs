@@ -3,6 +3,7 @@
 //! mounts it directly from the node. [`external`] has the volumes of drivers and file servers.
 
 pub mod account;
+pub mod backup_snapshot;
 pub mod claims;
 pub mod disk;
 pub mod external;
@@ -12,6 +13,7 @@ pub mod nested;
 mod pinned;
 pub mod projection;
 mod publish;
+pub mod quota;
 pub mod removal;
 mod sub_paths;
 

@@ -1,0 +1,317 @@
+//! Enforces the size of a claim in a [`Disk`]. The size limits the blocks of the claim's files.
+//!
+//! A quota group of btrfs counts more than that: an extent counts whole as long as one of its pages is in use. For a
+//! database this *waste* reaches the size of its files. So a thread for each disk measures the waste, and adds it to
+//! the group's limit. Without an agent, the last limit stays.
+//!
+//! ```text
+//! ID/limit    the name of the claim's subvolume, and its size in bytes
+//! ID/used     the bytes that count against the size, as of the last measurement
+//! ```
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use minipod_podshim::file_error::{FileError, file_error};
+
+use super::disk::{Disk, btrfs};
+use crate::node::pressure::disk_usage::{Usage, measure};
+
+const LIMIT: &str = "limit";
+const USED: &str = "used";
+/// Pause between two looks at the kernel's counters. The free part of a claim must hold the overwrites of this time.
+const TICK: Duration = Duration::from_millis(200);
+/// A small change is measured after this time at the earliest.
+const MIN_REST: Duration = Duration::from_secs(2);
+/// A measurement walks through all files. The rest after it is about ten times as long, and before a small change a
+/// hundred times.
+const REST_PER_FILE: Duration = Duration::from_micros(20);
+/// Pause after an error.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The enforced size of a claim, and its use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Quota {
+    /// Writes fail when this reaches `limit_bytes`.
+    pub used_bytes: u64,
+    /// The claim's size.
+    pub limit_bytes: u64,
+}
+
+impl Quota {
+    /// The quota of a claim's directory; `None` for a plain or missing one.
+    ///
+    /// # Errors
+    /// When the disk does not answer.
+    pub fn of_directory(dir: &Path) -> Result<Option<Quota>, FileError> {
+        let Some(disk) = Disk::of_directory(dir) else { return Ok(None) };
+        let Some((subvolume, limit_bytes)) = noted_size(&disk) else { return Ok(None) };
+        let noted = std::fs::read_to_string(disk.top.join(USED)).ok().and_then(|text| text.parse().ok());
+        let used_bytes = noted.unwrap_or_else(|| measure(&subvolume).bytes);
+        // An old snapshot can leave less room in the disk than in the quota.
+        let free_bytes = disk.free_bytes().map_err(file_error("measure", dir))?;
+        Ok(Some(Quota { used_bytes: used_bytes.max(limit_bytes.saturating_sub(free_bytes)), limit_bytes }))
+    }
+}
+
+/// The result of a measurement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Balance {
+    /// The bytes that count against the claim's size.
+    used_bytes: u64,
+    /// The limit for the quota group.
+    group_bytes: u64,
+}
+
+/// The highest limit of a quota group. A new disk holds that much.
+fn ceiling(size_bytes: u64) -> u64 {
+    size_bytes * 2
+}
+
+/// `charged_bytes` is the count of the quota group, and `file_bytes` the sum of the files' blocks.
+fn balance(size_bytes: u64, charged_bytes: u64, file_bytes: u64) -> Balance {
+    let excused_bytes = charged_bytes.saturating_sub(file_bytes).min(ceiling(size_bytes) - size_bytes);
+    let used_bytes = charged_bytes - excused_bytes;
+    // The kernel cannot tell an overwrite from new data. A burst of overwrites must not end a database, and a burst of
+    // new data only takes room that is reserved anyway.
+    let margin_bytes = size_bytes.saturating_sub(used_bytes).min(size_bytes / 4);
+    Balance { used_bytes, group_bytes: (size_bytes + excused_bytes + margin_bytes).min(ceiling(size_bytes)) }
+}
+
+/// The claim's subvolume and its size. A promotion of an earlier release may have noted more than the disk holds.
+fn noted_size(disk: &Disk) -> Option<(PathBuf, u64)> {
+    let note = std::fs::read_to_string(disk.top.join(LIMIT)).ok()?;
+    let (name, bytes) = note.split_once(' ')?;
+    let size_bytes = bytes.parse::<u64>().ok()?.min(disk.claim_bytes());
+    Some((disk.top.join(name), size_bytes)).filter(|(subvolume, _)| subvolume.exists())
+}
+
+fn write_note(disk: &Disk, name: &str, text: &str) -> io::Result<File> {
+    let draft = disk.top.join(format!("{name}.new"));
+    let mut file = File::create(&draft)?;
+    file.write_all(text.as_bytes())?;
+    std::fs::rename(draft, disk.top.join(name)).map(|()| file)
+}
+
+fn limit_group(subvolume: &Path, bytes: u64) -> io::Result<()> {
+    btrfs(&format!("qgroup limit {bytes}"), &[subvolume]).map(drop)
+}
+
+/// Gives a subvolume this size, or the largest one that the disk holds. A size is never lowered.
+///
+/// # Errors
+/// When btrfs fails.
+pub fn enforce(disk: &Disk, subvolume: &Path, size_bytes: u64) -> Result<(), FileError> {
+    let size_bytes = size_bytes.min(disk.claim_bytes());
+    let set = || {
+        let name = subvolume.canonicalize()?.file_name().unwrap_or_default().to_owned();
+        let present = noted_size(disk).filter(|(noted, _)| noted.ends_with(&name));
+        if present.as_ref().is_some_and(|(_, bytes)| *bytes >= size_bytes) {
+            return Ok(());
+        }
+        btrfs("quota enable", &[&disk.top])?;
+        // The waste of existing files is unknown until the next measurement.
+        let is_empty = std::fs::read_dir(subvolume)?.next().is_none();
+        limit_group(subvolume, if is_empty { balance(size_bytes, 0, 0).group_bytes } else { ceiling(size_bytes) })?;
+        write_note(disk, LIMIT, &format!("{} {size_bytes}", name.display()))?.sync_all()?;
+        if present.is_none() { watch(disk) } else { Ok(()) }
+    };
+    set().map_err(file_error("limit the size of", subvolume))
+}
+
+/// Starts the threads of the disks below `claims`, at the agent's start.
+pub fn watch_all(claims: &Path) {
+    if let Err(error) = Disk::all(claims).iter().try_for_each(watch) {
+        tracing::error!(%error, "the quotas of claims are not adjusted");
+    }
+}
+
+/// Starts the thread of a disk that has a claim's subvolume. The thread ends with that subvolume.
+fn watch(disk: &Disk) -> io::Result<()> {
+    let Some((subvolume, _)) = noted_size(disk) else { return Ok(()) };
+    let watcher = QuotaWatcher { disk: disk.clone(), subvolume };
+    std::thread::Builder::new().name("quota".to_owned()).spawn(move || watcher.run()).map(drop)
+}
+
+struct QuotaWatcher {
+    disk: Disk,
+    subvolume: PathBuf,
+}
+
+impl QuotaWatcher {
+    fn run(&self) {
+        while self.subvolume.exists() {
+            if let Err(error) = self.follow()
+                && self.subvolume.exists()
+            {
+                tracing::warn!(path = %self.subvolume.display(), %error, "the quota of a claim is not adjusted");
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn follow(&self) -> io::Result<()> {
+        let group = QuotaGroup::of(&self.disk, &self.subvolume)?;
+        // After a promotion, btrfs counts the existing extents in the background.
+        while btrfs("quota rescan -s", &[&self.disk.top])?.contains("running") {
+            std::thread::sleep(MIN_REST);
+        }
+        let mut files = Usage::default();
+        let mut used_bytes = 0;
+        let mut last_charged_bytes = 0;
+        let mut last_size_bytes = 0;
+        let mut walked_at = Instant::now();
+        while let Some((_, size_bytes)) = noted_size(&self.disk).filter(|(noted, _)| *noted == self.subvolume) {
+            self.disk.make_room(size_bytes);
+            let charged_bytes = group.charged_bytes()?;
+            let change_bytes = charged_bytes.abs_diff(last_charged_bytes);
+            let step_bytes = (size_bytes.saturating_sub(used_bytes) / 8).max(size_bytes / 200);
+            let is_urgent = size_bytes != last_size_bytes || change_bytes > step_bytes;
+            let rest = REST_PER_FILE * u32::try_from(files.inodes).unwrap_or(u32::MAX);
+            if is_urgent && rest > TICK {
+                // Until the next walk through so many files has ended, the change counts as waste.
+                self.adjust(&group, balance(size_bytes, charged_bytes, files.bytes))?;
+            }
+            let rested = walked_at.elapsed();
+            if (is_urgent && rested >= rest) || (change_bytes > 0 && rested >= MIN_REST.max(rest * 10)) {
+                files = measure(&self.subvolume);
+                let next = balance(size_bytes, charged_bytes, files.bytes);
+                self.adjust(&group, next)?;
+                if std::mem::replace(&mut used_bytes, next.used_bytes) != next.used_bytes {
+                    write_note(&self.disk, USED, &used_bytes.to_string())?;
+                }
+                last_charged_bytes = charged_bytes;
+                last_size_bytes = size_bytes;
+                walked_at = Instant::now();
+            }
+            std::thread::sleep(TICK);
+        }
+        Ok(())
+    }
+
+    fn adjust(&self, group: &QuotaGroup, Balance { group_bytes, .. }: Balance) -> io::Result<()> {
+        let is_close = group.read("max_referenced")?.abs_diff(group_bytes) < group_bytes / 400;
+        if is_close { Ok(()) } else { limit_group(&self.subvolume, group_bytes) }
+    }
+}
+
+/// The directory of a subvolume's quota group in sysfs, see btrfs(5).
+struct QuotaGroup(PathBuf);
+
+impl QuotaGroup {
+    fn of(disk: &Disk, subvolume: &Path) -> io::Result<QuotaGroup> {
+        let id = btrfs("inspect-internal rootid", &[subvolume])?;
+        let device = Path::new("devices").join(disk.device()?.file_name().unwrap_or_default());
+        let mut all = std::fs::read_dir("/sys/fs/btrfs")?.flatten().map(|entry| entry.path());
+        let own = all.find(|file_system| file_system.join(&device).exists());
+        let own = own.ok_or_else(|| io::Error::other("/sys/fs/btrfs does not have the disk"))?;
+        Ok(QuotaGroup(own.join(format!("qgroups/0_{}", id.trim()))))
+    }
+
+    fn read(&self, counter: &str) -> io::Result<u64> {
+        std::fs::read_to_string(self.0.join(counter))?.trim().parse().map_err(io::Error::other)
+    }
+
+    /// New data stays in `rsv_data` until the next commit.
+    fn charged_bytes(&self) -> io::Result<u64> {
+        Ok(self.read("rsv_data")?.saturating_add(self.read("referenced")?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use rustix::fs::{FallocateFlags, fallocate};
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn waste_counts_only_beyond_the_room_of_the_disk() {
+        for (case, charged, files, used_bytes, group_bytes) in [
+            ("empty", 0, 0, 0, 125),
+            ("overwritten", 80, 50, 50, 155),
+            ("nearly full", 100, 90, 90, 120),
+            ("full", 130, 100, 100, 130),
+            ("beyond its size", 120, 120, 120, 100),
+            ("too much waste", 195, 40, 95, 200),
+            ("files that share blocks", 30, 300, 30, 125),
+        ] {
+            assert_eq!(balance(100, charged, files), Balance { used_bytes, group_bytes }, "{case}");
+        }
+    }
+
+    /// Unmounts the disk also when the test fails.
+    struct Mounted(Disk);
+
+    impl Drop for Mounted {
+        fn drop(&mut self) {
+            self.0.delete().expect("deleted");
+        }
+    }
+
+    fn until(what: &str, is_reached: impl Fn() -> bool) {
+        let begun = Instant::now();
+        while !is_reached() {
+            assert!(begun.elapsed() < Duration::from_secs(120), "waited in vain for {what}");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    #[test]
+    fn a_database_overwrites_ten_times_its_size_on_a_claim_of_twice_its_size() {
+        const DATA: u64 = 8 * MIB;
+        static PAGE: [u8; 32 << 10] = [7; 32 << 10];
+        let claims = tempfile::tempdir().expect("a directory");
+        let dir = claims.path().join("claim");
+        let Mounted(disk) = &Mounted(Disk::at(claims.path(), "id"));
+        // Earlier releases have made their disks in this way.
+        let live = disk.provide(2 * DATA).and_then(|()| disk.create_subvolume("live")).expect("a disk (needs root)");
+        btrfs("quota enable", &[&disk.top]).and_then(|_| limit_group(&live, 2 * DATA)).expect("limited");
+        std::fs::write(disk.top.join(LIMIT), format!("live {}", 2 * DATA)).expect("noted");
+        disk.link("live", &dir).expect("linked");
+        watch_all(claims.path());
+        let group = QuotaGroup::of(disk, &live).expect("a quota group");
+        let room = || group.read("max_referenced").expect("read").saturating_sub(group.charged_bytes().expect("read"));
+        let quota = || Quota::of_directory(&dir).expect("read").expect("a quota");
+
+        // The first page is never written, and so keeps the whole preallocated extent.
+        let table = File::create(dir.join("table")).expect("created");
+        fallocate(&table, FallocateFlags::empty(), 0, DATA).expect("allocated");
+        let mut offsets: Vec<u64> = (0..DATA).step_by(PAGE.len()).skip(1).collect();
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..14 {
+            disk.delete_subvolume("snapshot").and_then(|()| disk.snapshot(&live, "snapshot", true)).expect("made");
+            until("room for a checkpoint", || room() > DATA / 8 * 7);
+            random.shuffle(&mut offsets);
+            for offset in &offsets[..offsets.len() / 4 * 3] {
+                table.write_all_at(&PAGE, *offset).expect("overwritten");
+            }
+        }
+        disk.sync().expect("synced");
+        assert!(group.charged_bytes().expect("read") > 2 * DATA, "the test has made too little waste");
+        until("the use of the files", || quota() == Quota { used_bytes: DATA, limit_bytes: 2 * DATA });
+
+        let mut log = File::create(dir.join("log")).expect("created");
+        let refusal = (0..2 * DATA).step_by(PAGE.len()).find_map(|_| log.write_all(&PAGE).err());
+        assert_eq!(refusal.map(|error| error.kind()), Some(io::ErrorKind::QuotaExceeded));
+        until("a full claim", || quota().used_bytes > 2 * DATA / 10 * 9 && room() < 2 * MIB);
+
+        assert!(disk.provide(1 << 50).is_err());
+        for size_bytes in [1 << 50, MIB] {
+            enforce(disk, &dir, size_bytes).expect("enforced");
+            assert_eq!(quota().limit_bytes, 2 * DATA);
+        }
+
+        // This file stands for an old snapshot. It takes all that it can get.
+        let ballast = File::create(disk.top.join("ballast")).expect("created");
+        let _ = (0..260).try_for_each(|step| fallocate(&ballast, FallocateFlags::empty(), step * MIB, MIB));
+        disk.sync().expect("synced");
+        until("a larger disk", || disk.claim_bytes() > 2 * DATA && disk.free_bytes().expect("read") >= DATA / 2);
+        assert_eq!(quota().limit_bytes, 2 * DATA);
+    }
+}
