@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant, SystemTime};
 
 use minipod_backup::{Draft, Repository, Saved, Tree};
@@ -18,16 +18,15 @@ use minipod_tree_copy::SyncPoint;
 use tonic::Status;
 
 use super::link::{Link, Output, failed, report};
+use super::pause::ClaimPause;
 use super::places::{Places, rename_new};
-use super::standby::while_frozen;
 use crate::freezer::Freezer;
-use crate::volumes::claims;
+use crate::volumes::backup_snapshot::BackupSnapshot;
 use crate::volumes::disk::Disk;
+use crate::volumes::{claims, quota};
 
-/// The snapshots for backups have this prefix, and then the time in milliseconds.
-const SNAPSHOT_PREFIX: &str = "backup-";
-/// A snapshot of this age is left over from an agent that has died.
-const ABANDONED_MS: i64 = 24 * 3_600_000;
+const PAUSE_ADVICE: &str = "while the changed files are copied: raise spec.maxPauseSeconds, or use a class with a \
+                            standby copy, whose backups need no pause";
 
 /// One backup of claims that belong together.
 pub(super) struct Job<'a> {
@@ -48,26 +47,12 @@ enum Prepared {
 /// A claim as of the instant.
 enum Captured {
     Directory(Box<minipod_backup::Instant>),
-    Disk(Snapshot),
+    Disk(SyncPoint, BackupSnapshot),
 }
 
-/// A snapshot that is deleted when this is dropped.
-struct Snapshot {
-    disk: Disk,
-    name: String,
-    sync: SyncPoint,
-}
-
-impl Drop for Snapshot {
-    fn drop(&mut self) {
-        if let Err(error) = self.disk.delete_subvolume(&self.name) {
-            tracing::warn!(error = crate::report::chain(&error), "the snapshot for a backup stays");
-        }
-    }
-}
-
-fn now_ms() -> i64 {
-    Time::from(SystemTime::now()).unix_ms()
+/// A later attempt does not help if the cause lies in the claim's own files.
+fn not_saved(error: minipod_backup::Error) -> Status {
+    if error.is_about_volume() { Status::failed_precondition(crate::report::chain(&error)) } else { failed(error) }
 }
 
 fn open(input: Reader, output: Output, password: &Password) -> Result<Repository, Status> {
@@ -77,34 +62,41 @@ fn open(input: Reader, output: Output, password: &Password) -> Result<Repository
 
 impl Job<'_> {
     pub fn save(&self, sources: &[BackupSource], password: &Password, link: Link) -> Result<(), Status> {
-        let Link { input, output, progress, .. } = link;
+        let Link { input, output, progress, stop, .. } = link;
         let repository = open(input, output.clone(), password)?;
         let dirs = sources.iter().map(|source| self.places.existing(&source.claim)).collect::<Result<Vec<_>, _>>()?;
         let mut prepared = Vec::new();
         for (source, dir) in sources.iter().zip(&dirs) {
-            prepared.push(self.prepare(&repository, source, dir, &progress)?);
+            prepared.push(self.prepare(&repository, source, dir, &progress, &stop)?);
         }
         let (time_ms, captured) = self.capture(prepared, &dirs)?;
         let mut snapshots = Vec::new();
         for (source, captured) in sources.iter().zip(captured) {
             let saved = match captured {
-                // The first pass has counted these bytes.
-                Captured::Directory(instant) => repository.save_instant(*instant, Arc::default()),
-                Captured::Disk(snapshot) => {
-                    let tree = self.tree(source, snapshot.disk.top.join(&snapshot.name), snapshot.sync);
-                    let draft = repository.save_tree(&tree, source.parent.as_deref(), progress.clone());
-                    draft.map(|draft| draft.saved().clone())
+                Captured::Directory(instant) => repository.save_instant(*instant, progress.clone()),
+                Captured::Disk(sync, snapshot) => {
+                    let tree = self.tree(source, snapshot.path(), sync, &stop);
+                    repository.save_still(&tree, source.parent.as_deref(), progress.clone())
                 }
             };
-            let Saved { snapshot, bytes, files, .. } = saved.map_err(failed)?;
-            snapshots.push(SavedClaim { snapshot, bytes, files });
+            let Saved { snapshot, bytes, files, disk_bytes, .. } = saved.map_err(not_saved)?;
+            snapshots.push(SavedClaim { snapshot, bytes, files, disk_bytes: Some(disk_bytes) });
         }
         report(&output, &Report::Saved { time_ms, snapshots })
     }
 
-    fn tree(&self, source: &BackupSource, root: PathBuf, sync: SyncPoint) -> Tree {
+    fn tree(&self, source: &BackupSource, root: PathBuf, sync: SyncPoint, stop: &Arc<AtomicBool>) -> Tree {
         let claim = source.claim.name.clone();
-        Tree { root, claim, backup: self.name.clone(), host: self.node.to_owned(), scratch: self.places.claims(), sync }
+        Tree {
+            root,
+            claim,
+            backup: self.name.clone(),
+            host: self.node.to_owned(),
+            scratch: self.places.claims(),
+            sync,
+            exclude: source.exclude.clone(),
+            stop: stop.clone(),
+        }
     }
 
     fn prepare(
@@ -113,52 +105,39 @@ impl Job<'_> {
         source: &BackupSource,
         dir: &Path,
         progress: &Arc<AtomicU64>,
+        stop: &Arc<AtomicBool>,
     ) -> Result<Prepared, Status> {
         let Some(disk) = Disk::of_directory(dir) else {
-            let tree = self.tree(source, dir.to_owned(), SyncPoint::make(dir).map_err(failed)?);
-            let draft = repository.save_tree(&tree, source.parent.as_deref(), progress.clone()).map_err(failed)?;
+            let tree = self.tree(source, dir.to_owned(), SyncPoint::make(dir).map_err(failed)?, stop);
+            let draft = repository.save_tree(&tree, source.parent.as_deref(), progress.clone()).map_err(not_saved)?;
             return Ok(Prepared::Directory(Box::new(draft)));
         };
-        for name in disk.subvolumes(SNAPSHOT_PREFIX) {
-            if name[SNAPSHOT_PREFIX.len()..].parse().is_ok_and(|made_ms: i64| made_ms + ABANDONED_MS < now_ms()) {
-                disk.delete_subvolume(&name).map_err(failed)?;
-            }
-        }
+        BackupSnapshot::sweep(&disk);
         Ok(Prepared::Disk(disk))
     }
 
     /// Captures all claims as of one instant. Returns its time too.
     fn capture(&self, prepared: Vec<Prepared>, dirs: &[PathBuf]) -> Result<(i64, Vec<Captured>), Status> {
-        let needs_freeze = !matches!(prepared[..], [Prepared::Disk(_)]);
-        let capture_all = || {
-            let time_ms = now_ms();
-            let deadline = Instant::now() + self.max_pause;
-            let capture = |(prepared, dir): (Prepared, &PathBuf)| match prepared {
-                Prepared::Directory(draft) => match draft.capture(deadline) {
-                    Ok(instant) => Ok(Captured::Directory(Box::new(instant))),
-                    Err(_) if Instant::now() >= deadline => Err(self.too_slow()),
-                    Err(error) => Err(failed(error)),
-                },
-                Prepared::Disk(disk) => {
-                    let snapshot =
-                        Snapshot { disk, name: format!("{SNAPSHOT_PREFIX}{time_ms}"), sync: SyncPoint::now() };
-                    snapshot.disk.snapshot(dir, &snapshot.name, true).map_err(failed)?;
-                    Ok(Captured::Disk(snapshot))
-                }
-            };
-            Ok((time_ms, prepared.into_iter().zip(dirs).map(capture).collect::<Result<_, _>>()?))
-        };
-        let dirs: Vec<&Path> = dirs.iter().map(PathBuf::as_path).collect();
-        if needs_freeze { while_frozen(self.places, self.freezer, &dirs, capture_all) } else { capture_all() }
+        if let [Prepared::Disk(_)] = prepared[..] {
+            return capture_all(prepared, dirs, Instant::now() + self.max_pause);
+        }
+        let pause =
+            ClaimPause { places: self.places, freezer: self.freezer, limit: self.max_pause, advice: PAUSE_ADVICE };
+        let paths: Vec<&Path> = dirs.iter().map(PathBuf::as_path).collect();
+        pause.run(&paths, |deadline| capture_all(prepared, dirs, deadline))
     }
+}
 
-    fn too_slow(&self) -> Status {
-        Status::failed_precondition(format!(
-            "the pods would be frozen for more than {} s while the changed files are copied: raise \
-             spec.maxPauseSeconds, or use a class with a standby copy, whose backups need no pause",
-            self.max_pause.as_secs()
-        ))
+fn capture_all(prepared: Vec<Prepared>, dirs: &[PathBuf], deadline: Instant) -> Result<(i64, Vec<Captured>), Status> {
+    let time_ms = Time::from(SystemTime::now()).unix_ms();
+    let mut captured = Vec::new();
+    for (prepared, dir) in prepared.into_iter().zip(dirs) {
+        captured.push(match prepared {
+            Prepared::Directory(draft) => Captured::Directory(Box::new(draft.capture(deadline).map_err(not_saved)?)),
+            Prepared::Disk(disk) => Captured::Disk(SyncPoint::now(), BackupSnapshot::make(disk, dir).map_err(failed)?),
+        });
     }
+    Ok((time_ms, captured))
 }
 
 /// The place of a claim in a backup.
@@ -170,7 +149,7 @@ pub(super) struct Origin {
 }
 
 pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Link) -> Result<(), Status> {
-    let Link { input, output, mut orders, progress } = link;
+    let Link { input, output, mut orders, progress, .. } = link;
     let repository = open(input, output.clone(), &from.password)?;
     let partial = places.partial(claim)?;
     let disk = places.partial_disk(claim)?;
@@ -183,7 +162,7 @@ pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Li
     let restored = repository.restore_tree(&from.snapshot, &from.source, &into.map_err(failed)?, progress);
     if let Err(error) = restored {
         discard()?;
-        let advice = "if the repository is damaged, restic check --read-data shows it";
+        let advice = "if the repository is damaged, minictl backup verify shows it";
         return Err(Status::internal(format!("{} ({advice})", crate::report::chain(&error))));
     }
     report(&output, &Report::Passed { sent_bytes: 0 })?;
@@ -192,7 +171,7 @@ pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Li
     let sealed = match claim.disk_bytes {
         Some(size) => {
             let own = places.standby_disk(&next)?;
-            let named = disk.rename(&own).and_then(|()| own.limit(&own.top.join(claims::LIVE), size));
+            let named = disk.rename(&own).and_then(|()| quota::enforce(&own, &own.top.join(claims::LIVE), size));
             named.and_then(|()| own.link(claims::LIVE, &dir))
         }
         None => rename_new(&partial, &dir),

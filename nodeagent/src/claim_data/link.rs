@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use minipod_component_base::blocking_pipe::{Reader, Writer, closed};
 use minipod_proto::claim_work::{self, FRAME_BYTES, Order, Report};
@@ -28,6 +28,8 @@ pub struct Link {
     pub(super) orders: Orders,
     /// The bytes that are done. The tunnel's task reports each change.
     pub(super) progress: Arc<AtomicU64>,
+    /// Set when the tunnel is gone.
+    pub(super) stop: Arc<AtomicBool>,
 }
 
 /// Takes the frames from the API server. If it is dropped, the work's next read fails.
@@ -39,6 +41,13 @@ pub struct Feed {
     pub orders: mpsc::Sender<Order>,
     /// The same counter as in the [`Link`].
     pub progress: Arc<AtomicU64>,
+    stop: Arc<AtomicBool>,
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
 }
 
 pub(super) type Output = Writer<TunnelFrame>;
@@ -54,8 +63,9 @@ pub fn pair(frames: mpsc::Sender<TunnelFrame>) -> (Feed, Link) {
     let progress = Arc::<AtomicU64>::default();
     let wrap = |piece| TunnelFrame { frame: Some(Frame::Data(piece)) };
     let output = Writer { messages: frames, wrap, piece_bytes: FRAME_BYTES };
-    let link = Link { input: Reader::new(pieces), output, orders: Orders(ordered), progress: progress.clone() };
-    (Feed { data, orders, progress }, link)
+    let stop = Arc::<AtomicBool>::default();
+    let feed = Feed { data, orders, progress: progress.clone(), stop: stop.clone() };
+    (feed, Link { input: Reader::new(pieces), output, orders: Orders(ordered), progress, stop })
 }
 
 /// The answer for a failed operation of this node.

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use minipod_podshim::file_error::{FileError, file_error};
 use minipod_proto::claim_work::{CopyName, FRAME_BYTES, Report};
@@ -12,11 +12,16 @@ use minipod_proto::v1::Time;
 use tonic::Status;
 
 use super::link::{Link, failed, report};
+use super::pause::ClaimPause;
 use super::places::{Places, live_name};
 use crate::freezer::Freezer;
+use crate::volumes::backup_snapshot::BackupSnapshot;
 use crate::volumes::disk::{self, Disk};
+use crate::volumes::quota;
 
 const PREFIX: &str = "snap-";
+/// The longest freeze for the snapshots of several claims. It usually takes a fraction of a second.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 fn name_of(number: u64) -> String {
     format!("{PREFIX}{number}")
@@ -42,6 +47,12 @@ fn kept(complete: &[u64], recorded: u64) -> Vec<u64> {
     complete.iter().copied().filter(|number| *number == recorded || Some(number) == complete.last()).collect()
 }
 
+/// Numbers only rise, also after the clock was ahead. The step then varies, because equal numbers of two claims stand
+/// for one instant.
+fn next_number(highest: u64, now_ms: u64) -> u64 {
+    if now_ms > highest { now_ms } else { highest + 1 + now_ms % 1_000 }
+}
+
 fn prune(disk: &Disk, recorded: u64) -> Result<(), FileError> {
     let kept = kept(&complete(disk), recorded);
     for number in numbers(disk).into_iter().filter(|number| !kept.contains(number)) {
@@ -60,18 +71,21 @@ pub(super) fn disk_of(dir: &Path) -> Result<Disk, Status> {
 
 /// Makes snapshots of all claims as of one instant. Returns their number.
 pub(super) fn snapshot(places: &Places, freezer: &Freezer, claims: &[CopyName], recorded: u64) -> Result<u64, Status> {
-    let mut number = u64::try_from(Time::from(SystemTime::now()).unix_ms()).unwrap_or(0).max(recorded + 1);
+    let mut highest = recorded;
     let mut sources = Vec::new();
     for claim in claims {
         let dir = places.existing(claim)?;
         let disk = disk_of(&dir)?;
+        // The other node may also have a snapshot whose mark a power cut has taken here.
+        highest = numbers(&disk).into_iter().fold(highest, u64::max);
         prune(&disk, recorded).map_err(failed)?;
-        // The user may have raised the claim's size.
+        BackupSnapshot::sweep(&disk);
+        // An API server of an earlier release raises a claim's size in this way.
         let size = claim.disk_bytes.unwrap_or_default();
-        disk.provide(size).and_then(|()| disk.limit(&dir, size)).map_err(failed)?;
-        number = number.max(numbers(&disk).last().map_or(0, |last| last + 1));
+        disk.provide_or_keep(size).and_then(|()| quota::enforce(&disk, &dir, size)).map_err(failed)?;
         sources.push((dir, disk));
     }
+    let number = next_number(highest, u64::try_from(Time::from(SystemTime::now()).unix_ms()).unwrap_or(0));
     let dirs: Vec<&Path> = sources.iter().map(|(dir, _)| dir.as_path()).collect();
     let make = || sources.iter().try_for_each(|(dir, disk)| disk.snapshot(dir, &name_of(number), true).map(drop));
     if let [_] = sources[..] {
@@ -79,7 +93,8 @@ pub(super) fn snapshot(places: &Places, freezer: &Freezer, claims: &[CopyName], 
     } else {
         // After a sync the snapshots have little to write, so the pause is short.
         sources.iter().try_for_each(|(_, disk)| disk.sync()).map_err(failed)?;
-        while_frozen(places, freezer, &dirs, || make().map_err(failed))?;
+        let advice = "while the snapshots are made: the node's disk is too slow";
+        ClaimPause { places, freezer, limit: MAX_PAUSE, advice }.run(&dirs, |_| make().map_err(failed))?;
     }
     for (_, disk) in &sources {
         let mark = mark_of(disk, number);
@@ -88,26 +103,12 @@ pub(super) fn snapshot(places: &Places, freezer: &Freezer, claims: &[CopyName], 
     Ok(number)
 }
 
-/// Does `work` while no process of any pod can change these directories.
-pub(super) fn while_frozen<T>(
-    places: &Places,
-    freezer: &Freezer,
-    dirs: &[&Path],
-    work: impl FnOnce() -> Result<T, Status>,
-) -> Result<T, Status> {
-    let users = || {
-        let mut uids: Vec<String> = dirs.iter().flat_map(|dir| places.users(dir)).collect();
-        uids.sort();
-        uids.dedup();
-        uids
-    };
-    let before = users();
-    let frozen = (!before.is_empty()).then(|| freezer.freeze(&before)).transpose().map_err(failed)?;
-    let result = work()?;
-    if frozen.is_some_and(|frozen| !frozen.is_intact()) || users().iter().any(|uid| !before.contains(uid)) {
-        return Err(Status::unavailable("a process has started while the claims' pods were frozen"));
-    }
-    Ok(result)
+/// Lets the disk of a claim grow, and enforces the new size.
+pub(super) fn grow(places: &Places, claim: &CopyName) -> Result<(), Status> {
+    let dir = places.existing(claim)?;
+    let disk = disk_of(&dir)?;
+    let size = claim.disk_bytes.unwrap_or_default();
+    disk.provide(size).and_then(|()| quota::enforce(&disk, &dir, size)).map_err(failed)
 }
 
 pub(super) fn send(places: &Places, claim: &CopyName, number: u64, bases: &[u64], link: Link) -> Result<(), Status> {
@@ -138,7 +139,11 @@ pub(super) fn receive(places: &Places, claim: &CopyName, number: u64, recorded: 
     let Link { mut input, output, .. } = link;
     places.check_epoch(claim)?;
     let disk = places.standby_disk(claim)?;
-    disk.provide(claim.disk_bytes.unwrap_or_default()).and_then(|()| prune(&disk, recorded)).map_err(failed)?;
+    let size = claim.disk_bytes.unwrap_or_default();
+    disk.provide_or_keep(size).map_err(failed)?;
+    // Before the prune, the disk is still as full as the last round has left it.
+    disk.make_room(size);
+    prune(&disk, recorded).map_err(failed)?;
     report(&output, &Report::Snapshots(complete(&disk)))?;
     let mut command = Command::new("btrfs");
     // With --chroot, no path in another node's stream leads out of the disk.
@@ -169,6 +174,13 @@ fn with_child(command: &mut Command, transfer: impl FnOnce(&mut Child) -> io::Re
     transferred.map_err(failed)
 }
 
+/// The newest complete snapshot that the standby disks of all these claims have.
+pub(super) fn newest_common(places: &Places, claims: &[CopyName]) -> Result<Option<u64>, Status> {
+    let disks = claims.iter().map(|claim| places.standby_disk(claim)).collect::<Result<Vec<_>, _>>()?;
+    let lists: Vec<Vec<u64>> = disks.iter().map(complete).collect();
+    Ok(lists.iter().flatten().copied().filter(|number| lists.iter().all(|list| list.contains(number))).max())
+}
+
 /// Makes a received snapshot the claim's directory in `next_epoch`. Returns that directory.
 pub(super) fn promote(places: &Places, claim: &CopyName, number: u64, next_epoch: u64) -> Result<PathBuf, Status> {
     let disk = places.standby_disk(claim)?;
@@ -178,7 +190,9 @@ pub(super) fn promote(places: &Places, claim: &CopyName, number: u64, next_epoch
     let dir = places.directory(&claim.at(next_epoch))?;
     let name = live_name(next_epoch);
     let live = disk.snapshot(&disk.top.join(name_of(number)), &name, false).map_err(failed)?;
-    disk.limit(&live, claim.disk_bytes.unwrap_or_default()).and_then(|()| disk.link(&name, &dir)).map_err(failed)?;
+    quota::enforce(&disk, &live, claim.disk_bytes.unwrap_or_default())
+        .and_then(|()| disk.link(&name, &dir))
+        .map_err(failed)?;
     Ok(dir)
 }
 
@@ -191,5 +205,12 @@ mod tests {
         assert_eq!(kept(&[3, 5, 7, 9], 5), [5, 9]);
         assert_eq!(kept(&[3, 5], 5), [5]);
         assert_eq!(kept(&[3], 0), [3], "a copy that is not recorded yet");
+    }
+
+    #[test]
+    fn snapshot_numbers_rise_after_the_clock_was_ahead() {
+        assert_eq!(next_number(5_000, 7_000), 7_000);
+        let [one, other] = [7_000, 7_020].map(|now_ms| next_number(90_000, now_ms));
+        assert!(one > 90_000 && other > 90_000 && one != other);
     }
 }

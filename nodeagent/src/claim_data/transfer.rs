@@ -13,7 +13,7 @@ use super::link::{Link, failed, report};
 use super::places::{Places, rename_new};
 
 pub(super) fn send(places: &Places, claim: &CopyName, link: Link) -> Result<(), Status> {
-    let Link { input, output, mut orders, progress } = link;
+    let Link { input, output, mut orders, progress, .. } = link;
     let dir = places.existing(claim)?;
     let mut sender = Sender::start(&dir, &places.scratch(), input, output.clone()).map_err(failed)?;
     while let Order::Pass { is_last } = orders.next().map_err(failed)? {

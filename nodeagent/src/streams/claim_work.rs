@@ -14,12 +14,21 @@ use tonic::{Status, Streaming};
 use super::tunnel::{Tunnel, frame};
 use crate::claim_data::ClaimData;
 use crate::claim_data::link::{self, Feed};
+use crate::pod::images::Images;
 
 /// Pause between two reports of the progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 
-pub(super) async fn serve(tunnel: &mut Tunnel, data: &Arc<ClaimData>, work: &[u8]) -> Result<(), Status> {
+pub(super) async fn serve(
+    tunnel: &mut Tunnel,
+    data: &Arc<ClaimData>,
+    images: &Images,
+    work: &[u8],
+) -> Result<(), Status> {
     let work: Work = claim_work::decode(work)?;
+    if let Work::ProvideImage(wanted) = &work {
+        return super::images::provide(images, tunnel, wanted).await;
+    }
     let (feed, link) = link::pair(tunnel.sender.clone());
     let progress = feed.progress.clone();
     let (done, outcome) = oneshot::channel();

@@ -4,6 +4,8 @@
 //! With cgroup version 1, a pod has no cgroup in the hierarchy `freezer`, because that would slow every start. It gets
 //! one while it is frozen.
 
+mod pause;
+
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,6 +14,8 @@ use std::time::{Duration, Instant};
 
 use minipod_podshim::cgroup::{Cgroups, thaw::V1_FREEZER};
 use minipod_podshim::file_error::{FileError, file_error};
+
+pub use self::pause::PauseError;
 
 /// A process stops when it leaves the kernel. One that waits for a dead file server never does.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +30,8 @@ pub struct Freezer {
     cgroup_root: String,
     /// By the pod's uid.
     pods: Arc<Mutex<HashMap<String, PodFreeze>>>,
+    /// The uids of the pods that are in a pause.
+    paused: Arc<Mutex<HashSet<String>>>,
 }
 
 #[derive(Debug)]
@@ -55,7 +61,7 @@ impl Freezer {
     /// `cgroup_root` is the name of the cgroup of all pods.
     #[must_use]
     pub fn new(cgroup_root: &str) -> Self {
-        Self { cgroup_root: cgroup_root.to_owned(), pods: Arc::default() }
+        Self { cgroup_root: cgroup_root.to_owned(), pods: Arc::default(), paused: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, PodFreeze>> {
@@ -223,52 +229,71 @@ fn members(cgroup: &Path) -> impl Iterator<Item = u32> + use<> {
 
 #[cfg(test)]
 mod tests {
-    use std::process::{Command, Stdio};
+    use std::process::{Child, Command, Stdio};
 
     use minipod_podshim::protocol::Limits;
 
     use super::*;
 
-    #[test]
-    fn a_pod_writes_nothing_until_its_last_holder_or_the_next_agent_thaws_it() {
-        let root = format!("minipod-freezer-{}", std::process::id());
-        let cgroups = Cgroups::detect().expect("cgroups");
-        let container = cgroups.pod(&root, "pod").child("main.0");
-        container.create(&Limits::default()).expect("a cgroup (needs root)");
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        let mut writer = Command::new("sh");
-        writer.args(["-c", "while echo; do :; done"]).stdout(file.reopen().expect("opened")).stdin(Stdio::null());
-        let mut writer = writer.spawn().expect("a shell");
-        for (_, dir) in container.directories() {
-            std::fs::write(dir.join("cgroup.procs"), writer.id().to_string()).expect("joined");
+    pub const SHORT: Duration = Duration::from_millis(200);
+    pub const LONG: Duration = Duration::from_secs(30);
+
+    /// A pod with one process, which appends to a file all the time.
+    pub struct WritingPod {
+        pub freezer: Freezer,
+        pub uids: [String; 1],
+        file: tempfile::NamedTempFile,
+        writer: Child,
+    }
+
+    impl WritingPod {
+        pub fn start(test: &str) -> WritingPod {
+            let root = format!("minipod-freezer-{test}-{}", std::process::id());
+            let container = Cgroups::detect().expect("cgroups").pod(&root, "pod").child("main.0");
+            container.create(&Limits::default()).expect("a cgroup (needs root)");
+            let file = tempfile::NamedTempFile::new().expect("a file");
+            let mut writer = Command::new("sh");
+            writer.args(["-c", "while echo; do :; done"]).stdout(file.reopen().expect("opened")).stdin(Stdio::null());
+            let writer = writer.spawn().expect("a shell");
+            for (_, dir) in container.directories() {
+                std::fs::write(dir.join("cgroup.procs"), writer.id().to_string()).expect("joined");
+            }
+            WritingPod { freezer: Freezer::new(&root), uids: ["pod".to_owned()], file, writer }
         }
-        let size = || file.as_file().metadata().expect("a size").len();
-        let grows_within = |time: Duration| {
+
+        pub fn writes_within(&self, time: Duration) -> bool {
+            let size = || self.file.as_file().metadata().expect("a size").len();
             let before = size();
             let begun = Instant::now();
             while size() == before && begun.elapsed() < time {
                 std::thread::sleep(Duration::from_millis(5));
             }
             size() != before
-        };
-        let [short, long] = [200, 30_000].map(Duration::from_millis);
+        }
+    }
 
-        let freezer = Freezer::new(&root);
-        let uids = ["pod".to_owned()];
-        let mut seen = vec![grows_within(long)];
-        let first = freezer.freeze(&uids).expect("frozen");
-        let second = freezer.freeze(&uids).expect("frozen twice");
+    impl Drop for WritingPod {
+        fn drop(&mut self) {
+            self.freezer.thaw_all();
+            self.writer.kill().and_then(|()| self.writer.wait()).expect("ended");
+            Cgroups::detect().expect("cgroups").root(&self.freezer.cgroup_root).remove_when_empty().expect("removed");
+        }
+    }
+
+    #[test]
+    fn a_pod_writes_nothing_until_its_last_holder_or_the_next_agent_thaws_it() {
+        let pod = WritingPod::start("holders");
+        let WritingPod { freezer, uids, .. } = &pod;
+        assert!(pod.writes_within(LONG));
+        let first = freezer.freeze(uids).expect("frozen");
+        let second = freezer.freeze(uids).expect("frozen twice");
         drop(first);
-        seen.push(grows_within(short) || !second.is_intact() || !freezer.has_disturbed("pod"));
+        assert!(!pod.writes_within(SHORT) && second.is_intact() && freezer.has_disturbed("pod"));
         drop(second);
-        seen.push(grows_within(long));
-        std::mem::forget(freezer.freeze(&uids).expect("frozen by an agent that dies"));
-        seen.push(grows_within(short));
-        Freezer::new(&root).thaw_all();
-        seen.push(grows_within(long));
-
-        writer.kill().and_then(|()| writer.wait()).expect("ended");
-        cgroups.root(&root).remove_when_empty().expect("removed");
-        assert_eq!(seen, [true, false, true, false, true]);
+        assert!(pod.writes_within(LONG));
+        std::mem::forget(freezer.freeze(uids).expect("frozen by an agent that dies"));
+        assert!(!pod.writes_within(SHORT));
+        Freezer::new(&freezer.cgroup_root).thaw_all();
+        assert!(pod.writes_within(LONG));
     }
 }

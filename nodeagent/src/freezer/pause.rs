@@ -1,0 +1,178 @@
+//! A *pause* is a freeze that ends whatever happens to the agent. A *guard*, which is a process of its own, thaws the
+//! pods when the agent dies or the time is over. A pod's supervisor cannot do that, because it may be of an earlier
+//! release. systemd leaves the guard running, as it does the supervisors.
+
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use minipod_podshim::cgroup::Cgroups;
+use minipod_podshim::file_error::FileError;
+
+use super::{Freezer, Hierarchy};
+
+/// The arguments are the seconds, the word that thaws, and the files. A line of input dismisses the guard, and only
+/// then is its exit code 0. A shell starts faster than the agent's program, and needs less memory.
+const GUARD: &str = r#"trap '' HUP INT TERM
+timeout -s KILL "$1" /bin/sh -c 'read -r line' && exit 0
+word=$2
+shift 2
+for file; do echo "$word" > "$file"; done
+exit 1"#;
+/// Pause between two looks at the pause of another caller.
+const TURN_POLL: Duration = Duration::from_millis(10);
+
+/// Why the pods have not stood still for a whole work.
+#[derive(Debug, thiserror::Error)]
+pub enum PauseError {
+    /// The work has taken too long.
+    #[error("the time for which the pods may be frozen is over")]
+    Exceeded,
+    /// A process has started, or something has thawed the pods.
+    #[error("a process has run while the claims' pods were frozen")]
+    Broken,
+    /// Another pause has not ended within the time limit.
+    #[error("the claims' pods are frozen for another backup or standby copy")]
+    Busy,
+    /// The guard or its thread cannot start.
+    #[error("start the guard of a freeze, which needs /bin/sh and timeout")]
+    Guard(#[from] io::Error),
+    /// The pods cannot be frozen.
+    #[error(transparent)]
+    Freeze(#[from] FileError),
+}
+
+/// The right to pause some pods. With two pauses of one pod, the guard of one could thaw it unseen by the other.
+struct PauseTurn<'a> {
+    freezer: &'a Freezer,
+    uids: &'a [String],
+}
+
+impl Drop for PauseTurn<'_> {
+    fn drop(&mut self) {
+        self.freezer.paused.lock().unwrap_or_else(PoisonError::into_inner).retain(|uid| !self.uids.contains(uid));
+    }
+}
+
+impl Freezer {
+    /// Does `work` while pods are frozen. They run again after `limit`, rounded up to seconds, also if `work` hangs.
+    /// `work` gets that deadline.
+    ///
+    /// # Errors
+    /// When a process of the pods may have run during the work.
+    pub fn pause<T>(&self, uids: &[String], limit: Duration, work: impl FnOnce(Instant) -> T) -> Result<T, PauseError> {
+        let hierarchy = Hierarchy::find(&self.cgroup_root)?;
+        let turn = self.turn(uids, limit)?;
+        let deadline = Instant::now() + limit;
+        let mut guard = start_guard(&hierarchy, uids, limit)?;
+        let mut dismissal = guard.stdin.take().ok_or(PauseError::Broken)?;
+        let frozen = Mutex::new(Some(self.freeze(uids).inspect_err(|_| {
+            let _ = dismissal.write_all(b"\n");
+            let _ = guard.wait();
+        })?));
+        let take_frozen = || frozen.lock().unwrap_or_else(PoisonError::into_inner).take();
+        std::thread::scope(|scope| {
+            let waiter = std::thread::Builder::new().name("pause".to_owned()).spawn_scoped(scope, || {
+                let is_dismissed = guard.wait().is_ok_and(|status| status.success());
+                if !is_dismissed {
+                    drop(take_frozen());
+                    self.freeze_sleepers_again(&hierarchy, uids);
+                }
+                drop(turn);
+                is_dismissed
+            })?;
+            let result = work(deadline);
+            // The pods thaw here. The guard must stay until then.
+            let is_intact = take_frozen().is_some_and(|frozen| frozen.is_intact());
+            let _ = dismissal.write_all(b"\n");
+            match waiter.join() {
+                Ok(true) if is_intact => Ok(result),
+                _ if Instant::now() >= deadline => Err(PauseError::Exceeded),
+                _ => Err(PauseError::Broken),
+            }
+        })
+    }
+
+    fn turn<'a>(&'a self, uids: &'a [String], patience: Duration) -> Result<PauseTurn<'a>, PauseError> {
+        let begun = Instant::now();
+        loop {
+            let mut paused = self.paused.lock().unwrap_or_else(PoisonError::into_inner);
+            if !uids.iter().any(|uid| paused.contains(uid)) {
+                paused.extend(uids.iter().cloned());
+                return Ok(PauseTurn { freezer: self, uids });
+            }
+            drop(paused);
+            if begun.elapsed() > patience {
+                return Err(PauseError::Busy);
+            }
+            std::thread::sleep(TURN_POLL);
+        }
+    }
+
+    /// A guard also thaws the pods that sleep.
+    fn freeze_sleepers_again(&self, hierarchy: &Hierarchy, uids: &[String]) {
+        let pods = self.lock();
+        for uid in uids.iter().filter(|uid| pods.get(*uid).is_some_and(|pod| pod.holders > 0)) {
+            // An error means that the pod has ended.
+            let _ = hierarchy.freeze(uid);
+        }
+    }
+}
+
+fn start_guard(hierarchy: &Hierarchy, uids: &[String], limit: Duration) -> io::Result<Child> {
+    let (file, word) = match hierarchy.cgroups {
+        Cgroups::V1(_) => ("freezer.state", "THAWED"),
+        Cgroups::V2(_) => ("cgroup.freeze", "0"),
+    };
+    // For timeout, 0 means no limit.
+    let seconds = limit.as_millis().div_ceil(1_000).max(1).to_string();
+    let mut guard = Command::new("/bin/sh");
+    guard.args(["-c", GUARD, "freeze-guard", &seconds, word]);
+    guard.args(uids.iter().map(|uid| hierarchy.pods.join(uid).join(file)));
+    // Ctrl-Z stops the agent's whole process group.
+    guard.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::freezer::tests::{LONG, SHORT, WritingPod};
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    #[test]
+    fn a_guard_thaws_the_pod_of_a_dead_or_stopped_agent() {
+        let pod = WritingPod::start("guard");
+        for is_dead in [true, false] {
+            let frozen = pod.freezer.freeze(&pod.uids).expect("frozen");
+            let limit = if is_dead { HOUR } else { Duration::ZERO };
+            let mut guard = start_guard(&frozen.hierarchy, &pod.uids, limit).expect("a guard");
+            let _pipe = guard.stdin.take().filter(|_| !is_dead);
+            assert!(pod.writes_within(LONG) && !guard.wait().expect("ended").success());
+        }
+    }
+
+    #[test]
+    fn a_pause_ends_while_its_work_hangs_and_then_fails() {
+        let pod = WritingPod::start("pause");
+        let WritingPod { freezer, uids, .. } = &pod;
+        let both = freezer.pause(uids, HOUR, |_| (freezer.pause(uids, SHORT, drop), pod.writes_within(SHORT)));
+        assert!(matches!(both, Ok((Err(PauseError::Busy), false))), "{both:?}");
+
+        let mut later_freeze = None;
+        let hung = freezer.pause(uids, SHORT, |_| {
+            assert!(pod.writes_within(LONG));
+            freezer.pause(uids, HOUR, drop).expect("the hanging work blocks no other");
+            later_freeze = Some(freezer.freeze(uids).expect("the pod falls asleep"));
+        });
+        assert!(matches!(hung, Err(PauseError::Exceeded)), "{hung:?}");
+
+        let hung = freezer.pause(uids, SHORT, |_| drop(freezer.turn(uids, HOUR)));
+        assert!(matches!(hung, Err(PauseError::Exceeded)), "{hung:?}");
+        assert!((0..100).any(|_| !pod.writes_within(SHORT) && later_freeze.iter().all(|sleep| sleep.is_intact())));
+        drop(later_freeze);
+        assert!(pod.writes_within(LONG));
+    }
+}
