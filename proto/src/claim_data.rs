@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Resource, claims,
     problem::Problem,
+    quantity::Quantity,
     v1::{MicroTime, PersistentVolumeClaim, Time},
 };
 
@@ -21,6 +22,8 @@ pub const ANNOTATION: &str = "minipod.dev/data";
 pub const AWAIT_RESTORE: &str = "minipod.dev/await-restore";
 /// The reason in the condition `DisruptionTarget` of a pod that ends so that its data can move or be restored.
 pub const EVICTION_REASON: &str = "ClaimDataChange";
+/// The condition of a claim whose disk cannot get the requested size.
+pub const RESIZE_ERROR: &str = "NodeResizeError";
 /// A node keeps a replaced or partial copy for this long.
 pub const KEEP_SECONDS: i64 = 24 * 3600;
 
@@ -46,9 +49,19 @@ pub struct DataRecord {
     /// The uid of the VolumeMove or VolumeRestore that has made the present epoch.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub changed_by: String,
+    /// The uid of the last VolumeRestore that has replaced data. An undo takes all claims with the same one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub restored_by: String,
+    /// The epoch of the spare copy with that data. Each attempt of an undo adds an epoch to which it may rename the
+    /// copy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub undo_epochs: Vec<u64>,
     /// The messages about the writes that promotions have lost. Each stays until the store has its event.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub untold_losses: Vec<String>,
+    /// The size that the disk of a claim with a standby copy enforces; `None` until its node has reported it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_bytes: Option<u64>,
     /// The newest complete standby copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standby: Option<Standby>,
@@ -64,6 +77,9 @@ pub struct DataRecord {
     /// The newest complete backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<LastBackup>,
+    /// Why the last attempt has not saved the claim, or why its newest backup cannot be restored.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub backup_problem: String,
 }
 
 /// The parameters of a StorageClass with the provisioner [`claims::PROVISIONER`].
@@ -138,6 +154,10 @@ pub struct Spare {
     /// The path to which the node has renamed a copy that was the claim's directory; empty before that.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
+    /// Whether a restore has replaced the copy, and not a move. `None` in a copy of an earlier release, which no limit
+    /// deletes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub by_restore: Option<bool>,
 }
 
 /// The origin of a [`Spare`].
@@ -293,8 +313,36 @@ impl PersistentVolumeClaim {
 
     /// The requested size in bytes; 0 if it is invalid.
     pub fn size_bytes(&self) -> u64 {
-        let size = claims::size(self).and_then(|size| size.parse::<crate::quantity::Quantity>().ok());
+        let size = claims::size(self).and_then(|size| size.parse::<Quantity>().ok());
         size.and_then(|size| u64::try_from(size.value_ceil()).ok()).unwrap_or(0)
+    }
+
+    /// The size that the claim's directory has. It differs from the requested size until a disk has grown.
+    pub fn capacity_bytes(&self) -> u64 {
+        self.data().disk_bytes.unwrap_or_else(|| self.size_bytes())
+    }
+
+    /// [`Self::capacity_bytes`] as a quantity, such as `1Gi`.
+    pub fn capacity(&self) -> Option<String> {
+        match self.data().disk_bytes {
+            Some(bytes) if bytes != self.size_bytes() => Some(Quantity::from_size(bytes).to_string()),
+            _ => claims::size(self).map(str::to_owned),
+        }
+    }
+
+    /// The size of a disk for a copy of the claim. A lost claim has no disk that could grow first, so it gets the
+    /// requested size, unless that size has failed already.
+    pub fn new_disk_bytes(&self) -> u64 {
+        let may_grow = self.is_lost() && self.resize_problem().is_none();
+        self.capacity_bytes().max(if may_grow { self.size_bytes() } else { 0 })
+    }
+
+    /// Why the claim cannot get the size that it requests now.
+    pub fn resize_problem(&self) -> Option<&str> {
+        let status = self.status.as_ref()?;
+        let tried = status.allocated_resources.get(claims::STORAGE).map(String::as_str);
+        let failure = status.conditions.iter().find(|condition| condition.r#type == RESIZE_ERROR)?;
+        (tried == claims::size(self)).then_some(&failure.message)
     }
 }
 

@@ -330,7 +330,7 @@ impl PersistentVolumeClaim {
         }
         let bound = self.spec.as_ref().filter(|_| node.is_some());
         let access_modes = bound.map(|spec| spec.access_modes.clone()).unwrap_or_default();
-        let size = bound.and(size(self)).map(|size| (STORAGE.to_owned(), size.to_owned()));
+        let size = bound.and_then(|_| self.capacity()).map(|size| (STORAGE.to_owned(), size));
         let status = self.status.get_or_insert_default();
         status.phase = if node.is_some() { BOUND } else { PENDING }.to_owned();
         status.access_modes = access_modes;

@@ -3,7 +3,7 @@
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use minipod_proto::{
@@ -18,40 +18,107 @@ use crate::{
     agent::{Agent, wrong_answer},
     cluster::{POLL, uids},
     decide::{
+        agenda::Action,
+        disk::is_standby_old,
         group::{Group, has_standby},
         proof::pod_without_lease,
         record,
         target::{Ranking, Search, check_disk},
     },
-    setback::{Attempt, Setback, mebibytes},
+    setback::{Attempt, Setback},
+    size,
 };
 
 /// A standby copy stays on a silent node for this long. A reboot should not cost a copy of all data.
 const PATIENCE_MS: i64 = 300_000;
 /// Pause while another job has the claims.
 const BUSY_PAUSE: Duration = Duration::from_millis(500);
-/// A claim that changes slowly is measured this often. Events are kept for an hour.
-const MEASURE_EVERY_MS: i64 = 600_000;
-/// Time limit for that measurement, which delays the next round. A claim with more files seems emptier than it is.
-const MEASURE_USE_MS: u64 = 1_000;
+/// The problem of a copy that is old although no round has failed.
+const SLOW: &str = "its renewal is slow, or waits for other copies";
+/// A failed round is repeated within this time.
+const RETRIED_WITHIN_MS: i64 = 5_000;
 
 /// Makes one round for a claim and the other claims of its pods. Returns the pause until the next try.
 pub async fn renew(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
-    let group = Group::around(cluster.cache(), claim, |other| has_standby(other) && !other.is_lost());
-    let Some(turn) = cluster.try_turn(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
-    let sent_bytes = AtomicU64::default();
-    let renewed = async {
-        let target = choose_node(cluster, &group).await?;
-        round(cluster, &group, &target, &sent_bytes).await
-    };
-    let Err(setback) = renewed.await else {
-        drop(turn);
-        for claim in &group.claims {
-            warn_if_full(cluster, claim, sent_bytes.load(Ordering::Relaxed)).await;
+    let begun = Instant::now();
+    tell_if_old(cluster, claim, begun).await;
+    let mut renewal = Box::pin(renew_in_turn(cluster, claim));
+    loop {
+        match tokio::time::timeout(BUSY_PAUSE, &mut renewal).await {
+            Ok(outcome) => return outcome,
+            Err(_) => tell_if_old(cluster, claim, begun).await,
         }
-        return Ok(Duration::ZERO);
+    }
+}
+
+/// Records an event and a problem, once, if the copy that `seen` names is still the claim's and has become old.
+async fn tell_if_old(cluster: &Cluster, seen: &Claim, begun: Instant) {
+    let before = seen.data();
+    if !is_standby_old(&before, cluster.now_ms(), i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX)) {
+        return;
+    }
+    let note = |_, claim: &mut Claim| {
+        let data = claim.data();
+        if data.standby != before.standby || !data.standby_problem.is_empty() {
+            return Err(Setback::Wait("the copy is renewed, or has its event".to_owned()));
+        }
+        claim.change_data(|data| SLOW.clone_into(&mut data.standby_problem));
+        Ok(())
     };
-    if claim.data().standby_problem.is_empty() {
+    if cluster.change_claims(std::slice::from_ref(seen), &[], note).await.is_ok() {
+        let state = if before.standby.is_some() { "much older than maxAgeSeconds" } else { "still missing" };
+        let message = format!("the standby copy is {state}: {SLOW}");
+        cluster.warn(Kind::PersistentVolumeClaim, seen.meta(), "StandbyOld", message);
+    }
+}
+
+/// The present state of the claims whose copies are renewed together.
+fn group_of(cluster: &Cluster, seen: &Claim) -> Attempt<Group> {
+    let claim = cluster.claim(seen.namespace(), seen.name())?;
+    Ok(Group::around(cluster.cache(), &claim, |other| has_standby(other) && !other.is_lost()))
+}
+
+async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
+    let group = group_of(cluster, claim)?;
+    let Some(turn) = cluster.try_turn(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
+    let mut pause = Duration::ZERO;
+    for claim in &group.claims {
+        if size::settle(cluster, claim).await.is_err() {
+            pause = BUSY_PAUSE;
+        }
+    }
+    // A promotion needs the turn, and must not wait for a place.
+    drop(turn);
+    let place = cluster.places.take(Action::RenewStandby, claim.namespace()).await;
+    let present = cluster.claim(claim.namespace(), claim.name())?;
+    let data = present.data();
+    if present.copy_id() != claim.copy_id() || data.standby != claim.data().standby || data.hold.is_some() {
+        return Ok(pause);
+    }
+    let group = group_of(cluster, claim)?;
+    let Some(turn) = cluster.try_turn(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
+    let begun_ms = cluster.now_ms();
+    let sent_bytes = AtomicU64::default();
+    let renewed = match choose_node(cluster, &group).await {
+        Ok(target) => round(cluster, &group, &target, &sent_bytes).await,
+        Err(setback) => Err(setback),
+    };
+    drop((turn, place));
+    let previous_ms = match &renewed {
+        Ok(_) => data.standby.map_or(0, |copy| copy.time_ms()),
+        Err(setback) => {
+            tell_failure(cluster, &present, &group, setback).await?;
+            begun_ms - RETRIED_WITHIN_MS
+        }
+    };
+    for claim in &group.claims {
+        size::warn_if_full(cluster, claim, previous_ms, sent_bytes.load(Ordering::Relaxed)).await;
+    }
+    renewed.map(|_| pause)
+}
+
+async fn tell_failure(cluster: &Cluster, claim: &Claim, group: &Group, setback: &Setback) -> Attempt<()> {
+    if matches!(claim.data().standby_problem.as_str(), "" | SLOW) {
         let message = format!("the standby copy is not renewed: {}", setback.message());
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "StandbyFailed", message);
     }
@@ -59,26 +126,7 @@ pub async fn renew(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
         claim.change_data(|data| setback.message().clone_into(&mut data.standby_problem));
         Ok(())
     };
-    cluster.change_claims(&group.claims, &[], note).await?;
-    Err(setback)
-}
-
-/// Records an event if a claim is nearly full. `claim` is from before the round, which has sent `sent_bytes`.
-async fn warn_if_full(cluster: &Cluster, claim: &Claim, sent_bytes: u64) {
-    let size_bytes = claim.size_bytes();
-    let previous_ms = claim.data().standby.map_or(0, |copy| copy.time_ms());
-    // A measurement walks through all files, so only a large change or a new period causes one.
-    if sent_bytes < size_bytes / 20 && previous_ms / MEASURE_EVERY_MS == cluster.now_ms() / MEASURE_EVERY_MS {
-        return;
-    }
-    let copies = [CopyName::of(claim)];
-    let found = Agent::inspect(&cluster.tunnels, claim.node().unwrap_or_default(), &copies, MEASURE_USE_MS).await;
-    // The quota also counts the file system's own tables, so writes fail a little below the size.
-    if found.is_ok_and(|found| found.claims.iter().any(|it| it.bytes >= size_bytes / 10 * 9)) {
-        let size = mebibytes(size_bytes);
-        let message = format!("over 90% of {size} are used, and writes beyond that size fail: raise the claim's size");
-        cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "NearlyFull", message);
-    }
+    cluster.change_claims(&group.claims, &[], note).await
 }
 
 async fn choose_node(cluster: &Cluster, group: &Group) -> Attempt<String> {
@@ -87,13 +135,14 @@ async fn choose_node(cluster: &Cluster, group: &Group) -> Attempt<String> {
         let exists = cluster.cache().has(Kind::Node, &copy.node);
         match cluster.check_node(&copy.node) {
             Ok(()) => return Ok(copy.node.clone()),
-            Err(silent) if exists && cluster.now_ms() - copy.time_ms() < PATIENCE_MS => return Err(silent),
+            Err(silent) if exists && (cluster.now_ms() - copy.time_ms()).abs() < PATIENCE_MS => return Err(silent),
             Err(_) => {}
         }
     }
     let spares = records.iter().flat_map(|data| &data.spares);
     let begun: Vec<&str> = spares.filter(|it| it.role == Role::Standby).map(|it| it.node.as_str()).collect();
     let except = group.claims.first().and_then(Claim::node).unwrap_or_default();
+    let group = &crate::future_pods::add_to(cluster, group).await;
     let ranking =
         Search { view: cluster.cache(), group, ledger_of: &|_| None, wanted: "", except, preferred: &begun }.rank();
     first_with_room(cluster, ranking, group, &vec![0; group.claims.len()]).await

@@ -1,13 +1,15 @@
 //! Texts about the data of claims: its place, its size, its copies, and the ways out when its node is lost.
 
+use minipod_proto::Resource;
 use minipod_proto::claim_data::{Role, Spare, Standby};
 use minipod_proto::v1::{PersistentVolumeClaim, Time, measured_claims::Claim as Measured};
-use minipod_proto::{Resource, claims};
 
 use super::table::Table;
 use super::{age, columns, text, why_placement};
 
 const NONE: &str = "<none>";
+/// A time that is further in the future comes from a wrong clock.
+const CLOCK_SLACK_SECONDS: i64 = 60;
 
 /// The state of the node that has a claim's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +25,8 @@ pub enum NodeState {
 /// The age of a standby copy, such as `4s`.
 #[must_use]
 pub fn standby_age(standby: &Standby, now: Time) -> String {
-    age::human((now.unix_ms().saturating_sub(standby.time_ms()) / 1_000).max(0))
+    let seconds = now.unix_ms().saturating_sub(standby.time_ms()) / 1_000;
+    if seconds < -CLOCK_SLACK_SECONDS { "<unknown>".to_owned() } else { age::human(seconds.max(0)) }
 }
 
 fn used(measured: &Measured) -> String {
@@ -53,7 +56,7 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
             claim.node().unwrap_or(NONE).to_owned(),
             columns::claim_status(claim),
             size.map_or_else(|| "<unknown>".to_owned(), used),
-            claims::size(claim).unwrap_or_default().to_owned(),
+            claim.capacity().unwrap_or_default(),
             standby,
             data.backup.map_or_else(|| NONE.to_owned(), |backup| age::since(Some(backup.time), now)),
         ]);
@@ -116,12 +119,12 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
     }
     let data = claim.data();
     let mut facts = Vec::from_iter(measured.map(|it| ("Used", format!("{} in {} files", used(it), it.files))));
-    // The quota also counts the file system's own tables, so writes fail a little below the size.
-    let is_full = measured.is_some_and(|it| it.bytes >= claim.size_bytes() / 10 * 9);
+    let is_full = measured.is_some_and(|it| it.bytes >= claim.capacity_bytes() / 10 * 9);
     if is_full && data.standby_policy().is_some() {
-        let size = minipod_proto::claims::size(claim).unwrap_or_default();
+        let size = claim.capacity().unwrap_or_default();
         facts.push(("Nearly full", format!("writes beyond {size} fail; raise spec.resources.requests.storage")));
     }
+    facts.extend(claim.resize_problem().map(|why| ("Size problem", why.to_owned())));
     facts.extend(data.why_held(claim.name()).map(|why| ("Held", why)));
     let standby = match (&data.standby, data.standby_policy()) {
         (Some(standby), _) => format!("on node {}, {} old", standby.node, standby_age(standby, now)),
@@ -135,6 +138,7 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
         format!("{} in destination {}, {} old", backup.name, backup.destination, age::since(Some(backup.time), now))
     });
     facts.push(("Last backup", backup.unwrap_or_else(|| "none".to_owned())));
+    facts.extend((!data.backup_problem.is_empty()).then(|| ("Backup problem", data.backup_problem.clone())));
     facts.extend(data.spares.iter().map(|one| ("Spare copy", spare(claim, one))));
     facts
 }

@@ -95,17 +95,27 @@ fn data_source(spec: &PersistentVolumeClaimSpec) -> Option<Problem> {
     }
 }
 
+/// Whether a user may take back a size that the claim has not got, and ask for `size` instead.
+fn may_lower(claim: &PersistentVolumeClaim, size: Quantity) -> bool {
+    let data = claim.data();
+    if data.standby_policy().is_some() {
+        // Without a node's report, only a copy that is being renewed shows that the disk has the requested size.
+        let is_in_doubt = data.standby.is_none() || !data.standby_problem.is_empty() || claim.is_lost();
+        return data.disk_bytes.map_or(is_in_doubt, |bytes| size >= Quantity::from_size(bytes));
+    }
+    let capacity = claim.status.as_ref().and_then(|status| status.capacity.get(claims::STORAGE));
+    capacity.and_then(|text| text.parse::<Quantity>().ok()).is_some_and(|capacity| size > capacity)
+}
+
 /// Checks an update. A claim may grow, get another class of attributes, and get the name of its volume once.
 pub(super) fn update(walk: &mut Walk, old: &PersistentVolumeClaim, new: &PersistentVolumeClaim) {
     let size = |claim: &PersistentVolumeClaim| claims::size(claim).and_then(|text| text.parse::<Quantity>().ok());
-    // After an expansion that has failed, a user may ask for a smaller one.
-    let capacity =
-        old.status.as_ref().and_then(|status| status.capacity.get(claims::STORAGE)?.parse::<Quantity>().ok());
     if let (Some(before), Some(now)) = (size(old), size(new))
         && now < before
-        && capacity.is_none_or(|capacity| now <= capacity)
+        && !may_lower(old, now)
     {
-        let rule = format!("field can not be less than previous value: want at least {before}, found {now}");
+        let least = old.data().disk_bytes.map_or(before, Quantity::from_size);
+        let rule = format!("field can not be less than previous value: want at least {least}, found {now}");
         walk.problems.push(Problem::forbidden("spec.resources.requests.storage", rule));
     }
     let before = old.spec.clone().unwrap_or_default();

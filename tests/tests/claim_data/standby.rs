@@ -1,11 +1,14 @@
 //! Claims of a class with a standby copy: their size, their reports, and the automatic failover.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use minipod_proto::Resource;
 use minipod_proto::claim_data::Role;
 use minipod_proto::v1::PersistentVolumeClaim;
 use minipod_tests::databases::{Databases, Engine, Options, now_ms};
+use minipod_tests::rest::Rest;
+use minipod_tests::target::Target;
 use minipod_tests::wait;
 
 use super::claims::{
@@ -16,6 +19,28 @@ use super::user::{User, assert_has};
 
 /// Writes 24 MiB, which is more than the claim's first size.
 const FILL: &str = "exec files -- dd if=/dev/urandom of=/data/large bs=1M count=24 conv=fsync";
+
+/// A standby disk whose writes wait until this is dropped.
+struct StalledDisk(PathBuf);
+
+impl StalledDisk {
+    fn at(top: PathBuf) -> StalledDisk {
+        // In any other directory, fsfreeze would stop the machine's own file system.
+        assert!(Command::new("mountpoint").arg(&top).status().expect("mountpoint runs").success());
+        assert!(Command::new("fsfreeze").arg("--freeze").arg(&top).status().expect("fsfreeze runs").success());
+        StalledDisk(top)
+    }
+}
+
+impl Drop for StalledDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("fsfreeze").arg("--unfreeze").arg(&self.0).status();
+    }
+}
+
+fn resize(size: &str) -> String {
+    format!("patch pvc files -p '{{spec: {{resources: {{requests: {{storage: {size}}}}}}}}}'")
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_claim_has_a_size_and_tells_its_state() {
@@ -28,7 +53,13 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
 
     admin.refused(FILL, "quota exceeded");
     admin.until_says("events --for pvc/files", &["NearlyFull"]).await;
-    admin.ok("patch pvc files -p '{spec: {resources: {requests: {storage: 128Mi}}}}'");
+    admin.ok(&resize("128Ti"));
+    admin.until_says("events --for pvc/files", &["VolumeResizeFailed"]).await;
+    until_standby_has(&cluster, "files", now_ms()).await;
+    assert_has(&admin.ok("describe pvc files"), &["cannot grow to 128Ti", "writes beyond 16Mi fail"]);
+    assert_has(&admin.ok("get pvc files"), &["16Mi"]);
+    admin.refused(&resize("8Mi"), "want at least 16Mi");
+    admin.ok(&resize("128Mi"));
     wait::blocking("the claim to grow", || {
         let filled = admin.run(FILL);
         if filled.status.success() { Ok(()) } else { Err(format!("{filled:?}")) }
@@ -48,7 +79,17 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
             assert!(said.lines().any(|line| line.contains(fact) && line.ends_with("s old")), "{said}");
         }
     }
-    assert_has(&admin.ok("volume list"), &[&node, other_node(&node), "24", "128Mi"]);
+    admin.until_says("volume list", &[&node, other_node(&node), "24", "128Mi"]).await;
+    let target = Target::read(&cluster.local.admin_kubeconfig().expect("a login")).expect("a server");
+    let api = Rest::to(&target).expect("a connection");
+    let page = format!("/api/v1/nodes/{node}/proxy/metrics");
+    wait::until("the claim's size in the node's metrics", || async {
+        let (_, body) = api.send("GET", &page, "*/*", String::new()).await.expect("an answer");
+        let text = String::from_utf8_lossy(&body).into_owned();
+        let sample = text.lines().find(|line| line.starts_with("kubelet_volume_stats_capacity_bytes"));
+        if sample.is_some_and(|line| line.ends_with(" 134217728")) { Ok(()) } else { Err(text) }
+    })
+    .await;
 
     files.write(&cluster, "later").await;
     admin.ok(&format!("backup restore {backup} --overwrite"));
@@ -76,8 +117,15 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
     admin.apply(&claim_manifest("files", "standby"));
     Keeper::pod(&cluster, &admin, "files").await.write(&cluster, "saved").await;
     until_standby_has(&cluster, "files", now_ms()).await;
+    admin.ok(&resize("128Ti"));
+    admin.until_says("events --for pvc/files", &["VolumeResizeFailed"]).await;
     cluster.delete_completely("files").await;
     let lost = node_of(&cluster, "files").await;
+    let standby_dir = cluster.local.names().expect("the cluster is up").node_data_dir((lost == "node-a").into());
+    let stalled = StalledDisk::at(standby_dir.join("claims/.disks").join(claim(&cluster, "files").await.uid()));
+    admin.until_says("events --for pvc/files", &["StandbyOld", "much older"]).await;
+    drop(stalled);
+    until_standby_has(&cluster, "files", now_ms()).await;
     for node in [&lost, other_node(&lost)] {
         cluster.local.daemon(node).expect("it runs").kill();
     }

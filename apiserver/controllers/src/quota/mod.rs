@@ -83,6 +83,8 @@ fn usage(object: &Object, quota: &Spec) -> Usage {
         }
     } else if let Some(claim) = object.as_claim() {
         let size = claims::size(claim).and_then(|size| size.parse().ok()).unwrap_or(Quantity::ZERO);
+        // A user can take a request back just after the claim's disk has grown.
+        let size = claim.data().disk_bytes.map_or(size, |bytes| Quantity::from_size(bytes).max(size));
         let of_class = |name: &str| format!("{}.storageclass.storage.k8s.io/{name}", claim.class());
         usage.extend([
             ("requests.storage".to_owned(), size),

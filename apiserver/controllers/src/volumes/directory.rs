@@ -19,7 +19,7 @@ pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
     let Directory::At(path) = claim.directory() else { return None };
     let stored = get_volume(view, &claim.own_volume_name());
     let mut volume = stored.clone().or_else(|| new_volume(claim, view))?;
-    volume.spec.capacity = [(claims::STORAGE.to_owned(), claims::size(claim)?.to_owned())].into();
+    volume.spec.capacity = [(claims::STORAGE.to_owned(), claim.capacity()?)].into();
     volume.spec.sources = Map::from_iter([("local".to_owned(), json!({"path": path}))]);
     volume.spec.node_affinity = Some(affinity_to(claim.node()?));
     let Some(stored) = stored else { return Some(Step::Create(to_object(&volume))) };

@@ -427,7 +427,7 @@ pub fn claim(
     if claim.node().is_some() {
         page.field("Directory", &super::why_placement::directory(claim));
     }
-    page.field("Size", claims::size(claim).unwrap_or_default());
+    page.field("Size", &claim.capacity().unwrap_or_default());
     super::claim_data::facts(claim, measured, now).iter().for_each(|(title, fact)| page.field(title, fact));
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
     let users = pods.iter().filter(|pod| claims::all_of_pod(pod).contains(claim.name()));

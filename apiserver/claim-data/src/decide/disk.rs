@@ -1,0 +1,57 @@
+//! Decisions about a claim with a standby copy: the status of its size, and whether its copy is too old.
+
+use minipod_proto::{
+    claim_data::{DataRecord, RESIZE_ERROR},
+    claims::STORAGE,
+    v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimCondition, Time},
+};
+
+/// A standby copy counts as old after this many times its wanted age. One or two slow rounds are no fault.
+const OLD_FACTOR: i64 = 3;
+/// The first copy has all data, and so may take at least this long.
+const FIRST_COPY_MS: i64 = 60_000;
+
+/// A requested size that the claim's disks cannot get.
+#[derive(Debug, Clone)]
+pub struct ResizeFailure {
+    /// The size, as the claim's spec has it.
+    pub request: String,
+    /// The reason and the way out, for users.
+    pub message: String,
+}
+
+/// Records the size that the claim's disk enforces. The status gets the fields of Kubernetes (KEP-1790).
+pub fn record_size(claim: &mut Claim, disk_bytes: u64, failure: Option<&ResizeFailure>, now: Time) {
+    claim.change_data(|data| data.disk_bytes = Some(disk_bytes));
+    let capacity = claim.capacity();
+    let status = claim.status.get_or_insert_default();
+    status.capacity.extend(capacity.map(|size| (STORAGE.to_owned(), size)));
+    // The message has a node's free space, and so would change with each attempt.
+    if failure.map(|failure| &failure.request) == status.allocated_resources.get(STORAGE) {
+        return;
+    }
+    status.conditions.retain(|condition| condition.r#type != RESIZE_ERROR);
+    status.allocated_resources.clear();
+    status.allocated_resource_statuses.clear();
+    let Some(failure) = failure else { return };
+    status.allocated_resources.insert(STORAGE.to_owned(), failure.request.clone());
+    status.allocated_resource_statuses.insert(STORAGE.to_owned(), "NodeResizeInfeasible".to_owned());
+    status.conditions.push(PersistentVolumeClaimCondition {
+        r#type: RESIZE_ERROR.to_owned(),
+        status: "True".to_owned(),
+        last_transition_time: Some(now),
+        message: failure.message.clone(),
+        ..PersistentVolumeClaimCondition::default()
+    });
+}
+
+/// Whether the standby copy is much older than wanted. The present round has run or waited for `round_ms`, which
+/// stands in for the age of a copy that is missing or has a time in the future.
+pub fn is_standby_old(data: &DataRecord, now_ms: i64, round_ms: i64) -> bool {
+    let Some(policy) = data.standby_policy() else { return false };
+    let limit_ms = i64::from(policy.max_age_seconds) * OLD_FACTOR * 1_000;
+    match &data.standby {
+        Some(copy) => (now_ms - copy.time_ms()).max(round_ms) > limit_ms,
+        None => round_ms > limit_ms.max(FIRST_COPY_MS),
+    }
+}

@@ -1,0 +1,114 @@
+//! The size of a claim with a standby copy. Rounds, moves and restores use the size that the claim's disk has. So a
+//! request that no node can meet stops none of them.
+
+use std::time::Duration;
+
+use minipod_proto::{
+    Kind, Resource,
+    claim_work::{CopyName, InspectedClaim, Work},
+    claims,
+    quantity::Quantity,
+    v1::PersistentVolumeClaim as Claim,
+};
+
+use crate::{
+    Cluster,
+    agent::Agent,
+    decide::{
+        disk::{ResizeFailure, record_size},
+        target::check_disk,
+    },
+    setback::{Attempt, Setback, mebibytes},
+};
+
+/// A claim that changes slowly gets the event `NearlyFull` this often. Events are kept for an hour.
+const WARN_EVERY_MS: i64 = 600_000;
+/// Time limit for measuring a claim on a node of an earlier release. It delays the next round.
+const MEASURE_MS: u64 = 1_000;
+/// An agent has measured a large change of a claim after this time.
+const MEASURED_AFTER: Duration = Duration::from_millis(500);
+
+async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> Attempt<InspectedClaim> {
+    let node = claim.node().unwrap_or_default();
+    let copies = [CopyName::of(claim)];
+    let found = cluster.while_heard(&[node], Agent::inspect(&cluster.tunnels, node, &copies, measure_ms)).await?;
+    Ok(found.claims.first().copied().unwrap_or_default())
+}
+
+/// Lets the claim's disk grow to the requested size, and records the size that it has then.
+pub async fn settle(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
+    let data = claim.data();
+    let wanted_bytes = claim.size_bytes();
+    // A claim without a copy may have got another disk, and a disk may have grown although its answer was lost.
+    let has_tried = claim.status.as_ref().is_some_and(|status| !status.allocated_resources.is_empty());
+    let known = data.disk_bytes.filter(|bytes| *bytes >= wanted_bytes && data.standby.is_some() && !has_tried);
+    let reported = match known {
+        Some(bytes) => Some(bytes),
+        None => inspect(cluster, claim, 0).await?.limit_bytes.or(data.disk_bytes),
+    };
+    // An agent of an earlier release reports no size, and lets the disk grow with the next snapshot.
+    let Some(mut disk_bytes) = reported else { return Ok(()) };
+    let mut failure = None;
+    // The node of the first copy must have room too, and is not known yet.
+    let awaits_copy = data.standby.is_none() && data.standby_problem.is_empty();
+    if disk_bytes < wanted_bytes && !awaits_copy {
+        match grow(cluster, claim).await {
+            Ok(()) => disk_bytes = wanted_bytes,
+            Err(setback) => failure = Some(describe(claim, disk_bytes, &setback)),
+        }
+    }
+    let now = cluster.registry().now();
+    let record = |_, claim: &mut Claim| {
+        record_size(claim, disk_bytes, failure.as_ref(), now);
+        Ok(())
+    };
+    cluster.change_claims(std::slice::from_ref(claim), &[], record).await?;
+    if let Some(failure) = failure.filter(|_| claim.resize_problem().is_none()) {
+        cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "VolumeResizeFailed", failure.message);
+    }
+    Ok(())
+}
+
+fn describe(claim: &Claim, disk_bytes: u64, setback: &Setback) -> ResizeFailure {
+    let request = claims::size(claim).unwrap_or_default().to_owned();
+    let message = format!(
+        "the claim cannot grow to {request}: {}; make room, or lower spec.resources.requests.storage to {} or more",
+        setback.message(),
+        Quantity::from_size(disk_bytes)
+    );
+    ResizeFailure { request, message }
+}
+
+/// Lets the disk on the claim's node grow. The disk of the standby copy follows in the next round.
+async fn grow(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
+    let larger = CopyName { disk_bytes: Some(claim.size_bytes()), ..CopyName::of(claim) };
+    match check_standby_has_room(cluster, claim, &larger).await {
+        // A full claim must be able to grow while its copy is away, but not to a size that has failed before.
+        Err(Setback::Wait(_)) if claim.resize_problem().is_none() => {}
+        checked => checked?,
+    }
+    let node = claim.node().unwrap_or_default();
+    cluster.while_heard(&[node], Agent::ask(&cluster.tunnels, node, &Work::Grow { claim: larger })).await.map(drop)
+}
+
+async fn check_standby_has_room(cluster: &Cluster, claim: &Claim, larger: &CopyName) -> Attempt<()> {
+    let node = claim.data().standby.ok_or_else(|| Setback::Wait("it has no standby copy".to_owned()))?.node;
+    let copies = std::slice::from_ref(larger);
+    let found = cluster.while_heard(&[&node], Agent::inspect(&cluster.tunnels, &node, copies, 0)).await?;
+    check_disk(copies, &[0], &found).map_err(|why| Setback::Fail(format!("node {node}: {why}")))
+}
+
+/// Records an event if a claim is nearly full. The last look was at `previous_ms`, and `changed_bytes` are new since.
+pub async fn warn_if_full(cluster: &Cluster, claim: &Claim, previous_ms: i64, changed_bytes: u64) {
+    let size_bytes = claim.capacity_bytes();
+    if changed_bytes < size_bytes / 20 && previous_ms / WARN_EVERY_MS == cluster.now_ms() / WARN_EVERY_MS {
+        return;
+    }
+    tokio::time::sleep(MEASURED_AFTER).await;
+    let measure_ms = if claim.data().disk_bytes.is_some() { 0 } else { MEASURE_MS };
+    if inspect(cluster, claim, measure_ms).await.is_ok_and(|found| found.bytes >= size_bytes / 10 * 9) {
+        let size = mebibytes(size_bytes);
+        let message = format!("over 90% of {size} are used, and writes beyond that size fail: raise the claim's size");
+        cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "NearlyFull", message);
+    }
+}

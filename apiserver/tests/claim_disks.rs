@@ -1,0 +1,81 @@
+//! The decisions about the size and the age of a claim with a standby copy.
+
+use minipod_apiserver_claim_data::decide::disk::{ResizeFailure, is_standby_old, record_size};
+use minipod_proto::{
+    claim_data::{Policy, Standby, StandbyPolicy},
+    claim_work::CopyName,
+    manifest,
+    v1::{MicroTime, PersistentVolumeClaim as Claim, Time},
+    validate,
+};
+
+const GIB: u64 = 1 << 30;
+
+/// A claim as an earlier release has stored it, with a copy from the second 100.
+fn stored(size: &str) -> Claim {
+    let text = format!(
+        "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: db, namespace: shop}}, \
+         spec: {{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: {size}}}}}}}}}"
+    );
+    let mut claim = manifest::parse(&text).expect("a manifest")[0].as_claim().expect("a claim").clone();
+    claim.change_data(|data| {
+        let standby = Some(StandbyPolicy { max_age_seconds: 10, ..StandbyPolicy::default() });
+        data.policy = Some(Policy { standby, ..Policy::default() });
+        data.standby = Some(Standby { node: "b".into(), snapshot: 1, time: MicroTime::from_unix_ms(100_000) });
+    });
+    claim.bind("a");
+    claim
+}
+
+/// The claim after a user has asked for this size; `None` if the API server refuses that.
+fn resized(old: &Claim, size: &str) -> Option<Claim> {
+    let mut new = Claim { spec: stored(size).spec, ..old.clone() };
+    new.keep_place_of(old);
+    let problems = validate::update(&old.clone().into(), &new.clone().into());
+    problems.iter().all(|problem| problem.path != "spec.resources.requests.storage").then_some(new)
+}
+
+fn sizes(claim: &Claim) -> (&str, Option<u64>) {
+    (&claim.status.as_ref().expect("a status").capacity["storage"], CopyName::of(claim).disk_bytes)
+}
+
+#[test]
+fn a_size_that_no_disk_has_got_can_be_taken_back() {
+    let mut claim = stored("128Ti");
+    assert!(resized(&claim, "1Gi").is_none(), "the copy is renewed, so the disk has that size");
+    claim.change_data(|data| data.standby_problem = "no room".into());
+    assert!(resized(&claim, "1Gi").is_some());
+
+    for message in ["first", "second"] {
+        let failure = ResizeFailure { request: "128Ti".into(), message: message.into() };
+        record_size(&mut claim, GIB, Some(&failure), Time::default());
+    }
+    assert_eq!((sizes(&claim), claim.resize_problem()), (("1Gi", Some(GIB)), Some("first")));
+    assert!(resized(&claim, "1023Mi").is_none() && resized(&claim, "1Gi").is_some());
+
+    let mut lost = claim.clone();
+    lost.mark_lost();
+    assert_eq!(sizes(&lost), ("1Gi", Some(GIB)));
+    assert_eq!(sizes(&resized(&lost, "2Gi").expect("lowered")), ("1Gi", Some(2 * GIB)));
+
+    let mut claim = resized(&claim, "2Gi").expect("lowered");
+    assert_eq!((sizes(&claim), claim.resize_problem()), (("1Gi", Some(GIB)), None));
+    record_size(&mut claim, 2 * GIB, None, Time::default());
+    assert_eq!(claim.status, stored("2Gi").status);
+}
+
+#[test]
+fn a_standby_copy_is_old_whatever_the_clock_said() {
+    for (has_copy, now_ms, round_ms, is_old) in [
+        (true, 130_000, 0, false),
+        (true, 131_000, 0, true),
+        (true, 50_000, 30_000, false),
+        (true, 50_000, 31_000, true),
+        (false, 500_000, 60_000, false),
+        (false, 500_000, 61_000, true),
+    ] {
+        let mut data = stored("1Gi").data();
+        data.standby = data.standby.filter(|_| has_copy);
+        assert_eq!(is_standby_old(&data, now_ms, round_ms), is_old, "{has_copy} {now_ms} {round_ms}");
+    }
+}
