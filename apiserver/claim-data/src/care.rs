@@ -5,11 +5,17 @@ use std::sync::Arc;
 use minipod_apiserver_write::registry::Verdict;
 use minipod_proto::{
     Kind,
-    data_kinds::{BackupDestination, CARE, CareRecord},
+    data_kinds::{BackupDestination, CARE, CareRecord, Phase, VolumeRestore},
     v1::Object,
 };
 
-use crate::{Cluster, protect, setback::Attempt, shelf::ClusterShelf};
+use crate::{
+    Cluster,
+    destination::{self, Destination},
+    protect,
+    setback::Attempt,
+    shelf::ClusterShelf,
+};
 
 pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
     let destination = BackupDestination::read(object).unwrap_or_default();
@@ -19,6 +25,21 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
         cluster.warn(Kind::BackupDestination, meta, "BackupCareFailed", next.problem.clone());
     }
     change_record(cluster, &meta.name, |record| CareRecord { damage: record.damage, ..next.clone() }).await
+}
+
+/// Checks the damage on which a restore has failed. Otherwise the next backup would rely on the same blocks.
+pub fn after_change(cluster: &Arc<Cluster>, object: &Object) {
+    let stored = cluster.cache().get(Kind::VolumeRestore, &object.key());
+    let restore = stored.and_then(|entry| VolumeRestore::read(&entry.object));
+    let Some(VolumeRestore { metadata, spec, status }) = restore else { return };
+    let Some(parts) = minipod_backup::suspect_parts(&status.message) else { return };
+    let is_ours = Destination::find(cluster, &spec.destination).is_ok_and(|found| destination::is_used(&found));
+    if metadata.uid == object.meta().uid && status.phase == Phase::Failed && is_ours {
+        let shelf = ClusterShelf::new(cluster, &spec.destination);
+        let namespace = if spec.from_namespace.is_empty() { metadata.namespace } else { spec.from_namespace };
+        // The restore's message advises a full check, which reports its own failure.
+        tokio::spawn(async move { drop(protect::verify_parts(&shelf, &namespace, parts).await) });
+    }
 }
 
 /// Changes a destination's record, and waits until the cache has the change.

@@ -37,7 +37,7 @@ use crate::{
 const MIN_PASSWORD_CHARS: usize = 32;
 /// The annotation of a destination with the last spec at which backups were made. An empty directory there is more
 /// likely a disk that is not mounted than a new place.
-pub const USED_PLACE: &str = "minipod.dev/used-place";
+const USED_PLACE: &str = "minipod.dev/used-place";
 /// This name also stands for the only destination.
 const DEFAULT_NAME: &str = "default";
 
@@ -194,6 +194,11 @@ impl Destination {
     }
 }
 
+/// Whether this cluster has made backups at the destination's present place.
+pub fn is_used(destination: &BackupDestination) -> bool {
+    destination.metadata.annotations.get(USED_PLACE) == Some(&place(&destination.spec))
+}
+
 /// The directory or the bucket as JSON, without the other settings.
 pub fn place(spec: &DestinationSpec) -> String {
     let place = DestinationSpec { directory: spec.directory.clone(), s3: spec.s3.clone(), ..Default::default() };
@@ -230,7 +235,8 @@ fn stored(cluster: &Cluster, destination: &str) -> Option<String> {
 
 async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(Shared, Option<Agent>)> {
     if let Some(directory) = &spec.directory {
-        cluster.check_node(&directory.node)?;
+        let advice = "if its directory has a new place, name that with minictl backup destination";
+        cluster.check_node(&directory.node).map_err(|away| Setback::Wait(format!("{}: {advice}", away.message())))?;
         let work = Work::ServeDirectory { path: directory.path.clone() };
         let mut agent = Agent::start(&cluster.tunnels, &directory.node, &work).await?;
         agent.passed().await?;

@@ -8,7 +8,7 @@ use minipod_backup::{ClaimCopy, Manifest};
 use minipod_proto::{
     Kind, Resource,
     claim_work::PAUSE_EXCEEDED,
-    data_kinds::{Phase, newest_good_copy},
+    data_kinds::{Phase, PlanStatus, newest_good_copy},
     v1::{BackupSummary, Time},
 };
 
@@ -77,6 +77,18 @@ async fn a_retry_keeps_the_claims_and_namespaces_that_were_deleted_since_the_fir
 }
 
 #[tokio::test]
+async fn the_remains_of_a_deleted_namespace_are_no_whole_backup() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    let mut blog = world.apply("{apiVersion: v1, kind: Namespace, metadata: {name: blog}}");
+    blog.meta_mut().unwrap().deletion_timestamp = Some(world.now());
+    world.put(blog);
+    world.pass_days(1).await;
+    assert!(world.listed("blog").await[0].is_partial);
+    assert_eq!(shown(&world, "").await, ["0106"]);
+}
+
+#[tokio::test]
 async fn a_restored_cluster_writes_nothing_before_a_claim_is_back_and_keeps_what_it_needs() {
     let world = World::new();
     world.add_plan("", NIGHTLY).await;
@@ -134,6 +146,10 @@ async fn a_claim_that_exceeds_its_pause_is_frozen_once_a_day_and_only_warns_the_
             assert!(status.phase == phase && status.warnings[0].contains("blog/posts"), "{status:?}");
         }
         assert_eq!(shown(&world, namespace).await, ["0106!"]);
+        let seen = world.plan(namespace).status;
+        world.set_status(namespace, &PlanStatus { observed_generation: 0, ..seen.clone() });
+        world.pass(1).await;
+        assert_eq!(world.plan(namespace).status.failures, seen.failures + 1, "a change of the plan starts an attempt");
     }
 }
 

@@ -18,7 +18,7 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
     let mut table = Table::new(&titles);
     for backup in backups {
         let time = Time::from_unix_ms(backup.time_ms);
-        let mut cells = vec![backup.name.clone(), age::since(Some(time), now)];
+        let mut cells = vec![backup.name.clone(), age::since((backup.time_ms != 0).then_some(time), now)];
         if is_of_cluster {
             cells.push(backup.namespaces.len().to_string());
             // Earlier releases have recorded no totals.

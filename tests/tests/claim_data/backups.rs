@@ -75,7 +75,7 @@ async fn a_namespace_is_saved_and_restored() {
     assert_has(&both(&created), &["complete", "password"]);
     let backup = text(&created.stdout).split(' ').nth(1).expect("the backup's name").to_owned();
     assert_has(&user.ok("backup list"), &[&backup]);
-    damage_is_found_and_heals(&shop, &backup);
+    damage_is_found_and_heals(&shop, &backup).await;
     a_namespace_gets_only_its_share(&shop);
     restic_checks_and_restores(&shop, &backup);
 
@@ -101,15 +101,16 @@ async fn a_namespace_is_saved_and_restored() {
     shop.cluster.local.stop().expect("taken down");
 }
 
-fn damage_is_found_and_heals(shop: &Shop, backup: &str) {
+async fn damage_is_found_and_heals(shop: &Shop, backup: &str) {
     let user = &shop.user;
     let pack = shop.destination.largest_pack("namespaces/shop");
     let mut content = fs::read(&pack).expect("a pack");
     let middle = content.len() / 2;
     content[middle] ^= 1;
     fs::write(&pack, content).expect("written");
+    user.refused(&format!("backup restore {backup} --claim web --overwrite"), "damaged");
+    user.until_says("backup list", &["damaged"]).await;
     user.refused("backup verify", &format!("backup {backup} is damaged: claim web"));
-    assert_has(&user.ok("backup list"), &["damaged"]);
     assert_has(&both(&user.run("check")), &[&format!("damaged: {backup}")]);
     user.ok("backup create again");
     user.ok("backup prune");

@@ -18,7 +18,7 @@ use super::{
     plan,
     record::{is_kept_too_long, may_be_last, needs_retiring},
 };
-use crate::destination::{USED_PLACE, place};
+use crate::destination::is_used;
 
 /// A failed move of a drain or a failover is kept for this long. The next one has the same name, and so has to wait.
 const AUTOMATIC_RETRY_SECONDS: i64 = 60;
@@ -139,8 +139,7 @@ fn care_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64> {
     let record = destination.care();
     let seconds = if record.problem.is_empty() { CARE_SECONDS } else { CARE_RETRY_SECONDS };
     let last = record.cared_at.or(destination.metadata.creation_timestamp);
-    let is_used = destination.metadata.annotations.get(USED_PLACE) == Some(&place(&destination.spec));
-    is_used.then(|| after(last, seconds, now_ms))
+    is_used(destination).then(|| after(last, seconds, now_ms))
 }
 
 /// Whether a node exists and is heard.

@@ -78,6 +78,9 @@ pub fn scheduled(view: &dyn View, plan: &BackupPlan, now: Time) -> PlanStatus {
         status.observed_generation = plan.metadata.generation;
         // The change may have mended the cause of a failure, so the next attempt need not wait.
         status.finished_at = status.finished_at.filter(|_| status.failures == 0);
+        if status.failures > 0 && status.phase == Phase::Succeeded {
+            status.due_at = Some(now);
+        }
         status.too_slow.clear();
         status.too_slow_at = None;
     }
@@ -149,6 +152,8 @@ pub struct AttemptOutcome {
     pub manifest: Option<Manifest>,
     /// The reasons for which the attempt counts as failed.
     pub failures: Vec<Setback>,
+    /// The lasting faults of teams in the cluster's schedule. They are counted, but cause no further attempt.
+    pub tolerated: Vec<Setback>,
     /// The claims that have exceeded their pause in this attempt, as `NAMESPACE/NAME`.
     pub too_slow: Vec<String>,
     /// Failures that do not concern the backup's content, each with the reason of its event.
@@ -194,8 +199,9 @@ pub fn ended(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStat
         // A late attempt may end after the schedule's next time, at which the other claims need their next backup.
         let began = status.unfinished_at.filter(|began| status.failures > 0 && began.seconds < now.seconds);
         status.due_at = next_time(plan, began.unwrap_or(now));
-        (status.done_bytes, status.total_bytes, status.failures) = (bytes, bytes, 0);
-        status.last_failure.clear();
+        (status.done_bytes, status.total_bytes) = (bytes, bytes);
+        status.failures = if outcome.tolerated.is_empty() { 0 } else { status.failures + 1 };
+        outcome.tolerated.first().map_or("", Setback::message).clone_into(&mut status.last_failure);
         status.last_backup.clone_from(&manifest.name);
         status.last_backup_at = Some(Time::from_unix_ms(manifest.time_ms));
         status.unfinished.clear();

@@ -41,7 +41,7 @@ use minipod_proto::{
 
 pub use self::{
     attempt::attempt,
-    care::{care, prune, verify},
+    care::{care, prune, verify, verify_parts},
     expiry::delete,
     report::{summaries, summary},
 };

@@ -7,7 +7,7 @@ use std::{
 };
 
 use minipod_backup::{ClaimCopy, Manifest, Repository};
-use minipod_proto::{Resource, claim_work::PAUSE_EXCEEDED, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Kind, Resource, claim_work::PAUSE_EXCEEDED, v1::PersistentVolumeClaim as Claim};
 
 use super::{Attempt, ClaimsJob, LockedRepository, Setback, attempt::Making, hooks::Hooks, report};
 use crate::{
@@ -122,16 +122,18 @@ impl Part<'_> {
     }
 
     /// A lasting fault that a team has caused is only a warning for the cluster's schedule. The claims report it.
-    fn only_warns(&self, lies_with_team: bool) -> bool {
-        lies_with_team && self.making.plan.metadata.namespace.is_empty() && !self.making.plan.spec.schedule.is_empty()
+    fn count(&mut self, setback: Setback, lies_with_team: bool) {
+        let plan = &self.making.plan;
+        match lies_with_team && plan.metadata.namespace.is_empty() && !plan.spec.schedule.is_empty() {
+            true => self.outcome.tolerated.push(setback),
+            false => self.outcome.failures.push(setback),
+        }
     }
 
     fn fail(&mut self, group: &Group, setback: Setback, lies_in_claim: bool) {
         let names = group.names();
         self.results.extend(names.iter().map(|name| (name.clone(), setback.message().to_owned())));
-        if !self.only_warns(lies_in_claim) {
-            self.outcome.failures.push(setback.about(&format!("claim {}", names.join(", "))));
-        }
+        self.count(setback.about(&format!("claim {}", names.join(", "))), lies_in_claim);
     }
 
     /// Tells each claim that is not saved, because its team may not see the plan.
@@ -145,12 +147,7 @@ impl Part<'_> {
         for claim in claims {
             shelf.note_claim(&claim, claim.data().backup, setback.message().to_owned()).await;
         }
-        if self.only_warns(self.is_over_limit) {
-            let sentence = format!("namespace {}: {}", self.namespace, setback.message());
-            self.outcome.warnings.push(("BackupIncomplete", sentence));
-        } else {
-            self.outcome.failures.push(setback);
-        }
+        self.count(setback, self.is_over_limit);
     }
 
     /// Writes the manifest, unless it would say nothing new.
@@ -159,8 +156,12 @@ impl Part<'_> {
         for (name, problem) in self.results.iter().filter(|(_, problem)| !problem.is_empty()) {
             lacks.insert(name.clone(), format!("claim {}/{name} is not saved: {problem}", self.namespace));
         }
+        // The remains of a namespace that is being deleted must not pass for its newest whole backup.
+        let namespace = self.making.shelf.view().get(Kind::Namespace, self.namespace);
+        let is_going = namespace.is_none_or(|object| object.meta().deletion_timestamp.is_some());
+        let is_chosen = !self.making.plan.spec.claims.is_empty();
         let manifest = Manifest {
-            is_partial: !self.making.plan.spec.claims.is_empty(),
+            is_partial: self.outcome.manifest.as_ref().map_or(is_chosen || is_going, |earlier| earlier.is_partial),
             claims: std::mem::take(&mut self.copies),
             missing: lacks.keys().cloned().collect(),
             left_out: lacks.into_values().chain(content.notes).collect(),
@@ -168,7 +169,7 @@ impl Part<'_> {
         };
         let earlier = self.outcome.manifest.as_ref();
         let is_known = earlier.is_some_and(|old| old.claims == manifest.claims && old.missing == manifest.missing);
-        let is_empty = manifest.is_partial && manifest.claims.is_empty() && !manifest.missing.is_empty();
+        let is_empty = is_chosen && manifest.claims.is_empty() && !manifest.missing.is_empty();
         if is_known || is_empty {
             return Ok(());
         }

@@ -57,6 +57,7 @@ pub(super) async fn save(making: &Arc<Making>, earlier: Option<Manifest>) -> Att
     for (namespace, part) in whole.parts {
         let subject = format!("namespace {namespace}");
         outcome.failures.extend(part.failures.into_iter().map(|setback| setback.about(&subject)));
+        outcome.tolerated.extend(part.tolerated.into_iter().map(|setback| setback.about(&subject)));
         outcome.too_slow.extend(part.too_slow);
         outcome.warnings.extend(part.warnings);
     }
@@ -124,9 +125,14 @@ impl Whole<'_> {
                     whole.missing.extend(stored.missing.iter().filter(|key| key.starts_with(&prefix)).cloned());
                     continue;
                 }
+                // A namespace that is gone before the store is saved does not belong into the backup.
+                if self.stored.is_none() && self.making.shelf.view().get(Kind::Namespace, namespace).is_none() {
+                    continue;
+                }
                 whole.is_partial = true;
                 whole.missing.push(prefix);
-                let reason = outcome.failures.first().map_or("it is not saved", Setback::message);
+                let reason =
+                    outcome.failures.first().or(outcome.tolerated.first()).map_or("it is deleted", Setback::message);
                 whole.left_out.push(format!("namespace {namespace}: {reason}"));
                 continue;
             };
