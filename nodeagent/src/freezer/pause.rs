@@ -2,7 +2,9 @@
 //! pods when the agent dies or the time is over. A pod's supervisor cannot do that, because it may be of an earlier
 //! release. systemd leaves the guard running, as it does the supervisors.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
@@ -13,6 +15,7 @@ use minipod_podshim::file_error::FileError;
 
 use super::{Freezer, Hierarchy};
 
+const SHELL: &str = "/bin/sh";
 /// The arguments are the seconds, the word that thaws, and the files. A line of input dismisses the guard, and only
 /// then is its exit code 0. A shell starts faster than the agent's program, and needs less memory.
 const GUARD: &str = r#"trap '' HUP INT TERM
@@ -37,7 +40,7 @@ pub enum PauseError {
     #[error("the claims' pods are frozen for another backup or standby copy")]
     Busy,
     /// The guard or its thread cannot start.
-    #[error("start the guard of a freeze, which needs /bin/sh and timeout")]
+    #[error("start the guard of a freeze")]
     Guard(#[from] io::Error),
     /// The pods cannot be frozen.
     #[error(transparent)]
@@ -66,16 +69,15 @@ impl Freezer {
         let hierarchy = Hierarchy::find(&self.cgroup_root)?;
         let turn = self.turn(uids, limit)?;
         let deadline = Instant::now() + limit;
-        let mut guard = start_guard(&hierarchy, uids, limit)?;
-        let mut dismissal = guard.stdin.take().ok_or(PauseError::Broken)?;
+        let (mut guard, mut dismissal) = start_guard(SHELL, &hierarchy, uids, limit)?;
         let frozen = Mutex::new(Some(self.freeze(uids).inspect_err(|_| {
             let _ = dismissal.write_all(b"\n");
-            let _ = guard.wait();
+            guard.wait();
         })?));
         let take_frozen = || frozen.lock().unwrap_or_else(PoisonError::into_inner).take();
         std::thread::scope(|scope| {
             let waiter = std::thread::Builder::new().name("pause".to_owned()).spawn_scoped(scope, || {
-                let is_dismissed = guard.wait().is_ok_and(|status| status.success());
+                let is_dismissed = guard.wait();
                 if !is_dismissed {
                     drop(take_frozen());
                     self.freeze_sleepers_again(&hierarchy, uids);
@@ -121,18 +123,48 @@ impl Freezer {
     }
 }
 
-fn start_guard(hierarchy: &Hierarchy, uids: &[String], limit: Duration) -> io::Result<Child> {
+enum PauseGuard {
+    Process(Child),
+    /// An agent in a container may have no shell. It then keeps the time limit itself, as long as it runs.
+    Timer(UnixStream),
+}
+
+impl PauseGuard {
+    /// Returns whether the guard was dismissed in time.
+    fn wait(&mut self) -> bool {
+        match self {
+            PauseGuard::Process(child) => child.wait().is_ok_and(|status| status.success()),
+            PauseGuard::Timer(input) => input.read_exact(&mut [0]).is_ok(),
+        }
+    }
+}
+
+/// Returns the guard, and the stream for its dismissal.
+fn start_guard(
+    shell: &str,
+    hierarchy: &Hierarchy,
+    uids: &[String],
+    limit: Duration,
+) -> io::Result<(PauseGuard, UnixStream)> {
     let (file, word) = match hierarchy.cgroups {
         Cgroups::V1(_) => ("freezer.state", "THAWED"),
         Cgroups::V2(_) => ("cgroup.freeze", "0"),
     };
     // For timeout, 0 means no limit.
-    let seconds = limit.as_millis().div_ceil(1_000).max(1).to_string();
-    let mut guard = Command::new("/bin/sh");
-    guard.args(["-c", GUARD, "freeze-guard", &seconds, word]);
+    let seconds = limit.as_millis().div_ceil(1_000).max(1) as u64;
+    let (dismissal, input) = UnixStream::pair()?;
+    let mut guard = Command::new(shell);
+    guard.args(["-c", GUARD, "freeze-guard", &seconds.to_string(), word]);
     guard.args(uids.iter().map(|uid| hierarchy.pods.join(uid).join(file)));
     // Ctrl-Z stops the agent's whole process group.
-    guard.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+    guard.process_group(0).stdin(OwnedFd::from(input.try_clone()?)).stdout(Stdio::null()).stderr(Stdio::null());
+    match guard.spawn() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            input.set_read_timeout(Some(Duration::from_secs(seconds)))?;
+            Ok((PauseGuard::Timer(input), dismissal))
+        }
+        spawned => Ok((PauseGuard::Process(spawned?), dismissal)),
+    }
 }
 
 #[cfg(test)]
@@ -148,9 +180,20 @@ mod tests {
         for is_dead in [true, false] {
             let frozen = pod.freezer.freeze(&pod.uids).expect("frozen");
             let limit = if is_dead { HOUR } else { Duration::ZERO };
-            let mut guard = start_guard(&frozen.hierarchy, &pod.uids, limit).expect("a guard");
-            let _pipe = guard.stdin.take().filter(|_| !is_dead);
-            assert!(pod.writes_within(LONG) && !guard.wait().expect("ended").success());
+            let (mut guard, dismissal) = start_guard(SHELL, &frozen.hierarchy, &pod.uids, limit).expect("a guard");
+            let _pipe = (!is_dead).then_some(dismissal);
+            assert!(pod.writes_within(LONG) && !guard.wait());
+        }
+    }
+
+    #[test]
+    fn a_node_without_a_shell_still_has_the_time_limit() {
+        let pod = WritingPod::start("no-shell");
+        let hierarchy = Hierarchy::find(&pod.freezer.cgroup_root).expect("cgroups");
+        for line in ["\n", ""] {
+            let (mut guard, mut dismissal) = start_guard("/no/shell", &hierarchy, &pod.uids, SHORT).expect("a guard");
+            dismissal.write_all(line.as_bytes()).expect("written");
+            assert_eq!(guard.wait(), !line.is_empty());
         }
     }
 
