@@ -53,6 +53,12 @@ fn longest_gap_days(schedule: &str) -> i64 {
 fn obstacle(plan: &BackupPlan, facts: &Facts) -> Option<String> {
     let spec = Some(&plan.spec).filter(|spec| !spec.schedule.is_empty())?;
     let (name, namespace) = (&spec.destination, &plan.metadata.namespace);
+    if plan.status.observed_generation > 0
+        && plan.status.observed_generation == plan.metadata.generation
+        && plan.status.due_at.is_none()
+    {
+        return Some(format!("the schedule {:?} has no next time", spec.schedule));
+    }
     // A kind that minictl could not list may have any object.
     let listed = |kind: Kind| facts.objects.get(&kind).and_then(|objects| objects.as_ref().ok());
     if let Some(all) = listed(Kind::BackupDestination) {

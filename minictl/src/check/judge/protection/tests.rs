@@ -109,6 +109,9 @@ fn a_schedule_that_makes_no_backups_is_named() {
     }
     let plan = in_shop(object(Kind::BackupPlan, "spec: {schedule: x, destination: a}"), 0);
     assert_warns(vec![plan, object(Kind::BackupDestination, "spec: {namespaces: [bank]}")], "other namespaces");
+    let mut never = object(Kind::BackupPlan, "spec: {schedule: '0 3 30 2 *'}, status: {observedGeneration: 1}");
+    never.meta_mut().expect("metadata").generation = 1;
+    assert_warns(vec![never], "has no next time");
 }
 
 #[test]
