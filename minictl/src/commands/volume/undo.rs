@@ -43,9 +43,14 @@ async fn start(connection: &Connection, claim: &str) -> Result<ObjectMeta, CliEr
     let all = connection.client.list_objects(Kind::VolumeRestore, &Query::namespace(namespace)).await?.items;
     for VolumeRestore { metadata, spec, status } in all.iter().filter_map(VolumeRestore::read) {
         let mut claims = spec.claims.iter().map(|named| &named.name).chain(&status.claims);
-        if spec.undo && !status.phase.is_finished() && claims.any(|name| name == claim) {
+        if !spec.undo || !claims.any(|name| name == claim) {
+            continue;
+        }
+        if !status.phase.is_finished() {
             return Ok(metadata);
         }
+        // Finished requests count in a quota for a day.
+        operations::delete(connection, Kind::VolumeRestore, &metadata).await?;
     }
     let claims = vec![RestoredClaim { name: claim.to_owned(), from: String::new() }];
     let meta = ObjectMeta { generate_name: "undo-".to_owned(), ..operations::named(namespace, "") };
