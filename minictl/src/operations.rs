@@ -152,6 +152,11 @@ impl TimeLimit {
     pub fn from_now(timeout: Duration) -> TimeLimit {
         TimeLimit { timeout, deadline: waiting::deadline(timeout) }
     }
+
+    /// The end of the limit. Without a limit, the end of a wait of the length `otherwise` that begins now.
+    pub fn deadline_or(self, otherwise: Duration) -> Instant {
+        if self.timeout == Duration::MAX { waiting::deadline(otherwise) } else { self.deadline }
+    }
 }
 
 /// Prints the progress of one operation on standard error.

@@ -9,5 +9,6 @@ mod cli;
 mod gateway;
 mod help;
 mod kubectl;
+mod restore;
 mod sidecars;
 mod terminal;

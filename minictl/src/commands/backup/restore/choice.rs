@@ -1,12 +1,13 @@
-//! Decides which backup, claims and objects a restore takes, and in which order. No I/O.
+//! Decides which claims and objects a restore takes, and in which order. No I/O.
 
 use std::collections::BTreeSet;
 
 use minipod_kube_schema::dormant::TOKEN_SECRET;
 use minipod_proto::claims::Directory;
 use minipod_proto::data_kinds::BackupPlan;
-use minipod_proto::v1::{BackupSummary, Object, ObjectMeta, PersistentVolumeClaim, object};
+use minipod_proto::v1::{Object, ObjectMeta, PersistentVolumeClaim, object};
 use minipod_proto::{Kind, Resource};
+use minipod_volume_binding::volume::{ReclaimPolicy, Volume};
 use serde::Deserialize;
 
 /// The ConfigMap with the cluster's CA, which the API server creates in each namespace.
@@ -18,14 +19,6 @@ const MANAGED: [(&str, &str); 3] = [
     ("endpointslice.kubernetes.io/managed-by", "endpointslicemirroring-controller.k8s.io"),
 ];
 
-/// The newest backup that has the data of all these claims. Without claims, the newest one that has everything.
-pub fn latest<'a>(all: &'a [BackupSummary], claims: &[String]) -> Option<&'a BackupSummary> {
-    if claims.is_empty() {
-        return all.iter().rfind(|backup| !backup.is_partial);
-    }
-    all.iter().rfind(|backup| claims.iter().all(|name| backup.claims.iter().any(|claim| claim.name == *name)))
-}
-
 /// The knowledge about one claim.
 #[derive(Clone, Copy)]
 pub struct ClaimFacts<'a> {
@@ -33,6 +26,8 @@ pub struct ClaimFacts<'a> {
     pub saved: Option<&'a PersistentVolumeClaim>,
     /// Whether the backup has the claim's files.
     pub has_data: bool,
+    /// Whether no backup has saved the claim, although none has failed on it.
+    pub is_excluded: bool,
     /// The object in the cluster.
     pub existing: Option<&'a PersistentVolumeClaim>,
     pub overwrites: bool,
@@ -45,6 +40,10 @@ pub enum ClaimStep {
     Fill,
     /// The claim never had data.
     CreateEmpty,
+    /// The plan has left out the claim's data on purpose.
+    CreateExcluded,
+    /// The data is on a PersistentVolume, which may still exist.
+    BindAgain,
     /// The claim exists, and needs no data or may not be overwritten.
     Keep,
     /// The claim is part of a pod, and ends with it.
@@ -56,8 +55,8 @@ pub enum ClaimStep {
 }
 
 pub fn claim_step(facts: ClaimFacts<'_>) -> ClaimStep {
-    let ClaimFacts { saved, has_data, existing, overwrites } = facts;
-    if saved.or(existing).and_then(|claim| claim.meta().controller()).is_some_and(|owner| owner.kind == "Pod") {
+    let ClaimFacts { saved, has_data, is_excluded, existing, overwrites } = facts;
+    if saved.or(existing).is_some_and(is_ephemeral) {
         return ClaimStep::Ephemeral;
     }
     match (existing, saved) {
@@ -66,12 +65,31 @@ pub fn claim_step(facts: ClaimFacts<'_>) -> ClaimStep {
         (Some(_), _) => ClaimStep::Keep,
         (None, None) => ClaimStep::LacksObject,
         (None, Some(_)) if has_data => ClaimStep::CreateAndFill,
-        (None, Some(claim)) if had_data(claim) => ClaimStep::LacksData,
-        (None, Some(_)) => ClaimStep::CreateEmpty,
+        (None, Some(claim)) if !had_data(claim) => ClaimStep::CreateEmpty,
+        (None, Some(claim)) if needs_data(claim) => ClaimStep::LacksData,
+        (None, Some(claim)) if !claim.is_directory() => ClaimStep::BindAgain,
+        (None, Some(_)) if is_excluded => ClaimStep::CreateExcluded,
+        (None, Some(_)) => ClaimStep::LacksData,
     }
 }
 
-fn needs_data(claim: &PersistentVolumeClaim) -> bool {
+/// Whether a PersistentVolume keeps its data, and no claim of another name has had it since the backup.
+pub fn is_left_for(volume: &Volume, saved: &PersistentVolumeClaim) -> bool {
+    let keeps_data = volume.spec.persistent_volume_reclaim_policy == ReclaimPolicy::Retain;
+    volume.spec.claim_ref.as_ref().is_none_or(|last| {
+        last.namespace == saved.namespace() && last.name == saved.name() && (keeps_data || last.uid.is_empty())
+    })
+}
+
+pub fn is_ephemeral(claim: &PersistentVolumeClaim) -> bool {
+    claim.meta().controller().is_some_and(|owner| owner.kind == "Pod")
+}
+
+pub fn is_deleted(claim: &PersistentVolumeClaim) -> bool {
+    claim.meta().deletion_timestamp.is_some()
+}
+
+pub fn needs_data(claim: &PersistentVolumeClaim) -> bool {
     claim.is_lost() || claim.data().awaits_restore
 }
 
@@ -144,6 +162,16 @@ pub fn is_wanted(object: &Object) -> bool {
     }
 }
 
+/// Whether this is the account `default` as the API server creates it in each namespace.
+pub fn is_blank_account(object: &Object) -> bool {
+    let meta = object.meta();
+    object.kind_of() == Some(Kind::ServiceAccount)
+        && meta.name == "default"
+        && meta.labels.is_empty()
+        && meta.annotations.is_empty()
+        && object.as_document().is_some_and(|account| account.fields().is_ok_and(|fields| fields.is_empty()))
+}
+
 /// The claim among `missing` that this object would create empty, if it is a StatefulSet.
 pub fn makes_empty<'a>(object: &Object, missing: &'a BTreeSet<String>) -> Option<&'a String> {
     if object.kind_of() != Some(Kind::StatefulSet) {
@@ -162,8 +190,7 @@ pub fn rank(object: &Object) -> u8 {
         Some(Kind::RoleBinding | Kind::LimitRange | Kind::NetworkPolicy | Kind::Sidecar | Kind::Service) => 1,
         Some(Kind::Pod | Kind::Deployment | Kind::StatefulSet | Kind::DaemonSet | Kind::ReplicaSet) => 3,
         Some(Kind::ReplicationController | Kind::Job | Kind::CronJob) => 3,
-        // A new quota refuses objects until the API server has counted the existing ones.
-        Some(Kind::HorizontalPodAutoscaler | Kind::ResourceQuota) => 4,
+        Some(Kind::HorizontalPodAutoscaler) => 4,
         _ => 2,
     }
 }
@@ -182,7 +209,7 @@ mod tests {
         match state {
             "none" => return None,
             "awaiting" => claim.change_data(|data| data.awaits_restore = true),
-            "bound" | "lost" => {
+            "bound" | "failed" | "lost" => {
                 claim.bind("a");
                 if state == "lost" { claim.mark_lost() } else { claim.mark_made() }
             }
@@ -203,7 +230,9 @@ mod tests {
             ("bound", true, "pending", false, Keep),
             ("bound", true, "bound", true, Fill),
             ("csi", false, "csi", true, Keep),
-            ("csi", false, "none", false, LacksData),
+            ("csi", false, "none", false, BindAgain),
+            ("bound", false, "none", false, CreateExcluded),
+            ("failed", false, "none", false, LacksData),
             ("lost", false, "none", false, LacksData),
             ("awaiting", false, "none", false, LacksData),
             ("bound", false, "lost", false, LacksData),
@@ -212,7 +241,13 @@ mod tests {
             ("none", true, "none", false, LacksObject),
         ] {
             let [in_backup, in_cluster] = [saved, existing].map(claim);
-            let facts = ClaimFacts { saved: in_backup.as_ref(), has_data, existing: in_cluster.as_ref(), overwrites };
+            let facts = ClaimFacts {
+                saved: in_backup.as_ref(),
+                has_data,
+                is_excluded: saved != "failed",
+                existing: in_cluster.as_ref(),
+                overwrites,
+            };
             assert_eq!(claim_step(facts), want, "{saved} {existing}");
         }
     }
@@ -241,14 +276,20 @@ mod tests {
     }
 
     #[test]
-    fn latest_is_the_newest_backup_that_has_what_is_wanted() {
-        let backup = |(name, is_partial): (&str, bool)| {
-            let claims = vec![minipod_proto::v1::backup_summary::Claim { name: "a".into(), ..Default::default() }];
-            BackupSummary { name: name.into(), is_partial, claims, ..BackupSummary::default() }
-        };
-        let all = [("whole", false), ("part", true)].map(backup);
-        let name = |claims: &[String]| latest(&all, claims).map(|backup| backup.name.as_str());
-        assert_eq!([name(&[]), name(&["a".into()]), name(&["b".into()])], [Some("whole"), Some("part"), None]);
+    fn a_claim_gets_only_a_volume_that_was_kept_for_it() {
+        let mut former = claim("csi").expect("a claim");
+        former.meta_mut().namespace = "shop".into();
+        for (spec, want) in [
+            ("", true),
+            ("claimRef: {namespace: shop, name: a, uid: old}", true),
+            ("claimRef: {namespace: shop, name: a, uid: old}, persistentVolumeReclaimPolicy: Delete", false),
+            ("claimRef: {namespace: shop, name: b}", false),
+            ("claimRef: {namespace: bank, name: a}", false),
+        ] {
+            let object = saved(Kind::PersistentVolume, "", &format!("spec: {{{spec}}}"));
+            let volume = object.as_document().and_then(Volume::read).expect("a volume");
+            assert_eq!(is_left_for(&volume, &former), want, "{spec}");
+        }
     }
 
     #[test]

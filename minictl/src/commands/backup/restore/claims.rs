@@ -1,200 +1,342 @@
-//! Creates the claims of a restore, and lets VolumeRestores fill them.
+//! Creates the claims of a restore, and finds those that need data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use minipod_proto::data_kinds::{RestoreSpec, RestoredClaim, VolumeRestore, new_object};
-use minipod_proto::v1::{BackupName, BackupSummary, Node, Object, ObjectMeta, PersistentVolumeClaim, Time};
-use minipod_proto::{Kind, Resource};
+use minipod_client::ClientError;
+use minipod_proto::data_kinds::{RestoreSpec, RestoredClaim};
+use minipod_proto::v1::{BackupSummary, Node, Object, PersistentVolumeClaim, Time};
+use minipod_proto::{Kind, Resource, node_loss};
+use minipod_volume_binding::volume::Volume;
+use serde_json::json;
 
 use super::choice::{self, ClaimFacts, ClaimStep};
-use super::cleaning;
-use super::objects::Tally;
-use crate::connection::Connection;
+use super::filling::GroupFill;
+use super::objects::{self, Tally};
+use super::sources::{self, ClaimSource};
+use super::{RestoreRun, cleaning, rehearsal};
 use crate::console::{print_progress, print_stderr};
 use crate::error::CliError;
-use crate::operations::{self, TimeLimit};
 use crate::view::text;
-use crate::waiting;
+use crate::{operations, waiting};
 
-/// How long the API server may take to mark the claims of a deleted node as Lost.
-const LOST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the API server may take to notice that a claim's node is deleted, or has the directory again.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The restore of the claims of one namespace.
-pub struct Claims<'a> {
-    pub connection: &'a Connection,
-    pub backup: BackupName,
-    pub summary: &'a BackupSummary,
-    /// The objects of the backup.
-    pub saved: &'a [Object],
-    pub node: &'a str,
-    pub overwrites: bool,
+pub struct NamespaceClaims<'a> {
+    pub run: &'a RestoreRun<'a>,
+    /// The namespace of the backups.
+    pub from: &'a str,
+    /// The namespace of the claims.
+    pub target: &'a str,
+    pub all: &'a [BackupSummary],
+    /// A backup whose objects are read already.
+    pub base: Option<(&'a BackupSummary, &'a [Object])>,
 }
 
-/// The state of the claims after [`Claims::prepare`].
+/// A claim of the restore, and the copy for it.
+#[derive(Clone, Copy)]
+pub struct WantedClaim<'a> {
+    pub name: &'a str,
+    pub source: Option<ClaimSource<'a>>,
+}
+
+/// A claim with its decision.
+struct DecidedClaim<'a> {
+    wanted: WantedClaim<'a>,
+    saved: Option<PersistentVolumeClaim>,
+    existing: Option<PersistentVolumeClaim>,
+    step: ClaimStep,
+}
+
+/// The state of the claims after [`NamespaceClaims::prepare`].
 #[derive(Default)]
-pub struct Prepared {
-    /// The claims that need data, by their group in the backup.
-    groups: BTreeMap<u32, Vec<RestoredClaim>>,
+pub struct PreparedClaims {
+    pub fills: Vec<GroupFill>,
     /// The claims that had data, and get none.
     pub missing: BTreeSet<String>,
     /// The claims that exist, and stay as they are.
     pub kept: BTreeSet<String>,
 }
 
-/// A VolumeRestore that runs.
-pub struct Started {
-    meta: ObjectMeta,
-    claims: String,
-    time: Time,
+impl PreparedClaims {
+    /// The names of the claims that get data.
+    pub fn filled(&self) -> BTreeSet<&str> {
+        self.fills.iter().flat_map(|fill| &fill.spec.claims).map(|claim| claim.name.as_str()).collect()
+    }
 }
 
-impl Claims<'_> {
-    /// All claims of which the backup has the object or the data.
-    pub fn all(&self) -> Vec<RestoredClaim> {
-        let objects = self.saved.iter().filter_map(Object::as_claim).map(Resource::name);
-        let names: BTreeSet<&str> = self.summary.claims.iter().map(|it| it.name.as_str()).chain(objects).collect();
-        names.into_iter().map(|name| RestoredClaim { name: name.to_owned(), from: String::new() }).collect()
+impl<'a> DecidedClaim<'a> {
+    fn filled_from(&self) -> Option<ClaimSource<'a>> {
+        self.wanted.source.filter(|_| matches!(self.step, ClaimStep::Fill | ClaimStep::CreateAndFill))
     }
+}
 
-    /// Creates the claims that are missing, and finds those that need data.
-    pub async fn prepare(&self, wanted: Vec<RestoredClaim>, tally: &mut Tally) -> Prepared {
-        let mut prepared = Prepared::default();
+impl<'a> NamespaceClaims<'a> {
+    /// Decides for all claims before it creates one, because the claims of a pod depend on each other.
+    pub async fn prepare(&self, wanted: Vec<WantedClaim<'a>>, tally: &mut Tally) -> PreparedClaims {
+        let mut prepared = PreparedClaims::default();
+        let mut others: BTreeSet<&str> = wanted.iter().map(|claim| claim.name).collect();
+        let mut decided = Vec::new();
         for claim in wanted {
-            let copy = self.summary.claims.iter().find(|copy| copy.name == claim.source());
-            match (tally.count(self.prepare_one(&claim, copy.is_some()).await), copy) {
-                (Some(ClaimStep::CreateAndFill | ClaimStep::Fill), Some(copy)) => {
-                    prepared.groups.entry(copy.group).or_default().push(claim);
+            match self.decide(claim).await {
+                Ok(claim) => decided.push(claim),
+                Err(error) => {
+                    tally.count::<()>(Err(error));
+                    prepared.missing.insert(claim.name.to_owned());
                 }
-                (Some(ClaimStep::Keep), _) => drop(prepared.kept.insert(claim.name)),
-                (None | Some(ClaimStep::LacksData), _) => drop(prepared.missing.insert(claim.name)),
-                _ => {}
             }
         }
-        prepared
+        for claim in decided.iter().filter(|claim| claim.filled_from().is_some()) {
+            others.remove(claim.wanted.name);
+        }
+        let filled = Vec::from_iter(decided.iter().filter_map(DecidedClaim::filled_from));
+        let mixed = sources::mixed(&filled, &others);
+        let mut groups = BTreeMap::new();
+        for claim in &decided {
+            let name = claim.wanted.name;
+            let performed = self.perform(claim, mixed.get(name).copied()).await;
+            if tally.count(performed).is_none() {
+                prepared.missing.insert(name.to_owned());
+            } else if let Some(source) = claim.filled_from() {
+                let from = if source.copy.name == name { String::new() } else { source.copy.name.clone() };
+                let fill = groups.entry(source.instant()).or_insert_with(|| self.empty_fill(source));
+                fill.spec.claims.push(RestoredClaim { name: name.to_owned(), from });
+            } else if claim.step == ClaimStep::Keep {
+                prepared.kept.insert(name.to_owned());
+            }
+        }
+        PreparedClaims { fills: groups.into_values().collect(), ..prepared }
     }
 
-    async fn prepare_one(&self, claim: &RestoredClaim, has_data: bool) -> Result<ClaimStep, CliError> {
-        let existing = self.existing(&claim.name).await?;
-        let saved = self.saved.iter().filter_map(Object::as_claim).find(|saved| saved.name() == claim.source());
-        let facts = ClaimFacts { saved, has_data, existing: existing.as_ref(), overwrites: self.overwrites };
-        let step = choice::claim_step(facts);
-        let key = text::line(&format!("{}/{}", self.backup.namespace, claim.name)).into_owned();
-        match (step, saved) {
-            (ClaimStep::CreateAndFill | ClaimStep::CreateEmpty, Some(saved)) => {
-                self.create(cleaning::claim(saved, &claim.name, has_data), has_data).await?;
-                print_progress!("claim {key} created");
+    fn is_rehearsal(&self) -> bool {
+        self.from != self.target
+    }
+
+    fn key(&self, claim: &str) -> String {
+        text::line(&format!("{}/{claim}", self.target)).into_owned()
+    }
+
+    fn empty_fill(&self, source: ClaimSource<'_>) -> GroupFill {
+        let spec = RestoreSpec {
+            destination: self.run.destination.to_owned(),
+            backup: source.backup.name.clone(),
+            node: self.run.node.to_owned(),
+            overwrite: self.run.overwrites,
+            from_namespace: if self.is_rehearsal() { self.from.to_owned() } else { String::new() },
+            ..RestoreSpec::default()
+        };
+        GroupFill { namespace: self.target.to_owned(), spec, time: Time::from_unix_ms(source.copy.time_ms) }
+    }
+
+    async fn decide(&self, mut wanted: WantedClaim<'a>) -> Result<DecidedClaim<'a>, CliError> {
+        let existing = self.existing(wanted).await?;
+        let is_replaced = self.run.overwrites && existing.as_ref().is_some_and(|claim| !choice::needs_data(claim));
+        if let Some(source) = wanted.source.filter(|_| is_replaced && !self.run.has_chosen)
+            && let Some(expected) = self.passed_over(source)
+        {
+            // The other copy may be months old.
+            let message = format!("claim {} keeps its data: {expected} has no good copy", self.key(wanted.name));
+            let backup = self.all.iter().find(|backup| backup.name == expected);
+            if backup.is_none_or(|backup| sources::was_meant_to_have(backup, wanted.name)) {
+                return Err(CliError::failed(message, "name it with --claim to take the copy of another backup"));
             }
-            (ClaimStep::Keep, _) if has_data => {
-                print_progress!("claim {key} exists, and is kept; --overwrite replaces its data")
+            print_stderr!("warning: {}", text::line(&message));
+            wanted.source = None;
+        }
+        let saved = if existing.is_none() { self.saved(wanted).await } else { None };
+        let has_failed = self.base.is_some_and(|(backup, _)| sources::was_meant_to_have(backup, wanted.name));
+        let has_copy = self.all.iter().flat_map(|backup| &backup.claims).any(|copy| copy.name == wanted.name);
+        let step = choice::claim_step(ClaimFacts {
+            saved: saved.as_ref(),
+            has_data: wanted.source.is_some(),
+            is_excluded: !has_failed && !has_copy,
+            existing: existing.as_ref(),
+            overwrites: self.run.overwrites,
+        });
+        Ok(DecidedClaim { wanted, saved, existing, step })
+    }
+
+    /// The claim's object, at best from the backup with its data, because the claim may have had another size then.
+    async fn saved(&self, wanted: WantedClaim<'_>) -> Option<PersistentVolumeClaim> {
+        let mut own = Vec::new();
+        if let Some(source) = wanted.source
+            && self.base.is_none_or(|(base, _)| base.name != source.backup.name)
+        {
+            let backup = self.run.backup_name(self.from, &source.backup.name);
+            own = objects::read_quietly(self.run.connection, &backup).await;
+        }
+        let name = wanted.source.map_or(wanted.name, |source| &source.copy.name);
+        let objects = own.iter().chain(self.base.into_iter().flat_map(|(_, objects)| objects));
+        objects.filter_map(Object::as_claim).find(|claim| claim.name() == name).cloned()
+    }
+
+    /// The claim in the cluster, after its phase has followed a node that has just left or returned. Fails for a claim
+    /// that would be kept although its data is out of reach.
+    async fn existing(&self, wanted: WantedClaim<'_>) -> Result<Option<PersistentVolumeClaim>, CliError> {
+        let connection = self.run.connection;
+        let kind = Kind::PersistentVolumeClaim;
+        let found = operations::find(connection, kind, &operations::named(self.target, wanted.name)).await?;
+        found.iter().try_for_each(objects::require_lasting)?;
+        let Some(claim) = found.as_ref().and_then(Object::as_claim) else { return Ok(None) };
+        let Some(node) = claim.node() else { return Ok(Some(claim.clone())) };
+        let is_replaced = self.run.overwrites && wanted.source.is_some();
+        let is_lost = match connection.client.get::<Node>("", node).await {
+            Err(error) if error.is_not_found() => Some(true),
+            _ if is_replaced => Some(claim.is_lost()),
+            Ok(node) if node_loss::is_marked_silent(&node) => None,
+            _ if wanted.source.is_none() || claim.may_get_directory() => Some(claim.is_lost()),
+            // A team may not read nodes, and the nodes of a restored store are ready for some seconds.
+            _ => match connection.client.measure_claims(self.target, wanted.name).await {
+                Ok(measured) => (!measured.is_empty()).then_some(false),
+                Err(_) => Some(claim.is_lost()),
+            },
+        };
+        let Some(is_lost) = is_lost.or(claim.is_lost().then_some(true)) else {
+            return Err(CliError::failed(
+                format!("claim {} is not restored: its node {node} is silent, or lacks the data", claim.key()),
+                format!("if that machine is off for good, run `minictl node remove {node}`, and restore again"),
+            ));
+        };
+        let deadline = waiting::deadline(NOTICE_TIMEOUT);
+        let noticed = waiting::within(connection, kind, (self.target, wanted.name), deadline, |object| {
+            object?.as_claim().filter(|claim| claim.is_lost() == is_lost).cloned()
+        });
+        Ok(noticed.await?.or_else(|| Some(claim.clone())))
+    }
+
+    /// `mixed_with` is a claim of the same pod whose data would be of another time.
+    async fn perform(&self, claim: &DecidedClaim<'_>, mixed_with: Option<&str>) -> Result<(), CliError> {
+        let DecidedClaim { wanted, saved, step, .. } = claim;
+        let key = self.key(wanted.name);
+        if let Some(other) = mixed_with.map(text::line) {
+            let why = format!("its pods also use claim {other}, whose data is of another time");
+            if !self.run.allows_mixed {
+                let hint = "restore both from one backup, if needed with --overwrite; or add --allow-mixed";
+                return Err(CliError::failed(format!("claim {key} is not restored: {why}"), hint));
+            }
+            print_stderr!("warning: claim {key}: {why}");
+        }
+        if let Some(source) = claim.filled_from() {
+            self.warn_of_source(&key, source, claim.existing.as_ref());
+        }
+        match (step, saved) {
+            (ClaimStep::Fill, _) => {}
+            (ClaimStep::Keep, _) if wanted.source.is_some() => {
+                print_progress!("claim {key} exists, and is kept; --overwrite replaces its data");
             }
             (ClaimStep::Keep, _) => print_progress!("claim {key} exists, and is kept"),
             (ClaimStep::Ephemeral, _) => print_stderr!("note: claim {key} is left out, because it ends with its pod"),
-            (ClaimStep::LacksData, _) => {
-                let message = format!("claim {key} is not restored, because its data is not in the backup");
-                let all = self
-                    .connection
-                    .client
-                    .list_backups(&BackupName { name: String::new(), ..self.backup.clone() })
-                    .await?;
-                if let Some(other) = choice::latest(&all, &[claim.source().to_owned()]) {
-                    let BackupName { destination, namespace, .. } = &self.backup;
-                    let options = format!("--claim {} --from {destination} -n {namespace}", claim.source());
-                    let hint = format!("another backup has it: minictl backup restore {} {options}", other.name);
-                    return Err(CliError::failed(message, hint));
-                } else if existing.is_some() {
-                    return Err(CliError::failed(
-                        message,
-                        format!("no backup has it; ask minictl why pvc/{}", claim.name),
-                    ));
-                }
-                print_stderr!("warning: {message}");
-            }
-            (ClaimStep::LacksObject, _) => {
+            (ClaimStep::LacksData, _) => return Err(self.lack_of_data(claim)),
+            (ClaimStep::LacksObject, _) | (_, None) => {
                 let hint = "create it with the annotation minipod.dev/await-restore, and restore again";
                 return Err(CliError::failed(format!("claim {key} does not exist, and its object is not known"), hint));
             }
-            _ => {}
+            (_, Some(saved)) => self.create(saved, wanted.name, *step).await?,
         }
-        Ok(step)
+        Ok(())
     }
 
-    /// The claim in the cluster. A claim whose node was just deleted is Lost only a moment later.
-    async fn existing(&self, name: &str) -> Result<Option<PersistentVolumeClaim>, CliError> {
-        let kind = Kind::PersistentVolumeClaim;
-        let meta = operations::named(&self.backup.namespace, name);
-        let read = |object: Option<&Object>| object.and_then(Object::as_claim).cloned();
-        let claim = read(operations::find(self.connection, kind, &meta).await?.as_ref());
-        let Some(node) = claim.as_ref().filter(|claim| !claim.is_lost()).and_then(PersistentVolumeClaim::node) else {
-            return Ok(claim);
+    /// The backup that the user expects, if `source` only stands in for it.
+    fn passed_over(&self, source: ClaimSource<'_>) -> Option<&str> {
+        let recent = sources::since_whole(self.all).iter().map(|backup| backup.name.as_str());
+        let expected = self.run.backup.map_or_else(|| recent.collect(), |name| vec![name]);
+        expected.first().copied().filter(|_| !expected.contains(&source.backup.name.as_str()))
+    }
+
+    fn warn_of_source(&self, key: &str, source: ClaimSource<'_>, existing: Option<&PersistentVolumeClaim>) {
+        let ClaimSource { backup, copy } = source;
+        let mut warnings = Vec::new();
+        if let Some(expected) = self.passed_over(source) {
+            warnings.push(format!("comes from backup {}, because {expected} has no good copy", backup.name));
+        }
+        if !copy.excluded.is_empty() {
+            warnings.push(format!("will lack the paths that the plan has left out: {}", copy.excluded.join(", ")));
+        }
+        if let Some(other) = self.other_destination(existing).filter(|_| self.run.backup.is_none()) {
+            warnings.push(format!("has its last backup in another destination: {other}"));
+        }
+        for warning in warnings {
+            print_stderr!("warning: claim {key} {}", text::line(&warning));
+        }
+    }
+
+    /// The destination of the claim's last backup, if this repository lacks that backup.
+    fn other_destination(&self, existing: Option<&PersistentVolumeClaim>) -> Option<String> {
+        let last = existing?.data().backup.filter(|last| self.all.iter().all(|backup| backup.name != last.name))?;
+        Some(last.destination).filter(|other| other != self.run.destination)
+    }
+
+    fn lack_of_data(&self, claim: &DecidedClaim<'_>) -> CliError {
+        let name = claim.wanted.name;
+        let own = ClaimSource::newest(self.all, name, true).map(|_| self.run.destination.to_owned());
+        let hint = match own.or_else(|| self.other_destination(claim.existing.as_ref())) {
+            Some(_) if self.is_rehearsal() => "another backup has it: rehearse with the backup latest".to_owned(),
+            Some(destination) => format!(
+                "another backup has it: minictl backup restore latest --claim {name} --from {destination} -n {}",
+                self.from
+            ),
+            None if claim.existing.is_some() => {
+                format!("no backup has it; ask minictl why pvc/{name} -n {}", self.target)
+            }
+            None => "no backup has it; to go on without its data, create the claim, and restore again".to_owned(),
         };
-        if !self.connection.client.get::<Node>("", node).await.is_err_and(|error| error.is_not_found()) {
-            return Ok(claim);
-        }
-        let deadline = waiting::deadline(LOST_TIMEOUT);
-        let lost = waiting::within(self.connection, kind, (&meta.namespace, name), deadline, |object| {
-            read(object).filter(PersistentVolumeClaim::is_lost)
-        });
-        Ok(lost.await?.or(claim))
+        CliError::failed(format!("claim {} is not restored: the backup has no good copy of it", self.key(name)), hint)
     }
 
-    async fn create(&self, claim: PersistentVolumeClaim, has_data: bool) -> Result<(), CliError> {
-        let created = self.connection.client.create(claim).await?;
+    async fn create(&self, saved: &PersistentVolumeClaim, name: &str, step: ClaimStep) -> Result<(), CliError> {
+        let connection = self.run.connection;
+        let key = self.key(name);
+        let has_data = step == ClaimStep::CreateAndFill;
+        let mut claim = cleaning::claim(saved, name, has_data);
+        self.target.clone_into(&mut claim.meta_mut().namespace);
+        let spec = claim.spec.get_or_insert_default();
+        if self.is_rehearsal() && !has_data && !saved.is_directory() {
+            rehearsal::use_directory(spec);
+            print_stderr!("rehearsal: claim {key} gets an empty directory in place of its PersistentVolume");
+        } else if step == ClaimStep::BindAgain {
+            self.free_volume(saved).await?;
+            saved.volume_name().clone_into(&mut spec.volume_name);
+        } else if step == ClaimStep::CreateExcluded {
+            print_stderr!("warning: claim {key} will be empty, because the plan has left out its data");
+        }
+        let created = connection.client.create(claim).await?;
         if created.is_directory() || !has_data {
+            print_progress!("claim {key} created");
             return Ok(());
         }
         // No restore could fill this claim, and a driver might give it an empty volume.
-        operations::delete(self.connection, Kind::PersistentVolumeClaim, created.meta()).await?;
+        operations::delete(connection, Kind::PersistentVolumeClaim, created.meta()).await?;
         Err(CliError::failed(
-            format!(
-                "claim {} is not restored, because its class {:?} makes no directories",
-                created.key(),
-                created.class()
-            ),
+            format!("claim {key} is not restored, because its class {:?} makes no directories", created.class()),
             "create that StorageClass with the provisioner minipod.dev/local-path, and restore again",
         ))
     }
 
-    /// Starts one VolumeRestore for each group, or finds the one that an earlier run has started.
-    pub async fn start(&self, prepared: Prepared, tally: &mut Tally) -> Vec<Started> {
-        let mut started = Vec::new();
-        for (group, claims) in prepared.groups {
-            let times_ms = self.summary.claims.iter().filter(|copy| copy.group == group).map(|copy| copy.time_ms);
-            let time = Time::from_unix_ms(times_ms.min().unwrap_or(self.summary.time_ms));
-            started.extend(tally.count(self.start_one(claims, time).await));
-        }
-        started
-    }
-
-    async fn start_one(&self, claims: Vec<RestoredClaim>, time: Time) -> Result<Started, CliError> {
-        let BackupName { destination, namespace, name: backup } = self.backup.clone();
-        let meta = operations::named(&namespace, claims.first().map_or("", |claim| &claim.name));
-        let keys: Vec<String> = claims.iter().map(|claim| format!("{namespace}/{}", claim.name)).collect();
-        let spec = RestoreSpec { destination, backup, claims, node: self.node.to_owned(), overwrite: self.overwrites };
-        let object = new_object(Kind::VolumeRestore, &meta, &spec);
-        let running = operations::start(self.connection, Kind::VolumeRestore, &object).await?;
-        if VolumeRestore::read(&running).is_none_or(|running| running.spec != spec) {
+    /// Lets a claim of the saved one's name have its PersistentVolume again.
+    async fn free_volume(&self, saved: &PersistentVolumeClaim) -> Result<(), CliError> {
+        let connection = self.run.connection;
+        let name = saved.volume_name();
+        let found = match operations::find(connection, Kind::PersistentVolume, &operations::named("", name)).await {
+            // The claim then waits until an administrator frees the volume.
+            Err(ClientError::Denied { .. }) => return Ok(()),
+            found => found?,
+        };
+        let volume = found.as_ref().and_then(Object::as_document).and_then(Volume::read);
+        let Some(volume) = volume.filter(|volume| choice::is_left_for(volume, saved)) else {
             return Err(CliError::failed(
-                format!("volumerestore/{} is not finished, and has another backup or other options", meta.name),
-                format!("wait for its end, or stop it: minictl delete volumerestore {} -n {namespace}", meta.name),
+                format!("claim {} is not restored: its PersistentVolume {name} is gone or taken", saved.key()),
+                "no backup has such data; bring that volume back or create the claim, and restore again",
             ));
+        };
+        if volume.spec.claim_ref.is_some_and(|former| !former.uid.is_empty()) {
+            let patch = json!({
+                "metadata": {"resourceVersion": volume.meta.resource_version},
+                "spec": {"claimRef": {"uid": null, "resourceVersion": null}},
+            });
+            connection.client.patch_object(Kind::PersistentVolume, "", name, &patch.to_string()).await?;
         }
-        Ok(Started { meta: running.meta().clone(), claims: keys.join(", "), time })
+        Ok(())
     }
-}
-
-/// Waits for all restores. Returns whether all have succeeded.
-pub async fn finish(connection: &Connection, all: &[Started], limit: TimeLimit, tally: &mut Tally) -> bool {
-    let mut have_succeeded = true;
-    for Started { meta, claims, time } in all {
-        match tally.count(operations::follow(connection, Kind::VolumeRestore, meta, limit).await) {
-            Some(ended) => {
-                let node = operations::progress(&ended).to_node;
-                let line = format!("claim {claims} restored on node {node}, with every write before {time}");
-                print_progress!("{}", text::line(&line));
-            }
-            None => have_succeeded = false,
-        }
-    }
-    have_succeeded
 }

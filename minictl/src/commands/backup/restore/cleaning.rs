@@ -68,7 +68,12 @@ pub fn object(saved: &Object) -> Object {
 /// The claim without its place and its volume. With `awaits_restore` it gets no empty directory.
 pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) -> PersistentVolumeClaim {
     let mut claim = PersistentVolumeClaim { status: None, ..saved.clone() };
-    claim.spec.get_or_insert_default().volume_name.clear();
+    let spec = claim.spec.get_or_insert_default();
+    spec.volume_name.clear();
+    // The saved claim may have asked for a size that its disk never got.
+    if let Some((resources, capacity)) = spec.resources.as_mut().zip(saved.capacity()) {
+        resources.requests.insert(claims::STORAGE.to_owned(), capacity);
+    }
     let meta = claim.meta_mut();
     clean_meta(meta);
     meta.finalizers.retain(|finalizer| finalizer != claims::PROTECTION);
@@ -80,6 +85,21 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
         meta.annotations.insert(claim_data::AWAIT_RESTORE.to_owned(), "true".to_owned());
     }
     claim
+}
+
+/// The Service without the node port that the API server has refused as taken, and that port.
+pub fn without_taken_port(service: &Object, refusal: &str) -> Option<(Object, u64)> {
+    let (before, _) = refusal.split_once("already allocated").filter(|_| service.kind_of() == Some(Kind::Service))?;
+    let taken: u64 = before.rsplit(|letter: char| !letter.is_ascii_digit()).find_map(|word| word.parse().ok())?;
+    let mut json = service.to_json();
+    for port in json["spec"]["ports"].as_array_mut()?.iter_mut().filter(|port| port["nodePort"] == taken) {
+        remove_field(port, &["nodePort"]);
+    }
+    if json["spec"]["healthCheckNodePort"] == taken {
+        remove_field(&mut json, &["spec", "healthCheckNodePort"]);
+    }
+    let changed = Some(json).filter(|json| *json != service.to_json())?;
+    Some((Object::from_json(Kind::Service, changed).ok()?, taken))
 }
 
 fn clean_meta(meta: &mut ObjectMeta) {

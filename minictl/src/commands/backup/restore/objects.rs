@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use minipod_client::{ClientError, HttpRequest};
 use minipod_proto::Kind;
-use minipod_proto::v1::{BackupName, Namespace, Object};
+use minipod_proto::v1::{BackupName, Namespace, Object, ObjectMeta};
 
-use super::cleaning;
+use super::{choice, cleaning};
 use crate::connection::Connection;
 use crate::console::{self, print_escaped, print_stderr};
 use crate::error::CliError;
@@ -15,23 +15,27 @@ use crate::resources::Catalog;
 use crate::view::text;
 use crate::{objects, operations};
 
-/// Counts the things that a restore has tried. A failure of one does not stop the others.
+/// Counts the failures of a restore. A failure does not stop the other steps.
 #[derive(Default)]
 pub struct Tally {
     failed: usize,
-    all: usize,
 }
 
 impl Tally {
     /// Prints an error. Returns the value of a success.
     pub fn count<T>(&mut self, result: Result<T, CliError>) -> Option<T> {
-        self.all += 1;
         self.failed += usize::from(result.is_err());
         result.inspect_err(console::report).ok()
     }
 
+    /// Prints and counts a failure.
+    pub fn fail(&mut self, message: String, hint: impl Into<String>) {
+        self.count::<()>(Err(CliError::failed(message, hint)));
+    }
+
     pub fn result(&self) -> Result<(), CliError> {
-        if self.failed == 0 { Ok(()) } else { Err(CliError::PartlyFailed { failed: self.failed, all: self.all }) }
+        let hint = "see the errors above; a second run continues it";
+        if self.failed == 0 { Ok(()) } else { Err(CliError::failed("the restore is not complete", hint)) }
     }
 }
 
@@ -44,12 +48,9 @@ pub async fn read(connection: &Connection, backup: &BackupName, tally: &mut Tall
             withheld.insert(saved.withheld);
             continue;
         }
-        match cleaning::parse(&saved.json) {
+        match parse(&saved.json) {
             Ok(object) => objects.push(object),
-            Err(why) => {
-                let message = format!("read an object of the backup: {why}");
-                tally.count::<()>(Err(CliError::failed(message, "compare the versions: minictl version")));
-            }
+            failed => drop(tally.count(failed)),
         }
     }
     if !withheld.is_empty() {
@@ -62,17 +63,43 @@ pub async fn read(connection: &Connection, backup: &BackupName, tally: &mut Tall
     Ok(objects)
 }
 
+/// As [`read`], for a caller that can do without the objects that cannot be read.
+pub async fn read_quietly(connection: &Connection, backup: &BackupName) -> Vec<Object> {
+    let saved = connection.client.read_backup(backup).await.unwrap_or_default();
+    saved.iter().filter_map(|saved| parse(&saved.json).ok()).collect()
+}
+
+/// Reads one saved object.
+pub fn parse(json: &str) -> Result<Object, CliError> {
+    cleaning::parse(json).map_err(|why| {
+        CliError::failed(format!("read an object of the backup: {why}"), "compare the versions: minictl version")
+    })
+}
+
+/// The metadata of the saved namespace, or only its name if the backup lacks it.
+pub fn namespace_of(saved: &[Object], name: &str) -> ObjectMeta {
+    let found = saved.iter().find(|object| object.kind_of() == Some(Kind::Namespace));
+    found.map_or_else(|| operations::named("", name), |found| cleaning::object(found).meta().clone())
+}
+
 /// Creates the namespace if it is missing. A user who may not read it must have it already.
-pub async fn ensure_namespace(connection: &Connection, saved: &[Object]) -> Result<(), CliError> {
-    let meta = operations::named("", &connection.namespace);
+pub async fn ensure_namespace(connection: &Connection, meta: ObjectMeta) -> Result<(), CliError> {
     match operations::find(connection, Kind::Namespace, &meta).await {
-        Ok(Some(_)) | Err(ClientError::Denied { .. }) => return Ok(()),
+        Ok(Some(existing)) => return require_lasting(&existing),
+        Err(ClientError::Denied { .. }) => return Ok(()),
         found => found?,
     };
-    let saved = saved.iter().find(|object| object.kind_of() == Some(Kind::Namespace));
-    let metadata = Some(saved.map_or(meta, |saved| cleaning::object(saved).meta().clone()));
-    connection.client.create(Namespace { metadata, ..Namespace::default() }).await?;
-    print_escaped(&format!("namespace/{} created\n", connection.namespace))
+    let line = format!("namespace/{} created\n", meta.name);
+    connection.client.create(Namespace { metadata: Some(meta), ..Namespace::default() }).await?;
+    print_escaped(&line)
+}
+
+/// Fails for an object that exists, but will soon be gone.
+pub fn require_lasting(existing: &Object) -> Result<(), CliError> {
+    if existing.meta().deletion_timestamp.is_none() {
+        return Ok(());
+    }
+    Err(CliError::failed(format!("{} is being deleted", objects::name(existing)), "restore again when it is gone"))
 }
 
 /// Creates an object, unless one of its name exists.
@@ -83,7 +110,14 @@ pub async fn create(connection: &Connection, catalog: &mut Catalog, saved: &Obje
     let refusal = match object.kind_of() {
         Some(kind) => match connection.client.create_object(object.clone(), false).await {
             Ok(_) => None,
-            Err(error) => Some((error, connection.client.get_object(kind, &meta.namespace, &meta.name).await.is_ok())),
+            Err(error) => match connection.client.get_object(kind, &meta.namespace, &meta.name).await {
+                Ok(existing) if choice::is_blank_account(&existing) && !choice::is_blank_account(&object) => {
+                    let patch = objects::json(&object).to_string();
+                    connection.client.patch_object(kind, &meta.namespace, &meta.name, &patch).await.map(|_| None)?
+                }
+                Ok(existing) => require_lasting(&existing).map(|()| Some((error, true)))?,
+                Err(_) => Some((error, false)),
+            },
         },
         None => {
             let (resource, namespace) = catalog.place(connection, &object).await?;
@@ -100,7 +134,11 @@ pub async fn create(connection: &Connection, catalog: &mut Catalog, saved: &Obje
     let outcome = match refusal {
         None => "created",
         Some((error, exists)) if exists || error.is_already_exists() => "exists, and is kept",
-        Some((error, _)) => return Err(error.into()),
+        Some((error, _)) => {
+            let (service, port) = cleaning::without_taken_port(&object, &error.to_string()).ok_or(error)?;
+            print_stderr!("warning: {} gets a new node port, because {port} is taken", objects::name(&object));
+            return Box::pin(create(connection, catalog, &service)).await;
+        }
     };
     console::print_progress!("{} {outcome}", objects::name(&object));
     Ok(())

@@ -1,0 +1,147 @@
+//! Fills the claims of all namespaces. Their objects have come with the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use minipod_client::Query;
+use minipod_proto::data_kinds::{VolumeMove, VolumeRestore};
+use minipod_proto::v1::{BackupSummary, PersistentVolumeClaim, Time};
+use minipod_proto::{Kind, Resource};
+
+use super::claims::{NamespaceClaims, WantedClaim};
+use super::objects::Tally;
+use super::sources::{self, ClaimSource};
+use super::startup::{self, WatchedApps};
+use super::{RestoreRun, choice, filling};
+use crate::commands::backup::repository;
+use crate::console::{print, print_stderr};
+use crate::error::CliError;
+use crate::view::table::Table;
+use crate::view::{age, text};
+
+impl RestoreRun<'_> {
+    /// Ends with a table of all claims. Returns the names of the backups that it has used. `were_ready` is for the
+    /// recovery of a cluster, see [`WatchedApps::Cluster`].
+    pub async fn cluster(
+        &self,
+        were_ready: Option<&BTreeSet<String>>,
+        tally: &mut Tally,
+    ) -> Result<BTreeSet<String>, CliError> {
+        let of_cluster = self.backups("").await?;
+        match self.backup {
+            Some(name) => self.announce(repository::find(&of_cluster, name)?),
+            None => print_stderr!("restoring each claim from its newest good copy"),
+        }
+        let existing = self.lasting_claims().await?;
+        // All runs of a recovery are one restore.
+        let earlier = existing.iter().filter(|_| were_ready.is_none()).map(|claim| claim.data().changed_by).collect();
+        let directories = existing.iter().filter(|claim| claim.is_directory());
+        // Only a warning needs this list, which an earlier API server or agent cannot give.
+        let stored = self.connection.client.backup_usage(&self.backup_name("", "")).await.unwrap_or_default();
+        let saved = stored.iter().map(|repository| repository.namespace.as_str()).filter(|name| !name.is_empty());
+        let namespaces: BTreeSet<&str> = directories.clone().map(Resource::namespace).chain(saved).collect();
+        let mut lists = BTreeMap::new();
+        let mut fills = Vec::new();
+        let mut filled = BTreeSet::new();
+        let mut missing = BTreeSet::new();
+        for namespace in namespaces {
+            let own = directories.clone().filter(|claim| claim.namespace() == namespace);
+            let listed = self.backups(namespace).await;
+            let listed = if own.clone().next().is_some() { tally.count(listed) } else { listed.ok() };
+            let Some(all) = listed else { continue };
+            let wanted: Vec<_> = own.map(|claim| self.wanted(&all, claim)).collect();
+            warn_of_unknown_claims(namespace, &all, &wanted);
+            let claims = NamespaceClaims { run: self, from: namespace, target: namespace, all: &all, base: None };
+            let prepared = claims.prepare(wanted, tally).await;
+            missing.extend(prepared.missing.iter().map(|name| format!("{namespace}/{name}")));
+            filled.extend(prepared.filled().iter().map(|name| format!("{namespace}/{name}")));
+            fills.extend(prepared.fills);
+            lists.insert(namespace, all);
+        }
+        self.fill(&fills, tally).await;
+        startup::check(self, &WatchedApps::Cluster { claims: filled, were_ready }, tally).await?;
+        let shown = self.print_table(&lists, &missing, &earlier, tally).await?;
+        Ok(filling::backups(&fills).filter(|name| shown.contains(name)).collect())
+    }
+
+    async fn lasting_claims(&self) -> Result<Vec<PersistentVolumeClaim>, CliError> {
+        let mut claims = self.connection.client.list::<PersistentVolumeClaim>(&Query::all()).await?.items;
+        claims.retain(|claim| !choice::is_ephemeral(claim) && !choice::is_deleted(claim));
+        Ok(claims)
+    }
+
+    /// Another backup stands in for the named one, if that lacks the claim.
+    fn wanted<'a>(&self, all: &'a [BackupSummary], claim: &'a PersistentVolumeClaim) -> WantedClaim<'a> {
+        let name = claim.name();
+        let other = ClaimSource::newest(all, name, self.allows_mixed);
+        WantedClaim { name, source: self.source(all, name).or(other) }
+    }
+
+    /// The rows come from the cluster's objects, so that they also show the work of an interrupted run. Returns
+    /// the backups in the table. `earlier` has the uids of the operations that are no part of this restore.
+    async fn print_table(
+        &self,
+        lists: &BTreeMap<&str, Vec<BackupSummary>>,
+        missing: &BTreeSet<String>,
+        earlier: &BTreeSet<String>,
+        tally: &mut Tally,
+    ) -> Result<BTreeSet<String>, CliError> {
+        let client = &self.connection.client;
+        let restores = client.list_objects(Kind::VolumeRestore, &Query::all()).await?.items;
+        let moves = client.list_objects(Kind::VolumeMove, &Query::all()).await?.items;
+        let mut shown = BTreeSet::new();
+        let mut table = Table::new(&["NAMESPACE", "CLAIM", "DATA", "NODE", "BACKUP", "AGE"]);
+        for claim in self.lasting_claims().await? {
+            // A promotion takes along only those claims of a pod that have a standby copy.
+            if claim.is_directory() && choice::needs_data(&claim) && tally.result().is_ok() {
+                tally.fail(format!("claim {} has no data yet", claim.key()), "run the same command again");
+            }
+            let changed_by = Some(claim.data().changed_by).filter(|uid| !earlier.contains(uid)).unwrap_or_default();
+            let restore = restores.iter().find(|object| object.meta().uid == changed_by).and_then(VolumeRestore::read);
+            let moved = moves.iter().find(|object| object.meta().uid == changed_by).and_then(VolumeMove::read);
+            let promotion = moved.filter(|moved| moved.spec.promote);
+            let backup = restore.map(|restore| restore.spec.backup).filter(|name| !name.is_empty());
+            let node = claim.node();
+            let (state, node, backup) = match backup.as_deref() {
+                _ if choice::needs_data(&claim) || missing.contains(&claim.key()) => ("MISSING", None, None),
+                _ if !claim.is_directory() => ("on its volume", None, None),
+                _ if node.is_none() => ("none yet", None, None),
+                Some(name) => ("restored", node, Some(name)),
+                None if promotion.is_some() => ("standby copy", node, None),
+                None => ("kept", node, None),
+            };
+            let listed = backup.and_then(|name| repository::find(lists.get(claim.namespace())?, name).ok());
+            let source = listed.and_then(|listed| ClaimSource::within(listed, claim.name()));
+            let time = source.map(|source| Time::from_unix_ms(source.copy.time_ms));
+            let time = time.or(promotion.as_ref().and_then(time_of_copy));
+            let age = time.map(|time| age::since(Some(time), SystemTime::now().into()));
+            shown.extend(backup.map(str::to_owned));
+            let details = [node, backup, age.as_deref()];
+            let cells = [claim.namespace(), claim.name(), state].into_iter();
+            table.row(cells.chain(details.map(|cell| cell.unwrap_or("-"))).map(str::to_owned));
+        }
+        if !table.is_empty() {
+            print(&table.render(true))?;
+        }
+        Ok(shown)
+    }
+}
+
+/// The time since which a promotion has lost writes. Only its message has it.
+fn time_of_copy(promotion: &VolumeMove) -> Option<Time> {
+    promotion.status.message.split(' ').find_map(|word| serde_json::from_value(word.into()).ok())
+}
+
+/// The backups of a namespace may be newer than the store.
+fn warn_of_unknown_claims(namespace: &str, all: &[BackupSummary], known: &[WantedClaim<'_>]) {
+    let saved = sources::since_whole(all).iter().flat_map(|backup| &backup.claims).map(|copy| copy.name.as_str());
+    let unknown: BTreeSet<&str> = saved.filter(|name| known.iter().all(|claim| claim.name != *name)).collect();
+    if !unknown.is_empty() {
+        let warning = format!(
+            "the last backups of namespace {namespace} have claims that the cluster lacks: {}. To get them: minictl \
+             backup restore latest -n {namespace}",
+            Vec::from_iter(unknown).join(", ")
+        );
+        print_stderr!("warning: {}", text::line(&warning));
+    }
+}

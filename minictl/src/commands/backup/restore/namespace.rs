@@ -1,0 +1,196 @@
+//! Restores a namespace, or chosen claims of it. The backups are those of the connection's namespace, and `target` is
+//! the namespace that gets the objects. Both restores return the names of the backups that they have used.
+
+use std::collections::BTreeSet;
+
+use minipod_client::ClientError;
+use minipod_proto::v1::{BackupSummary, Object, Time};
+use minipod_proto::{Kind, Resource};
+
+use super::claims::{NamespaceClaims, WantedClaim};
+use super::objects::{self, Tally};
+use super::rehearsal::Rehearsal;
+use super::sources::{self, ClaimSource};
+use super::startup::{self, WatchedApps};
+use super::{RestoreRun, choice, filling, plans};
+use crate::commands::backup::repository::{self, LATEST};
+use crate::console::print_stderr;
+use crate::error::CliError;
+use crate::operations;
+use crate::resources::Catalog;
+use crate::view::text;
+
+impl RestoreRun<'_> {
+    /// The claims come first, so that no StatefulSet creates them empty. The data comes after the workloads, so that
+    /// the API server can choose nodes that fit their pods.
+    pub(super) async fn namespace(&self, target: &str, tally: &mut Tally) -> Result<BTreeSet<String>, CliError> {
+        let connection = self.connection;
+        let from = connection.namespace.as_str();
+        let all = self.backups(from).await?;
+        let recent = match sources::since_whole(&all) {
+            recent @ [_, ..] if self.backup.is_none() => recent,
+            _ => std::slice::from_ref(repository::find(&all, self.backup.unwrap_or(LATEST))?),
+        };
+        let base = &recent[0];
+        self.announce(base);
+        if let Some(fuller) = sources::fuller(&all, base) {
+            print_stderr!(
+                "note: backup {} has these kinds; restore it afterwards to add them",
+                text::line(&fuller.name)
+            );
+        }
+        let saved = objects::read(connection, &self.backup_name(from, &base.name), tally).await?;
+        let mut created: Vec<Object> = saved.iter().filter(|object| choice::is_wanted(object)).cloned().collect();
+        if target == from {
+            objects::ensure_namespace(connection, objects::namespace_of(&saved, from)).await?;
+        } else {
+            created = Rehearsal { from, to: target }.begin(connection, &saved, created).await?;
+        }
+
+        let with_data = recent.iter().flat_map(|backup| &backup.claims).map(|copy| copy.name.as_str());
+        let listed = saved.iter().filter_map(Object::as_claim).filter(|claim| !choice::is_deleted(claim));
+        let names: BTreeSet<&str> = with_data.chain(listed.map(Resource::name)).collect();
+        let wanted = names.into_iter().map(|name| WantedClaim { name, source: self.source(&all, name) });
+        let claims = NamespaceClaims { run: self, from, target, all: &all, base: Some((base, &saved)) };
+        let prepared = claims.prepare(wanted.collect(), tally).await;
+
+        let (plans, mut others): (Vec<_>, Vec<_>) =
+            created.into_iter().partition(|object| object.kind_of() == Some(Kind::BackupPlan));
+        let quotas = Vec::from_iter(others.extract_if(.., |object| object.kind_of() == Some(Kind::ResourceQuota)));
+        others.sort_by_key(choice::rank);
+        let mut catalog = Catalog::default();
+        for object in &others {
+            tally.count(self.create_unless_empty(&mut catalog, object, &prepared.missing).await);
+        }
+        for job in saved.iter().filter(|object| object.kind_of() == Some(Kind::Job) && !choice::is_wanted(object)) {
+            if job.meta().controller().is_none() {
+                print_stderr!("job/{} is left out, because it had finished", text::line(&job.meta().name));
+            }
+        }
+        let apps = WatchedApps::Of { namespace: target, objects: &others, claims: prepared.filled() };
+        // A plan comes after the data. Its backups of a namespace without data would replace the good ones.
+        if self.fill(&prepared.fills, tally).await {
+            let is_whole = tally.result().is_ok();
+            for plan in &plans {
+                tally.count(plans::create(connection, plan, is_whole).await);
+            }
+        } else if !plans.is_empty() {
+            print_stderr!("warning: the backup plans are left out until all data is back; restore again");
+        }
+        // A new quota refuses objects until the API server has counted the existing ones.
+        for quota in &quotas {
+            tally.count(self.create_unless_empty(&mut catalog, quota, &prepared.missing).await);
+        }
+        startup::check(self, &apps, tally).await?;
+        Ok(filling::backups(&prepared.fills).chain([base.name.clone()]).collect())
+    }
+
+    pub(super) async fn chosen_claims(
+        &self,
+        target: &str,
+        names: &[&str],
+        new_name: Option<&str>,
+        tally: &mut Tally,
+    ) -> Result<BTreeSet<String>, CliError> {
+        let from = self.connection.namespace.as_str();
+        let all = self.backups(from).await?;
+        let named = self.backup.map(|name| repository::find(&all, name)).transpose()?;
+        let mut wanted = Vec::new();
+        for &name in names {
+            let source = self.source(&all, name).ok_or_else(|| no_copy(&all, named, name))?;
+            wanted.push(WantedClaim { name: new_name.unwrap_or(name), source: Some(source) });
+        }
+        let sources: Vec<ClaimSource<'_>> = wanted.iter().filter_map(|claim| claim.source).collect();
+        for source in sources.iter().filter(|_| new_name.is_none() && !self.allows_mixed) {
+            for name in source.group().map(|copy| copy.name.as_str()) {
+                if wanted.iter().all(|claim| claim.name != name) {
+                    let note = format!("claim {name} belongs to this restore: its pods also use {}", source.copy.name);
+                    print_stderr!("note: {}", text::line(&note));
+                    wanted.push(WantedClaim { name, source: ClaimSource::within(source.backup, name) });
+                }
+            }
+        }
+        let base = sources::since_whole(&all).first().filter(|backup| backup.damage.is_empty());
+        let saved = match base {
+            Some(backup) => objects::read_quietly(self.connection, &self.backup_name(from, &backup.name)).await,
+            None => Vec::new(),
+        };
+        let mut namespace = objects::namespace_of(&saved, from);
+        if target != from {
+            namespace = Rehearsal { from, to: target }.namespace(namespace);
+        }
+        objects::ensure_namespace(self.connection, namespace).await?;
+        let base = base.map(|backup| (backup, saved.as_slice()));
+        let prepared = NamespaceClaims { run: self, from, target, all: &all, base }.prepare(wanted, tally).await;
+        for name in &prepared.kept {
+            let hint = "add --overwrite to replace its data, or give --into a name that no claim has";
+            tally.fail(format!("claim {name} exists, and is not restored"), hint);
+        }
+        if !self.fill(&prepared.fills, tally).await
+            && let Some(name) = new_name.filter(|_| !self.overwrites)
+        {
+            print_stderr!("note: backups are incomplete while claim {name} waits for its data");
+            print_stderr!("to give it up: minictl delete pvc {name} -n {target}");
+        }
+        startup::check(self, &WatchedApps::Of { namespace: target, objects: &[], claims: prepared.filled() }, tally)
+            .await?;
+        Ok(filling::backups(&prepared.fills).collect())
+    }
+
+    /// The copy that the command line means.
+    pub(super) fn source<'a>(&self, all: &'a [BackupSummary], claim: &str) -> Option<ClaimSource<'a>> {
+        match self.backup {
+            Some(name) => ClaimSource::within(all.iter().find(|backup| backup.name == name)?, claim),
+            None => ClaimSource::newest(all, claim, self.allows_mixed),
+        }
+    }
+
+    pub(super) fn announce(&self, backup: &BackupSummary) {
+        let name = text::line(&backup.name);
+        let time = Time::from_unix_ms(backup.time_ms);
+        let content = if backup.is_partial { ", which has only some claims" } else { "" };
+        let claims = if self.backup.is_none() { "; each claim comes from its newest good copy" } else { "" };
+        print_stderr!("restoring backup {name} of {time}{content}{claims}");
+        for sentence in &backup.left_out {
+            print_stderr!("warning: backup {name}: {}", text::line(sentence));
+        }
+    }
+
+    async fn create_unless_empty(
+        &self,
+        catalog: &mut Catalog,
+        object: &Object,
+        missing: &BTreeSet<String>,
+    ) -> Result<(), CliError> {
+        let is_limit = matches!(object.kind_of(), Some(Kind::ResourceQuota | Kind::LimitRange));
+        let is_rehearsal = object.meta().namespace != self.connection.namespace;
+        match choice::makes_empty(object, missing) {
+            Some(claim) if operations::find(self.connection, Kind::StatefulSet, object.meta()).await?.is_none() => {
+                Err(CliError::failed(
+                    format!("statefulset/{} is left out, as it would create claim {claim} empty", object.meta().name),
+                    "create that claim with its data, and restore again",
+                ))
+            }
+            _ => match objects::create(self.connection, catalog, object).await {
+                Err(CliError::Client(ClientError::Denied { .. })) if is_limit && is_rehearsal => {
+                    let name = crate::objects::name(object);
+                    print_stderr!("rehearsal: {name} is left out, because you may not create it");
+                    Ok(())
+                }
+                created => created,
+            },
+        }
+    }
+}
+
+/// The error for a chosen claim without a good copy, in the named backup or in all.
+fn no_copy(all: &[BackupSummary], named: Option<&BackupSummary>, claim: &str) -> CliError {
+    let copies = named.map_or(all, std::slice::from_ref).iter().flat_map(|backup| &backup.claims);
+    if let Some(damaged) = copies.clone().rfind(|copy| copy.name == claim) {
+        let message = format!("the copy of claim {claim} is damaged: {}", damaged.damage);
+        return CliError::failed(message, "look for another backup: minictl backup list -o wide");
+    }
+    let known = BTreeSet::from_iter(copies.map(|copy| copy.name.as_str()));
+    let place = named.map_or("backup with".to_owned(), |backup| format!("data in backup {} for", backup.name));
+    CliError::unknown(&format!("{place} the claim"), claim, &Vec::from_iter(known), "minictl backup create")
+}

@@ -1,0 +1,353 @@
+//! Decides how the objects of a rehearsal differ from the saved ones. No I/O.
+
+use minipod_identity::rbac::Subject;
+use minipod_proto::data_kinds::new_object;
+use minipod_proto::v1::{Container, LabelSelector, Object, ObjectMeta, PersistentVolumeClaimSpec, PodSpec, Volume};
+use minipod_proto::{Kind, claims, selector};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::super::workloads::POD_SPECS;
+use super::{ORIGINAL, POLICY, Rehearsal};
+use crate::{objects, operations};
+
+/// The beginnings of the labels and annotations that the namespace keeps. Policies and Gateways of other namespaces
+/// may select any other label.
+const NAMESPACE_KEYS: [&str; 2] = ["pod-security.kubernetes.io/", "minipod.dev/service-links"];
+pub const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
+/// The label of each namespace with its name.
+const NAME_LABEL: &str = "kubernetes.io/metadata.name";
+/// The fields of a Service's spec that matter only outside of the cluster.
+const OUTSIDE_FIELDS: [&str; 7] = [
+    "allocateLoadBalancerNodePorts",
+    "externalIPs",
+    "externalTrafficPolicy",
+    "healthCheckNodePort",
+    "loadBalancerClass",
+    "loadBalancerIP",
+    "loadBalancerSourceRanges",
+];
+
+/// Why a rehearsal leaves an object out.
+#[derive(Debug, thiserror::Error)]
+pub enum Omission {
+    #[error("it would take the original's host names")]
+    HostNames,
+    #[error("it leads out of the namespace")]
+    LeadsOut,
+    #[error("its controller could act outside of the namespace")]
+    UnknownEffect,
+    #[error("minictl cannot check it: {0}")]
+    Unreadable(#[from] serde_json::Error),
+}
+
+impl Rehearsal<'_> {
+    /// The metadata of the new namespace.
+    pub fn namespace(self, original: ObjectMeta) -> ObjectMeta {
+        let [labels, annotations] = [original.labels, original.annotations].map(|mut entries| {
+            entries.retain(|key, _| NAMESPACE_KEYS.iter().any(|start| key.starts_with(start)));
+            entries
+        });
+        ObjectMeta { labels, annotations, ..operations::named("", self.to) }
+    }
+
+    /// DNS needs no rule, because a pod always reaches its node.
+    pub(super) fn policy(self) -> Object {
+        let annotations = [(ORIGINAL.to_owned(), self.from.to_owned())].into();
+        let spec = json!({"podSelector": {}, "policyTypes": ["Egress"], "egress": [{"to": [{"podSelector": {}}]}]});
+        new_object(Kind::NetworkPolicy, &ObjectMeta { annotations, ..operations::named(self.to, POLICY) }, &spec)
+    }
+
+    /// The object for the new namespace, and a phrase for each change. A kind that is not named here stays out.
+    /// `original` is the saved namespace.
+    pub(super) fn copy(self, saved: Object, original: &ObjectMeta) -> Result<(Object, Vec<String>), Omission> {
+        let kind = saved.kind_of().ok_or(Omission::UnknownEffect)?;
+        let mut json = objects::json(&super::super::cleaning::object(&saved));
+        let mut changes = Vec::new();
+        let pod_spec = POD_SPECS.iter().find(|(known, _)| *known == kind);
+        if let Some((_, pointer)) = pod_spec {
+            edit(&mut json, pointer, |spec| change_pod(spec, &mut changes))?;
+        }
+        match kind {
+            Kind::Job | Kind::CronJob | Kind::BackupPlan => {
+                json["spec"]["suspend"] = true.into();
+                changes.push("is suspended".to_owned());
+            }
+            Kind::StatefulSet => {
+                for template in items(&mut json, "/spec/volumeClaimTemplates") {
+                    edit(template, "/spec", |spec| change_claim_template(spec, &mut changes))?;
+                }
+            }
+            Kind::Sidecar => {
+                edit(&mut json, "/spec/container", |container| change_container(container, &mut changes))?;
+                for volume in items(&mut json, "/spec/volumes") {
+                    edit(volume, "", |volume| change_volume(volume, &mut changes))?;
+                }
+            }
+            Kind::RoleBinding => {
+                edit(&mut json, "/subjects", |all: &mut Vec<Subject>| all.retain_mut(|subject| self.adopt(subject)))?;
+                changes.push(format!("binds only accounts of {}", self.to));
+            }
+            Kind::Service => change_service(&mut json, &mut changes)?,
+            Kind::NetworkPolicy => self.change_policy(&mut json["spec"], original, &mut changes)?,
+            Kind::Ingress => return Err(Omission::HostNames),
+            Kind::Endpoints | Kind::EndpointSlice => return Err(Omission::LeadsOut),
+            Kind::ConfigMap | Kind::Secret | Kind::ServiceAccount | Kind::Role | Kind::LimitRange => {}
+            Kind::ResourceQuota | Kind::PodDisruptionBudget | Kind::HorizontalPodAutoscaler => {}
+            _ if pod_spec.is_some() => {}
+            _ => return Err(Omission::UnknownEffect),
+        }
+        json["metadata"]["namespace"] = self.to.into();
+        changes.dedup();
+        Ok((Object::from_json(kind, json)?, changes))
+    }
+
+    /// Turns an account of the original into one of the copy, and returns false for any other subject. A team must get
+    /// no rights in a namespace that the admission policies for its own one do not select.
+    fn adopt(self, subject: &mut Subject) -> bool {
+        let Rehearsal { from, to } = self;
+        if subject.kind == Kind::ServiceAccount.name() && ["", from].contains(&subject.namespace.as_str()) {
+            to.clone_into(&mut subject.namespace);
+        } else if subject.name == format!("system:serviceaccounts:{from}") {
+            subject.name = format!("system:serviceaccounts:{to}");
+        } else if let Some(account) = subject.name.strip_prefix(&format!("system:serviceaccount:{from}:")) {
+            subject.name = format!("system:serviceaccount:{to}:{account}");
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Policies add up, so no rule for egress may stay.
+    fn change_policy(self, spec: &mut Value, original: &ObjectMeta, changes: &mut Vec<String>) -> Result<(), Omission> {
+        if spec["policyTypes"] == json!(["Egress"]) {
+            return Err(Omission::LeadsOut);
+        }
+        if remove(spec, "egress") {
+            changes.push("has no rules for egress".to_owned());
+        }
+        let mut labels = original.labels.clone();
+        labels.insert(NAME_LABEL.to_owned(), self.from.to_owned());
+        // The new namespace lacks the labels by which the original admits its own pods.
+        for peers in items(spec, "/ingress").filter_map(|rule| rule.get_mut("from")?.as_array_mut()) {
+            for peer in peers.clone() {
+                let wanted: Option<LabelSelector> = serde_json::from_value(peer["namespaceSelector"].clone())?;
+                let wanted = wanted.and_then(|wanted| selector::LabelSelector::from_message(&wanted).ok());
+                if wanted.is_some_and(|wanted| wanted.matches(&labels)) {
+                    peers.push(json!({"podSelector": peer.get("podSelector").unwrap_or(&json!({}))}));
+                    changes.push(format!("admits the pods of {} as those of {}", self.to, self.from));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The original's level of pod security, if the other namespace has a weaker one or none.
+pub fn lost_level<'a>(original: &'a ObjectMeta, other: &ObjectMeta) -> Option<&'a str> {
+    let level = original.labels.get(ENFORCE_LABEL).filter(|level| *level != "privileged")?;
+    other.labels.get(ENFORCE_LABEL).is_none_or(|own| own != level && own != "restricted").then_some(level)
+}
+
+/// Whether a NetworkPolicy allows connections to anything but pods of its own namespace.
+pub fn opens_egress(policy: &Object) -> bool {
+    items(&mut objects::json(policy), "/spec/egress").any(|rule| {
+        let mut peers = items(rule, "/to").peekable();
+        peers.peek().is_none() || peers.any(|peer| !peer["ipBlock"].is_null() || !peer["namespaceSelector"].is_null())
+    })
+}
+
+/// Lets a claim get a new directory, and no PersistentVolume.
+pub fn use_directory(spec: &mut PersistentVolumeClaimSpec) {
+    let mode = if spec.access_modes == [claims::ONE_POD] { claims::ONE_POD } else { claims::ONE_NODE };
+    *spec = PersistentVolumeClaimSpec {
+        access_modes: vec![mode.to_owned()],
+        storage_class_name: claims::CLASS.to_owned(),
+        resources: spec.resources.take(),
+        ..PersistentVolumeClaimSpec::default()
+    };
+}
+
+fn change_claim_template(spec: &mut PersistentVolumeClaimSpec, changes: &mut Vec<String>) {
+    if spec.storage_class_name != claims::CLASS {
+        changes.push(format!("gives new claims the class {}", claims::CLASS));
+    }
+    use_directory(spec);
+}
+
+fn change_pod(spec: &mut PodSpec, changes: &mut Vec<String>) {
+    let shared =
+        [("hostNetwork", &mut spec.host_network), ("hostPID", &mut spec.host_pid), ("hostIPC", &mut spec.host_ipc)];
+    for (field, is_set) in shared {
+        changes.extend(std::mem::take(is_set).then(|| format!("has no {field}")));
+    }
+    // With a high priority, a copy would preempt other pods.
+    if !std::mem::take(&mut spec.priority_class_name).is_empty() {
+        spec.priority = None;
+        spec.preemption_policy.clear();
+        changes.push("has no priority class".to_owned());
+    }
+    for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
+        change_container(container, changes);
+    }
+    for volume in &mut spec.volumes {
+        change_volume(volume, changes);
+    }
+}
+
+fn change_container(container: &mut Container, changes: &mut Vec<String>) {
+    for port in container.ports.iter_mut().filter(|port| port.host_port != 0) {
+        changes.push(format!("has no hostPort {}", std::mem::take(&mut port.host_port)));
+        port.host_ip.clear();
+    }
+    // The node makes these calls, so no policy stops them.
+    let probes = [&mut container.liveness_probe, &mut container.readiness_probe, &mut container.startup_probe];
+    let probes = probes.into_iter().flatten().map(|probe| (probe.http_get.as_mut(), probe.tcp_socket.as_mut()));
+    let hooks = container.lifecycle.iter_mut().flat_map(|hooks| [&mut hooks.post_start, &mut hooks.pre_stop]).flatten();
+    for (http, tcp) in probes.chain(hooks.map(|hook| (hook.http_get.as_mut(), hook.tcp_socket.as_mut()))) {
+        let host = http.map(|call| &mut call.host).or(tcp.map(|call| &mut call.host)).filter(|host| !host.is_empty());
+        changes.extend(host.map(|host| format!("calls its own pod in place of {}", std::mem::take(host))));
+    }
+}
+
+fn change_volume(volume: &mut Volume, changes: &mut Vec<String>) {
+    if volume.host_path.is_some() || volume.nfs.is_some() || volume.csi.is_some() {
+        changes.push(format!("has an empty directory as volume {}", volume.name));
+        *volume = Volume { name: volume.name.clone(), empty_dir: Some(Default::default()), ..Volume::default() };
+    }
+    let template = volume.ephemeral.as_mut().and_then(|source| source.volume_claim_template.as_mut());
+    if let Some(spec) = template.and_then(|template| template.spec.as_mut()) {
+        change_claim_template(spec, changes);
+    }
+}
+
+fn change_service(service: &mut Value, changes: &mut Vec<String>) -> Result<(), Omission> {
+    let spec = &mut service["spec"];
+    if spec["type"] == "ExternalName" {
+        return Err(Omission::LeadsOut);
+    }
+    let is_outside = spec["type"] == "NodePort" || spec["type"] == "LoadBalancer";
+    if OUTSIDE_FIELDS.map(|field| remove(spec, field)).contains(&true) || is_outside {
+        spec["type"] = "ClusterIP".into();
+        for port in items(spec, "/ports") {
+            remove(port, "nodePort");
+        }
+        changes.push("has only a cluster IP".to_owned());
+    }
+    // Add-ons take addresses and DNS names from annotations.
+    if remove(&mut service["metadata"], "annotations") {
+        changes.push("has no annotations".to_owned());
+    }
+    Ok(())
+}
+
+/// Changes the part of a document at a JSON pointer, if the document has it.
+fn edit<T: Serialize + DeserializeOwned>(
+    json: &mut Value,
+    pointer: &str,
+    change: impl FnOnce(&mut T),
+) -> serde_json::Result<()> {
+    if let Some(part) = json.pointer_mut(pointer) {
+        let mut typed = serde_json::from_value(part.take())?;
+        change(&mut typed);
+        *part = serde_json::to_value(typed)?;
+    }
+    Ok(())
+}
+
+fn items<'a>(json: &'a mut Value, pointer: &str) -> std::slice::IterMut<'a, Value> {
+    json.pointer_mut(pointer).and_then(Value::as_array_mut).map(|list| list.iter_mut()).unwrap_or_default()
+}
+
+/// Returns whether the field was there.
+fn remove(json: &mut Value, field: &str) -> bool {
+    json.as_object_mut().and_then(|fields| fields.remove(field)).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::cleaning::{self, tests::saved};
+    use super::*;
+
+    const REHEARSAL: Rehearsal<'_> = Rehearsal { from: "gone", to: "copy" };
+    /// Parts of the original that no copy may have.
+    const TAKEN: [&str; 7] = ["gone", "31000", "hostNetwork", "hostPID", "LoadBalancer", "ReadWriteMany", "\"egress"];
+
+    #[test]
+    fn a_copy_takes_nothing_from_the_original() {
+        let container = "{name: c, image: stays, ports: [{containerPort: 31, hostPort: 31000}], livenessProbe: \
+                         {tcpSocket: {host: gone, port: 1}}, lifecycle: {preStop: {httpGet: {host: gone, port: 1}}}}";
+        let claim = "{spec: {storageClassName: gone, volumeName: gone, accessModes: [ReadWriteMany]}}";
+        let volumes = format!(
+            "volumes: [{{name: a, hostPath: {{path: /gone}}}}, {{name: b, nfs: {{server: gone, path: /}}}}, \
+             {{name: c, csi: {{driver: gone}}}}, {{name: d, ephemeral: {{volumeClaimTemplate: {claim}}}}}]"
+        );
+        let pod = format!(
+            "spec: {{hostNetwork: true, hostPID: true, priorityClassName: gone, containers: [{container}], \
+             initContainers: [{container}], {volumes}}}"
+        );
+        let workload = format!("spec: {{template: {{{pod}}}}}");
+        let service = "spec: {type: LoadBalancer, loadBalancerIP: gone, ports: [{port: 80, nodePort: 31000}]}";
+        let subjects = "subjects: [{kind: ServiceAccount, namespace: gone}, {name: 'system:serviceaccount:gone:a'}, \
+                        {name: 'system:serviceaccounts:gone'}, {kind: User, name: gone}]";
+        let policy = "spec: {policyTypes: [Ingress, Egress], egress: [{}], ingress: [{from: [{namespaceSelector: \
+                      {matchLabels: {team: a}}}]}]}";
+        let labels = "labels: {team: a, pod-security.kubernetes.io/enforce: baseline}";
+        let namespace = saved(Kind::Namespace, labels, "").meta().clone();
+        for (kind, meta, fields, want) in [
+            (Kind::Pod, "", pod.as_str(), "stays"),
+            (Kind::Deployment, "", &workload, "emptyDir"),
+            (Kind::DaemonSet, "", &workload, "stays"),
+            (Kind::Job, "", &workload, "\"suspend\":true"),
+            (Kind::CronJob, "", &format!("spec: {{jobTemplate: {{{workload}}}}}"), "\"suspend\":true"),
+            (Kind::BackupPlan, "", "spec: {}", "\"suspend\":true"),
+            (Kind::StatefulSet, "", &format!("spec: {{volumeClaimTemplates: [{claim}]}}"), "local-path"),
+            (Kind::Sidecar, "", &format!("spec: {{container: {container}, {volumes}}}"), "stays"),
+            (Kind::Service, "annotations: {hostname: gone}", service, "\"port\":80"),
+            (Kind::Service, "", "spec: {type: ClusterIP, externalIPs: [gone]}", "ClusterIP"),
+            (Kind::RoleBinding, "", subjects, "serviceaccount:copy:a"),
+            (Kind::NetworkPolicy, "", policy, "{\"podSelector\":{}}"),
+        ] {
+            let original = saved(kind, &format!("namespace: gone, {meta}"), fields);
+            let (copy, changes) = REHEARSAL.copy(original, &namespace).expect(fields);
+            let text = objects::json(&copy).to_string();
+            assert!(text.contains(want) && !TAKEN.iter().any(|word| text.contains(word)), "{text}");
+            assert!(copy.meta().namespace == "copy" && !changes.is_empty(), "{text}");
+        }
+        let namespace = REHEARSAL.namespace(namespace);
+        assert_eq!(Vec::from_iter(namespace.labels.values()), ["baseline"]);
+        for (level, want) in [("privileged", Some("baseline")), ("baseline", None), ("restricted", None)] {
+            let other = saved(Kind::Namespace, &format!("labels: {{{ENFORCE_LABEL}: {level}}}"), "");
+            assert_eq!(lost_level(&namespace, other.meta()), want);
+        }
+    }
+
+    #[test]
+    fn objects_that_act_outside_are_left_out() {
+        let route = r#"{"apiVersion": "gateway.networking.k8s.io/v1", "kind": "HTTPRoute"}"#;
+        for object in [
+            saved(Kind::Ingress, "", ""),
+            saved(Kind::Endpoints, "", ""),
+            saved(Kind::Service, "", "spec: {type: ExternalName}"),
+            saved(Kind::NetworkPolicy, "", "spec: {policyTypes: [Egress], egress: [{}]}"),
+            saved(Kind::Deployment, "", "spec: {template: {spec: {volumes: [{iscsi: {}}]}}}"),
+            cleaning::parse(route).expect("an object"),
+        ] {
+            assert!(REHEARSAL.copy(object.clone(), &ObjectMeta::default()).is_err(), "{object:?}");
+        }
+    }
+
+    #[test]
+    fn a_policy_that_lets_pods_out_is_found() {
+        for (rules, want) in [
+            ("", false),
+            ("{to: [{podSelector: {}}]}", false),
+            ("{ports: [{port: 25}]}", true),
+            ("{to: [{podSelector: {}}, {ipBlock: {}}]}", true),
+            ("{to: [{podSelector: {}, namespaceSelector: {}}]}", true),
+        ] {
+            assert_eq!(opens_egress(&saved(Kind::NetworkPolicy, "", &format!("spec: {{egress: [{rules}]}}"))), want);
+        }
+    }
+}

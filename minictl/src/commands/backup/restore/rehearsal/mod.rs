@@ -1,0 +1,94 @@
+//! A *rehearsal* is a restore into another namespace, beside the original. This file prepares that namespace, and
+//! `changes.rs` decides how each object differs from the saved one.
+
+mod changes;
+
+use minipod_client::Query;
+use minipod_proto::Kind;
+use minipod_proto::v1::Object;
+
+use super::{objects, workloads};
+use crate::connection::Connection;
+use crate::console::print_stderr;
+use crate::error::CliError;
+use crate::view::text;
+pub use changes::use_directory;
+
+/// The name of the NetworkPolicy that keeps the pods in their namespace.
+const POLICY: &str = "minipod-rehearsal";
+/// The annotation of that policy with the original namespace.
+const ORIGINAL: &str = "minipod.dev/rehearsal-of";
+
+/// The two namespaces.
+#[derive(Clone, Copy)]
+pub struct Rehearsal<'a> {
+    pub from: &'a str,
+    pub to: &'a str,
+}
+
+impl Rehearsal<'_> {
+    /// Creates the namespace and isolates it. Returns the copies of `wanted`, which are some of the `saved` objects.
+    pub async fn begin(
+        self,
+        connection: &Connection,
+        saved: &[Object],
+        wanted: Vec<Object>,
+    ) -> Result<Vec<Object>, CliError> {
+        let to = self.to;
+        let original = objects::namespace_of(saved, self.from);
+        let namespace = self.namespace(original.clone());
+        if let Ok(existing) = connection.client.get_object(Kind::Namespace, "", to).await
+            && let Some(level) = changes::lost_level(&namespace, existing.meta())
+        {
+            let message = format!("--into-namespace {to}: it lacks the original's level of pod security, {level}");
+            let hint = format!("minictl label --overwrite namespace {to} {}={level}", changes::ENFORCE_LABEL);
+            return Err(CliError::failed(message, hint));
+        }
+        objects::ensure_namespace(connection, namespace).await?;
+        self.isolate(connection).await?;
+        print_stderr!("rehearsal: namespace/{to} lacks the original's labels, apart from its pod security");
+        print_stderr!("rehearsal: networkpolicy/{POLICY} lets pods reach only namespace {to} and their own node");
+        let mut copies = Vec::new();
+        for object in wanted {
+            let name = crate::objects::name(&object);
+            match self.copy(object, &original) {
+                Ok((copy, changes)) => {
+                    if !changes.is_empty() {
+                        print_stderr!("rehearsal: {name} {}", text::line(&changes.join(", ")));
+                    }
+                    copies.push(copy);
+                }
+                Err(why) => print_stderr!("rehearsal: {name} is left out, because {}", text::line(&why.to_string())),
+            }
+        }
+        Ok(copies)
+    }
+
+    /// Creates the policy. It would cut off a namespace that is in use, and any other policy could open it.
+    async fn isolate(self, connection: &Connection) -> Result<(), CliError> {
+        let client = &connection.client;
+        let policies = client.list_objects(Kind::NetworkPolicy, &Query::namespace(self.to)).await?.items;
+        if let Some(open) = policies.iter().find(|policy| changes::opens_egress(policy)) {
+            return Err(self.refusal(open, "lets pods out"));
+        }
+        match policies.iter().find(|policy| policy.meta().name == POLICY) {
+            Some(policy) if policy.meta().annotations.get(ORIGINAL).is_some_and(|from| from == self.from) => {
+                return Ok(());
+            }
+            Some(policy) => return Err(self.refusal(policy, "belongs to the rehearsal of another namespace")),
+            None => {}
+        }
+        for kind in workloads::POD_SPECS.map(|(kind, _)| kind).into_iter().chain([Kind::PersistentVolumeClaim]) {
+            if let Some(object) = workloads::visible(connection, kind, self.to).await?.first() {
+                return Err(self.refusal(object, "shows that the namespace is in use"));
+            }
+        }
+        client.create_object(self.policy(), false).await?;
+        Ok(())
+    }
+
+    fn refusal(self, object: &Object, why: &str) -> CliError {
+        let message = format!("--into-namespace {}: its {} {why}", self.to, crate::objects::name(object));
+        CliError::failed(message, "nothing was restored; name a new or empty namespace")
+    }
+}

@@ -1,0 +1,197 @@
+//! Waits until the restored applications run, and says why they do not.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use minipod_proto::v1::{Object, Pod};
+use minipod_proto::{Kind, Phase, Resource, claims, sleep};
+use tokio::time::Instant;
+
+use super::RestoreRun;
+use super::objects::Tally;
+use super::workloads::{self, Application};
+use crate::connection::Connection;
+use crate::console::print_stderr;
+use crate::error::CliError;
+use crate::objects;
+use crate::view::pod_status;
+
+/// How long pods may take until they are ready, without `--timeout`.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long controllers may take to create pods, and nodes to report the first failure of a pod.
+const REACTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shortest pause between two lists of the pods. It grows with the length of the wait.
+const MIN_PAUSE: Duration = Duration::from_millis(200);
+/// The reasons of a container whose node has not got the image. A single failed pull is none of them.
+const NO_IMAGE: [&str; 3] = ["ErrImageNeverPull", "ImagePullBackOff", "InvalidImageName"];
+
+/// The applications that a restore answers for.
+pub enum WatchedApps<'a> {
+    /// The pods with one of the claims, which are `NAMESPACE/NAME`. A recovery also has the [`workloads::owner_key`] of
+    /// each pod that was ready in the backup. A pod that was broken before then counts only if it lacks its image.
+    Cluster { claims: BTreeSet<String>, were_ready: Option<&'a BTreeSet<String>> },
+    /// The workloads among `objects`, and all pods with one of the claims.
+    Of { namespace: &'a str, objects: &'a [Object], claims: BTreeSet<&'a str> },
+}
+
+/// A reason why an application does not run.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Obstacle {
+    NoImage { image: String, node: String },
+    NoPod { namespace: String, workload: String },
+    NotReady { namespace: String, pod: String, status: String },
+}
+
+impl WatchedApps<'_> {
+    async fn applications(&self, connection: &Connection) -> Result<Vec<Application>, CliError> {
+        match self {
+            WatchedApps::Cluster { .. } => workloads::list(connection, "").await,
+            WatchedApps::Of { objects: [], .. } => Ok(Vec::new()),
+            WatchedApps::Of { namespace, objects: restored, .. } => {
+                let names: BTreeSet<String> = restored.iter().map(objects::name).collect();
+                let mut all = workloads::list(connection, namespace).await?;
+                all.retain(|app| names.contains(&objects::name(&app.object)));
+                Ok(all)
+            }
+        }
+    }
+
+    async fn look(&self, connection: &Connection, apps: &[Application]) -> Result<BTreeSet<Obstacle>, CliError> {
+        let namespace = if let WatchedApps::Of { namespace, .. } = self { *namespace } else { "" };
+        Ok(self.obstacles(apps, &workloads::visible(connection, Kind::Pod, namespace).await?))
+    }
+
+    fn obstacles(&self, apps: &[Application], pods: &[Object]) -> BTreeSet<Obstacle> {
+        let pods = pods.iter().filter_map(Object::as_pod).filter(|pod| !pod.is_terminal() && !pod.is_terminating());
+        let without_pod = apps.iter().filter(|app| self.expects_pod(app) && !pods.clone().any(|pod| app.has(pod)));
+        let without_pod = without_pod.map(|app| Obstacle::NoPod {
+            namespace: app.object.meta().namespace.clone(),
+            workload: objects::name(&app.object),
+        });
+        let mut found: BTreeSet<Obstacle> = without_pod.collect();
+        let is_recovery = matches!(self, WatchedApps::Cluster { were_ready: Some(_), .. });
+        for pod in pods {
+            let counts = |obstacle: &Obstacle| is_recovery && matches!(obstacle, Obstacle::NoImage { .. });
+            found.extend(obstacles_of(pod).into_iter().filter(|obstacle| counts(obstacle) || self.has(apps, pod)));
+        }
+        found
+    }
+
+    fn has(&self, apps: &[Application], pod: &Pod) -> bool {
+        let own = claims::of_pod(pod);
+        match self {
+            WatchedApps::Of { claims, .. } => !own.is_disjoint(claims) || apps.iter().any(|app| app.has(pod)),
+            WatchedApps::Cluster { claims, were_ready } => {
+                own.iter().any(|name| claims.contains(&format!("{}/{name}", pod.namespace())))
+                    || were_ready.is_some_and(|keys| keys.contains(&workloads::owner_key(pod)))
+            }
+        }
+    }
+
+    fn expects_pod(&self, app: &Application) -> bool {
+        let WatchedApps::Cluster { were_ready, .. } = self else { return app.needs_pod };
+        app.needs_pod && were_ready.is_some_and(|keys| keys.contains(&app.object.key()))
+    }
+}
+
+fn obstacles_of(pod: &Pod) -> Vec<Obstacle> {
+    let is_of_job = pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name());
+    let is_working = is_of_job && pod.phase() == Phase::Running;
+    if is_working || pod.condition_true("Ready") || pod.condition_true(sleep::POD_CONDITION) {
+        return Vec::new();
+    }
+    let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
+    let mut found = Vec::from_iter(statuses.filter_map(|status| {
+        status.state.as_ref()?.waiting.as_ref().filter(|waiting| NO_IMAGE.contains(&waiting.reason.as_str()))?;
+        let image = pod.spec().container(&status.name).map_or(&status.image, |container| &container.image).clone();
+        Some(Obstacle::NoImage { image, node: pod.spec().node_name.clone() })
+    }));
+    if found.is_empty() {
+        let status = pod_status::summary(pod).status;
+        found.push(Obstacle::NotReady { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), status });
+    }
+    found
+}
+
+/// Waits until all watched pods are ready, and counts a failure for each remaining obstacle.
+pub async fn check(run: &RestoreRun<'_>, watched: &WatchedApps<'_>, tally: &mut Tally) -> Result<(), CliError> {
+    let apps = watched.applications(run.connection).await?;
+    let begun = Instant::now();
+    let deadline = run.limit.deadline_or(START_TIMEOUT);
+    // Pods may wait for each other. So after any lasting failure, the wait only collects the further ones.
+    let mut last_hope = begun;
+    let mut obstacles = watched.look(run.connection, &apps).await?;
+    if !obstacles.is_empty() {
+        print_stderr!("waiting until the pods are ready");
+    }
+    while !obstacles.is_empty() && Instant::now() < deadline.min(last_hope + REACTION_TIMEOUT) {
+        tokio::time::sleep((begun.elapsed() / 10).clamp(MIN_PAUSE, REACTION_TIMEOUT / 5)).await;
+        obstacles = watched.look(run.connection, &apps).await?;
+        if tally.result().is_ok() && !obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::NoImage { .. })) {
+            last_hope = Instant::now();
+        }
+    }
+    workloads::warn_of_absent_images(run.connection, &apps).await;
+    for obstacle in obstacles {
+        match obstacle {
+            Obstacle::NoImage { image, node } => tally.fail(
+                format!("the image {image} is missing on node {node}"),
+                "its pods start when the registry has it, or after: minictl image load FILE",
+            ),
+            Obstacle::NoPod { namespace, workload } => tally.fail(
+                format!("{workload} of namespace {namespace} has no pod"),
+                format!("minictl why {workload} -n {namespace}"),
+            ),
+            Obstacle::NotReady { namespace, pod, status } => tally.fail(
+                format!("pod {namespace}/{pod} is not ready: {status}"),
+                format!("minictl why {pod} -n {namespace}"),
+            ),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+
+    use super::super::cleaning::tests::saved;
+    use super::*;
+
+    #[test]
+    fn a_pod_that_was_broken_before_fails_no_restore_of_the_cluster() {
+        let mut pod = Pod::default();
+        pod.meta_mut().namespace = "shop".into();
+        pod.meta_mut().name = "web".into();
+        let [own, other] = ["shop/web", "bank/web"].map(|key| BTreeSet::from([key.to_owned()]));
+        for (were_ready, want) in [(None, 0), (Some(&other), 0), (Some(&own), 1)] {
+            let watched = WatchedApps::Cluster { claims: BTreeSet::new(), were_ready };
+            assert_eq!(watched.obstacles(&[], &[pod.clone().into()]).len(), want);
+        }
+    }
+
+    #[test]
+    fn an_application_runs_when_its_pods_are_ready() {
+        let own = "metadata: {labels: {app: a}}";
+        let ready = format!("{own}, status: {{conditions: [{{type: Ready, status: 'True'}}]}}");
+        let waits = "status: {containerStatuses: [{image: db, state: {waiting: {reason: ImagePullBackOff}}}]}";
+        let asleep = "annotations: {minipod.dev/sleep-after: 1m}";
+        for (meta, replicas, pod, want) in [
+            ("", 1, ready.as_str(), "{}"),
+            ("", 1, own, "{NotReady"),
+            ("", 1, &format!("{own}, {waits}"), "{NoImage { image: \"db\""),
+            ("", 1, &format!("{own}, status: {{phase: Failed}}"), "{NoPod"),
+            ("", 1, waits, "{NoPod"),
+            ("", 0, waits, "{}"),
+            (asleep, 1, waits, "{}"),
+            ("", 0, "spec: {volumes: [{persistentVolumeClaim: {claimName: data}}]}", "{NotReady"),
+        ] {
+            let spec = format!("spec: {{replicas: {replicas}, selector: {{matchLabels: {{app: a}}}}}}");
+            let app = Application::read(saved(Kind::Deployment, meta, &spec));
+            let json = manifest::parse_value(&format!("{{{pod}}}")).expect("YAML");
+            let watched = WatchedApps::Of { namespace: "", objects: &[], claims: ["data"].into() };
+            let found = watched.obstacles(&[app], &[Object::from_json(Kind::Pod, json).expect("a pod")]);
+            assert!(format!("{found:?}").starts_with(want), "{pod}: {found:?}");
+        }
+    }
+}

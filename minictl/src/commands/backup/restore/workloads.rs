@@ -1,0 +1,102 @@
+//! Reads workloads: their pods, and the images that they need.
+
+use std::collections::BTreeSet;
+
+use minipod_client::{ClientError, Query};
+use minipod_proto::selector::LabelSelector;
+use minipod_proto::v1::{self, Object, Pod};
+use minipod_proto::{Kind, Resource, images, sleep, templates};
+use serde::Deserialize;
+
+use crate::connection::Connection;
+use crate::console::print_stderr;
+use crate::error::CliError;
+use crate::objects;
+use crate::view::text;
+
+/// The kinds with the spec of a pod, and the JSON pointer to that spec.
+pub const POD_SPECS: [(Kind, &str); 8] = [
+    (Kind::Pod, "/spec"),
+    (Kind::Deployment, "/spec/template/spec"),
+    (Kind::StatefulSet, "/spec/template/spec"),
+    (Kind::DaemonSet, "/spec/template/spec"),
+    (Kind::ReplicaSet, "/spec/template/spec"),
+    (Kind::ReplicationController, "/spec/template/spec"),
+    (Kind::Job, "/spec/template/spec"),
+    (Kind::CronJob, "/spec/jobTemplate/spec/template/spec"),
+];
+
+/// A workload, or a pod without a controller.
+pub struct Application {
+    pub object: Object,
+    selector: Option<LabelSelector>,
+    /// Whether it should have a pod now.
+    pub needs_pod: bool,
+    images: Vec<String>,
+}
+
+impl Application {
+    pub fn read(object: Object) -> Application {
+        let json = objects::json(&object);
+        let spec = &json["spec"];
+        let selector = v1::LabelSelector::deserialize(&spec["selector"]).ok();
+        let selector = selector.and_then(|selector| LabelSelector::from_message(&selector).ok());
+        let may_rest = spec["paused"] == true || object.meta().annotations.contains_key(sleep::AFTER);
+        let needs_pod = spec["replicas"].as_u64().is_some_and(|replicas| replicas > 0) && !may_rest;
+        let pod = object.as_pod().cloned().or_else(|| templates::pod_of(&object)).unwrap_or_default();
+        let images = images::of_spec(pod.spec()).map(|(image, _)| image.to_owned()).collect();
+        Application { object, selector, needs_pod, images }
+    }
+
+    pub fn has(&self, pod: &Pod) -> bool {
+        let meta = self.object.meta();
+        let is_selected = self.selector.as_ref().is_some_and(|selector| selector.matches(&pod.meta().labels));
+        let owner = pod.meta().controller().map_or(pod.uid(), |owner| &owner.uid);
+        pod.namespace() == meta.namespace && (is_selected || owner == meta.uid)
+    }
+}
+
+/// `NAMESPACE/NAME` of a pod's workload, or of a pod without one. The pod's successors have the same.
+pub fn owner_key(pod: &Pod) -> String {
+    let owner = pod.meta().controller().map_or(pod.name(), |owner| &owner.name);
+    let deployment =
+        pod.meta().labels.get("pod-template-hash").and_then(|hash| owner.strip_suffix(&format!("-{hash}")));
+    format!("{}/{}", pod.namespace(), deployment.unwrap_or(owner))
+}
+
+/// The objects of a kind; none if the user may not list them. The empty namespace stands for all.
+pub async fn visible(connection: &Connection, kind: Kind, namespace: &str) -> Result<Vec<Object>, CliError> {
+    match connection.client.list_objects(kind, &Query::namespace(namespace)).await {
+        Err(ClientError::Denied { .. }) => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
+}
+
+/// The applications that have not ended. The empty namespace stands for all.
+pub async fn list(connection: &Connection, namespace: &str) -> Result<Vec<Application>, CliError> {
+    let mut all = Vec::new();
+    for (kind, _) in POD_SPECS {
+        let objects = visible(connection, kind, namespace).await?;
+        all.extend(objects.into_iter().filter(super::choice::is_wanted).map(Application::read));
+    }
+    Ok(all)
+}
+
+/// Names the images that no node has. Says nothing to a user who may not list images.
+pub async fn warn_of_absent_images(connection: &Connection, applications: &[Application]) {
+    if applications.is_empty() {
+        return;
+    }
+    let Ok(listed) = connection.client.list_images(Vec::new()).await else { return };
+    let present = listed.nodes.iter().flat_map(|node| &node.images);
+    let present = present.flat_map(|image| image.names.iter().chain([&image.digest]));
+    let present: BTreeSet<String> = present.map(|name| images::key(name)).collect();
+    let needed: BTreeSet<&str> = applications.iter().flat_map(|app| &app.images).map(String::as_str).collect();
+    let absent = Vec::from_iter(needed.into_iter().filter(|name| !present.contains(&images::key(name))));
+    if !absent.is_empty() {
+        print_stderr!(
+            "warning: no node has these images: {}. Load those that no registry has: minictl image load FILE",
+            text::line(&absent.join(", "))
+        );
+    }
+}
