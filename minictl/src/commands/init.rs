@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use minipod_client::Client;
 use minipod_client::daemon::JoinError;
 use minipod_identity::join::{JoinToken, TokenError};
 use minipod_proto::v1::CreateJoinTokenRequest;
@@ -36,8 +37,8 @@ pub struct InitArgs {
     /// Start only the API server and the scheduler, and run no pods on this machine.
     #[arg(long, conflicts_with = "kubelet_port")]
     no_node: bool,
-    /// Begin with this backup of `minictl store snapshot`. A store that this machine has is set aside. Stop all other
-    /// API servers of the cluster first.
+    /// Begin with this file of `store snapshot` or `backup fetch`. A store that this machine has is set aside. Stop all
+    /// other API servers of the cluster first. If the data of claims is lost too, use `backup recover`.
     #[arg(long, value_name = "FILE")]
     restore: Option<PathBuf>,
 }
@@ -52,31 +53,19 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     let address_before = own_server(&login).ok().map(|client| client.servers());
     if let Some(snapshot) = &options.restore {
         restore(snapshot, &mut server_options)?;
+        // The journal of an earlier recovery does not describe this store. Most machines have none.
+        let _ = std::fs::remove_dir_all(StoreDir::of(&server_options).recovery());
     } else if node_login(&OptionsFile::read(Service::Agent)?).exists() && !login.exists() {
         return Err(CliError::usage(
             "this machine is a node of a cluster already",
             "to add an API server to that cluster: minictl join TOKEN; to leave it: minictl uninstall",
         ));
     }
-    if let Some(name) = &options.machine.name {
-        server_options.set("MINIPOD_NAME", name);
-        server_options.save()?;
-    }
-    Service::ApiServer.start()?;
-    let connect = async || {
-        let client = own_server(&login).map_err(|error| error.sentence())?;
-        client.who_am_i().await.map_err(|error| error.to_string())?;
-        Ok(client)
-    };
-    let client = Service::ApiServer.wait(connect).await?;
+    let client = start_server(&mut server_options, &options.machine).await?;
     Service::Scheduler.start()?;
     print(&format!("the API server runs at {}; its administrator's login is {}\n", client.servers(), login.display()))?;
     if !options.no_node {
-        let request = CreateJoinTokenRequest { valid_seconds: TOKEN_SECONDS, ..CreateJoinTokenRequest::default() };
-        let token = client.create_join_token(&request).await?.token;
-        let token: JoinToken = token.parse().map_err(|error: TokenError| JoinError::Refused(error.to_string()))?;
-        join_as_node(&token, &options.machine).await?;
-        client.delete_join_token(&token.bootstrap.id).await?;
+        join_own_node(&client, &options.machine).await?;
     }
     if options.restore.is_some() || address_before.is_some_and(|before| before != client.servers()) {
         print_stderr!("machines that do not know this address must join again, and so must all other API servers:");
@@ -86,8 +75,34 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     print(NEXT_STEPS)
 }
 
+/// Starts the API server, and waits until it answers.
+pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArgs) -> Result<Client, CliError> {
+    let login = StoreDir::of(server_options).admin_login();
+    if let Some(name) = &machine.name {
+        server_options.set("MINIPOD_NAME", name);
+        server_options.save()?;
+    }
+    Service::ApiServer.start()?;
+    let connect = async || {
+        let client = own_server(&login).map_err(|error| error.sentence())?;
+        client.who_am_i().await.map_err(|error| error.to_string())?;
+        Ok(client)
+    };
+    Service::ApiServer.wait(connect).await
+}
+
+/// Makes this machine a node of its own cluster. Returns the node's name.
+pub async fn join_own_node(client: &Client, machine: &MachineArgs) -> Result<String, CliError> {
+    let request = CreateJoinTokenRequest { valid_seconds: TOKEN_SECONDS, ..CreateJoinTokenRequest::default() };
+    let token = client.create_join_token(&request).await?.token;
+    let token: JoinToken = token.parse().map_err(|error: TokenError| JoinError::Refused(error.to_string()))?;
+    let name = join_as_node(&token, machine).await?;
+    client.delete_join_token(&token.bootstrap.id).await?;
+    Ok(name)
+}
+
 /// Stops the API server, and gives it the store of a backup.
-fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), CliError> {
+pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), CliError> {
     if !server_options.has_embedded_store() || server_options.get("MINIPOD_PEERS").is_some() {
         return Err(CliError::usage(
             "--restore: /etc/minipod/apiserver.env names an etcd or a fixed list of members",

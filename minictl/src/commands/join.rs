@@ -44,7 +44,8 @@ pub struct MachineArgs {
     pub kubelet_port: bool,
 }
 
-fn machine_name(text: &str) -> Result<String, String> {
+/// Parses the name of a node.
+pub fn machine_name(text: &str) -> Result<String, String> {
     Kind::Node.check_name(text).map(|()| text.to_owned()).map_err(|problem| problem.to_string())
 }
 
@@ -54,7 +55,7 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     clock::require_set()?;
     let examined = daemon::examine(token).await?;
     match (examined.daemon.as_str(), data_dir) {
-        ("node", None) if Service::Agent.is_installed() => join_as_node(token, machine).await,
+        ("node", None) if Service::Agent.is_installed() => join_as_node(token, machine).await.map(drop),
         _ if machine.kubelet_port => Err(CliError::usage(
             "--kubelet-port: this command starts no service of a node",
             format!("leave it out; an agent opens the port with --kubelet-listen=0.0.0.0:{KUBELET_PORT}"),
@@ -111,8 +112,8 @@ pub fn client_at(login: &Path, addresses: &[String]) -> Result<Client, CliError>
     Ok(connection::open(&args)?.client)
 }
 
-/// Gets the node's login, starts the agent, and waits until the node is ready.
-pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<(), CliError> {
+/// Gets the node's login, starts the agent, and waits until the node is ready. Returns the node's name.
+pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<String, CliError> {
     Service::Agent.require()?;
     let mut options = OptionsFile::read(Service::Agent)?;
     let of_flags = options.flag("--name");
@@ -136,7 +137,8 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<()
         if node.is_ready() { Ok(()) } else { Err(format!("node {name} is not ready: {why}")) }
     };
     Service::Agent.wait(is_ready).await?;
-    print(&format!("node {name} is ready\n"))
+    print(&format!("node {name} is ready\n"))?;
+    Ok(name)
 }
 
 /// Starts an API server and a scheduler, and waits until the server's member of the store is a voting member.

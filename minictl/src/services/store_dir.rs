@@ -42,6 +42,11 @@ impl StoreDir {
         self.0.join(KEYS).join("admin.conf")
     }
 
+    /// The directory with the files of `backup recover`.
+    pub fn recovery(&self) -> PathBuf {
+        self.0.join("recovery")
+    }
+
     /// The member's record. `None` if the server has always been alone.
     pub fn member(&self) -> Option<MemberRecord> {
         self.read("member.json")

@@ -6,90 +6,175 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
-use minipod_backup::{CLUSTER_REPOSITORY, Repository, S3, Shared};
+use minipod_backup::{CLUSTER_REPOSITORY, Manifest, Repository, Shared};
 use minipod_proto::data_kinds::{KEYS_FILE, S3Spec, STORE_FILE};
 use minipod_proto::v1::Time;
 
-use super::place::{self, DEFAULT_REGION, S3Login};
+use super::place::{self, DEFAULT_REGION};
 use super::repository::LATEST;
 use crate::console::{print_escaped, print_stderr};
 use crate::error::CliError;
+use crate::view::text;
 
 const CREATE: &str = "minictl backup create --cluster";
+/// Earlier releases have only these words in `left_out` for a claim whose data was gone.
+const LACKS: [&str; 2] = [" is Lost, ", " waits for its restore, "];
 
-#[derive(Debug, Clone, Args)]
-#[command(group(ArgGroup::new("place").required(true)))]
+#[derive(Debug, Args)]
 pub struct FetchArgs {
     /// The file for the store. The keys go to FILE.keys.
     file: PathBuf,
-    /// The name of the backup.
+    /// The name of the backup. latest is the newest complete one.
     #[arg(long, value_name = "NAME", default_value = LATEST)]
     backup: String,
+    #[command(flatten)]
+    source: BackupSourceArgs,
+}
+
+/// The options with which minictl reads a destination itself.
+#[derive(Debug, Clone, Args)]
+#[command(group(ArgGroup::new("place").required(true)))]
+pub struct BackupSourceArgs {
     /// The destination's directory, or a copy of it, on this machine.
     #[arg(long, group = "place", value_name = "PATH")]
-    directory: Option<PathBuf>,
+    pub directory: Option<PathBuf>,
     /// The destination's bucket, as https://HOST/BUCKET or https://HOST/BUCKET/PREFIX. The keys come from
-    /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and a file with a private CA from AWS_CA_BUNDLE.
+    /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and a file with a private CA from AWS_CA_BUNDLE.
     #[arg(long, group = "place", value_name = "URL", value_parser = place::bucket)]
     s3: Option<S3Spec>,
     /// The region of the bucket.
     #[arg(long, conflicts_with = "directory", default_value = DEFAULT_REGION)]
     region: String,
+    /// Put the bucket into the host name of requests, and not into their path.
+    #[arg(long, conflicts_with = "directory")]
+    host_style: bool,
     /// A file with the password that `minictl backup password --cluster` has printed.
     #[arg(long, value_name = "FILE")]
-    password_file: PathBuf,
+    pub password_file: PathBuf,
 }
 
-/// Writes both files. Existing files are replaced only when both new ones are complete.
-pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
-    let options = options.clone();
-    // The calls of a repository block, and those to S3 need the runtime meanwhile.
-    let fetched = tokio::task::spawn_blocking(move || fetch(&options)).await;
-    fetched.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+/// The backup whose store is wanted.
+#[derive(Debug, PartialEq, Eq)]
+pub enum StoreChoice {
+    Named(String),
+    NewestComplete,
+    Newest,
 }
 
-fn fetch(options: &FetchArgs) -> Result<(), CliError> {
-    let password = place::read_password(&options.password_file)?;
-    let storage = minipod_backup::below(minipod_backup::read_only(storage(options)?), CLUSTER_REPOSITORY);
-    let Some(repository) = Repository::open(storage, &password)? else {
-        let hint = format!("want the destination's top directory, in which `{CREATE}` makes the directory cluster");
-        return Err(CliError::failed("this place has no backups of a cluster", hint));
-    };
-    let all = repository.backups()?;
-    let Some(backup) = all.iter().rfind(|backup| options.backup == LATEST || backup.name == options.backup) else {
-        let newest_first: Vec<&str> = all.iter().rev().map(|backup| backup.name.as_str()).collect();
-        return Err(CliError::unknown("backup", &options.backup, &newest_first, CREATE));
-    };
-    let keys = options.file.with_added_extension("keys");
-    let [store_draft, keys_draft] = [&options.file, &keys].map(|path| path.with_added_extension("part"));
-    let written = download(&repository, &backup.name, STORE_FILE, &store_draft)
-        .and_then(|()| download(&repository, &backup.name, KEYS_FILE, &keys_draft))
-        .and_then(|()| fs::rename(&keys_draft, &keys).map_err(CliError::file("write", &keys)))
-        .and_then(|()| fs::rename(&store_draft, &options.file).map_err(CliError::file("write", &options.file)));
-    if written.is_err() {
-        // A draft may be missing.
-        let _ = [store_draft, keys_draft].map(fs::remove_file);
+impl StoreChoice {
+    /// `latest` is the meaning of that word.
+    pub fn of(word: &str, latest: StoreChoice) -> StoreChoice {
+        if word == LATEST { latest } else { StoreChoice::Named(word.to_owned()) }
     }
-    written?;
+
+    /// The backups in the order in which minictl tries them.
+    fn candidates<'a>(&self, all: &'a [Manifest]) -> Vec<&'a Manifest> {
+        let mut found = Vec::from_iter(all.iter().rev());
+        match self {
+            StoreChoice::Named(name) => found.retain(|backup| backup.name == *name),
+            StoreChoice::NewestComplete => found.sort_by_key(|backup| !is_complete(backup)),
+            StoreChoice::Newest => {}
+        }
+        found
+    }
+}
+
+fn is_complete(backup: &Manifest) -> bool {
+    let lacks_claim = backup.left_out.iter().any(|sentence| LACKS.iter().any(|words| sentence.contains(words)));
+    !backup.is_partial && backup.missing.is_empty() && backup.damage.is_none() && !lacks_claim
+}
+
+pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
+    let choice = StoreChoice::of(&options.backup, StoreChoice::NewestComplete);
+    let backup = options.source.fetch(choice, &options.file).await?;
     let file = options.file.display();
     let time = Time::from_unix_ms(backup.time_ms);
-    print_escaped(&format!("backup {} of {time} fetched: {file} and {}\n", backup.name, keys.display()))?;
+    print_escaped(&format!("backup {} of {time} fetched: {file} and {file}.keys\n", backup.name))?;
     for sentence in &backup.left_out {
-        print_stderr!("warning: {}", crate::view::text::line(sentence));
+        print_stderr!("warning: {}", text::line(sentence));
     }
     print_stderr!("the keys make their reader an administrator. To begin the cluster: minictl init --restore {file}");
     Ok(())
 }
 
-fn storage(options: &FetchArgs) -> Result<Shared, CliError> {
-    let Some(S3Spec { endpoint, bucket, prefix, .. }) = options.s3.clone() else {
-        let path = options.directory.clone().unwrap_or_default();
+impl BackupSourceArgs {
+    pub fn bucket(&self) -> Option<S3Spec> {
+        self.s3.clone().map(|bucket| S3Spec { region: self.region.clone(), host_style: self.host_style, ..bucket })
+    }
+
+    /// Writes the store to `file`, and the keys beside it. Returns the backup from which they come.
+    pub async fn fetch(&self, choice: StoreChoice, file: &Path) -> Result<Manifest, CliError> {
+        let (source, file) = (self.clone(), file.to_owned());
+        // The calls of a repository block, and those to S3 need the runtime meanwhile.
+        let fetched = tokio::task::spawn_blocking(move || fetch_first(&source.open()?, &choice, &file)).await;
+        fetched.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+    }
+
+    fn open(&self) -> Result<Repository, CliError> {
+        let password = place::read_password(&self.password_file)?;
+        let storage = minipod_backup::below(minipod_backup::read_only(self.storage()?), CLUSTER_REPOSITORY);
+        let hint = format!("want the destination's top directory, in which `{CREATE}` makes the directory cluster");
+        Repository::open(storage, &password)?
+            .ok_or_else(|| CliError::failed("this place has no backups of a cluster", hint))
+    }
+
+    fn storage(&self) -> Result<Shared, CliError> {
+        if let Some(bucket) = self.bucket() {
+            return place::open_bucket(&bucket);
+        }
+        let path = self.directory.clone().unwrap_or_default();
         fs::read_dir(&path).map_err(CliError::file("read", &path))?;
-        return Ok(minipod_backup::directory(&path));
-    };
-    let S3Login { access_key, secret_key, ca_pem } = S3Login::from_environment()?;
-    let settings = S3 { endpoint, region: options.region.clone(), bucket, prefix, access_key, secret_key, ca_pem };
-    Ok(minipod_backup::s3(&settings, tokio::runtime::Handle::current())?)
+        Ok(minipod_backup::directory(&path))
+    }
+}
+
+/// Fetches the first candidate that can be read.
+fn fetch_first(repository: &Repository, choice: &StoreChoice, file: &Path) -> Result<Manifest, CliError> {
+    let all = repository.backups()?;
+    let mut candidates = choice.candidates(&all).into_iter().peekable();
+    while let Some(backup) = candidates.next() {
+        match fetch_files(repository, &backup.name, file) {
+            Ok(()) => {
+                if *choice == StoreChoice::NewestComplete {
+                    warn_of_incomplete(&all, backup);
+                }
+                return Ok(backup.clone());
+            }
+            Err(error) if candidates.peek().is_none() || matches!(error, CliError::File { .. }) => return Err(error),
+            Err(error) => {
+                let warning = format!("backup {} cannot be read, so another one is taken: {error}", backup.name);
+                print_stderr!("warning: {}", text::line(&warning));
+            }
+        }
+    }
+    let name = if let StoreChoice::Named(name) = choice { name.as_str() } else { LATEST };
+    let newest_first: Vec<&str> = all.iter().rev().map(|backup| backup.name.as_str()).collect();
+    Err(CliError::unknown("backup", name, &newest_first, CREATE))
+}
+
+fn warn_of_incomplete(all: &[Manifest], taken: &Manifest) {
+    let newer = all.iter().rev().take_while(|backup| backup.name != taken.name).filter(|backup| !is_complete(backup));
+    let names = Vec::from_iter(newer.map(|backup| backup.name.as_str())).join(", ");
+    if !is_complete(taken) {
+        print_stderr!("warning: no complete backup can be read, so this one is not complete");
+    } else if !names.is_empty() {
+        print_stderr!("note: newer backups are not complete; --backup takes their store: {}", text::line(&names));
+    }
+}
+
+/// Writes both files. Existing files are replaced only when both new ones are complete.
+fn fetch_files(repository: &Repository, backup: &str, file: &Path) -> Result<(), CliError> {
+    let keys = file.with_added_extension("keys");
+    let [store_draft, keys_draft] = [file, keys.as_path()].map(|path| path.with_added_extension("part"));
+    let written = download(repository, backup, STORE_FILE, &store_draft)
+        .and_then(|()| download(repository, backup, KEYS_FILE, &keys_draft))
+        .and_then(|()| fs::rename(&keys_draft, &keys).map_err(CliError::file("write", &keys)))
+        .and_then(|()| fs::rename(&store_draft, file).map_err(CliError::file("write", file)));
+    if written.is_err() {
+        // A draft may be missing.
+        let _ = [store_draft, keys_draft].map(fs::remove_file);
+    }
+    written
 }
 
 /// Writes one file of a backup into a file that only its owner can read.
@@ -100,4 +185,30 @@ fn download(repository: &Repository, backup: &str, name: &str, path: &Path) -> R
     let mut writer = BufWriter::new(file.map_err(CliError::file("create", path))?);
     repository.read_file(backup, name, &mut writer)?;
     writer.flush().and_then(|()| writer.get_ref().sync_all()).map_err(CliError::file("write", path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn complete_backups_come_first_whatever_the_clock_said() {
+        let named = |name: &str| Manifest { name: name.into(), ..Manifest::default() };
+        let lacking = |why: &str| vec![format!("claim a/b {why}, so the backup lacks its data")];
+        let all = [
+            Manifest { time_ms: i64::MAX, ..named("ahead") },
+            Manifest { left_out: lacking("is no directory of a node"), ..named("good") },
+            Manifest { is_partial: true, ..named("partial") },
+            Manifest { left_out: lacking("is Lost"), ..named("empty") },
+            Manifest { missing: vec!["a/b".into()], ..named("missing") },
+        ];
+        for (choice, want) in [
+            (StoreChoice::NewestComplete, "good ahead missing empty partial"),
+            (StoreChoice::Newest, "missing empty partial good ahead"),
+            (StoreChoice::Named("empty".into()), "empty"),
+        ] {
+            let names = Vec::from_iter(choice.candidates(&all).into_iter().map(|backup| backup.name.as_str()));
+            assert_eq!(names.join(" "), want);
+        }
+    }
 }

@@ -1,0 +1,75 @@
+//! The progress of a recovery, in a file of the API server's data directory. A second run continues from there.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::PathBuf;
+
+use minipod_identity::private_file;
+use minipod_proto::v1::{Node, Time};
+use serde::{Deserialize, Serialize};
+
+use crate::error::CliError;
+use crate::services::store_dir::StoreDir;
+
+/// The last step that is complete.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum RecoveryStage {
+    #[default]
+    Nothing,
+    Fetched,
+    StoreRestored,
+    NodesNoted,
+    NodesRemoved,
+    Joined,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct RecoveryJournal {
+    #[serde(skip)]
+    dir: PathBuf,
+    pub stage: RecoveryStage,
+    /// The backup with the store, and its time.
+    pub backup: String,
+    pub time: Option<Time>,
+    /// The name of this machine's node.
+    pub own_node: String,
+    /// The old nodes whose name no machine has taken yet.
+    pub absent_nodes: Vec<Node>,
+    /// The workloads and pods that were ready in the backup, as `NAMESPACE/NAME`.
+    pub were_ready: BTreeSet<String>,
+    /// The pods without a controller that have ended with the old nodes, as JSON.
+    pub lost_pods: Vec<String>,
+}
+
+impl RecoveryJournal {
+    /// Reads the journal; an empty one if no recovery has begun.
+    pub fn read(store: &StoreDir) -> Result<RecoveryJournal, CliError> {
+        let empty = RecoveryJournal { dir: store.recovery(), ..RecoveryJournal::default() };
+        let read = fs::read(empty.path()).and_then(|bytes| Ok(serde_json::from_slice::<RecoveryJournal>(&bytes)?));
+        match read {
+            Ok(journal) => Ok(RecoveryJournal { dir: empty.dir, ..journal }),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(empty),
+            Err(error) => Err(CliError::file("read", empty.path())(error)),
+        }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.dir.join("journal.json")
+    }
+
+    /// The file for the fetched store.
+    pub fn snapshot(&self) -> PathBuf {
+        self.dir.join("store.db")
+    }
+
+    /// Writes the journal, with this stage.
+    pub fn reach(&mut self, stage: RecoveryStage) -> Result<(), CliError> {
+        self.stage = stage;
+        let path = self.path();
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.dir);
+        made.and_then(|()| private_file::replace(&path, &path.with_added_extension("new"), &serde_json::to_vec(self)?))
+            .map_err(CliError::file("write", &path))
+    }
+}

@@ -1,0 +1,130 @@
+//! Removes the nodes of a restored store, and gives back what would end with them: labels, taints, and the pods that no
+//! controller makes again.
+
+use std::time::Duration;
+
+use minipod_client::{ClientError, DeleteOptions, Query};
+use minipod_proto::v1::{Node, Object, PersistentVolumeClaim, Pod};
+use minipod_proto::{Kind, Resource};
+
+use super::journal::{RecoveryJournal, RecoveryStage};
+use crate::commands::backup::restore::objects::{self, Tally};
+use crate::commands::backup::restore::workloads;
+use crate::connection::Connection;
+use crate::console::print_progress;
+use crate::error::CliError;
+use crate::resources::Catalog;
+use crate::{operations, waiting};
+
+/// How long the API server may take to mark the claims of the deleted nodes as Lost.
+const LOST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The beginnings of the labels and taints that describe a machine or its state. The cluster sets them itself.
+const OF_THE_MACHINE: [&str; 4] = ["kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "minipod.dev/"];
+/// The label of the nodes that have an API server.
+const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+
+/// Removes all nodes, so that any machine can join under an old name.
+pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) -> Result<(), CliError> {
+    let client = &connection.client;
+    let mut pods = client.list::<Pod>(&Query::all()).await?.items;
+    pods.retain(|pod| pod.node_name().is_some() && !pod.is_terminal());
+    if journal.stage < RecoveryStage::NodesNoted {
+        journal.absent_nodes = client.list::<Node>(&Query::all()).await?.items;
+        journal.were_ready = pods.iter().filter(|pod| pod.condition_true("Ready")).map(workloads::owner_key).collect();
+        let bare = pods.iter().filter(|pod| pod.meta().controller().is_none() && !pod.is_terminating());
+        journal.lost_pods = bare.map(|pod| crate::objects::json(&pod.clone().into()).to_string()).collect();
+        journal.reach(RecoveryStage::NodesNoted)?;
+    }
+    // An operation that was under way would begin again, and could overwrite the data of a machine that has survived.
+    for kind in [Kind::VolumeMove, Kind::VolumeRestore] {
+        for operation in client.list_objects(kind, &Query::all()).await?.items {
+            operations::delete(connection, kind, operation.meta()).await?;
+        }
+    }
+    for node in &journal.absent_nodes {
+        operations::delete(connection, Kind::Node, node.meta()).await?;
+        print_progress!("the old node {} is removed", node.name());
+    }
+    // A machine that joins under an old name must find neither that node's pods nor its claims as they were.
+    for pod in &pods {
+        let at_once = DeleteOptions { grace_seconds: Some(0), uid: pod.uid().to_owned(), ..DeleteOptions::default() };
+        match client.delete_object(Kind::Pod, pod.namespace(), pod.name(), &at_once).await {
+            Ok(_) | Err(ClientError::NotFound { .. } | ClientError::Refused { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let deadline = waiting::deadline(LOST_TIMEOUT);
+    for claim in client.list::<PersistentVolumeClaim>(&Query::all()).await?.items {
+        let key = (claim.namespace(), claim.name());
+        let lost = waiting::within(connection, Kind::PersistentVolumeClaim, key, deadline, |object| {
+            object.and_then(Object::as_claim).is_none_or(|now| now.is_lost() || now.node().is_none()).then_some(())
+        });
+        lost.await?;
+    }
+    journal.reach(RecoveryStage::NodesRemoved)
+}
+
+/// Gives each node with an old name the old labels and taints, once.
+pub async fn welcome(connection: &Connection, journal: &mut RecoveryJournal) -> Result<(), CliError> {
+    for node in connection.client.list::<Node>(&Query::all()).await?.items {
+        let Some(position) = journal.absent_nodes.iter().position(|old| old.name() == node.name()) else { continue };
+        let old = journal.absent_nodes.remove(position);
+        // The agent and the API server write a new node too.
+        loop {
+            let present: Node = connection.client.get("", old.name()).await?;
+            match connection.client.update(with_settings_of(present, &old)).await {
+                Err(ClientError::Conflict { .. }) => {}
+                updated => break updated.map(drop)?,
+            }
+        }
+        journal.reach(journal.stage)?;
+    }
+    Ok(())
+}
+
+fn with_settings_of(mut node: Node, old: &Node) -> Node {
+    let is_of_user = |key: &str| !OF_THE_MACHINE.iter().any(|start| key.starts_with(start));
+    for (key, value) in old.meta().labels.iter().filter(|(key, _)| is_of_user(key) && *key != CONTROL_PLANE) {
+        node.meta_mut().labels.entry(key.clone()).or_insert_with(|| value.clone());
+    }
+    let taints = &mut node.spec_mut().taints;
+    for taint in old.spec().taints.iter().filter(|taint| is_of_user(&taint.key)) {
+        if taints.iter().all(|own| own.key != taint.key || own.effect != taint.effect) {
+            taints.push(taint.clone());
+        }
+    }
+    node
+}
+
+/// Creates the pods without a controller. The journal keeps those that fail.
+pub async fn create_lost_pods(
+    connection: &Connection,
+    journal: &mut RecoveryJournal,
+    tally: &mut Tally,
+) -> Result<(), CliError> {
+    for json in std::mem::take(&mut journal.lost_pods) {
+        let created = async { objects::create(connection, &mut Catalog::default(), &objects::parse(&json)?).await };
+        if tally.count(created.await).is_none() {
+            journal.lost_pods.push(json);
+        }
+    }
+    journal.reach(journal.stage)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(labels: &str, taints: &str) -> Node {
+        let text = format!("{{metadata: {{labels: {{{labels}}}}}, spec: {{taints: [{taints}]}}}}");
+        serde_json::from_value(minipod_proto::manifest::parse_value(&text).expect("YAML")).expect("a node")
+    }
+
+    #[test]
+    fn a_machine_inherits_only_the_settings_of_users() {
+        let labels = format!("disk: ssd, zone: old, kubernetes.io/arch: arm64, {CONTROL_PLANE}: ''");
+        let old = node(&labels, "{key: own}, {key: db}, {key: node.kubernetes.io/unreachable}");
+        let want = node("disk: ssd, zone: new", "{key: own}, {key: db}");
+        assert_eq!(with_settings_of(node("zone: new", "{key: own}"), &old), want);
+    }
+}
