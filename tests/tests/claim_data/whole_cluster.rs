@@ -1,22 +1,26 @@
 //! A cluster comes back on other machines, from the backup's directory and its password alone, by the commands of
-//! docs/backups.md.
+//! docs/restore.md for daemons without systemd. tests/tests/install has `backup recover`.
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use minictl::local::{Launch, Store};
 use minipod_tests::cluster::{Cluster, image};
+use minipod_tests::databases::now_ms;
 
-use super::claims::{Keeper, claim_manifest, options};
+use super::claims::{Keeper, claim_manifest, options, standby_class, until_standby_has};
 use super::repository::Destination;
-use super::user::User;
+use super::user::{User, both};
 
-const MANUAL: &str = include_str!("../../../docs/backups.md");
+const MANUAL: &str = include_str!("../../../docs/restore.md");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_whole_cluster_comes_back_on_other_machines() {
-    let old = Cluster::start_with(options(&["old"])).await;
+    let mut old = Cluster::start_with(options(&["old", "doomed"])).await;
     let admin = User::admin(&old);
+    let destination = Destination::create(&admin, "old");
+    a_newer_standby_copy_wins(&mut old).await;
     let shop = admin.in_namespace("shop");
     admin.ok("create namespace shop");
     shop.ok("create secret generic login --from-literal=word=sesame");
@@ -24,9 +28,10 @@ async fn a_whole_cluster_comes_back_on_other_machines() {
     admin.apply(&claim_manifest("bare", "local-path"));
     Keeper::pod(&old, &admin, "bare").await.write(&old, "of the bare pod").await;
     admin.ok("delete pod bare");
-    let destination = Destination::create(&admin, "old");
-    let backup = admin.ok("backup create --cluster -o name").trim().to_owned();
-    let password_file = destination.beside("password");
+    admin.ok("backup create --cluster");
+    Keeper::of(&old, &shop, "web").await.write(&old, "of the later backup").await;
+    shop.ok("backup create");
+    let password_file = destination.beside("password.txt");
     fs::write(&password_file, admin.ok("backup password --cluster")).expect("written");
 
     // Clusters that exist at the same time have different addresses.
@@ -35,6 +40,7 @@ async fn a_whole_cluster_comes_back_on_other_machines() {
     let admin = User::admin(&new);
     let shop = admin.in_namespace("shop");
     let snapshot = destination.beside("backup.db");
+    let store = new.local.names().expect("the cluster is up").data().join("restored");
     let own_words = [
         ("backup.db", snapshot.display().to_string()),
         ("password.txt", password_file.display().to_string()),
@@ -42,41 +48,69 @@ async fn a_whole_cluster_comes_back_on_other_machines() {
         ("OLD-NODE", "old".to_owned()),
         ("NEW-NODE", "new".to_owned()),
         ("destination nas", "destination default".to_owned()),
-        ("restore NAME", format!("restore {backup}")),
+        ("NEW-STORE", store.display().to_string()),
     ];
-    for line in commands_of_the_manual() {
-        if line == "init --restore backup.db" {
-            restore_store_and_join(&mut new, &snapshot).await;
-        } else {
-            admin.ok(&own_words.iter().fold(line.to_owned(), |line, (word, own)| line.replace(word, own)));
+    let own = |line: &str| own_words.iter().fold(line.to_owned(), |line, (word, own)| line.replace(word, own));
+    for line in commands_of_the_manual("With daemons that you start yourself") {
+        admin.ok(own(line).trim_start_matches("minictl "));
+        if line.contains("store restore") {
+            start_on_store(&mut new, &store).await;
+        } else if line.contains("node remove") {
+            join(&mut new, &store).await;
         }
     }
 
-    assert_eq!(Keeper::of(&new, &shop, "web").await.read(&new).await, "of the shop");
+    assert_eq!(Keeper::of(&new, &shop, "web").await.read(&new).await, "of the later backup");
     assert_eq!(Keeper::pod(&new, &admin, "bare").await.read(&new).await, "of the bare pod");
+    assert_eq!(Keeper::pod(&new, &admin, "copied").await.read(&new).await, "of the standby copy");
     assert_eq!(shop.ok("get secret login -o jsonpath={.data.word}").trim(), "c2VzYW1l");
     let password = fs::read_to_string(&password_file).expect("the password");
     destination.repository("cluster", &password).ok(&["check", "--read-data"]);
+    for line in commands_of_the_manual("Read a backup without minipod") {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &own(line)]).current_dir(destination.beside("")).env("RESTIC_CACHE_DIR", "cache");
+        let output = shell.output().expect("a shell");
+        assert!(output.status.success(), "{line}: {}", both(&output));
+    }
+    let note = fs::read_to_string(destination.beside("files/claims/web/note"));
+    assert_eq!(note.expect("restored"), "of the later backup\n");
     new.local.stop().expect("taken down");
 }
 
-fn commands_of_the_manual() -> impl Iterator<Item = &'static str> {
-    let (_, rest) = MANUAL.split_once("### Restore a whole cluster\n").expect("the section");
-    rest.lines().take_while(|line| !line.starts_with('#')).filter_map(|line| line.strip_prefix("$ minictl "))
+/// The node `doomed` dies with a claim that has a backup and a standby copy.
+async fn a_newer_standby_copy_wins(cluster: &mut Cluster) {
+    let admin = User::admin(cluster);
+    admin.apply(&format!("{}---\n{}", standby_class("Manual"), claim_manifest("copied", "standby")));
+    admin.ok("cordon old");
+    let keeper = Keeper::pod(cluster, &admin, "copied").await;
+    admin.ok("uncordon old");
+    admin.ok("backup create");
+    keeper.write(cluster, "of the standby copy").await;
+    until_standby_has(cluster, "copied", now_ms()).await;
+    admin.ok("delete pod copied");
+    cluster.local.power_off("doomed").expect("switched off");
+    admin.refused("backup restore latest --cluster", "node doomed is silent");
+    admin.ok("delete node doomed");
+    let said = admin.ok("backup restore latest --cluster");
+    let row = said.lines().find(|line| line.starts_with("default "));
+    assert!(row.is_some_and(|row| row.contains("standby copy") && !row.ends_with('-')), "{said}");
 }
 
-/// Does with the daemons of a cluster on this machine what `init --restore` and `join` do with services.
-async fn restore_store_and_join(cluster: &mut Cluster, snapshot: &Path) {
+fn commands_of_the_manual(section: &str) -> impl Iterator<Item = &'static str> {
+    let (_, rest) = MANUAL.split_once(&format!("# {section}\n")).expect("the section");
+    rest.lines().take_while(|line| !line.starts_with('#')).filter_map(|line| line.strip_prefix("$ "))
+}
+
+/// Starts the API server on the restored store, without a node and a scheduler.
+async fn start_on_store(cluster: &mut Cluster, store: &Path) {
     assert_eq!(cluster.local.options().store, Store::Embedded, "`store restore` makes an embedded store");
     let admin = User::admin(cluster);
     let names = cluster.local.names().expect("the cluster is up");
-    let store = names.data().join("restored");
     let node_data = names.node_data_dir(0);
     cluster.local.power_off("new").expect("switched off");
     fs::remove_dir_all(node_data).expect("the node forgets its first cluster");
     cluster.local.daemon("scheduler-0").expect("it runs").kill();
 
-    admin.ok(&format!("store restore {} --data-dir {}", snapshot.display(), store.display()));
     let server = launch(cluster, "apiserver");
     server.set_flag("data-dir", store.to_str());
     for flag in ["ca-cert", "ca-key", "secrets-key", "token-key", "cluster-cidr"] {
@@ -84,7 +118,10 @@ async fn restore_store_and_join(cluster: &mut Cluster, snapshot: &Path) {
     }
     cluster.local.restart("apiserver").expect("started again");
     admin.until_says("get nodes", &["old"]).await;
+}
 
+async fn join(cluster: &mut Cluster, store: &Path) {
+    let admin = User::admin(cluster);
     for (daemon, role) in [("scheduler-0", "scheduler"), ("new", "node")] {
         let token = admin.ok(&format!("token create --for={role}"));
         let login = store.with_file_name(format!("joined-{role}.conf"));

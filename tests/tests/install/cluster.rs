@@ -7,7 +7,7 @@ use crate::page::{self, Page};
 use crate::switch_off;
 
 /// The nodes have no other registry. They share their disk with the host, so a full disk must not end their pods.
-const AGENT_OPTIONS: &str = "MINIPOD_FLAGS=\"--registry-mirror=docker.io=http://10.0.0.254:5000 \
+pub const AGENT_OPTIONS: &str = "MINIPOD_FLAGS=\"--registry-mirror=docker.io=http://10.0.0.254:5000 \
     --eviction-hard=memory.available<50Mi --image-gc-high-threshold=100\"\n";
 
 pub fn run(page: &Page, network: &Network) {

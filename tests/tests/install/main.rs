@@ -5,6 +5,7 @@ mod alone;
 mod cluster;
 mod machine;
 mod page;
+mod recovery;
 mod servers;
 
 use std::path::Path;

@@ -117,7 +117,9 @@ fn restore_and_move(page: &Page, a: &Machine, b: &Machine) {
     for file in ["/root/backup.db", "/root/backup.db.keys"] {
         fs::copy(a.path(file), b.path(file)).expect("a backup");
     }
-    assert!(page.run(b, "init --restore").contains("node b is ready"));
+    let restore = "minictl init --restore backup.db";
+    assert!(include_str!("../../../docs/restore.md").contains(restore));
+    assert!(b.run(restore).contains("node b is ready"));
     assert_eq!(b.run("minictl get node b -o jsonpath={.spec.podCIDR}").trim(), "10.99.1.0/24");
     assert_eq!(b.run("minictl get secret early -o jsonpath={.data.word}").trim(), "YmVmb3Jl");
 

@@ -42,6 +42,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("libs/tree-copy/", "claim_data"),
     ("libs/volume-binding/", "storage"),
     ("minictl/", "access check manual top"),
+    ("minictl/src/commands/backup/recover/", "install"),
     ("minictl/src/local/", "local_network recovery"),
     ("minictl/src/services/", "install"),
     ("multicall/", "install"),

@@ -1,0 +1,123 @@
+//! `backup recover` of docs/restore.md. A fresh machine takes the name of a dead one, and a second one has survived.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use minipod_tests::cluster::{bin_dir, image};
+
+use crate::cluster::AGENT_OPTIONS;
+use crate::machine::{self, Machine, Network};
+use crate::switch_off;
+
+const PAGE: &str = include_str!("../../../docs/restore.md");
+const LOAD: &str = "minictl image load images/busybox.oci.tar";
+
+#[test]
+fn one_command_recovers_a_cluster() {
+    let downloads = machine::temporary();
+    let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/systemd");
+    let images = image("busybox").with_file_name("");
+    let tools = images.join("../kubectl/usr/bin");
+    for (name, dir) in [("release", bin_dir()), ("units", units), ("images", images), ("tools", tools)] {
+        symlink(dir, downloads.path().join(name)).expect("a link");
+    }
+    let network = Network::new(downloads.path());
+    let old = installed(&network, "one", 1);
+    let mut two = installed(&network, "two", 2);
+    let [complete, partial] = back_up(&old, &mut two);
+    old.run("systemctl stop minipod-apiserver");
+    let new = installed(&network, "one", 3);
+    for path in ["/mnt/backups", "/root/password.txt"] {
+        fs::rename(old.path(&path.replace("backups", "old")), new.path(path)).expect("moved");
+    }
+    drop(old);
+
+    let recover = PAGE.lines().find(|line| line.starts_with("$ minictl backup recover")).expect("the command");
+    let recover = recover.trim_start_matches("$ ");
+    let fetched = new.run(&format!("{} 2>&1", recover.replace("recover", "fetch store.db")));
+    assert!(fetched.contains(&format!("backup {complete} of")) && fetched.contains(&partial), "{fetched}");
+    let refusal = new.try_run(recover).expect_err("nobody can answer");
+    assert!(refusal.contains("the old cluster may still run"), "{refusal}");
+    new.run(&format!(
+        "{recover} --yes --wait-for two >said 2>&1 &
+         until grep -qs 'waiting for node two' said; do kill -0 $! || {{ cat said; exit 1; }}; sleep 0.2; done; kill $!"
+    ));
+
+    // One claim fits only the machine `two`, and has not survived there.
+    two.boot();
+    two.run("systemctl stop minipod-nodeagent; rm -r /var/lib/minipod/claims/default_erased_*");
+    two.run(&format!("minictl join {}", new.run("minictl token create")));
+    let failure = new.try_run(&format!("{recover} --yes --wait-for two")).expect_err("an image is missing");
+    assert!(failure.contains("the image minipod.local/busybox is missing on node one"), "{failure}");
+    assert!(failure.contains("error: the cluster runs, but"), "{failure}");
+    new.run(&format!("{LOAD}; minictl wait pod/dead --for=condition=Ready --timeout=2m"));
+    let said = Vec::from_iter(new.run(&format!("{recover} --yes")).split_whitespace()).join(" ");
+    for (claim, row, content) in [
+        ("dead", format!("restored one {partial}"), "second\n"),
+        ("erased", format!("restored two {complete}"), "first\n"),
+        ("alive", "kept two -".to_owned(), "second\n"),
+    ] {
+        assert!(said.contains(&format!("default {claim} {row}")), "{said}");
+        assert_eq!(new.run(&format!("minictl exec {claim} -- cat /data/note")), content, "{claim}");
+    }
+    new.run("minictl backup create --cluster");
+}
+
+/// A machine with this build's programs and the units. Packing a release would take longer than the whole test.
+fn installed<'a>(network: &'a Network, name: &str, number: u8) -> Machine<'a> {
+    let machine = Machine::new(network, name, number);
+    machine.write("/etc/minipod/nodeagent.env", AGENT_OPTIONS);
+    machine.run(
+        "apt-get install --yes --no-install-recommends nftables iproute2
+         ln -s /root/release/{minictl,minipod-{apiserver,scheduler,nodeagent}} /usr/local/bin
+         cp units/*.service /etc/systemd/system; systemctl daemon-reload",
+    );
+    machine
+}
+
+/// Lets a schedule that keeps one backup make two, the second one while `two` is off. The saved stores have the
+/// schedule as due. Returns both names.
+fn back_up(one: &Machine, two: &mut Machine) -> [String; 2] {
+    one.run("minictl init; mkdir /mnt/old");
+    two.run(&format!("minictl join {}", one.run("minictl token create")));
+    one.run(&format!("{LOAD}; minictl label node one disk=first; minictl label node two disk=second"));
+    for (name, disk) in [("dead", "first"), ("alive", "second"), ("erased", "second")] {
+        one.run(&format!(
+            "minictl apply -f - <<END
+{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {name}}},
+  spec: {{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 1Mi}}}}}}}}
+---
+{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{nodeSelector: {{disk: {disk}}},
+  volumes: [{{name: data, persistentVolumeClaim: {{claimName: {name}}}}}],
+  containers: [{{name: app, image: minipod.local/busybox, imagePullPolicy: Never,
+    command: [sh, -c, 'trap exit TERM; sleep 1d & wait'], volumeMounts: [{{name: data, mountPath: /data}}]}}]}}}}
+END"
+        ));
+    }
+    let write = "for pod in dead alive erased; do minictl exec $pod -- sh -c 'echo NOTE >/data/note'; done";
+    one.run("minictl wait pod/dead pod/alive pod/erased --for=condition=Ready --timeout=2m");
+    one.run(&write.replace("NOTE", "first"));
+    one.run(
+        "minictl backup destination nas --directory one:/mnt/old; minictl backup password --cluster >password.txt
+         minictl backup create nightly --cluster --schedule '0 3 1 1 *' --keep 1",
+    );
+    let complete = run_schedule(one, "Succeeded", "lastBackup");
+    one.run(&write.replace("NOTE", "second"));
+    switch_off(two, "poweroff");
+    [complete, run_schedule(one, "Failed", "unfinished")]
+}
+
+/// Makes the plan due, waits for a phase, and returns a field of its status.
+fn run_schedule(machine: &Machine, phase: &str, field: &str) -> String {
+    let plan = "clusterbackupplan/nightly";
+    machine.until(&format!("minictl get {plan} -o jsonpath={{.status.dueAt}} | grep ."));
+    let name = machine.run(&format!(
+        "minictl get {plan} -o json | sed -E \"/dueAt/s/[0-9-]+T[0-9:]+Z/$(date -u +%FT%TZ)/\" |
+           tools/kubectl --kubeconfig /var/lib/minipod/store/pki/admin.conf replace -f - \
+             --raw /apis/minipod.dev/v1/clusterbackupplans/nightly/status >&2
+         minictl wait {plan} --for=jsonpath={{.status.phase}}={phase} --timeout=2m >&2
+         minictl get {plan} -o jsonpath={{.status.{field}}}"
+    ));
+    name.trim().to_owned()
+}
