@@ -22,6 +22,8 @@ pub const CARE: &str = "minipod.dev/care";
 pub const CAUSE: &str = "minipod.dev/cause";
 pub const DRAIN: &str = "drain";
 pub const FAILOVER: &str = "failover";
+/// The number of backups that a schedule without any such number keeps.
+pub const DEFAULT_KEEP: u32 = 7;
 /// The upper limits of a plan's numbers of backups, of its pause, and of a hook's time.
 pub const MAX_KEEP: u32 = 10_000;
 pub const MAX_PAUSE_SECONDS: u32 = 3_600;
@@ -334,6 +336,8 @@ pub struct PlanStatus {
     pub too_slow_at: Option<Time>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub restored_from: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unknown_claims: Vec<String>,
 }
 
 /// The user whose rights a backup has: the last one who has changed the plan's spec.

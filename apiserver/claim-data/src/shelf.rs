@@ -31,7 +31,7 @@ const BUSY: &str = "another backup, check or prune uses the repository";
 pub struct ClusterShelf {
     cluster: Arc<Cluster>,
     name: String,
-    /// What the job does in each repository. An entry ends with its step.
+    /// The job's step in each repository. An entry ends with its step.
     steps: Mutex<BTreeMap<String, Weak<str>>>,
 }
 

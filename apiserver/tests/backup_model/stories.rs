@@ -120,6 +120,24 @@ async fn a_restored_cluster_writes_nothing_before_a_claim_is_back_and_keeps_what
 }
 
 #[tokio::test]
+async fn a_claim_that_is_newer_than_the_restored_store_keeps_its_last_backup() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    world.pass_days(1).await;
+    world.kill_node_of("shop/db");
+    world.revive("blog/new");
+    world.pass_days(1).await;
+    world.restore_store(&world.listed("").await[0].name);
+    world.state().troubles.clear();
+    world.pass_days(2).await;
+    assert_eq!(shown(&world, "blog").await, ["0107 new posts", "0109 posts"]);
+    assert_eq!(world.plan("").status.unknown_claims, ["blog/new"]);
+    world.revive("blog/new");
+    world.pass_days(1).await;
+    assert_eq!(shown(&world, "blog").await, ["0110 new posts"]);
+}
+
+#[tokio::test]
 async fn a_schedule_goes_on_after_a_clock_was_ahead() {
     let world = World::new();
     world.add_plan("blog", "'0 3 * * *', keep: 2").await;

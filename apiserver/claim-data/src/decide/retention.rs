@@ -9,13 +9,11 @@ use minipod_backup::{ClaimCopy, Manifest};
 use minipod_controllers::cron_job;
 use minipod_proto::{
     Resource,
-    data_kinds::{BackupPlan, PlanSpec},
+    data_kinds::{BackupPlan, DEFAULT_KEEP, PlanSpec},
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
 use super::content::awaits_data;
-
-const DEFAULT_KEEP: u32 = 7;
 
 /// The names of a plan's backups in one repository that nothing needs any more. `all` has the oldest first. `claims`
 /// are those of the repository's namespace. The `pinned` backups stay in any case.
@@ -41,6 +39,10 @@ pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &B
             let good = copies.iter().filter(|(backup, copy)| copy.damage.is_none() && plan_of(backup) == plan_name);
             kept.extend(choose(&plan.spec, good.map(|(backup, _)| *backup)));
         }
+    }
+    for (namespace, claim) in plan.status.unknown_claims.iter().filter_map(|key| key.split_once('/')) {
+        let mut copies = copies_of(all, claim).into_iter().filter(|(backup, _)| backup.namespace == namespace);
+        kept.extend(copies.find(|(_, copy)| copy.damage.is_none()).map(|(backup, _)| name_of(backup)));
     }
     let names = own.into_iter().map(name_of);
     names.filter(|name| !kept.contains(name) && !pinned.contains(*name)).map(str::to_owned).collect()

@@ -10,7 +10,7 @@ use minipod_proto::{
     data_kinds::{BackupPlan, Phase, PlanStatus},
 };
 
-use super::{Attempt, Origin, Shelf, UNLIMITED, expiry, part, whole};
+use super::{Attempt, Origin, Shelf, UNLIMITED, expiry, part, unknown, whole};
 use crate::decide::{
     content::{awaits_data, claims_of, is_wanted},
     group::is_ephemeral,
@@ -84,6 +84,7 @@ pub fn attempt(
 async fn begin(shelf: &dyn Shelf, origin: &dyn Origin, plan: &mut BackupPlan) -> Attempt<Vec<Manifest>> {
     origin.permit(&plan.metadata.namespace)?;
     let all = shelf.lock(&plan.metadata.namespace, UNLIMITED).await?.call(Repository::backups).await?;
+    plan.status.unknown_claims = unknown::claims(shelf, plan, &all).await?;
     plan.status = plan::begun(plan, &all, shelf.now());
     if !plan.status.awaits_claims {
         plan.status.restored_from.clear();

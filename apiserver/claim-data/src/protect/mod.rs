@@ -8,6 +8,7 @@
 //! | `whole.rs` | saves all namespaces, and the cluster's store |
 //! | `hooks.rs` | chooses the pods of hooks, and the claims that a failed hook costs |
 //! | `expiry.rs` | deletes backups |
+//! | `unknown.rs` | finds the claims that are newer than a restored store |
 //! | `care.rs` | checks and prunes a destination each day |
 //! | `report.rs` | tells claims, destinations and lists what the repositories have |
 //!
@@ -19,6 +20,7 @@ mod expiry;
 mod hooks;
 mod part;
 mod report;
+mod unknown;
 mod whole;
 
 use std::{

@@ -1,4 +1,4 @@
-//! Follows a walk of a volume in the snapshot of an earlier backup. What is gone or damaged there counts as new.
+//! Follows a walk of a volume in the snapshot of an earlier backup. A file that is damaged there counts as new.
 
 use crate::{
     catalog::find_top,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use minipod_proto::data_kinds::{BackupPlan, Exclusion, Phase, PlanSpec, PlanStatus, new_object};
+use minipod_proto::data_kinds::{BackupPlan, DEFAULT_KEEP, Exclusion, Phase, PlanSpec, PlanStatus, new_object};
 use minipod_proto::v1::{BackupName, BackupSummary, ObjectMeta};
 use minipod_proto::{Kind, Resource, names};
 
@@ -15,9 +15,6 @@ use crate::error::CliError;
 use crate::objects;
 use crate::operations::{self, TimeLimit};
 use crate::view::{backups, text};
-
-/// The API server's default for a plan without a retention by age.
-const DEFAULT_KEEP: u32 = 7;
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {

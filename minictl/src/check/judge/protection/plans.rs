@@ -18,6 +18,15 @@ pub(super) fn problems(plan: &BackupPlan, facts: &Facts, now: Time) -> Vec<Strin
         let restore = format!("minictl backup restore latest --cluster --from {}", plan.spec.destination);
         found.push(format!("the cluster comes from a backup, and some claims are not back yet: {restore}"));
     }
+    let claims = facts.objects.get(&Kind::PersistentVolumeClaim).into_iter().flatten().flatten();
+    let unknown = status.unknown_claims.iter().filter(|key| !claims.clone().any(|claim| claim.key() == **key));
+    for (namespace, name) in unknown.filter_map(|key| key.split_once('/')) {
+        found.push(format!(
+            "claim {namespace}/{name} is newer than the restored store, and only a backup has it: minictl backup \
+             restore latest --claim {name} -n {namespace} --from {}. To give it up, delete that backup",
+            plan.spec.destination
+        ));
+    }
     if let Some(due) = status.due_at.filter(|_| plan.is_overdue(now)) {
         found.push(format!("the backup of {due} is overdue"));
     }

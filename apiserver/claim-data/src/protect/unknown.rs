@@ -1,0 +1,53 @@
+//! Finds the claims that are newer than a restored store. Nobody has deleted them, so their last backup must stay.
+
+use std::collections::BTreeSet;
+
+use minipod_backup::Manifest;
+use minipod_proto::{Kind, data_kinds::BackupPlan};
+
+use super::{Attempt, Setback, Shelf};
+
+/// The plan's backups that are newer than its status. `all` are those of its own repository.
+fn unknown_backups<'a>(plan: &BackupPlan, all: &'a [Manifest]) -> Vec<&'a Manifest> {
+    let status = &plan.status;
+    let (last, time) = match status.unfinished.is_empty() {
+        true => (&status.last_backup, status.last_backup_at),
+        false => (&status.unfinished, status.unfinished_at),
+    };
+    let id = format!("{}/{}/{}", plan.kind(), plan.metadata.name, plan.metadata.uid);
+    let own = all.iter().filter(|backup| backup.plan == id);
+    if all.iter().any(|backup| backup.name == *last) {
+        return own.skip_while(|backup| backup.name != *last).skip(1).collect();
+    }
+    own.filter(|backup| backup.time_ms > time.unwrap_or_default().unix_ms()).collect()
+}
+
+/// The next value of `status.unknownClaims`. A claim leaves it when it exists, or when no backup has it.
+pub(super) async fn claims(shelf: &dyn Shelf, plan: &BackupPlan, all: &[Manifest]) -> Attempt<Vec<String>> {
+    let newer = unknown_backups(plan, all);
+    let noted = &plan.status.unknown_claims;
+    let mut namespaces: BTreeSet<&str> = noted.iter().filter_map(|key| key.split('/').next()).collect();
+    for backup in &newer {
+        namespaces.extend(backup.namespaces.iter().chain([&backup.namespace]).map(String::as_str));
+    }
+    namespaces.remove("");
+    let mut found = BTreeSet::new();
+    for namespace in namespaces {
+        let prefix = format!("{namespace}/");
+        let parts = match shelf.backups(namespace).await {
+            Ok(parts) => parts,
+            Err(setback @ Setback::Wait(_)) => return Err(setback),
+            // One repository that cannot be read must not stop the backups of all others.
+            Err(_) => {
+                found.extend(noted.iter().filter(|key| key.starts_with(&prefix)).cloned());
+                continue;
+            }
+        };
+        for part in parts {
+            let is_newer = newer.iter().any(|backup| backup.name == part.name);
+            let keys = part.claims.iter().map(|copy| format!("{prefix}{}", copy.name));
+            found.extend(keys.filter(|key| is_newer || noted.contains(key)));
+        }
+    }
+    Ok(found.into_iter().filter(|key| shelf.view().get(Kind::PersistentVolumeClaim, key).is_none()).collect())
+}
