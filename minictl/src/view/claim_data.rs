@@ -89,6 +89,24 @@ fn role(role: Role) -> &'static str {
     }
 }
 
+/// The place of a spare copy and the remedy, if the copy is from a change that a restored store does not know.
+#[must_use]
+pub fn newer_data(claim: &PersistentVolumeClaim, spare: &Spare) -> Option<String> {
+    let data = claim.data();
+    // A failed undo gives old data a higher epoch.
+    let is_newer = spare.epoch > data.epoch && !data.undo_epochs.contains(&spare.epoch);
+    (is_newer && spare.role == Role::SetAside && spare.until.is_none()).then(|| {
+        format!(
+            "newer data on node {} in {}, which no pod gets since the restore of the store. Copy the files that you \
+             need, and then: minictl volume discard {} -n {}",
+            spare.node,
+            spare.path,
+            claim.name(),
+            claim.namespace()
+        )
+    })
+}
+
 fn spare(claim: &PersistentVolumeClaim, spare: &Spare) -> String {
     let mut line = format!("{}, on node {}", role(spare.role), spare.node);
     if !spare.path.is_empty() {
@@ -139,7 +157,9 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
     });
     facts.push(("Last backup", backup.unwrap_or_else(|| "none".to_owned())));
     facts.extend((!data.backup_problem.is_empty()).then(|| ("Backup problem", data.backup_problem.clone())));
-    facts.extend(data.spares.iter().map(|one| ("Spare copy", spare(claim, one))));
+    facts.extend(
+        data.spares.iter().map(|one| ("Spare copy", newer_data(claim, one).unwrap_or_else(|| spare(claim, one)))),
+    );
     facts
 }
 
@@ -185,7 +205,12 @@ fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<S
         lines.push(format!("  to go on with the backup, which is {age} old, and lose the later writes:"));
         lines.push(format!("    minictl backup restore {} --from {} --claim {words}", backup.name, backup.destination));
     }
-    if lines.is_empty() {
+    if lines.is_empty() && data.spares.iter().any(|spare| newer_data(claim, spare).is_some()) {
+        lines.push(format!(
+            "  to go on with the newer data, copy it to {} on node {node}",
+            why_placement::directory(claim)
+        ));
+    } else if lines.is_empty() {
         lines.push(format!("  the cluster knows no copy of this data outside of node {node}"));
     } else if state == NodeState::Silent && !is_automatic {
         lines.push(format!(

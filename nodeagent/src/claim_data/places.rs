@@ -105,8 +105,9 @@ impl Places {
         let epochs = listed.paths.keys().map(|id| split_copy_id(id)).filter(|(uid, _)| *uid == copy.uid);
         match epochs.map(|(_, epoch)| epoch).max().filter(|epoch| *epoch > copy.epoch) {
             Some(epoch) => Err(Status::unavailable(format!(
-                "the node has claim {} in epoch {epoch}, and takes no data of epoch {}",
-                copy.name, copy.epoch
+                "the node has claim {0} in epoch {epoch}, and takes no data of epoch {1}. Copy the files that you \
+                 need from that newer copy, and then: minictl volume discard {0} -n {2}",
+                copy.name, copy.epoch, copy.namespace
             ))),
             None => Ok(()),
         }
@@ -186,7 +187,7 @@ impl Places {
         let dir = self.directory(copy)?;
         self.check_unused(&dir)?;
         claims::discard(&dir).and_then(|()| claims::discard(&self.former(copy).unwrap_or(dir))).map_err(failed)?;
-        if role == Role::Unused {
+        if role == Role::Unused || present_epoch.is_some_and(|present| present < copy.epoch) {
             // A promotion has made it in the disk of the standby copy, which stays.
             for disk in Disk::all(&claims).iter().filter(|disk| split_copy_id(disk.id()).0 == copy.uid) {
                 disk.delete_subvolume(&live_name(copy.epoch)).map_err(failed)?;

@@ -44,7 +44,7 @@ fn resize(size: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_claim_has_a_size_and_tells_its_state() {
-    let cluster = two_nodes(&[]).await;
+    let mut cluster = two_nodes(&[]).await;
     let admin = User::admin(&cluster);
     admin.apply(&standby_class("Manual"));
     admin.apply(&claim_manifest("files", "standby"));
@@ -91,6 +91,20 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
     })
     .await;
 
+    // As after a restore of the store, a node without claims has a directory that the record does not know.
+    let other_dir = cluster.local.names().expect("the cluster is up").node_data_dir((node == "node-a").into());
+    let newer = format!("claims/default_files_3.{}", claim(&cluster, "files").await.uid());
+    cluster.local.daemon(other_node(&node)).expect("it runs").kill();
+    std::fs::create_dir(other_dir.join(&newer)).expect("made");
+    cluster.local.restart(other_node(&node)).expect("started again");
+    for line in ["events --for pvc/files", "describe pvc files"] {
+        admin.until_says(line, &["newer data", other_node(&node), &newer, "volume discard files"]).await;
+    }
+    admin.ok("volume discard files");
+    wait::until_true("the newer copy to go", || !other_dir.join(&newer).exists()).await;
+    until_standby_has(&cluster, "files", now_ms()).await;
+    assert_eq!(files.running(&cluster).await.uid(), pod.uid());
+
     files.write(&cluster, "later").await;
     admin.ok(&format!("backup restore {backup} --overwrite"));
     assert_eq!(files.read(&cluster).await, "saved");
@@ -134,8 +148,12 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
     let promotion = admin.begin("volume promote files");
     admin.until_says("get volumemoves -o wide", &["has no session"]).await;
     assert_eq!(claim(&cluster, "files").await.data().last_epoch, 0, "an attempt is used up");
+    // As after a restore of the store, the node has the epoch that the promotion would take.
+    let newer = standby_dir.join(format!("claims/default_files_1.{}", claim(&cluster, "files").await.uid()));
+    std::fs::create_dir(&newer).expect("made");
     cluster.local.restart(other_node(&lost)).expect("started again");
     promotion.succeeds();
+    assert!(newer.is_dir() && !newer.is_symlink(), "the promotion has replaced the newer copy");
     assert_eq!(Keeper::pod(&cluster, &admin, "files").await.read(&cluster).await, "saved");
     cluster.local.stop().expect("taken down");
 }

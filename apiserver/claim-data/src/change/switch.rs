@@ -209,6 +209,12 @@ impl Switch<'_> {
             node: change.target.clone(),
             epoch: used.into_iter().max().unwrap_or(0) + 1,
         };
+        // After a restore of the store, the node may have this epoch already. A failed attempt would delete that copy.
+        let next: Vec<CopyName> = group.claims.iter().map(|claim| CopyName::of(claim).at(hold.epoch)).collect();
+        let inspection = Agent::inspect(&cluster.tunnels, &hold.node, &next, 0).await?;
+        if inspection.claims.iter().any(|found| found.exists) {
+            return Err(Setback::Wait(format!("node {} has a newer copy that is not recorded yet", hold.node)));
+        }
         let now = cluster.registry().now();
         let set = |_, claim: &mut Claim| {
             let data = claim.data();

@@ -53,8 +53,7 @@ impl Checker {
         let users = self.users(node, &all);
         let mut paths = BTreeMap::new();
         if reach == Reach::Ask {
-            let late = |_| ApiError::Unavailable(format!("node {node} has not listed its claims' directories in time"));
-            paths = tokio::time::timeout(NODE_TIMEOUT, self.ask(node)).await.map_err(late)??;
+            paths = self.ask(node).await?;
         }
         let mut is_settled = true;
         for claim in all {
@@ -98,7 +97,12 @@ impl Checker {
     }
 
     /// The paths of the node's directories, by the end of their name: see [`PersistentVolumeClaim::copy_id`].
-    async fn ask(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
+    pub(super) async fn ask(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
+        let late = |_| ApiError::Unavailable(format!("node {node} has not listed its claims' directories in time"));
+        tokio::time::timeout(NODE_TIMEOUT, self.list(node)).await.map_err(late)?
+    }
+
+    async fn list(&self, node: &str) -> Result<BTreeMap<String, String>, ApiError> {
         let mut tunnel = self.tunnels.open(node, Request::ClaimDirectories(ClaimDirectoriesRequest {}), "").await?;
         while let Some(frame) = tunnel.next().await.map_err(|status| ApiError::Relayed(Box::new(status)))? {
             if let Frame::ClaimDirectories(mut answer) = frame {

@@ -1,9 +1,15 @@
 //! Decides the next state of a bound claim from the facts about its node. No I/O.
 
 use minipod_proto::{
+    Resource,
+    claim_data::{Role, Spare, split_copy_id},
     claims::Directory,
     v1::{ContainerStatus, PersistentVolumeClaim, Pod},
 };
+
+/// Limits that keep a node's wrong answer from using up a claim's epochs or filling its record.
+const MAX_EPOCH: u64 = 1 << 32;
+const MAX_SPARES: usize = 32;
 
 /// The result of a search for a claim's directory on its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,13 +70,69 @@ pub fn next_state(claim: &PersistentVolumeClaim, finding: Finding<'_>, users: Us
     next
 }
 
+/// The claim with an entry for a node's directory, if that is from a change that the store has forgotten. A running
+/// change never looks so, because it raises `last_epoch` before a node makes the directory.
+///
+/// The entry has its path at once, so the node does not rename the directory. Another restore of the store finds it
+/// again, or needs it as the claim's own.
+pub fn with_newer_copy(
+    claim: &PersistentVolumeClaim,
+    node: &str,
+    id: &str,
+    path: &str,
+) -> Option<PersistentVolumeClaim> {
+    let (uid, epoch) = split_copy_id(id);
+    let data = claim.data();
+    // The entry of a still newer copy has raised `last_epoch` already.
+    let is_covered = data.spares.iter().any(|it| it.role == Role::SetAside && it.epoch >= epoch);
+    let is_newer = epoch > data.epoch && (epoch > data.last_epoch || is_covered);
+    let is_known = data.spares.iter().any(|it| it.node == node && it.epoch == epoch);
+    let fits = epoch <= MAX_EPOCH && data.spares.len() < MAX_SPARES;
+    // The deletion of a claim would take the copy with it.
+    if uid != claim.uid() || !is_newer || is_known || !fits || claim.meta().deletion_timestamp.is_some() {
+        return None;
+    }
+    let mut next = claim.clone();
+    next.change_data(|data| {
+        data.last_epoch = data.last_epoch.max(epoch);
+        data.add_spare(Spare { node: node.into(), epoch, role: Role::SetAside, path: path.into(), ..Spare::default() });
+    });
+    Some(next)
+}
+
 #[cfg(test)]
 mod tests {
-    use minipod_proto::Resource;
-
     use super::*;
 
     const PATH: &str = "/claims/n_c_uid";
+
+    #[test]
+    fn only_a_copy_from_a_forgotten_change_is_set_aside() {
+        let mut moved = PersistentVolumeClaim::default();
+        moved.meta_mut().uid = "uid".into();
+        moved.change_data(|data| (data.epoch, data.last_epoch) = (1, 2));
+        let warned = with_newer_copy(&moved, "c", "5.uid", PATH).expect("newer");
+        let mut deleted = moved.clone();
+        deleted.meta_mut().deletion_timestamp = Some(minipod_proto::v1::Time::default());
+        for (case, claim, id, last_epoch) in [
+            ("an older copy", &warned, "uid", None),
+            ("the present copy", &warned, "1.uid", None),
+            ("a running or failed attempt", &moved, "2.uid", None),
+            ("a forgotten change", &moved, "3.uid", Some(3)),
+            ("the earlier of two such changes", &warned, "4.uid", Some(5)),
+            ("another claim", &moved, "3.other", None),
+            ("a deleted claim", &deleted, "3.uid", None),
+            ("the last of all epochs", &moved, "18446744073709551615.uid", None),
+        ] {
+            let next = with_newer_copy(claim, "b", id, PATH);
+            assert_eq!(next.as_ref().map(|it| it.data().last_epoch), last_epoch, "{case}");
+            let Some(next) = next else { continue };
+            let spare = next.data().spares.pop().expect("an entry");
+            assert_eq!((&*spare.node, spare.role, spare.until, &*spare.path), ("b", Role::SetAside, None, PATH));
+            assert_eq!(next.copy_id(), claim.copy_id(), "{case}");
+            assert_eq!(with_newer_copy(&next, "b", id, PATH), None, "a second write: {case}");
+        }
+    }
 
     #[test]
     fn a_claim_is_lost_only_if_it_may_have_had_data() {

@@ -3,10 +3,12 @@
 //! that name has it.
 //!
 //! Only the API server that holds a node's session asks the node. Every API server looks after the claims of deleted
-//! and silent nodes. This file says when a node is checked, `check` does it, and `decide` has the rules.
+//! and silent nodes. This file says when a node is checked, `check` does it, and `decide` has the rules. `newer` finds
+//! the directories that a restored store does not know.
 
 mod check;
 mod decide;
+mod newer;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -103,6 +105,10 @@ impl Home {
 /// Follows the directories of all claims.
 pub async fn run(checker: Checker, sessions: Arc<Sessions>) {
     let checker = Arc::new(checker);
+    tokio::join!(follow(Arc::clone(&checker), Arc::clone(&sessions)), newer::run(&checker, &sessions));
+}
+
+async fn follow(checker: Arc<Checker>, sessions: Arc<Sessions>) {
     let cache = &checker.registry.cache;
     let Ok(filter) = Filter::everything(Kind::PersistentVolumeClaim) else { return };
     let mut ticks = tokio::time::interval(TICK);

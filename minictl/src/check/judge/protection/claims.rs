@@ -6,7 +6,7 @@ use minipod_proto::v1::{PersistentVolumeClaim as Claim, Time};
 use minipod_proto::{Kind, Resource};
 
 use super::{LONG_WAIT_SECONDS, is_in_future};
-use crate::view::claim_data::standby_age;
+use crate::view::claim_data::{newer_data, standby_age};
 
 /// A standby copy counts as old after this many times its wanted age. One or two slow rounds are no fault.
 const OLD_FACTOR: i64 = 3;
@@ -21,7 +21,13 @@ pub(super) fn problems(
     let has_no_data = claim.is_lost() || claim.data().awaits_restore;
     let backups = if has_no_data { resting(claim, &plans) } else { unsaved(claim, &plans) };
     let size = claim.resize_problem().map(|why| format!("claim {} cannot get its size: {why}", claim.key()));
-    [backups, old_standby(claim, now), size, shared_machine(claim, destinations)].into_iter().flatten().collect()
+    let spares = claim.data().spares;
+    let newer = spares.iter().map(|spare| Some(format!("claim {} has {}", claim.key(), newer_data(claim, spare)?)));
+    [backups, old_standby(claim, now), size, shared_machine(claim, destinations)]
+        .into_iter()
+        .chain(newer)
+        .flatten()
+        .collect()
 }
 
 /// Whether the plan's author expects the claim in its backups.

@@ -1,4 +1,4 @@
-use minipod_proto::claim_data::{LastBackup, Policy, Standby, StandbyPolicy};
+use minipod_proto::claim_data::{LastBackup, Policy, Role, Spare, Standby, StandbyPolicy};
 use minipod_proto::data_kinds::{CARE, CareRecord};
 use minipod_proto::v1::{MicroTime, PersistentVolumeClaim};
 use minipod_proto::{Resource, manifest};
@@ -86,6 +86,23 @@ fn assert_warns(objects: Vec<Object>, want: &str) {
     assert!(found.contains(want) && found.is_empty() == want.is_empty(), "want {want:?}: {found}");
 }
 
+#[test]
+fn a_claim_with_a_newer_copy_is_named() {
+    for (role, epoch, want) in [
+        (Role::SetAside, 3, "newer data on node b in /copy"),
+        (Role::SetAside, 2, ""),
+        (Role::SetAside, 0, ""),
+        (Role::Unused, 3, ""),
+    ] {
+        let mut claim = PersistentVolumeClaim::default();
+        claim.change_data(|data| {
+            (data.epoch, data.undo_epochs) = (1, vec![2]);
+            data.add_spare(Spare { node: "b".into(), epoch, role, path: "/copy".into(), ..Spare::default() });
+        });
+        assert_warns(vec![claim.into()], want);
+    }
+}
+
 /// Puts an object into the namespace `shop`, and gives it an age.
 fn in_shop(object: impl Into<Object>, age_seconds: i64) -> Object {
     let mut object = object.into();
@@ -99,6 +116,7 @@ fn a_schedule_that_makes_no_backups_is_named() {
     for (spec, status, want) in [
         ("'@daily', suspend: true", "", "minictl backup resume a -n shop"),
         ("'@daily'", "awaitsClaims: true", "not back yet"),
+        ("'@daily'", "unknownClaims: [shop/new]", "--claim new -n shop"),
         ("'0 3 * * *'", "dueAt: '1970-01-09T03:00:00Z'", "too far in the future"),
         ("'0 3 * * 4'", "dueAt: '1970-01-08T03:00:00Z'", ""),
         ("'0 3 29 2 *'", "dueAt: '1972-02-29T03:00:00Z'", ""),
