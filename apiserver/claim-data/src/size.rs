@@ -1,8 +1,6 @@
 //! The size of a claim with a standby copy. Rounds, moves and restores use the size that the claim's disk has. So a
 //! request that no node can meet stops none of them.
 
-use std::time::Duration;
-
 use minipod_proto::{
     Kind, Resource,
     claim_work::{CopyName, InspectedClaim, Work},
@@ -23,10 +21,8 @@ use crate::{
 
 /// A claim that changes slowly gets the event `NearlyFull` this often. Events are kept for an hour.
 const WARN_EVERY_MS: i64 = 600_000;
-/// Time limit for measuring a claim on a node of an earlier release. It delays the next round.
+/// Time limit for measuring a claim. It delays the next round.
 const MEASURE_MS: u64 = 1_000;
-/// An agent has measured a large change of a claim after this time.
-const MEASURED_AFTER: Duration = Duration::from_millis(500);
 
 async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> Attempt<InspectedClaim> {
     let node = claim.node().unwrap_or_default();
@@ -104,9 +100,7 @@ pub async fn warn_if_full(cluster: &Cluster, claim: &Claim, previous_ms: i64, ch
     if changed_bytes < size_bytes / 20 && previous_ms / WARN_EVERY_MS == cluster.now_ms() / WARN_EVERY_MS {
         return;
     }
-    tokio::time::sleep(MEASURED_AFTER).await;
-    let measure_ms = if claim.data().disk_bytes.is_some() { 0 } else { MEASURE_MS };
-    if inspect(cluster, claim, measure_ms).await.is_ok_and(|found| found.bytes >= size_bytes / 10 * 9) {
+    if inspect(cluster, claim, MEASURE_MS).await.is_ok_and(|found| found.bytes >= size_bytes / 10 * 9) {
         let size = mebibytes(size_bytes);
         let message = format!("over 90% of {size} are used, and writes beyond that size fail: raise the claim's size");
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "NearlyFull", message);

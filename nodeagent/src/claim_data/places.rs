@@ -125,7 +125,9 @@ impl Places {
             }
             let bytes = if exists { usage.bytes } else { usage.bytes.max(self.standby_disk(copy)?.file_bytes()) };
             let is_used = !self.users(&dir).is_empty();
-            let quota = Quota::of_directory(&dir).map_err(failed)?;
+            // A second walk is cheap if the first one has ended in time.
+            let quota = if usage.is_complete { Quota::measure(&dir) } else { Quota::of_directory(&dir) };
+            let quota = quota.map_err(failed)?;
             claims.push(InspectedClaim {
                 exists,
                 is_used,

@@ -46,10 +46,26 @@ impl Quota {
     /// # Errors
     /// When the disk does not answer.
     pub fn of_directory(dir: &Path) -> Result<Option<Quota>, FileError> {
+        Quota::read(dir, false)
+    }
+
+    /// The same, but not from the last measurement, which may be from before a burst. It walks through all files.
+    ///
+    /// # Errors
+    /// When the disk does not answer.
+    pub fn measure(dir: &Path) -> Result<Option<Quota>, FileError> {
+        Quota::read(dir, true)
+    }
+
+    fn read(dir: &Path, is_fresh: bool) -> Result<Option<Quota>, FileError> {
         let Some(disk) = Disk::of_directory(dir) else { return Ok(None) };
         let Some((subvolume, limit_bytes)) = noted_size(&disk) else { return Ok(None) };
         let noted = std::fs::read_to_string(disk.top.join(USED)).ok().and_then(|text| text.parse().ok());
-        let used_bytes = noted.unwrap_or_else(|| measure(&subvolume).bytes);
+        let charged = is_fresh.then(|| QuotaGroup::of(&disk, &subvolume).and_then(|group| group.charged_bytes()));
+        // Without a note, btrfs may still be counting.
+        let charged = charged.and_then(Result::ok).filter(|_| noted.is_some());
+        let fresh = charged.map(|bytes| balance(limit_bytes, bytes, measure(&subvolume).bytes).used_bytes);
+        let used_bytes = fresh.or(noted).unwrap_or_else(|| measure(&subvolume).bytes);
         // An old snapshot can leave less room in the disk than in the quota.
         let free_bytes = disk.free_bytes().map_err(file_error("measure", dir))?;
         Ok(Some(Quota { used_bytes: used_bytes.max(limit_bytes.saturating_sub(free_bytes)), limit_bytes }))

@@ -1,7 +1,9 @@
 //! Claims of a class with a standby copy: their size, their reports, and the automatic failover.
 
+use std::io::Read;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use minipod_proto::Resource;
 use minipod_proto::claim_data::Role;
@@ -21,20 +23,26 @@ use super::user::{User, assert_has};
 const FILL: &str = "exec files -- dd if=/dev/urandom of=/data/large bs=1M count=24 conv=fsync";
 
 /// A standby disk whose writes wait until this is dropped.
-struct StalledDisk(PathBuf);
+struct StalledDisk(Child);
 
 impl StalledDisk {
+    /// A shell thaws the disk at the end of its input, so also if the test is killed.
     fn at(top: PathBuf) -> StalledDisk {
-        // In any other directory, fsfreeze would stop the machine's own file system.
-        assert!(Command::new("mountpoint").arg(&top).status().expect("mountpoint runs").success());
-        assert!(Command::new("fsfreeze").arg("--freeze").arg(&top).status().expect("fsfreeze runs").success());
-        StalledDisk(top)
+        // In any other directory than a mount point, fsfreeze would stop the machine's own file system.
+        let script = r#"trap '' HUP INT TERM PIPE
+            cd "$0" && mountpoint -q . && fsfreeze --freeze . && { echo; read -r _; fsfreeze --unfreeze .; }"#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).arg(top).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut stalled = StalledDisk(shell.spawn().expect("the shell starts"));
+        stalled.0.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("the disk is frozen");
+        stalled
     }
 }
 
 impl Drop for StalledDisk {
     fn drop(&mut self) {
-        let _ = Command::new("fsfreeze").arg("--unfreeze").arg(&self.0).status();
+        // This closes the shell's input first.
+        let _ = self.0.wait();
     }
 }
 
@@ -56,7 +64,7 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
     admin.ok(&resize("128Ti"));
     admin.until_says("events --for pvc/files", &["VolumeResizeFailed"]).await;
     until_standby_has(&cluster, "files", now_ms()).await;
-    assert_has(&admin.ok("describe pvc files"), &["cannot grow to 128Ti", "writes beyond 16Mi fail"]);
+    admin.until_says("describe pvc files", &["cannot grow to 128Ti", "writes beyond 16Mi fail"]).await;
     assert_has(&admin.ok("get pvc files"), &["16Mi"]);
     admin.refused(&resize("8Mi"), "want at least 16Mi");
     admin.ok(&resize("128Mi"));
@@ -136,6 +144,7 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
     cluster.delete_completely("files").await;
     let lost = node_of(&cluster, "files").await;
     let standby_dir = cluster.local.names().expect("the cluster is up").node_data_dir((lost == "node-a").into());
+    until_standby_has(&cluster, "files", now_ms()).await;
     let stalled = StalledDisk::at(standby_dir.join("claims/.disks").join(claim(&cluster, "files").await.uid()));
     admin.until_says("events --for pvc/files", &["StandbyOld", "much older"]).await;
     drop(stalled);
