@@ -30,14 +30,12 @@ use crate::{
     Cluster,
     agent::Agent,
     cluster::blocking,
+    decide::location::{USED_PLACE, place},
     setback::{Attempt, Setback},
 };
 
 /// The key files of the repositories are cheap to open, so a password must be too long to guess.
 const MIN_PASSWORD_CHARS: usize = 32;
-/// The annotation of a destination with the last spec at which backups were made. An empty directory there is more
-/// likely a disk that is not mounted than a new place.
-const USED_PLACE: &str = "minipod.dev/used-place";
 /// This name also stands for the only destination.
 const DEFAULT_NAME: &str = "default";
 
@@ -192,26 +190,6 @@ impl Destination {
         cluster.registry().modify(Kind::BackupDestination, name, note).await?;
         Ok(())
     }
-}
-
-/// Whether this cluster has made backups at the destination's present place.
-pub fn is_used(destination: &BackupDestination) -> bool {
-    destination.metadata.annotations.get(USED_PLACE) == Some(&place(&destination.spec))
-}
-
-/// The directory or the bucket as JSON, without the other settings.
-pub fn place(spec: &DestinationSpec) -> String {
-    let place = DestinationSpec { directory: spec.directory.clone(), s3: spec.s3.clone(), ..Default::default() };
-    serde_json::json!(place).to_string()
-}
-
-/// The place of a destination in one word. Two destinations with the same address share their locks.
-pub fn address(spec: &DestinationSpec) -> String {
-    let parts = match (&spec.directory, &spec.s3) {
-        (Some(directory), _) => vec![&directory.node, &directory.path],
-        (None, s3) => s3.iter().flat_map(|s3| [&s3.endpoint, &s3.bucket, &s3.prefix]).collect(),
-    };
-    Vec::from_iter(parts.into_iter().map(|part| part.trim_matches('/'))).join("/")
 }
 
 /// The size of a repository.

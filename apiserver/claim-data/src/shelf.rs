@@ -8,18 +8,20 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_storage::keys;
+use minipod_apiserver_write::registry::Verdict;
 use minipod_backup::Manifest;
 use minipod_controllers::View;
 use minipod_proto::{
     Kind, Resource,
     claim_data::LastBackup,
-    v1::{PersistentVolumeClaim as Claim, Time},
+    data_kinds::{BackupDestination, CARE, CareRecord},
+    v1::{Object, PersistentVolumeClaim as Claim, Time},
 };
 
 use crate::{
-    Cluster, care,
-    decide::agenda::Action,
-    destination::{self, Destination},
+    Cluster,
+    decide::{agenda::Action, location},
+    destination::Destination,
     lock::RepositoryLock,
     places::WHY_WAITING,
     protect::{LockedRepository, Shelf},
@@ -57,7 +59,7 @@ impl ClusterShelf {
 
     async fn open_locked(&self, namespace: &str, patience: Duration) -> Attempt<LockedRepository> {
         let cluster = &self.cluster;
-        let address = destination::address(&Destination::find(cluster, &self.name)?.spec);
+        let address = location::address(&Destination::find(cluster, &self.name)?.spec);
         let wait = async {
             let _step = self.step(namespace, BUSY);
             let turn = cluster.turn(vec![format!("repository {namespace}/{address}")]).await;
@@ -68,7 +70,7 @@ impl ClusterShelf {
         };
         let (lock, place) = tokio::time::timeout(patience, wait).await.map_err(|_| Setback::Wait(BUSY.to_owned()))?;
         let destination = Destination::open(cluster, &self.name).await?;
-        if destination::address(&destination.spec) != address {
+        if location::address(&destination.spec) != address {
             return Err(Setback::Wait(format!("backupdestination {} has got another place", self.name)));
         }
         let is_full = Arc::default();
@@ -138,7 +140,7 @@ impl Shelf for ClusterShelf {
             if let Some(sentence) = &damage {
                 self.cluster.warn(Kind::BackupDestination, &destination.metadata, "BackupDamaged", sentence.clone());
             }
-            let changed = care::change_record(&self.cluster, &self.name, |mut record| {
+            let changed = change_record(&self.cluster, &self.name, |mut record| {
                 record.damage.remove(namespace);
                 record.damage.extend(damage.clone().map(|sentence| (namespace.to_owned(), sentence)));
                 record
@@ -147,4 +149,23 @@ impl Shelf for ClusterShelf {
             let _ = changed.await;
         })
     }
+}
+
+/// Changes a destination's record, and waits until the cache has the change.
+pub async fn change_record(
+    cluster: &Cluster,
+    destination: &str,
+    change: impl Fn(CareRecord) -> CareRecord + Sync,
+) -> Attempt<()> {
+    let write = |stored: &Object| {
+        let record = change(BackupDestination::read(stored).unwrap_or_default().care());
+        let record = CareRecord { uid: stored.meta().uid.clone(), ..record };
+        let mut next = stored.clone();
+        if let Some(meta) = next.meta_mut() {
+            meta.annotations.insert(CARE.to_owned(), serde_json::json!(record).to_string());
+        }
+        Ok(Verdict::put(next))
+    };
+    let written = cluster.registry().modify(Kind::BackupDestination, destination, write).await?;
+    Ok(cluster.cache().reach(written.revision).await?)
 }

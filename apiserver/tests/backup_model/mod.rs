@@ -1,5 +1,6 @@
 //! Plays months of backups in virtual time, with the API server's own procedures and real repositories in memory.
-//! `MINIPOD_BACKUP_SEEDS=100` plays more histories.
+//! `MINIPOD_BACKUP_SEEDS=100` plays more histories. A seed fixes the events. It does not fix the names of packs, which
+//! depend on random keys, and so not the day on which the daily care reads a rotten one.
 
 mod disk;
 mod judge;
@@ -10,6 +11,7 @@ mod world;
 use std::sync::Arc;
 
 use fastrand::Rng;
+use futures_util::{StreamExt, stream};
 use minipod_apiserver_claim_data::protect::{self, Setback, Shelf};
 use minipod_proto::{Kind, claim_work::PAUSE_EXCEEDED};
 
@@ -142,12 +144,13 @@ async fn backups_keep_their_promises_through_months_of_failures() {
 
 #[tokio::test]
 async fn the_model_finds_a_planted_fault_against_each_promise() {
-    for (seed, planted, promise) in [
-        (0, Planted::WrongUpload, judge::RESTORES),
-        (0, Planted::BlindRetention, judge::LAST_STAYS),
-        (0, Planted::TrustedTime, judge::TOLD),
+    for (planted, promise) in [
+        (Planted::WrongUpload, judge::RESTORES),
+        (Planted::BlindRetention, judge::LAST_STAYS),
+        (Planted::TrustedTime, judge::TOLD),
     ] {
-        let fault = History::play(seed, Some(planted)).await.expect_err(promise);
+        let histories = stream::iter(0..5).filter_map(async |seed| History::play(seed, Some(planted)).await.err());
+        let fault = std::pin::pin!(histories).next().await.expect(promise);
         assert!(fault.starts_with(promise), "{fault}");
     }
 }

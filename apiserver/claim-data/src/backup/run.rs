@@ -24,7 +24,8 @@ use crate::{
     Cluster,
     agent::Agent,
     author,
-    destination::{self, Destination},
+    decide::location,
+    destination::Destination,
     protect::{ClaimsJob, LockedRepository, Origin, Shelf},
     setback::{Attempt, Setback},
     shelf::ClusterShelf,
@@ -51,7 +52,7 @@ impl Run {
     pub fn new(cluster: &Arc<Cluster>, plan: BackupPlan) -> Run {
         let shelf = Arc::new(ClusterShelf::new(cluster, &plan.spec.destination));
         let found = Destination::find(cluster, shelf.name()).unwrap_or_default();
-        let place = destination::place(&found.spec);
+        let place = location::place(&found.spec);
         Run {
             place,
             cluster: Arc::clone(cluster),

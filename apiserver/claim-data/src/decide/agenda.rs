@@ -15,10 +15,10 @@ use minipod_volume_binding::LEAVE_CLAIMS;
 use serde::de::IgnoredAny;
 
 use super::{
+    location::is_used,
     plan,
     record::{is_kept_too_long, may_be_last, needs_retiring},
 };
-use crate::destination::is_used;
 
 /// A failed move of a drain or a failover is kept for this long. The next one has the same name, and so has to wait.
 const AUTOMATIC_RETRY_SECONDS: i64 = 60;

@@ -5,6 +5,7 @@ pub mod content;
 pub mod disk;
 pub mod group;
 pub mod images;
+pub mod location;
 pub mod plan;
 pub mod proof;
 pub mod record;

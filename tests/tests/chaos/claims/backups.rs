@@ -50,7 +50,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
         stops.until_reached(run).await;
         // A prune that did not wait would delete the snapshots that have no manifest yet.
         let saved = BackupName { destination: "saved".into(), namespace: "default".into(), name: String::new() };
-        let pruned = tokio::time::timeout(Duration::from_millis(500), run.client().prune_backups(&saved)).await;
+        let pruned = tokio::time::timeout(Duration::from_secs(2), run.client().prune_backups(&saved)).await;
         assert!(!matches!(pruned, Ok(Ok(_))), "L: a prune has run beside a backup: {pruned:?}");
         let first_fails = async |run: &Run| assert_eq!(plans[0].end(run).await.phase, Phase::Failed);
         route.strike(run, victim, stops, first_fails).await;
