@@ -1,5 +1,5 @@
-//! Fuzzes the parsers of what a node writes into a repository: the header of a pack, and the name of a file. What they
-//! accept must be written as the same again.
+//! Fuzzes the parsers for the header of a pack and for the name of a file. Nodes write both into a repository. Each
+//! accepted value must survive a round trip through its encoder.
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
 

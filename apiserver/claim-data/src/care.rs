@@ -10,7 +10,7 @@ use minipod_proto::{
 
 use crate::{
     Cluster,
-    decide::location,
+    decide::{location, restore::source_namespace},
     destination::Destination,
     protect,
     setback::Attempt,
@@ -36,7 +36,7 @@ pub fn after_change(cluster: &Arc<Cluster>, object: &Object) {
     let is_ours = Destination::find(cluster, &spec.destination).is_ok_and(|found| location::is_used(&found));
     if metadata.uid == object.meta().uid && status.phase == Phase::Failed && is_ours {
         let shelf = ClusterShelf::new(cluster, &spec.destination);
-        let namespace = if spec.from_namespace.is_empty() { metadata.namespace } else { spec.from_namespace };
+        let namespace = source_namespace(&spec, &metadata.namespace).to_owned();
         // The restore's message advises a full check, which reports its own failure.
         tokio::spawn(async move { drop(protect::verify_parts(&shelf, &namespace, parts).await) });
     }

@@ -30,7 +30,7 @@ use crate::{
     Cluster,
     agent::Agent,
     cluster::blocking,
-    decide::location::{USED_PLACE, place},
+    decide::location::{self, USED_PLACE},
     setback::{Attempt, Setback},
 };
 
@@ -82,12 +82,14 @@ impl Destination {
 
     pub async fn open(cluster: &Cluster, name: &str) -> Attempt<Destination> {
         cluster.registry().catch_up().await?;
-        let BackupDestination { metadata, spec, .. } = Destination::find(cluster, name)?;
+        let found = Destination::find(cluster, name)?;
+        let had_backups = location::is_used(&found);
+        let BackupDestination { metadata, spec, .. } = found;
         let name = metadata.name;
         let opened = async {
             let (files, server) = connect(cluster, &spec).await?;
             let is_used = has_keys(minipod_backup::below(Arc::clone(&files), CLUSTER_REPOSITORY)).await?;
-            if !is_used && metadata.annotations.get(USED_PLACE) == Some(&place(&spec)) {
+            if !is_used && had_backups {
                 return Err(Setback::Fail(format!(
                     "the place had backups, and is empty now: is its disk mounted? To begin anew, run minictl annotate \
                      backupdestination {name} {USED_PLACE}-"
@@ -180,7 +182,7 @@ impl Destination {
         repository.await.map(Arc::new)
     }
 
-    /// Records that this cluster makes backups at a [`place`] of a destination.
+    /// Records that this cluster makes backups at a [`location::place`] of a destination.
     pub async fn mark_used(cluster: &Cluster, name: &str, place: &str) -> Attempt<()> {
         let note = |stored: &Object| {
             let mut next = stored.clone();

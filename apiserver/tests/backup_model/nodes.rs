@@ -22,7 +22,8 @@ pub fn scratch() -> TempDir {
     tempfile::tempdir_in("/dev/shm").unwrap()
 }
 
-/// The files of a claim at a time. All backups share the first one, which is also restic's record of an empty directory.
+/// The files of a claim at a time. All backups share the first file.
+/// Its content equals restic's record of an empty directory.
 pub fn files_of(claim: &str, seconds: i64) -> [(&'static str, String); 2] {
     [("constant", "{\"nodes\":[]}\n".to_owned()), ("changing", format!("{claim} at {seconds}"))]
 }

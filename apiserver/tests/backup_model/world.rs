@@ -67,7 +67,7 @@ pub struct WorldState {
     pub saved: BTreeMap<String, (String, i64)>,
     /// The store in each backup of the cluster.
     stores: BTreeMap<String, Objects>,
-    /// Each claim that a node was asked to save, and each hook that ran.
+    /// Each claim that a node has tried to save, and each hook that ran.
     pub journal: Vec<String>,
     pub repositories: BTreeMap<String, Arc<Repository>>,
     pub locks: BTreeMap<String, Arc<()>>,

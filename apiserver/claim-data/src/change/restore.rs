@@ -19,7 +19,7 @@ use crate::{
     agent::Agent,
     author,
     cluster::{changing_turns, request_turn},
-    decide::restore::{node_for_undo, saved_copy},
+    decide::restore::{node_for_undo, saved_copy, source_namespace},
     destination::Destination,
     setback::{Attempt, Setback},
     upkeep,
@@ -33,8 +33,8 @@ impl Beginning<'_> {
             let advice = "restore into a new claim, or say overwrite to replace its data";
             return Err(Setback::Fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
         }
-        let namespace = if spec.from_namespace.is_empty() { &status.meta.namespace } else { &spec.from_namespace };
-        let is_own = *namespace == status.meta.namespace;
+        let namespace = source_namespace(spec, &status.meta.namespace);
+        let is_own = namespace == status.meta.namespace;
         if !is_own {
             self.check_rights(spec).map_err(|setback| setback.about("spec.fromNamespace"))?;
         }

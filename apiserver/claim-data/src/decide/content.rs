@@ -89,8 +89,10 @@ impl BackupContent {
         content
     }
 
-    /// Leaves what a further attempt may add to a backup. It replaces no copy: the claim may be a new, empty one by now.
-    /// And it adds no claim whose pod has other claims in the backup, because they would be from two instants.
+    /// Keeps only the claims that a retry may add to a backup.
+    ///
+    /// A retry replaces no copy, because the claim may be a new, empty one by now. It also skips a claim whose pod has
+    /// other claims in the backup, because their data would be from two instants.
     pub fn leave_missing(&mut self, earlier: &Manifest) {
         self.groups.retain(|group| group.names().iter().all(|name| earlier.missing.contains(name)));
         self.absent.retain(|name, _| earlier.missing.contains(name));

@@ -43,7 +43,8 @@ pub fn hold(data: &mut DataRecord, hold: &Hold, now: Time) {
 }
 
 /// As [`hold`]. An undo renames the only copy of the replaced data, so a failure must not make it [`Role::Unused`]. The
-/// record gets an entry for each name. If the undo fails, the node is asked to retire both, and tells which one it has.
+/// record gets an entry for each name. If the undo fails, the API server asks the node to retire both.
+/// The node answers with the one that it has.
 pub fn hold_for_undo(data: &mut DataRecord, hold: &Hold) {
     let entries = data.spares.extract_if(.., |spare| is_for_undo(&data.undo_epochs, spare));
     let mut entries: Vec<Spare> = entries.map(|spare| Spare { path: String::new(), ..spare }).collect();

@@ -2,9 +2,11 @@
 
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_controllers::View;
-use minipod_proto::{Kind, Resource, claim_work::CopyName, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{
+    Kind, Resource, claim_work::CopyName, data_kinds::RestoreSpec, v1::PersistentVolumeClaim as Claim,
+};
 
-use super::record;
+use super::{record, retention::copies_of};
 use crate::setback::{Attempt, Setback, mebibytes};
 
 /// The copy of the claim `source` in a backup, if it is whole and fits `into`. `all` has the order of the repository.
@@ -29,9 +31,7 @@ pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &Copy
 }
 
 fn advice(all: &[Manifest], claim: &str) -> String {
-    let copies = all.iter().flat_map(|backup| backup.claims.iter().map(move |copy| (backup, copy)));
-    let good = copies.filter(|(_, copy)| copy.name == claim && copy.damage.is_none());
-    match good.max_by_key(|(_, copy)| copy.sequence) {
+    match copies_of(all, claim).into_iter().find(|(_, copy)| copy.damage.is_none()) {
         Some((backup, _)) => format!("its newest good backup is {}", backup.name),
         None => "the destination has no good backup of it".to_owned(),
     }
@@ -66,4 +66,9 @@ fn node_of_replaced(claim: &Claim) -> Attempt<String> {
         None => "no longer has the data that its last restore has replaced: a node keeps it for a day",
     };
     Err(Setback::Fail(format!("there is nothing to undo, because claim {} {why}", claim.name())))
+}
+
+/// The namespace that has a restore's backup. `own` is the namespace of the VolumeRestore.
+pub fn source_namespace<'a>(spec: &'a RestoreSpec, own: &'a str) -> &'a str {
+    if spec.from_namespace.is_empty() { own } else { &spec.from_namespace }
 }

@@ -25,7 +25,8 @@ pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &B
     let own: Vec<&Manifest> = all.iter().rev().filter(|backup| plan_of(backup) == plan_name).collect();
     // A part of a cluster's backup stays with that backup, which the caller pins.
     let wholes = own.iter().copied().filter(|backup| backup.namespace == plan.metadata.namespace);
-    // A damaged backup pushes out no good one. It has its full time too, because its files may be away only for a while.
+    // A damaged backup does not displace a good one.
+    // The schedule does not delete it early either, because its files may be away only for a while.
     let mut kept = choose(&plan.spec, wholes.clone());
     kept.extend(choose(&plan.spec, wholes.clone().filter(|backup| backup.damage.is_none())));
     kept.extend(wholes.filter(|backup| is_complete(backup)).take(1).map(name_of));
@@ -92,6 +93,11 @@ pub fn is_damaged(backup: &Manifest) -> bool {
 pub fn is_complete(backup: &Manifest) -> bool {
     let lacks_namespace = backup.is_partial && backup.namespace.is_empty();
     backup.missing.is_empty() && !lacks_namespace && !is_damaged(backup)
+}
+
+/// The plan's kind, name and uid, as its manifests have them.
+pub fn plan_id(plan: &BackupPlan) -> String {
+    format!("{}/{}/{}", plan.kind(), plan.metadata.name, plan.metadata.uid)
 }
 
 /// The kind and name of a backup's plan. The manifest has the plan's uid after them.

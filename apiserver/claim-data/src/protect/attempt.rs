@@ -15,10 +15,10 @@ use crate::decide::{
     content::{awaits_data, claims_of, is_wanted},
     group::is_ephemeral,
     plan::{self, AttemptOutcome},
-    retention::is_complete,
+    retention::{is_complete, plan_id},
 };
 
-/// The claims whose nodes are asked at the same time.
+/// The API server probes this many claims at the same time.
 const CONCURRENT_PROBES: usize = 8;
 const RESTING: &str = "the plan rests until its claims have their data again: start their nodes, or restore them";
 
@@ -43,7 +43,7 @@ impl Making {
         Manifest {
             format: 1,
             name: self.name().to_owned(),
-            plan: format!("{}/{}/{}", plan.kind(), plan.metadata.name, plan.metadata.uid),
+            plan: plan_id(plan),
             namespace: namespace.to_owned(),
             author: plan.author().unwrap_or_default().name,
             time_ms: plan.status.unfinished_at.unwrap_or_default().unix_ms(),

@@ -9,7 +9,7 @@ use minipod_backup::{Manifest, Repository};
 use minipod_proto::{Kind, data_kinds::VolumeRestore};
 
 use super::{Attempt, LockedRepository, Shelf, UNLIMITED, attempt::Making, report};
-use crate::decide::{content::claims_of, retention::expired};
+use crate::decide::{content::claims_of, restore::source_namespace, retention::expired};
 
 /// A repository that is busy for longer keeps its old backups until the plan's next attempt.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ async fn expire(making: &Making, namespace: &str, mut pinned: BTreeSet<String>, 
     let all = locked.call(Repository::backups).await?;
     for restore in shelf.view().list(Kind::VolumeRestore, "").iter().filter_map(|object| VolumeRestore::read(object)) {
         let VolumeRestore { metadata, spec, status } = restore;
-        let source = if spec.from_namespace.is_empty() { metadata.namespace } else { spec.from_namespace };
+        let source = source_namespace(&spec, &metadata.namespace);
         pinned.extend((source == namespace && !status.phase.is_finished()).then_some(spec.backup));
     }
     let claims = if namespace.is_empty() { Vec::new() } else { claims_of(shelf.view(), namespace) };

@@ -6,6 +6,7 @@ use minipod_backup::Manifest;
 use minipod_proto::{Kind, data_kinds::BackupPlan};
 
 use super::{Attempt, Setback, Shelf};
+use crate::decide::retention::plan_id;
 
 /// The plan's backups that are newer than its status. `all` are those of its own repository.
 fn unknown_backups<'a>(plan: &BackupPlan, all: &'a [Manifest]) -> Vec<&'a Manifest> {
@@ -14,7 +15,7 @@ fn unknown_backups<'a>(plan: &BackupPlan, all: &'a [Manifest]) -> Vec<&'a Manife
         true => (&status.last_backup, status.last_backup_at),
         false => (&status.unfinished, status.unfinished_at),
     };
-    let id = format!("{}/{}/{}", plan.kind(), plan.metadata.name, plan.metadata.uid);
+    let id = plan_id(plan);
     let own = all.iter().filter(|backup| backup.plan == id);
     if all.iter().any(|backup| backup.name == *last) {
         return own.skip_while(|backup| backup.name != *last).skip(1).collect();

@@ -1,5 +1,5 @@
 //! Finds the directories that claims have got after the snapshot from which the store was restored. Any node may have
-//! one, so each node is asked once in each session.
+//! one, so the API server asks each node once in each session.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
