@@ -4,24 +4,28 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_apiserver_claim_data::decide::{
     agenda::{Action, agenda},
+    author::author_of,
     group::Group,
     images::wanted_by,
-    proof::{Proof, check_loss, proof},
+    proof::{Proof, check_loss, proof, why_no_failover},
     record::{self, Commit},
     restore::{node_for_undo, replaced_together, saved_copy},
     target::{Search, check_disk},
 };
-use minipod_apiserver_grpc::node_images::named_among;
 use minipod_apiserver_storage::ledger::Ledger;
 use minipod_backup::{ClaimCopy, Manifest};
-use minipod_controllers::{SharedObject, View};
+use minipod_controllers::{
+    SharedObject, View,
+    users::{idle_templates, named_among},
+};
 use minipod_proto::{
     Kind, Resource,
     claim_data::{Hold, Policy, Role, Spare, Standby, StandbyPolicy},
     claim_work::{CopyName, InspectedClaim, Inspection},
+    data_kinds::AUTHOR,
     features, manifest, node_loss,
     selector::LabelSelector,
-    v1::{ContainerImage, Node, Object, PersistentVolumeClaim as Claim, Taint, Time},
+    v1::{ContainerImage, Node, Object, ObjectMeta, PersistentVolumeClaim as Claim, Taint, Time},
 };
 
 const AUTOMATIC: StandbyPolicy = StandbyPolicy { max_age_seconds: 10, is_automatic: true, max_loss_seconds: 60 };
@@ -288,6 +292,49 @@ fn the_claims_of_a_workload_without_pods_move_together() {
     assert_eq!(Group::moving(world.pod("p", "data-db-1", ""), &claim("log-db-1", "a")).names(), ["log-db-1"]);
 }
 
+/// A stopped StatefulSet with two pods, which have the claims `data-db-N` and `log-db-N`.
+fn stopped_set(pod_spec: &str) -> Object {
+    parse(&format!(
+        "{{apiVersion: apps/v1, kind: StatefulSet, metadata: {{namespace: n, name: db, \
+           annotations: {{minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: Stop}}}}, \
+         spec: {{replicas: 2, volumeClaimTemplates: [{{metadata: {{name: data}}}}, {{metadata: {{name: log}}}}], \
+           template: {{metadata: {{labels: {{app: db}}}}, spec: {{{pod_spec}}}}}}}, \
+         status: {{conditions: [{{type: Sleeping, status: 'True', reason: Stopped, \
+           lastTransitionTime: '2026-01-01T00:00:00Z'}}]}}}}"
+    ))
+}
+
+#[test]
+fn the_claims_of_a_stopped_workload_stay_together() {
+    let mut world = World::default();
+    let data = with_standby(claim("data-db-1", "a"), 0);
+    world.put(stopped_set("nodeName: a")).put(data.clone()).put(claim("log-db-1", "a")).put(claim("log-db-0", "a"));
+    let why = |world: &World| why_no_failover(world, &node("a"), &Group::of(world, vec![data.clone()]));
+    assert_eq!(why(&world).as_deref(), Some("pod db-1 also has the claim log-db-1, which does not fail over"));
+    assert_eq!(why(world.put(with_standby(claim("log-db-1", "a"), 0))), None);
+
+    world.put(claim("dumps", "a")).pod("reader", "data-db-1 dumps", "nodeName: a");
+    let group = Group::moving(&world, &claim("dumps", "a"));
+    assert_eq!(group.names(), ["data-db-1", "dumps", "log-db-1"]);
+    assert_eq!(Vec::from_iter(group.bound_pods().map(Resource::name)), ["reader"]);
+}
+
+#[test]
+fn a_stopped_workload_moves_only_to_a_node_on_which_it_can_wake() {
+    let apart = "affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: \
+                 [{topologyKey: host, labelSelector: {matchLabels: {app: db}}}]}}";
+    let large = "containers: [{name: c, resources: {requests: {memory: 2Gi}}}]";
+    for (pod_spec, want) in [("", "c b"), (apart, "c"), (large, "")] {
+        let mut world = World::default();
+        world.put(node("b")).put(node("c")).put(stopped_set(pod_spec)).put(claim("data-db-1", "b"));
+        let group = Group::moving(&world, &claim("data-db-0", "a"));
+        let ledger_of = |name: &str| Ledger::of_node(&node(name)).ok().map(Arc::new);
+        let search =
+            Search { view: &world, group: &group, ledger_of: &ledger_of, wanted: "", except: "a", preferred: &[] };
+        assert_eq!(search.rank().nodes.join(" "), want, "{pod_spec}");
+    }
+}
+
 #[test]
 fn a_node_needs_a_pod_that_tolerates_it_and_comes_first_with_the_images() {
     let mut world = World::default();
@@ -301,7 +348,7 @@ fn a_node_needs_a_pod_that_tolerates_it_and_comes_first_with_the_images() {
     world.put(parse(SCALED_DOWN));
     for (name, want) in [("data-db-x", "a b"), ("data-db-1", "c a b")] {
         let mut group = Group::of(&world, vec![claim(name, "a")]);
-        group.pods = group.templates(&world);
+        group.pods = idle_templates(&world, &group.claims);
         let search =
             Search { view: &world, group: &group, ledger_of: &|_| None, wanted: "", except: "", preferred: &[] };
         assert_eq!(search.rank().nodes.join(" "), want, "{name}");
@@ -422,15 +469,56 @@ fn an_undo_takes_all_claims_of_the_restore_or_none() {
 
 #[test]
 fn a_restore_refuses_only_known_damage_and_a_known_lack_of_room() {
-    let backups =
-        [("old", None, None), ("sparse", Some(4), None), ("large", Some(200), None), ("torn", Some(4), Some("cut"))];
+    let backups = [
+        ("old", None, None),
+        ("overfull", Some(200), None),
+        ("large", Some(201), None),
+        ("torn", Some(4), Some("cut")),
+    ];
     let all = backups.map(|(name, disk_bytes, damage)| {
         let damage = damage.map(str::to_owned);
-        let copy = ClaimCopy { name: "vm".into(), bytes: 200, disk_bytes, damage, ..ClaimCopy::default() };
+        let copy = ClaimCopy { name: "vm".into(), bytes: 900, disk_bytes, damage, ..ClaimCopy::default() };
         Manifest { name: name.into(), claims: vec![copy], ..Manifest::default() }
     });
     let into = CopyName { name: "vm".into(), uid: "new".into(), disk_bytes: Some(100), ..CopyName::default() };
-    let [old, sparse, large, torn] = all.each_ref().map(|backup| saved_copy(&all, backup, "vm", &into));
-    assert!(old.is_ok() && sparse.is_ok() && large.expect_err("too large").message().contains("too small"));
+    let [old, overfull, large, torn] = all.each_ref().map(|backup| saved_copy(&all, backup, "vm", &into));
+    assert!(old.is_ok() && overfull.is_ok() && large.expect_err("too large").message().contains("too small"));
     assert!(torn.expect_err("damaged").message().ends_with("cut; its newest good backup is large"));
+    assert!(saved_copy(&all, &all[1], "vm", &CopyName { name: "other".into(), ..into }).is_err());
+}
+
+#[test]
+fn a_deleted_account_is_no_author_and_neither_is_its_successor() {
+    let mut account = parse("{apiVersion: v1, kind: ServiceAccount, metadata: {namespace: shop, name: ci}}");
+    account.meta_mut().expect("metadata").uid = "second".into();
+    let mut world = World::default();
+    world.put(account);
+    for (name, uid, is_author) in [
+        ("system:serviceaccount:shop:ci", "second", true),
+        ("system:serviceaccount:shop:ci", "first", false),
+        // Earlier releases have stored no uid.
+        ("system:serviceaccount:shop:ci", "", true),
+        ("system:serviceaccount:bank:ci", "", false),
+        ("alice", "", true),
+    ] {
+        let author = serde_json::json!({"name": name, "uid": uid}).to_string();
+        let meta = ObjectMeta { annotations: [(AUTHOR.to_owned(), author)].into(), ..ObjectMeta::default() };
+        assert_eq!(author_of(&world, &meta).is_ok(), is_author, "{name} {uid}");
+    }
+}
+
+#[test]
+fn a_namespace_keeps_only_its_newest_finished_requests() {
+    let mut world = World::default();
+    for second in 0..502 {
+        let namespace = if second == 0 { "calm" } else { "busy" };
+        let json = serde_json::json!({
+            "kind": "VolumeRestore",
+            "metadata": {"namespace": namespace, "name": format!("at-{second}")},
+            "status": {"phase": "Failed", "finishedAt": at(100 + second)},
+        });
+        world.put(Object::from_json(Kind::VolumeRestore, json).expect("an object"));
+    }
+    let due = agenda(&world, 1_000_000).into_iter().filter(|(_, due_ms)| *due_ms <= 1_000_000);
+    assert_eq!(Vec::from_iter(due.map(|(job, _)| (job.action, job.key))), [(Action::Expire, "busy/at-1".to_owned())]);
 }

@@ -72,7 +72,7 @@ impl Housekeeper {
     #[must_use]
     pub fn new(settings: HousekeepingSettings, pods: Arc<Pods>, host: &PodHost) -> Self {
         let mut keeper = Self {
-            named_images: NamedImages::new(host.tokens.sessions(), settings.interval),
+            named_images: NamedImages::new(settings.interval),
             settings,
             paths: host.paths.clone(),
             node: host.node.clone(),
@@ -168,7 +168,7 @@ impl Housekeeper {
             let times = (store.opened_wall_ms(), store.now_ms());
             gc::plan(&self.settings.images, (disk.bytes, disk.free_bytes), images, times, disk_is_short)
         };
-        let choose = |all: &[gc::Candidate]| self.named_images.choose(&self.images, all, plan);
+        let choose = |all: &[gc::Candidate]| self.named_images.choose(&self.images, all, disk_is_short, plan);
         match self.images.remove_unused(Remover::Collection, choose) {
             Ok(removed) => Some(dropped_blobs || !removed.is_empty()),
             Err(error) => {

@@ -1,9 +1,9 @@
 //! Finds the images that objects name, and compares their references.
 
 use crate::{
-    sidecars::Sidecar,
+    sidecars::{Revision, Sidecar},
     templates,
-    v1::{Container, Node, Object, PodSpec, Volume},
+    v1::{Container, Node, Object, PinnedImage, PodSpec, Volume},
 };
 
 /// The reason of a node's event about an image that it has removed.
@@ -46,16 +46,33 @@ pub fn keys_in(object: &Object) -> Vec<String> {
     let mut keys = Vec::new();
     let template = templates::pod_of(object);
     if let Some(pod) = object.as_pod().or(template.as_ref()) {
-        keys.extend(of_spec(pod.spec()).map(|(image, _)| key(image)));
-        keys.extend(pod.spec().helpers.iter().filter_map(|helper| Some(helper.pinned_image.as_ref()?.id.clone())));
+        keys.extend(keys_of_spec(pod.spec()));
     }
     if let Some(Sidecar { spec, status, .. }) = object.as_document().and_then(Sidecar::read) {
         // A release that fails goes back to the stable revision.
         let revisions = [status.find(status.revision), status.find(status.stable_revision)];
-        keys.extend(revisions.iter().flatten().filter_map(|revision| Some(revision.image.as_ref()?.id.clone())));
-        for template in revisions.iter().flatten().map(|revision| &revision.template).chain([&spec.template]) {
-            keys.extend(of_parts([&template.container], &template.volumes).map(|(image, _)| key(image)));
-        }
+        keys.extend(revisions.into_iter().flatten().flat_map(keys_of_revision));
+        keys.extend(of_parts([&spec.template.container], &spec.template.volumes).map(|(image, _)| key(image)));
     }
     keys
+}
+
+/// The [`key`] of each image of a pod, and of the contents that its helpers are pinned to.
+pub fn keys_of_spec(spec: &PodSpec) -> Vec<String> {
+    let mut keys: Vec<String> = of_spec(spec).map(|(image, _)| key(image)).collect();
+    for pin in spec.helpers.iter().filter_map(|helper| helper.pinned_image.as_ref()) {
+        keys.extend(keys_of_pin(pin));
+    }
+    keys
+}
+
+/// As [`keys_of_spec`], for a revision of a Sidecar.
+pub fn keys_of_revision(revision: &Revision) -> Vec<String> {
+    let named = of_parts([&revision.template.container], &revision.template.volumes).map(|(image, _)| key(image));
+    named.chain(revision.image.iter().flat_map(keys_of_pin)).collect()
+}
+
+/// A node of another architecture has the same digest, but another id.
+fn keys_of_pin(pin: &PinnedImage) -> Vec<String> {
+    [&pin.id, &pin.digest].into_iter().filter(|key| !key.is_empty()).cloned().collect()
 }

@@ -1,10 +1,16 @@
 //! Reads the pod templates of workloads.
+//!
+//! A *stand-in* is a pod that a workload would make. It has no uid, and its controller is the workload itself. A
+//! stopped workload counts as running, so its [`stand_ins`] use images and claims as real pods do.
+
+use std::collections::HashSet;
 
 use serde::Deserialize;
 
 use crate::{
     Kind, Resource, manifest,
-    v1::{Object, ObjectMeta, PersistentVolumeClaimVolumeSource, Pod, Volume},
+    sleep::{Depth, Settings, Sleeping, State},
+    v1::{Object, ObjectMeta, OwnerReference, PersistentVolumeClaimVolumeSource, Pod, Volume},
 };
 
 /// The kinds that make pods from a template.
@@ -17,6 +23,16 @@ pub const KINDS: [Kind; 7] = [
     Kind::CronJob,
     Kind::Job,
 ];
+/// The kinds that can sleep.
+pub const SLEEPING_KINDS: [Kind; 2] = [Kind::Deployment, Kind::StatefulSet];
+
+/// The label with the name of a StatefulSet's pod.
+pub const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
+/// The label with the number of a StatefulSet's pod.
+pub const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
+
+/// The most stand-ins of one StatefulSet. No quota limits the replicas of a set that has no pods.
+const MAX_STAND_INS: u32 = 500;
 
 #[derive(Deserialize)]
 struct Workload {
@@ -29,6 +45,13 @@ struct WorkloadSpec {
     template: Option<serde_json::Value>,
     job_template: Option<Box<Workload>>,
     volume_claim_templates: Option<Vec<ClaimTemplate>>,
+    replicas: Option<u32>,
+    ordinals: Option<Ordinals>,
+}
+
+#[derive(Deserialize)]
+struct Ordinals {
+    start: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -41,6 +64,18 @@ struct ClaimName {
     name: String,
 }
 
+/// The fields that say whether a workload is stopped. Reading them skips the template.
+#[derive(Deserialize)]
+struct WorkloadOutline {
+    spec: Scale,
+    status: serde_json::Value,
+}
+
+#[derive(Deserialize)]
+struct Scale {
+    replicas: Option<u32>,
+}
+
 /// The template of a workload, as a pod with the workload's name and without a uid. `None` for any other object.
 pub fn pod_of(workload: &Object) -> Option<Pod> {
     read(workload).map(|(pod, _)| pod)
@@ -48,26 +83,129 @@ pub fn pod_of(workload: &Object) -> Option<Pod> {
 
 /// As [`pod_of`], if such a pod would use this claim. The pod of a StatefulSet gets the claims of that ordinal.
 pub fn pod_with_claim(workload: &Object, claim: &str) -> Option<Pod> {
-    let (mut pod, claim_templates) = read(workload)?;
-    let ordinal = claim.rsplit('-').next().and_then(|end| end.parse::<u32>().ok()).unwrap_or(0);
-    for ClaimTemplate { metadata: ClaimName { name } } in claim_templates {
-        let claim_name = format!("{name}-{}-{ordinal}", workload.meta().name);
-        let source = PersistentVolumeClaimVolumeSource { claim_name, read_only: false };
-        let volumes = &mut pod.spec_mut().volumes;
-        volumes.retain(|volume| volume.name != name);
-        volumes.push(Volume { name, persistent_volume_claim: Some(source), ..Volume::default() });
+    let (mut pod, spec) = read(workload)?;
+    if workload.kind_of() == Some(Kind::StatefulSet) {
+        give_ordinal(&mut pod, &spec, claim.rsplit('-').next().and_then(|end| end.parse().ok()).unwrap_or(0));
     }
     let uses_claim = crate::claims::of_pod(&pod).contains(claim);
     uses_claim.then_some(pod)
 }
 
-fn read(workload: &Object) -> Option<(Pod, Vec<ClaimTemplate>)> {
+/// The stand-ins of a workload in any state, without helpers: one for each ordinal of a StatefulSet, and else one. A
+/// workload without replicas has one too.
+pub fn pods_of(workload: &Object) -> Vec<Pod> {
+    first_pods(workload, MAX_STAND_INS)
+}
+
+/// The first of [`pods_of`].
+pub fn first_pod_of(workload: &Object) -> Option<Pod> {
+    first_pods(workload, 1).pop()
+}
+
+/// The kind and the name of a stand-in's workload. `None` for any other pod.
+pub fn workload_of(pod: &Pod) -> Option<(Kind, &str)> {
+    let owner = pod.meta().controller().filter(|_| pod.uid().is_empty())?;
+    Some((Kind::from_name(&owner.kind)?, owner.name.as_str()))
+}
+
+/// Whether a workload's template says what its next pods will be. A Job without a pod has usually ended, and the
+/// ReplicaSets of a Deployment have its former templates too.
+pub fn is_current(workload: &Object) -> bool {
+    match workload.kind_of() {
+        _ if workload.meta().deletion_timestamp.is_some() => false,
+        Some(Kind::Job) => false,
+        Some(Kind::ReplicaSet) => workload.meta().controller().is_none(),
+        _ => true,
+    }
+}
+
+/// The state of a workload that sleep has left without a serving pod. `None` for any other workload.
+pub fn stopped_state(workload: &Object) -> Option<State> {
+    state_with_stop(workload).filter(|state| is_without_pods(*state))
+}
+
+/// The pods that stopped and waking workloads lack, without helpers. `pods` has the real pods.
+pub fn stand_ins<'a>(workloads: impl IntoIterator<Item = &'a Object>, pods: &[&Pod]) -> Vec<Pod> {
+    // A StatefulSet is `Woken` with its first pod, and makes the others after that.
+    let may_lack_pods = |workload: &&Object| {
+        let is_set = workload.kind_of() == Some(Kind::StatefulSet);
+        state_with_stop(workload).is_some_and(|state| is_without_pods(state) || (is_set && state == State::Woken))
+    };
+    let mut all: Vec<Pod> = workloads.into_iter().filter(may_lack_pods).flat_map(pods_of).collect();
+    if !all.is_empty() {
+        let active = pods.iter().copied().filter(|pod| !pod.is_terminal() && !pod.is_terminating());
+        let taken: HashSet<String> = active.filter_map(place_of).collect();
+        all.retain(|pod| place_of(pod).is_none_or(|place| !taken.contains(&place)));
+    }
+    all
+}
+
+/// A text that is equal for a stand-in and the real pods that replace it.
+fn place_of(pod: &Pod) -> Option<String> {
+    let owner = pod.meta().controller()?;
+    let (kind, name) = match Kind::from_name(&owner.kind)? {
+        Kind::ReplicaSet => (Kind::Deployment, owner.name.rsplit_once('-')?.0),
+        kind => (kind, pod.name()),
+    };
+    Some(format!("{kind}/{}/{name}", pod.namespace()))
+}
+
+fn is_without_pods(state: State) -> bool {
+    state.is_stopping() || state.is_down()
+}
+
+/// The state of a workload that has the depth `Stop`, and that wants pods.
+fn state_with_stop(workload: &Object) -> Option<State> {
+    workload.kind_of().filter(|kind| SLEEPING_KINDS.contains(kind) && is_current(workload))?;
+    Settings::read(&workload.meta().annotations).ok()?.filter(|settings| settings.depth == Depth::Stop)?;
+    let WorkloadOutline { spec, status } = serde_json::from_str(&workload.as_document()?.content).ok()?;
+    Sleeping::of(&status).filter(|_| spec.replicas != Some(0)).map(|sleeping| sleeping.state)
+}
+
+fn first_pods(workload: &Object, limit: u32) -> Vec<Pod> {
+    let Some(((mut template, spec), kind)) = read(workload).zip(workload.kind_of()) else { return Vec::new() };
+    template.meta_mut().owner_references.push(OwnerReference {
+        api_version: kind.api_version().to_owned(),
+        kind: kind.name().to_owned(),
+        name: workload.meta().name.clone(),
+        uid: workload.meta().uid.clone(),
+        controller: Some(true),
+        block_owner_deletion: None,
+    });
+    if kind != Kind::StatefulSet {
+        return vec![template];
+    }
+    let start = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
+    let numbered = |index: u32| {
+        let mut pod = template.clone();
+        give_ordinal(&mut pod, &spec, start.saturating_add(index));
+        pod
+    };
+    (0..spec.replicas.unwrap_or(1).clamp(1, limit)).map(numbered).collect()
+}
+
+/// Gives the template of a StatefulSet the name, the labels and the claims of one of its pods.
+fn give_ordinal(pod: &mut Pod, spec: &WorkloadSpec, ordinal: u32) {
+    let meta = pod.meta_mut();
+    meta.name = format!("{}-{ordinal}", meta.name);
+    meta.labels.insert(POD_NAME.to_owned(), meta.name.clone());
+    meta.labels.insert(POD_INDEX.to_owned(), ordinal.to_string());
+    for ClaimTemplate { metadata: ClaimName { name } } in spec.volume_claim_templates.iter().flatten() {
+        let claim_name = format!("{name}-{}", pod.name());
+        let source = PersistentVolumeClaimVolumeSource { claim_name, read_only: false };
+        let volumes = &mut pod.spec_mut().volumes;
+        volumes.retain(|volume| volume.name != *name);
+        volumes.push(Volume { name: name.clone(), persistent_volume_claim: Some(source), ..Volume::default() });
+    }
+}
+
+fn read(workload: &Object) -> Option<(Pod, WorkloadSpec)> {
     workload.kind_of().filter(|kind| KINDS.contains(kind))?;
-    let Workload { spec } = serde_json::from_str(&workload.as_document()?.content).ok()?;
-    let template = spec.template.or(spec.job_template.and_then(|job| job.spec.template))?;
+    let Workload { mut spec } = serde_json::from_str(&workload.as_document()?.content).ok()?;
+    let template = spec.template.take().or(spec.job_template.take().and_then(|job| job.spec.template))?;
     let mut pod = Pod::try_from(manifest::from_value(Kind::Pod, template).ok()?).ok()?;
     let ObjectMeta { labels, annotations, .. } = std::mem::take(pod.meta_mut());
     let (namespace, name) = (workload.meta().namespace.clone(), workload.meta().name.clone());
     *pod.meta_mut() = ObjectMeta { namespace, name, labels, annotations, ..ObjectMeta::default() };
-    Some((pod, spec.volume_claim_templates.unwrap_or_default()))
+    Some((pod, spec))
 }

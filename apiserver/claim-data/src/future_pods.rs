@@ -2,25 +2,32 @@
 //! restored. The node for the data has to fit these pods.
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::request::{Operation, WriteRequest};
-use minipod_controllers::quota;
+use minipod_controllers::users;
 use minipod_proto::{
-    Kind, Resource,
+    Resource,
     v1::{Object, ObjectMeta, Pod},
 };
 
-use crate::{Cluster, decide::group::Group};
+use crate::{
+    Cluster,
+    decide::group::{Group, is_template},
+};
 
-/// Each of them passes admission, and with it the webhooks.
+/// So many pods of a group pass admission, and with it the webhooks.
 const MAX_PODS: usize = 8;
 
-/// The group for the choice of a node. The added pods have no uid, and a refusal as their status.
+/// The group for the choice of a node. Its pods without a uid have passed admission, or have the refusal as their
+/// status.
 pub async fn add_to(cluster: &Cluster, group: &Group) -> Group {
     let mut group = group.clone();
     if group.pods.is_empty() {
-        let templates = group.templates(cluster.cache());
-        for template in templates.into_iter().take(MAX_PODS) {
-            group.pods.push(admit(cluster, template).await);
+        group.pods = users::idle_templates(cluster.cache(), &group.claims);
+    }
+    let mut admitted = 0;
+    for pod in &mut group.pods {
+        if is_template(pod) && admitted < MAX_PODS {
+            *pod = admit(cluster, std::mem::take(pod)).await;
+            admitted += 1;
         }
     }
     group
@@ -35,14 +42,7 @@ async fn admit(cluster: &Cluster, mut template: Pod) -> Pod {
     let node = std::mem::take(&mut template.spec_mut().node_name);
     let mut object = Object::from(template);
     minipod_proto::defaults::apply(&mut object);
-    let request = WriteRequest::by_controller(Operation::Create, Kind::Pod).with_dry_run(true);
-    let admitted = match cluster.chain.create(&request, object.clone()).await {
-        // The quota is the last step, so all policies have accepted the pod.
-        Err(ApiError::Forbidden(why)) if why.starts_with(quota::EXCEEDED) => {
-            cluster.chain.preview(object.clone()).await
-        }
-        created => created.and_then(|stored| stored.object()),
-    };
+    let admitted = cluster.chain.rehearse(object.clone()).await;
     let refusal = admitted.as_ref().err().map(ApiError::to_string);
     let mut pod = Pod::try_from(admitted.unwrap_or(object)).unwrap_or_default();
     if let Some(refusal) = refusal {

@@ -21,7 +21,7 @@ use crate::{
         agenda::Action,
         disk::is_standby_old,
         group::{Group, has_standby},
-        proof::pod_without_lease,
+        proof::why_no_failover,
         record,
         target::{Ranking, Search, check_disk},
     },
@@ -205,7 +205,9 @@ pub async fn round(cluster: &Cluster, group: &Group, target: &str, progress: &At
         Ok(Standby { node: target.to_owned(), snapshot, time: now.into() })
     });
     let copy = copy.await?;
-    let no_failover = why_no_failover(cluster, group, source);
+    let present = Group::of(cluster.cache(), group.claims.clone());
+    let no_failover =
+        cluster.node_state(source).node.and_then(|node| why_no_failover(cluster.cache(), &node, &present));
     let renew = |_, claim: &mut Claim| {
         claim.change_data(|data| {
             record::renew_standby(data, &copy, now);
@@ -215,13 +217,6 @@ pub async fn round(cluster: &Cluster, group: &Group, target: &str, progress: &At
     };
     cluster.change_claims(&group.claims, &[], renew).await?;
     Ok(copy)
-}
-
-fn why_no_failover(cluster: &Cluster, group: &Group, source: &str) -> Option<String> {
-    let node = cluster.node_state(source).node?;
-    let present = Group::of(cluster.cache(), group.claims.clone());
-    let pod = pod_without_lease(&node, &present)?.name();
-    Some(format!("pod {pod} runs without a lease, because it has a claim that does not fail over, or is older"))
 }
 
 /// The way of one snapshot.

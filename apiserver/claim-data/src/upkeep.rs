@@ -255,7 +255,8 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
     Ok(SLOW_PAUSE)
 }
 
-/// Creates the move of a claim on a cordoned node, if all its pods have left and one waits for it.
+/// Creates the move of a claim on a cordoned node, if all its pods have left and one waits for it. A stand-in
+/// waits too: its workload could not wake there.
 pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
     let group = Group::around(cluster.cache(), claim, |_| true);
     let waits = group.pods.iter().any(|pod| !scheduling::tolerates_unschedulable(&pod.spec().tolerations));

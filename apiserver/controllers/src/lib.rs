@@ -16,7 +16,10 @@
 //! | [`exposure`] | which Service has asked first for a port of the nodes or at an external IP |
 //! | [`autoscaler`] | the number of replicas |
 //! | [`sidecar`] | the helpers of pods, and their releases |
+//! | [`release_judge`] | whether a new version works, and how many pods may get it at a time |
 //! | [`sleep`] | when a workload sleeps, and which connection wakes it |
+//! | [`users`] | who uses a claim or an image, also while a workload is stopped |
+//! | [`wake_check`] | whether a stopped workload could wake |
 //! | [`volumes`] | which PersistentVolume a claim has |
 //! | [`brake`] | which writes wait because they have had no effect |
 //! | [`collector`] | which objects are deleted because their owners are gone |
@@ -47,6 +50,7 @@ mod plan;
 mod pods;
 pub mod policies;
 pub mod quota;
+pub mod release_judge;
 mod replica_set;
 mod revisions;
 pub mod sidecar;
@@ -55,8 +59,10 @@ mod spec_change;
 mod stateful_set;
 mod sums;
 mod triggers;
+pub mod users;
 mod view;
 pub mod volumes;
+pub mod wake_check;
 mod workload;
 
 pub use conditions::Conditions;

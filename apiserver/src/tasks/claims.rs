@@ -13,7 +13,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, Verdict};
 use minipod_component_base::backoff::Backoff;
-use minipod_controllers::volumes;
+use minipod_controllers::{users, volumes};
 use minipod_proto::{
     Kind, Resource, claims,
     v1::{ClaimRemoveRequest, ObjectMeta, PersistentVolumeClaim, Pod, open_stream::Request},
@@ -60,12 +60,12 @@ pub async fn run(registry: Arc<Registry>, tunnels: Arc<Tunnels>) {
     }
 }
 
-/// Whether a pod that is bound to a node uses the claim. Unbound pods do not count: the transaction that binds a pod
-/// fails once its claim is marked for deletion.
+/// Whether a stopped workload, or a pod that is bound to a node, uses the claim. Unbound pods do not count: the
+/// transaction that binds a pod fails once its claim is marked for deletion.
 fn is_used(registry: &Registry, claim: &PersistentVolumeClaim) -> Result<bool, ApiError> {
     let (pods, _) = registry.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, claim.namespace(), "", "")?);
     let mut pods = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| pod.node_name().is_some());
-    Ok(pods.any(|pod| holds(pod, claim)))
+    Ok(pods.any(|pod| holds(pod, claim)) || users::stopped_holder(&*registry.cache, claim).is_some())
 }
 
 fn holds(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {

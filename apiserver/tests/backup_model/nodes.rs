@@ -3,11 +3,13 @@
 use std::{fs, io::Cursor, sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, pending, ready};
-use minipod_apiserver_claim_data::protect::{Attempt, ClaimsJob, LockedRepository, Origin, Setback, Shelf};
+use minipod_apiserver_claim_data::protect::{
+    Attempt, ClaimsJob, LockedRepository, Origin, Setback, Shelf, WakeOutcome,
+};
 use minipod_backup::{ClaimCopy, Manifest, Repository, Tree};
 use minipod_controllers::View;
 use minipod_proto::{
-    Resource,
+    Kind, Resource,
     claim_data::LastBackup,
     data_kinds::{Hook, OBJECTS_FILE, PlanStatus},
     v1::{PersistentVolumeClaim as Claim, Pod, Time},
@@ -165,6 +167,16 @@ impl ModelOrigin {
     }
 }
 
+/// The pod of a woken workload, which stops when this is dropped.
+struct WokenPod(Arc<World>, Pod);
+
+impl Drop for WokenPod {
+    fn drop(&mut self) {
+        self.0.state().journal.push(format!("{} sleeps", self.1.name()));
+        self.0.remove(Kind::Pod, &self.1.key());
+    }
+}
+
 impl Origin for ModelOrigin {
     fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
         Box::pin(ready(!matches!(self.world.state().troubles.get(&claim.key()), Some(Setback::Wait(_)))))
@@ -179,6 +191,17 @@ impl Origin for ModelOrigin {
         Box::pin(ready(Ok(())))
     }
 
+    /// A workload with the image `gone` does not wake.
+    fn wake<'a>(&'a self, stand_in: &'a Pod) -> BoxFuture<'a, WakeOutcome> {
+        self.world.state().journal.push(format!("wake {}", stand_in.name()));
+        let failure = (stand_in.spec().containers[0].image == "gone").then(|| Setback::Retry("no image".to_owned()));
+        let mut pod = stand_in.clone();
+        pod.meta_mut().uid = "real".into();
+        pod.status_mut().phase = if failure.is_some() { "Pending" } else { "Running" }.into();
+        self.world.put(pod.clone());
+        Box::pin(ready(WakeOutcome { guard: Arc::new(WokenPod(Arc::clone(&self.world), pod)), failure }))
+    }
+
     /// The program `false` fails.
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, Attempt<()>> {
         self.world.state().journal.push(format!("{} in {}", hook.command[0], pod.name()));
@@ -186,6 +209,8 @@ impl Origin for ModelOrigin {
     }
 
     fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>> {
+        let deleted = std::mem::take(&mut self.world.state().deleted_by_next_save);
+        self.world.remove(minipod_proto::Kind::Namespace, deleted);
         if self.world.state().hanging == job.claims[0].key() {
             self.world.state().stuck.insert(job.claims[0].namespace().to_owned());
             return Box::pin(pending());

@@ -53,6 +53,7 @@ async fn a_dead_node_costs_only_its_claim_and_a_retry_repeats_nothing() {
     assert_eq!(journal(&world), ["shop/db", "shop/db"]);
     assert_eq!(shown(&world, "shop").await, ["0109 files db"]);
     assert_eq!(shown(&world, "").await, ["0109"]);
+    assert_eq!(world.listed("shop").await[0].left_out, [""; 0]);
     assert_eq!(world.claim("shop/db").unwrap().data().backup_problem, "");
 }
 
@@ -86,6 +87,30 @@ async fn the_remains_of_a_deleted_namespace_are_no_whole_backup() {
     world.pass_days(1).await;
     assert!(world.listed("blog").await[0].is_partial);
     assert_eq!(shown(&world, "").await, ["0106"]);
+}
+
+#[tokio::test]
+async fn a_namespace_that_goes_during_a_backup_of_the_cluster_is_not_missing() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    world.state().deleted_by_next_save = "shop";
+    world.pass_days(1).await;
+    assert_eq!(shown(&world, "").await, ["0106"]);
+    assert_eq!(world.listed("").await[0].namespaces, ["blog"]);
+    assert_eq!(world.plan("").status.phase, Phase::Succeeded);
+}
+
+#[tokio::test]
+async fn the_care_tells_the_claims_of_a_repository_that_has_vanished() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    world.pass_days(1).await;
+    world.state().repositories.remove("shop");
+    world.disk.state().files.retain(|name, _| !name.starts_with(&dir_of("shop")));
+    protect::care(&*world, &world.destination()).await;
+    let records = CLAIMS.map(|key| world.claim(key).unwrap().data());
+    let gone = (false, "its repository in destination nas is gone");
+    assert_eq!(records.each_ref().map(|it| (it.backup.is_some(), &*it.backup_problem)), [(true, ""), gone, gone]);
 }
 
 #[tokio::test]
@@ -207,6 +232,37 @@ async fn a_failed_hook_costs_the_claims_of_its_pod_and_the_hooks_after_a_backup_
     assert_eq!(journal(&world), ["false in db", "unlock in db"]);
     assert_eq!(world.listed("").await[0].missing, ["shop/db"]);
     assert!(world.plan("").status.warnings[0].starts_with("spec.hooks[1]: no running pod"));
+}
+
+#[tokio::test]
+async fn hooks_keep_their_workloads_awake_and_one_that_does_not_wake_costs_only_its_claims() {
+    let world = World::new();
+    let stop = |name: &str, image: &str| {
+        world.apply(&format!(
+            "{{apiVersion: apps/v1, kind: Deployment, metadata: {{namespace: shop, name: {name}, \
+               annotations: {{minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: Stop}}}}, \
+             spec: {{template: {{metadata: {{labels: {{app: {name}}}}}, spec: {{containers: [{{image: {image}}}], \
+               volumes: [{{name: data, persistentVolumeClaim: {{claimName: {name}}}}}]}}}}}}, \
+             status: {{conditions: [{{type: Sleeping, status: 'True', reason: Stopped, \
+               lastTransitionTime: '2026-01-01T00:00:00Z'}}]}}}}"
+        ));
+    };
+    for (name, image) in [("db", "gone"), ("files", "app"), ("other", "app")] {
+        stop(name, image);
+    }
+    let both = "selector: {matchExpressions: [{key: app, operator: In, values: [db, files]}]}";
+    let spec = format!("'0 3 * * *', hooks: [{{{both}, command: [lock]}}], afterHooks: [{{{both}, command: [free]}}]");
+    world.add_plan("shop", &spec).await;
+    world.pass_days(1).await;
+    let first = ["wake db", "wake files", "lock in files", "shop/files", "free in files", "db sleeps", "files sleeps"];
+    assert_eq!(journal(&world), first);
+    let problem = world.claim("shop/db").unwrap().data().backup_problem;
+    assert!(problem.ends_with("spec.hooks[0]: deployment/db has not woken from its sleep: no image"), "{problem}");
+
+    stop("db", "app");
+    world.pass(HOUR).await;
+    assert_eq!(journal(&world), ["wake db", "lock in db", "shop/db", "free in db", "db sleeps"]);
+    assert!(world.listed("shop").await[0].missing.is_empty());
 }
 
 #[tokio::test]

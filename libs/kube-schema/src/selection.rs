@@ -3,12 +3,8 @@
 use std::collections::BTreeMap;
 
 use minipod_proto::Kind;
+pub use minipod_proto::templates::{POD_INDEX, POD_NAME};
 use serde_json::Value as Json;
-
-/// The label with the name of a StatefulSet's pod.
-pub const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
-/// The label with the number of a StatefulSet's pod.
-pub const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
 
 /// Whether a Service's selector fits a pod of the workload with this kind, name and pod template.
 #[must_use]

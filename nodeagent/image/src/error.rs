@@ -85,6 +85,9 @@ pub enum ImageError {
     /// A pod uses the image, so it cannot be removed.
     #[error("image {0:?} is in use")]
     InUse(String),
+    /// No pod uses the image now, but the cluster counts on it.
+    #[error("image {0:?} is in use: a stopped workload needs it to wake, or a Sidecar's release to go back")]
+    Needed(String),
     /// The user or group of the container cannot be found in the image.
     #[error("user {user:?}: {reason}")]
     User {

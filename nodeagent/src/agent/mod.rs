@@ -177,6 +177,7 @@ impl Agent {
         let services = Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns, sleep.clone()));
         let policy_rules = PolicyRules::new(&config.bridge);
         let policies = Arc::new(NodePolicies::load(network.clone(), &paths, policy_rules, saved_pods(&paths)));
+        sleep.set_groups(policies.named_groups());
         let launcher = Launcher::new(&paths, config.cgroup_root.clone(), policies.clone());
         let gateway = Arc::new(NodeGateway::load(network.clone(), &paths, launcher));
         let addresses = Arc::new(NodeAddresses::new(name.clone(), paths.clone(), services.clone()));
@@ -192,7 +193,9 @@ impl Agent {
 
         let (metrics, states) = (Arc::<Metrics>::default(), Arc::<PodStates>::default());
         let start_inputs = watch::Sender::new(());
+        let tokens = Arc::new(Tokens::new(config.max_token_age_ms));
         let images = Arc::new(Images {
+            session: tokens.sessions(),
             store,
             puller,
             dir: paths.images(),
@@ -201,7 +204,6 @@ impl Agent {
             start_inputs: start_inputs.clone(),
         });
         let sources = Arc::new(Sources::load(paths.sources()));
-        let tokens = Arc::new(Tokens::new(config.max_token_age_ms));
         let mounter = crate::volumes::external::mounter(&node, &paths, kubelet_dirs.clone(), &tokens)?;
         let security = Arc::new(security(config, users));
         let host = Arc::new(PodHost {
@@ -485,6 +487,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     features.push(minipod_proto::features::CLAIM_WORK.to_owned());
     features.push(minipod_proto::features::GATEWAY.to_owned());
     features.push(minipod_proto::features::HELPERS.to_owned());
+    features.push(minipod_proto::features::HELPER_WATCH.to_owned());
     features.push(minipod_proto::features::INSPECTION.to_owned());
     NodeSettings {
         labels: config.labels.clone(),

@@ -198,6 +198,7 @@ pub(super) mod tests {
         let states = Arc::<PodStates>::default();
         let start_inputs = watch::Sender::new(());
         let images = Images {
+            session: watch::channel(None).1,
             puller: Puller::new(store.clone(), Registries::default()),
             store,
             dir: paths.images(),

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use minipod_podshim::file_error::FileError;
+use minipod_proto::images::key;
 use minipod_proto::v1::EventReport;
 use tokio::sync::watch;
+use tonic::transport::Channel;
 
 use super::state::{PodStates, STATE_PATIENCE};
 use crate::image::gc::Candidate;
@@ -42,6 +44,8 @@ pub struct Images {
     pub node: Arc<LocalNode>,
     /// Signals that an input of container starts has changed. Here it wakes the pods that wait for an image.
     pub start_inputs: watch::Sender<()>,
+    /// The connection to the API server, which knows the other users of images.
+    pub session: watch::Receiver<Option<Channel>>,
 }
 
 impl Images {
@@ -108,15 +112,20 @@ impl Images {
     ///
     /// # Errors
     /// [`ImageError::InUse`] when the whole image would be removed but a pod uses it. Also when the agent cannot find
-    /// out which images the pods use.
-    pub fn remove(&self, reference: &str) -> Result<Option<(ImageRecord, u64)>, ImageError> {
+    /// out which images the pods use. [`ImageError::Needed`] when one of the names and digests in `needed` would go.
+    pub fn remove(&self, reference: &str, needed: &HashSet<String>) -> Result<Option<(ImageRecord, u64)>, ImageError> {
         let checked_at_ms = self.store.now_ms();
         let Some(image) = self.store.get(reference) else { return Ok(None) };
         let in_use = self.wait_for_images_in_use()?;
         self.store.note_used(&in_use);
+        let own: Vec<String> = image.names_and_digests().filter(|name| needed.contains(*name)).map(key).collect();
+        if own.contains(&key(reference)) {
+            return Err(ImageError::Needed(reference.to_owned()));
+        }
         let removed = match self.store.untag(reference)? {
             Some(removed) => (removed, 0),
             None if in_use.contains(&image.id) => return Err(ImageError::InUse(reference.to_owned())),
+            None if !own.is_empty() => return Err(ImageError::Needed(reference.to_owned())),
             None => {
                 let removed = self.store.remove_unused(&image.id, checked_at_ms)?;
                 // `None` means that a pod has started to use the image since the check above.

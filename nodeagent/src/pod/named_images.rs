@@ -1,13 +1,11 @@
-//! Keeps the garbage collection from the loaded images that a workload names. No registry could give them back.
+//! Asks the API server for the images that must stay, although no pod of this node uses them.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use minipod_proto::v1::NamedImagesRequest;
 use minipod_proto::v1::node_images_client::NodeImagesClient;
-use tokio::sync::watch;
-use tonic::Status;
-use tonic::transport::Channel;
+use minipod_proto::v1::{self, NamedImagesRequest};
+use tonic::{Code, Status};
 
 use super::images::Images;
 use crate::image::gc::Candidate;
@@ -18,63 +16,127 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A disk may stay nearly full for months. The agent then asks only once in so many rounds of the collection.
 const ROUNDS_PER_QUESTION: u32 = 6;
 
-/// The API server's last answer.
+/// The API server's last answer to the garbage collection.
 #[derive(Debug)]
 pub struct NamedImages {
-    session: watch::Receiver<Option<Channel>>,
     max_age: Duration,
-    ids: HashSet<Digest>,
+    kept: KeptImages,
     answered_at: Instant,
+}
+
+#[derive(Debug, Default)]
+struct KeptImages {
+    /// The loaded images that a workload names. No registry could give them back.
+    loaded: HashSet<Digest>,
+    /// See [`needed_references`].
+    needed: HashSet<Digest>,
 }
 
 impl NamedImages {
     /// `interval` is the time between two rounds of the collection.
     #[must_use]
-    pub fn new(session: watch::Receiver<Option<Channel>>, interval: Duration) -> Self {
+    pub fn new(interval: Duration) -> Self {
         let max_age = interval.saturating_mul(ROUNDS_PER_QUESTION);
-        Self { session, max_age, ids: HashSet::new(), answered_at: Instant::now() }
+        Self { max_age, kept: KeptImages::default(), answered_at: Instant::now() }
     }
 
-    /// Lets `plan` choose among the images that may go. A loaded image goes only after a new answer. Blocks.
+    /// Lets `plan` choose among the images that may go. Asks anew before any image goes. Blocks.
     pub fn choose(
         &mut self,
         images: &Images,
         all: &[Candidate],
+        has_disk_pressure: bool,
         plan: impl Fn(&[Candidate]) -> Vec<Digest>,
     ) -> Vec<Digest> {
         if self.answered_at.elapsed() > self.max_age {
-            self.ids.clear();
+            self.kept = KeptImages::default();
         }
-        let chosen = plan(&without(all, &self.ids));
-        let loaded: Vec<ImageRecord> = images.store.list().into_iter().filter(ImageRecord::may_be_loaded).collect();
-        if loaded.iter().all(|image| !chosen.contains(&image.id)) {
-            return chosen;
+        if self.kept.choose(all, has_disk_pressure, &plan).is_empty() {
+            return Vec::new();
         }
-        match self.ask(images, &loaded) {
-            Ok(ids) => {
-                (self.ids, self.answered_at) = (ids, Instant::now());
-                plan(&without(all, &self.ids))
+        let present = images.store.list();
+        let loaded: Vec<ImageRecord> = present.iter().filter(|image| image.may_be_loaded()).cloned().collect();
+        match tokio::runtime::Handle::current().block_on(ask(images, &loaded, &present)) {
+            Ok(v1::NamedImages { references, needed }) => {
+                let named = references.into_iter().chain(needed.iter().cloned()).collect();
+                let needed = ids_with(&present, &needed.into_iter().collect());
+                self.kept = KeptImages { loaded: ids_with(&loaded, &named), needed };
+                self.answered_at = Instant::now();
+                self.kept.choose(all, has_disk_pressure, &plan)
             }
             Err(status) => {
-                tracing::info!(reason = status.message(), "all loaded images stay, because a workload may name them");
-                plan(&without(all, &loaded.into_iter().map(|image| image.id).collect()))
+                tracing::info!(reason = status.message(), "the images stay, because a workload may need them");
+                let [loaded, needed] = [loaded, present].map(|list| list.into_iter().map(|image| image.id).collect());
+                KeptImages { loaded, needed }.choose(all, has_disk_pressure, &plan)
             }
         }
-    }
-
-    fn ask(&self, images: &Images, loaded: &[ImageRecord]) -> Result<HashSet<Digest>, Status> {
-        let silent = || Status::unavailable("no API server of this node's cluster answers");
-        let channel = self.session.borrow().clone().filter(|_| !images.node.is_connected_to_other_cluster());
-        let mut client = NodeImagesClient::new(channel.ok_or_else(silent)?);
-        let references = loaded.iter().flat_map(ImageRecord::names_and_digests).map(str::to_owned).collect();
-        let call = client.named(NamedImagesRequest { node: images.node.name.clone(), references });
-        let answer = tokio::runtime::Handle::current().block_on(tokio::time::timeout(CALL_TIMEOUT, call));
-        let named: HashSet<String> = answer.map_err(|_| silent())??.into_inner().references.into_iter().collect();
-        let kept = loaded.iter().filter(|image| image.names_and_digests().any(|name| named.contains(name)));
-        Ok(kept.map(|image| image.id.clone()).collect())
     }
 }
 
-fn without(all: &[Candidate], kept: &HashSet<Digest>) -> Vec<Candidate> {
+impl KeptImages {
+    /// A node with disk pressure evicts pods, and wakes none. So there a pulled image goes if no other one can.
+    fn choose(
+        &self,
+        all: &[Candidate],
+        has_disk_pressure: bool,
+        plan: &impl Fn(&[Candidate]) -> Vec<Digest>,
+    ) -> Vec<Digest> {
+        let replaceable = without(all, &self.loaded);
+        let chosen = plan(&without(&replaceable, &self.needed));
+        if chosen.is_empty() && has_disk_pressure { plan(&replaceable) } else { chosen }
+    }
+}
+
+/// The names and digests that a stopped workload needs to wake on this node, or a Sidecar's release to go back.
+///
+/// # Errors
+/// When no API server answers.
+pub async fn needed_references(images: &Images) -> Result<HashSet<String>, Status> {
+    match ask(images, &[], &images.store.list()).await {
+        Ok(answer) => Ok(answer.needed.into_iter().collect()),
+        // The API server is of an earlier release.
+        Err(status) if status.code() == Code::Unimplemented => Ok(HashSet::new()),
+        Err(status) => {
+            Err(Status::unavailable(format!("ask for the images of stopped workloads: {}", status.message())))
+        }
+    }
+}
+
+/// The images that have one of these names or digests.
+#[must_use]
+pub(crate) fn ids_with(images: &[ImageRecord], references: &HashSet<String>) -> HashSet<Digest> {
+    let found = images.iter().filter(|image| image.names_and_digests().any(|name| references.contains(name)));
+    found.map(|image| image.id.clone()).collect()
+}
+
+pub(crate) fn without(all: &[Candidate], kept: &HashSet<Digest>) -> Vec<Candidate> {
     all.iter().filter(|image| !kept.contains(&image.id)).cloned().collect()
+}
+
+async fn ask(images: &Images, loaded: &[ImageRecord], present: &[ImageRecord]) -> Result<v1::NamedImages, Status> {
+    let silent = || Status::unavailable("no API server of this node's cluster answers");
+    let channel = images.session.borrow().clone().filter(|_| !images.node.is_connected_to_other_cluster());
+    let mut client = NodeImagesClient::new(channel.ok_or_else(silent)?);
+    let [references, present] =
+        [loaded, present].map(|list| list.iter().flat_map(ImageRecord::names_and_digests).map(str::to_owned).collect());
+    let call = client.named(NamedImagesRequest { node: images.node.name.clone(), references, present });
+    Ok(tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| silent())??.into_inner())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::gc;
+
+    #[test]
+    fn a_pulled_image_of_a_stopped_workload_goes_last_and_only_for_disk_pressure() {
+        let ids = [1, 2, 3].map(|number| Digest::from_hash(&[number; 32]));
+        let all = ids.clone().map(|id| Candidate { id, bytes: 1, last_used_ms: 0, in_use: false, named: true });
+        let [loaded, pulled, unused] = ids;
+        let kept = KeptImages { loaded: [loaded.clone()].into(), needed: [loaded, pulled.clone()].into() };
+        let plan = |images: &[Candidate]| gc::prune(images, true);
+        assert_eq!(kept.choose(&all, true, &plan), [unused]);
+        assert!(kept.choose(&all[..2], false, &plan).is_empty());
+        assert_eq!(kept.choose(&all[..2], true, &plan), [pulled]);
+    }
 }

@@ -21,6 +21,7 @@ use crate::image::pull::{Fetched, Progress, PullError};
 use crate::image::{ImageError, ImageRecord, Keyring, LoadOptions, gc, secrets};
 use crate::pod::execute::find_image;
 use crate::pod::images::{Images, Remover};
+use crate::pod::named_images::{ids_with, needed_references, without};
 use crate::report::chain;
 
 /// Maximum number of bytes of an archive in one frame.
@@ -74,7 +75,7 @@ fn load_status(error: &ImageError) -> Status {
         ImageError::Io { .. } | ImageError::Locked(_) => Status::internal(text),
         ImageError::TooBig { .. } => Status::resource_exhausted(text),
         ImageError::NotFound(_) => Status::not_found(text),
-        ImageError::InUse(_) => Status::failed_precondition(text),
+        ImageError::InUse(_) | ImageError::Needed(_) => Status::failed_precondition(text),
         _ => Status::invalid_argument(text),
     }
 }
@@ -85,13 +86,13 @@ pub async fn list(images: &Images, tunnel: &Tunnel) -> Result<(), Status> {
     tunnel.send(Frame::Images(ImageListResponse { images: list })).await
 }
 
-/// Removes images that no pod uses: only those without a name, or every unused image if `all` is set.
+/// Removes images that nobody uses: only those without a name, or every unused image if `all` is set.
 pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, all: bool) -> Result<(), Status> {
     images.puller.drop_kept_blobs();
     let task_images = images.clone();
-    let pruned =
-        tokio::task::spawn_blocking(move || task_images.remove_unused(Remover::User, |images| gc::prune(images, all)))
-            .await;
+    let needed = ids_with(&images.store.list(), &needed_references(images).await?);
+    let choose = move |images: &[gc::Candidate]| gc::prune(&without(images, &needed), all);
+    let pruned = tokio::task::spawn_blocking(move || task_images.remove_unused(Remover::User, choose)).await;
     let removed_images =
         pruned.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))?;
     tunnel.send(Frame::Images(ImageListResponse { images: removed_images.iter().map(removed).collect() })).await
@@ -100,10 +101,11 @@ pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, all: bool) -> Result<(
 /// Removes images by their names.
 pub async fn remove(images: &Arc<Images>, tunnel: &Tunnel, names: Vec<String>) -> Result<(), Status> {
     let task_images = images.clone();
+    let needed = needed_references(images).await?;
     let removing = tokio::task::spawn_blocking(move || {
         let mut removed_images = Vec::new();
         for name in &names {
-            match task_images.remove(name) {
+            match task_images.remove(name, &needed) {
                 Ok(removed) => removed_images.extend(removed),
                 Err(error) => return Err(removal_status(&error, &removed_images)),
             }

@@ -377,6 +377,6 @@ impl NodeImages for FakeApi {
         }
         let mut references = request.into_inner().references;
         references.retain(|reference| state.named_images.contains(reference));
-        Ok(Response::new(NamedImages { references }))
+        Ok(Response::new(NamedImages { references, needed: Vec::new() }))
     }
 }

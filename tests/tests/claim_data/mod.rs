@@ -10,5 +10,6 @@ mod backups;
 mod databases;
 mod moves;
 mod standby;
+mod stopped;
 mod teams;
 mod whole_cluster;

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::StreamExt;
 use minipod_apiserver_auth::table::Right;
 use minipod_apiserver_grpc::pod_access::{Outputs, PodAccessApi};
+use minipod_identity::User;
 use minipod_proto::{
     Resource,
     data_kinds::Hook,
@@ -26,20 +27,20 @@ pub async fn run_hook(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
     ran.unwrap_or_else(|_| Err(Setback::Fail(format!("it has not ended within {seconds} s"))))
 }
 
-async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
-    let namespace = pod.namespace().to_owned();
-    let name = pod.name().to_owned();
-    let right = Right {
-        subresource: "exec",
-        namespace: namespace.clone(),
-        name: name.clone(),
-        ..Right::new("create", "", "pods")
-    };
+/// Returns the plan's author, if that user may run programs in the pod. The empty name stands for all pods.
+pub fn permit_exec(run: &Run, namespace: &str, pod: &str) -> Attempt<User> {
+    let (namespace, name) = (namespace.to_owned(), pod.to_owned());
+    let right = Right { subresource: "exec", namespace, name, ..Right::new("create", "", "pods") };
     let author = run.author()?;
     run.cluster.chain.access.check(&author, &[right])?;
+    Ok(author)
+}
+
+async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
+    let author = permit_exec(run, pod.namespace(), pod.name())?;
     let start = ExecStart {
-        namespace,
-        pod: name,
+        namespace: pod.namespace().to_owned(),
+        pod: pod.name().to_owned(),
         container: hook.container.clone(),
         command: hook.command.clone(),
         ..ExecStart::default()

@@ -7,12 +7,14 @@
 //! | `objects.rs` | saves the objects of a namespace |
 //! | `store.rs` | saves the cluster's store and keys |
 //! | `exec.rs` | runs a hook in a pod |
+//! | `wake.rs` | wakes a workload for its hooks |
 
 mod claims;
 mod exec;
 mod objects;
 mod run;
 mod store;
+mod wake;
 
 use std::{sync::Arc, time::Duration};
 

@@ -19,14 +19,14 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
 
-use super::{claims, exec, objects, store};
+use super::{claims, exec, objects, store, wake};
 use crate::{
     Cluster,
     agent::Agent,
     author,
     decide::location,
     destination::Destination,
-    protect::{ClaimsJob, LockedRepository, Origin, Shelf},
+    protect::{ClaimsJob, LockedRepository, Origin, Shelf, WakeOutcome},
     setback::{Attempt, Setback},
     shelf::ClusterShelf,
 };
@@ -141,6 +141,13 @@ impl Origin for Run {
             let mut written = self.status.lock().await;
             *written = PlanStatus { done_bytes: 0, total_bytes: 0, ..status };
             self.cluster.write_status(self.plan.kind(), &self.plan.metadata, &*written).await
+        })
+    }
+
+    fn wake<'a>(&'a self, stand_in: &'a Pod) -> BoxFuture<'a, WakeOutcome> {
+        Box::pin(async move {
+            let _step = self.shelf.step(stand_in.namespace(), "a workload wakes from its sleep for a hook");
+            wake::wake(self, stand_in).await
         })
     }
 

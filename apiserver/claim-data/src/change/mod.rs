@@ -23,7 +23,10 @@ mod source;
 mod status;
 mod switch;
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use minipod_proto::{
     Kind, Resource,
@@ -36,7 +39,7 @@ use self::{
     status::Status,
 };
 use crate::{
-    Cluster,
+    Cluster, care,
     cluster::{POLL, Turn, at_step, changing_turns, request_turn, uids},
     decide::group::Group,
     setback::{Attempt, Setback},
@@ -51,7 +54,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(15);
 /// The operation waits this long for its pods. A pod that takes longer has a problem of its own.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn run(cluster: &Cluster, object: &Object) -> Attempt<()> {
+pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
     let (request, status) = match object.kind_of() {
         Some(Kind::VolumeMove) => {
             let VolumeMove { metadata, spec, status } = VolumeMove::read(object).unwrap_or_default();
@@ -68,6 +71,9 @@ pub async fn run(cluster: &Cluster, object: &Object) -> Attempt<()> {
         outcome = Box::pin(attempts(cluster, &request, &status)) => outcome,
         () = status.keep_written(cluster, stored) => return Ok(()),
     };
+    if let (Request::Restore(spec), Some(parts)) = (&request, status.suspect_parts.get()) {
+        care::after_damage(cluster, spec, &status.meta.namespace, parts.clone());
+    }
     match outcome {
         Ok(Some(message)) => status.finish(cluster, Phase::Succeeded, message).await,
         Ok(None) => upkeep::delete(cluster, status.kind, &status.meta).await,
@@ -146,6 +152,9 @@ async fn attempt(
             Begun::Needless => return Ok(None),
         };
         let switched = Box::pin(switch::switch(cluster, &mut change, status)).await;
+        if let Some(parts) = change.source.suspect_parts() {
+            status.suspect_parts.get_or_init(|| parts);
+        }
         if switched.is_err() {
             // If this fails too, the next attempt or the upkeep ends the hold.
             let _ = switch::release(cluster, &group, request.is_promotion()).await;
@@ -173,7 +182,7 @@ async fn until_started(cluster: &Cluster, first: &Claim, stopped: Option<switch:
     }
     let begun = Instant::now();
     while begun.elapsed() < START_TIMEOUT {
-        let pods = Group::around(cluster.cache(), first, |_| true).pods;
+        let pods: Vec<Pod> = Group::around(cluster.cache(), first, |_| true).real_pods().cloned().collect();
         if let Some(pod) = pods.iter().find(|pod| lacks_image(pod)) {
             return format!("{done}, but pod {} cannot get an image: ask minictl why", pod.name());
         }

@@ -7,6 +7,7 @@ use minipod_proto::{
     claim_data::{LastBackup, Role},
     claim_work::CopyName,
     data_kinds::RestoreSpec,
+    templates,
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
@@ -28,6 +29,7 @@ use crate::{
 impl Beginning<'_> {
     pub async fn restore(self, spec: &RestoreSpec) -> Attempt<Begun> {
         let Beginning { cluster, status, .. } = self;
+        status.change(|progress| progress.newer_standby = None);
         let has_data = |claim: &&Claim| !claim.data().awaits_restore && !claim.is_lost();
         if let Some(used) = self.group.claims.iter().find(has_data).filter(|_| !spec.overwrite) {
             let advice = "restore into a new claim, or say overwrite to replace its data";
@@ -61,6 +63,7 @@ impl Beginning<'_> {
         self.announce(&target, saved.iter().map(|copy| copy.bytes).sum()).await?;
         drop(choosing);
         let since = Time::from_unix_ms(saved.iter().map(|it| it.time_ms).min().unwrap_or_default());
+        status.change(|progress| progress.data_time = Some(since));
         let event = ("Restored", format!("node {target} has the data of backup {}, as of {since}", backup.name));
         let note_backup = |position: usize, claim: &mut Claim| {
             if let Some(copy) =
@@ -105,9 +108,10 @@ impl Beginning<'_> {
         Ok(Begun::Change(Box::new(Change { ended, former, missing_images, ..change })))
     }
 
-    /// Refuses to take a running pod to a node that lacks its image, unless the user has named that node.
+    /// Refuses to take a running or stopped app to a node that lacks its image, unless the user has named that node.
     fn check_no_pod_is_stranded(&self, spec: &RestoreSpec, target: &str, missing_images: &[String]) -> Attempt<()> {
-        let runs = self.group.bound_pods().any(|pod| pod.phase() == minipod_proto::Phase::Running);
+        let is_stopped = self.group.pods.iter().any(|pod| templates::workload_of(pod).is_some());
+        let runs = is_stopped || self.group.bound_pods().any(|pod| pod.phase() == minipod_proto::Phase::Running);
         let leaves =
             runs && target != self.node() && !self.first.is_lost() && self.cluster.check_node(self.node()).is_ok();
         match missing_images.first().filter(|_| leaves && spec.node.is_empty()) {
@@ -166,6 +170,7 @@ impl Beginning<'_> {
                 continue;
             }
             let name = claim.name();
+            self.status.change(|progress| progress.newer_standby = Some(name.to_owned()));
             return Err(Setback::Fail(format!(
                 "node {} has a standby copy of claim {name} that is newer than the backup: run minictl volume promote \
                  {name}, or say overwrite",

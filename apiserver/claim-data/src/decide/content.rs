@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_backup::Manifest;
-use minipod_controllers::View;
+use minipod_controllers::{View, users};
 use minipod_proto::{
     Kind, Phase, Resource, claims::Directory, data_kinds::PlanSpec, v1::PersistentVolumeClaim as Claim,
 };
@@ -37,9 +37,11 @@ pub fn is_wanted(spec: &PlanSpec, claim: &Claim) -> bool {
     is_chosen && !spec.excludes(claim.namespace(), claim.name())
 }
 
-/// A deleted claim stays while a pod uses it. A backup may then be the last way to save its data.
+/// A deleted claim stays while it has a user. A backup may then be the last way to save its data.
 fn is_going(view: &dyn View, claim: &Claim) -> bool {
-    claim.meta().deletion_timestamp.is_some() && Group::of(view, vec![claim.clone()]).bound_pods().next().is_none()
+    claim.meta().deletion_timestamp.is_some()
+        && Group::of(view, vec![claim.clone()]).bound_pods().next().is_none()
+        && users::stopped_holder(view, claim).is_none()
 }
 
 fn why_no_data(view: &dyn View, claim: &Claim) -> Option<&'static str> {
@@ -81,7 +83,7 @@ impl BackupContent {
                 });
                 taken.extend(group.names());
                 // A node makes a claim's directory when the first pod starts. Until it reports that, it may have one.
-                let has_started = group.pods.iter().any(|pod| pod.phase() != Phase::Pending);
+                let has_started = group.real_pods().any(|pod| pod.phase() != Phase::Pending);
                 group.claims.retain(|claim| has_started || claim.directory() != Directory::NotMade);
                 content.groups.extend((!group.claims.is_empty()).then_some(group));
             }
@@ -97,13 +99,11 @@ impl BackupContent {
         self.groups.retain(|group| group.names().iter().all(|name| earlier.missing.contains(name)));
         self.absent.retain(|name, _| earlier.missing.contains(name));
         let pending: BTreeSet<String> = self.groups.iter().flat_map(Group::names).collect();
-        self.notes.clone_from(&earlier.left_out);
-        for name in &earlier.missing {
-            let subject = format!("claim {}/{name} ", earlier.namespace);
-            self.notes.retain(|note| !note.starts_with(&subject) && !note.starts_with(&format!("claim {name} ")));
-            if !pending.contains(name) {
-                self.absent.entry(name.clone()).or_insert(format!("{subject}was not saved, and has changed since"));
-            }
+        let reasons: BTreeSet<&String> = earlier.reasons.values().collect();
+        self.notes = earlier.left_out.iter().filter(|sentence| !reasons.contains(sentence)).cloned().collect();
+        for name in earlier.missing.iter().filter(|name| !pending.contains(*name)) {
+            let sentence = format!("claim {}/{name} was not saved, and has changed since", earlier.namespace);
+            self.absent.entry(name.clone()).or_insert(sentence);
         }
     }
 }

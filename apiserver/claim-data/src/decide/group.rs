@@ -2,9 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_controllers::View;
+use minipod_controllers::{
+    View,
+    users::{self, ClaimUsers},
+};
 use minipod_proto::{
-    Kind, Resource, claims, templates,
+    Kind, Resource, claims,
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
 
@@ -13,7 +16,7 @@ use minipod_proto::{
 pub struct Group {
     /// In the order of their names.
     pub claims: Vec<Claim>,
-    /// The pods that have not ended, with or without a node. A pod without a uid stands for a template.
+    /// The pods that have not ended, with or without a node, and the stand-ins of stopped workloads.
     pub pods: Vec<Pod>,
 }
 
@@ -21,21 +24,21 @@ impl Group {
     /// The group of a claim. Leaves out the claims of other nodes, and those for which `counts` does not hold.
     pub fn around(view: &dyn View, first: &Claim, counts: impl Fn(&Claim) -> bool) -> Group {
         let namespace = first.namespace();
-        let mut rest = users(view, namespace);
+        let mut rest = ClaimUsers::new(view, namespace);
         let mut members = BTreeMap::from([(first.name().to_owned(), first.clone())]);
         let mut pods = Vec::new();
-        while let Some(found) =
-            rest.iter().position(|pod| claims::of_pod(pod).iter().any(|it| members.contains_key(*it)))
-        {
-            let pod = rest.swap_remove(found);
-            for name in claims::of_pod(&pod) {
+        let mut open = vec![first.name().to_owned()];
+        while let Some(next) = open.pop() {
+            let found = rest.take(&next);
+            for name in found.iter().flat_map(claims::of_pod) {
                 let stored = view.get(Kind::PersistentVolumeClaim, &format!("{namespace}/{name}"));
-                let claim = stored.as_ref().and_then(|it| it.as_claim());
+                let claim = stored.as_ref().and_then(|it| it.as_claim()).filter(|_| !members.contains_key(name));
                 if let Some(claim) = claim.filter(|claim| claim.node() == first.node() && counts(claim)) {
-                    members.entry(name.to_owned()).or_insert_with(|| claim.clone());
+                    members.insert(name.to_owned(), claim.clone());
+                    open.push(name.to_owned());
                 }
             }
-            pods.push(pod);
+            pods.extend(found);
         }
         Group { claims: members.into_values().collect(), pods }
     }
@@ -43,7 +46,7 @@ impl Group {
     /// The claims that move with `first`. A workload without pods could never start again with claims on two nodes.
     pub fn moving(view: &dyn View, first: &Claim) -> Group {
         let mut group = Group::around(view, first, Claim::is_directory);
-        let templates = if group.pods.is_empty() { group.templates(view) } else { Vec::new() };
+        let templates = if group.pods.is_empty() { users::idle_templates(view, &group.claims) } else { Vec::new() };
         for name in BTreeSet::from_iter(templates.iter().flat_map(claims::of_pod)) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", first.namespace()));
             let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { continue };
@@ -59,30 +62,19 @@ impl Group {
 
     /// Exactly these claims of one namespace, with their pods.
     pub fn of(view: &dyn View, members: Vec<Claim>) -> Group {
-        let names: BTreeSet<&str> = members.iter().map(Resource::name).collect();
-        let mut pods = users(view, members.first().map_or("", Resource::namespace));
-        pods.retain(|pod| !claims::of_pod(pod).is_disjoint(&names));
+        let mut rest = ClaimUsers::new(view, members.first().map_or("", Resource::namespace));
+        let pods = members.iter().flat_map(|claim| rest.take(claim.name())).collect();
         Group { claims: members, pods }
     }
 
-    /// The pod of each workload whose template uses one of the claims.
-    pub fn templates(&self, view: &dyn View) -> Vec<Pod> {
-        let namespace = self.claims.first().map_or("", Resource::namespace);
-        // A Job without a pod has usually ended.
-        let kinds = templates::KINDS.into_iter().filter(|kind| *kind != Kind::Job);
-        let workloads = kinds.flat_map(|kind| view.list(kind, namespace));
-        // The ReplicaSets of a Deployment have its former templates too.
-        workloads
-            .filter(|workload| workload.kind_of() != Some(Kind::ReplicaSet) || workload.meta().controller().is_none())
-            .filter_map(|workload| {
-                self.claims.iter().find_map(|claim| templates::pod_with_claim(&workload, claim.name()))
-            })
-            .collect()
+    /// The pods that exist.
+    pub fn real_pods(&self) -> impl Iterator<Item = &Pod> {
+        self.pods.iter().filter(|pod| !is_template(pod))
     }
 
     /// The pods that have a node.
     pub fn bound_pods(&self) -> impl Iterator<Item = &Pod> {
-        self.pods.iter().filter(|pod| pod.node_name().is_some())
+        self.real_pods().filter(|pod| pod.node_name().is_some())
     }
 
     /// The names of the claims, in order.
@@ -101,8 +93,7 @@ pub fn is_ephemeral(claim: &Claim) -> bool {
     claim.meta().controller().is_some_and(|owner| owner.kind == Kind::Pod.name())
 }
 
-fn users(view: &dyn View, namespace: &str) -> Vec<Pod> {
-    let listed = view.list(Kind::Pod, namespace);
-    let pods = listed.iter().filter_map(|object| object.as_pod());
-    pods.filter(|pod| !pod.is_terminal() && !claims::of_pod(pod).is_empty()).cloned().collect()
+/// Whether a pod is a stand-in, or the template of a workload that is scaled down.
+pub fn is_template(pod: &Pod) -> bool {
+    pod.uid().is_empty()
 }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use minipod_controllers::volumes::attachments::is_out_of_service;
+use minipod_controllers::{View, volumes::attachments::is_out_of_service};
 use minipod_proto::{
-    Resource,
+    Kind, Resource,
     claim_data::{Standby, StandbyPolicy},
+    claims,
     node_loss::{self, DEADLINES},
     v1::{Node, Pod, Time},
 };
@@ -45,8 +46,26 @@ pub fn proof(node: Option<&Node>, has_lease_ended: bool, group: &Group) -> Proof
     }
 }
 
+/// The reason why the claims of a group on `node` must not fail over.
+pub fn why_no_failover(view: &dyn View, node: &Node, group: &Group) -> Option<String> {
+    if let Some(pod) = pod_without_lease(node, group).map(Resource::name) {
+        return Some(format!(
+            "pod {pod} runs without a lease, because it has a claim that does not fail over, or is older"
+        ));
+    }
+    // A stopped workload needs no lease. But with its claims on two nodes it could never wake.
+    group.pods.iter().find_map(|pod| {
+        let staying = claims::of_pod(pod).into_iter().find(|name| {
+            let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
+            let claim = stored.as_ref().and_then(|object| object.as_claim());
+            claim.is_some_and(|claim| claim.node() == Some(node.name()) && !claim.data().fails_over())
+        })?;
+        Some(format!("pod {} also has the claim {staying}, which does not fail over", pod.name()))
+    })
+}
+
 /// A pod of the group that would go on running if its node were cut off.
-pub fn pod_without_lease<'a>(node: &Node, group: &'a Group) -> Option<&'a Pod> {
+fn pod_without_lease<'a>(node: &Node, group: &'a Group) -> Option<&'a Pod> {
     let declares = |feature: &str| node.status().declared_features.iter().any(|it| it == feature);
     group.bound_pods().find(|pod| {
         !node_loss::is_movable(pod) || !declares(DEADLINES) || declares(&node_loss::without_deadline(pod.uid()))

@@ -4,18 +4,21 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_apiserver_storage::ledger::{self, Ledger, Refusal};
-use minipod_controllers::{SharedObject, View, volumes};
+use minipod_controllers::{SharedObject, View, users, volumes};
 use minipod_proto::{
     Kind, Resource,
     claim_work::{CopyName, Inspection, disk_file_bytes},
     claims, features, images,
     rules::{Rules, Term},
     scheduling, templates,
-    v1::{Node, PersistentVolumeClaim as Claim, Pod},
+    v1::{Node, Object, PersistentVolumeClaim as Claim, Pod},
 };
 use minipod_volume_binding::{Host, Inventory};
 
-use super::{group::Group, images::wanted_by};
+use super::{
+    group::{Group, is_template},
+    images::wanted_by,
+};
 use crate::setback::mebibytes;
 
 /// A message names at most so many nodes.
@@ -107,8 +110,9 @@ impl Search<'_> {
         let mut room = (self.ledger_of)(node.name()).map(|ledger| Ledger::clone(&ledger));
         let is_there = |pod: &Pod| if is_template(pod) { is_home } else { pod.node_name() == Some(node.name()) };
         for pod in self.group.pods.iter().filter(|pod| !is_there(pod)) {
-            // A terminating pod and its successor would count twice, and a template needs no room yet.
-            let room = room.as_mut().filter(|_| !pod.is_terminating() && !is_template(pod));
+            let is_scaled_down = is_template(pod) && templates::workload_of(pod).is_none();
+            // A terminating pod and its successor would count twice.
+            let room = room.as_mut().filter(|_| !pod.is_terminating() && !is_scaled_down);
             self.check_pod(pod, node, others, room).map_err(|why| format!("pod {} {why}", pod.name()))?;
         }
         Ok(())
@@ -151,7 +155,7 @@ impl Search<'_> {
 /// The rest of the cluster.
 struct Others {
     inventory: Inventory,
-    /// The bound pods outside of the group.
+    /// The pods and stand-ins outside of the group that have a node.
     pods: Vec<SharedObject>,
 }
 
@@ -162,6 +166,7 @@ impl Others {
         };
         let mut pods = if search.group.pods.is_empty() { Vec::new() } else { search.view.list(Kind::Pod, "") };
         pods.retain(|object| object.as_pod().is_some_and(is_other));
+        pods.extend(stopped_neighbours(search.view, search.group));
         Others { inventory: volumes::inventory(search.view), pods }
     }
 
@@ -197,8 +202,16 @@ impl Others {
     }
 }
 
-fn is_template(pod: &Pod) -> bool {
-    pod.uid().is_empty()
+/// The stand-ins of the group's neighbours that can wake on only one node, each with that node.
+fn stopped_neighbours(view: &dyn View, group: &Group) -> Vec<SharedObject> {
+    let Some(namespace) = group.pods.first().map(Resource::namespace) else { return Vec::new() };
+    let is_other = |pod: &Pod| group.claims.iter().all(|claim| !claims::of_pod(pod).contains(claim.name()));
+    let placed = |mut pod: Pod| {
+        let node = users::node_of(view, &pod)?;
+        pod.spec_mut().node_name = node;
+        Some(SharedObject::from(Object::from(pod)))
+    };
+    users::stand_ins(view, namespace).into_iter().filter(is_other).filter_map(placed).collect()
 }
 
 /// The node that the template of a pod's controller names. The pod's successor could run nowhere else.

@@ -5,9 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use minipod_proto::{Kind, Phase, Resource, claims, data_kinds::Hook, selector::LabelSelector, v1::Pod};
+use minipod_proto::{Kind, Resource, claims, data_kinds::Hook, selector::LabelSelector, v1::Pod};
 
-use super::{Attempt, Setback, attempt::Making};
+use super::{
+    Attempt, Setback,
+    attempt::Making,
+    sleepers::{Sleepers, SleepingPods, is_running},
+};
 
 #[derive(Clone)]
 pub(super) struct Hooks {
@@ -21,6 +25,16 @@ pub(super) struct Hooks {
     is_armed: bool,
     /// A sentence for each failure that has cost no claim.
     warnings: Vec<String>,
+    sleepers: Sleepers,
+}
+
+/// The pods that a hook selects.
+#[derive(Default)]
+struct HookPods {
+    /// The running pods. If there is none, the other pods, in which the hook then fails.
+    pods: Vec<Pod>,
+    /// See [`SleepingPods::unwoken`].
+    unwoken: Vec<(Pod, Setback)>,
 }
 
 impl Hooks {
@@ -33,6 +47,7 @@ impl Hooks {
             // The interrupted attempt may have left an application in its mode for backups.
             is_armed: making.was_interrupted,
             warnings: Vec::new(),
+            sleepers: Sleepers::default(),
         }
     }
 
@@ -47,19 +62,25 @@ impl Hooks {
     /// Returns the claims whose hook has failed. Fails if it is not known which claims a failure concerns.
     pub async fn before(&mut self) -> Attempt<BTreeMap<String, Setback>> {
         let mut failed = BTreeMap::new();
-        for (index, hook) in self.making.plan.spec.hooks.iter().enumerate() {
+        let making = Arc::clone(&self.making);
+        for (index, hook) in making.plan.spec.hooks.iter().enumerate() {
             let path = format!("spec.hooks[{index}]");
-            let pods = match self.pods(hook).map_err(|setback| setback.about(&path)) {
-                // An application that sleeps or is scaled down must not end the backups of its namespace.
-                Err(setback) if !self.making.plan.spec.schedule.is_empty() => {
-                    self.warnings.push(setback.message().to_owned());
+            let HookPods { pods, unwoken } = match self.pods(hook).await {
+                Ok(found) => found,
+                Err(setback) => {
+                    self.go_on_without_pod(setback.about(&path))?;
                     continue;
                 }
-                pods => pods?,
             };
+            for (stand_in, setback) in unwoken {
+                let (concerned, setback) = (self.pending_of(&stand_in), setback.about(&path));
+                if concerned.is_empty() {
+                    self.go_on_without_pod(setback.clone())?;
+                }
+                failed.extend(concerned.into_iter().map(|name| (name.to_owned(), setback.clone())));
+            }
             for pod in pods {
-                let mut concerned = claims::of_pod(&pod);
-                concerned.retain(|name| self.pending.contains(*name));
+                let concerned = self.pending_of(&pod);
                 if concerned.iter().any(|name| failed.contains_key(*name)) {
                     continue;
                 }
@@ -73,6 +94,19 @@ impl Hooks {
         Ok(failed)
     }
 
+    /// An application that is scaled down, or that cannot wake, must not end the scheduled backups of its namespace.
+    fn go_on_without_pod(&mut self, setback: Setback) -> Attempt<()> {
+        if self.making.plan.spec.schedule.is_empty() {
+            return Err(setback);
+        }
+        self.warnings.push(setback.message().to_owned());
+        Ok(())
+    }
+
+    fn pending_of<'a>(&self, pod: &'a Pod) -> BTreeSet<&'a str> {
+        claims::of_pod(pod).into_iter().filter(|name| self.pending.contains(*name)).collect()
+    }
+
     /// Returns a sentence for each failure.
     pub async fn after(mut self) -> Vec<String> {
         let failures = if std::mem::take(&mut self.is_armed) { self.run_after().await } else { Vec::new() };
@@ -84,10 +118,12 @@ impl Hooks {
             self.settled.clear();
         }
         let mut failures = Vec::new();
-        for (index, hook) in self.making.plan.spec.after_hooks.iter().enumerate() {
+        let making = Arc::clone(&self.making);
+        for (index, hook) in making.plan.spec.after_hooks.iter().enumerate() {
             let path = format!("spec.afterHooks[{index}]");
-            match self.pods(hook) {
-                Ok(pods) => {
+            match self.pods(hook).await {
+                Ok(HookPods { pods, unwoken }) => {
+                    failures.extend(unwoken.into_iter().map(|(_, setback)| setback.about(&path)));
                     for pod in pods {
                         failures.extend(self.run(hook, &path, &pod).await.err());
                     }
@@ -102,22 +138,25 @@ impl Hooks {
         !self.making.plan.metadata.namespace.is_empty() || hook.namespace == self.namespace
     }
 
-    /// The hook's running pods. If it has none, its other pods, in which it then fails.
-    fn pods(&self, hook: &Hook) -> Attempt<Vec<Pod>> {
+    /// Wakes the pods that sleep.
+    async fn pods(&mut self, hook: &Hook) -> Attempt<HookPods> {
         if !self.is_here(hook) {
-            return Ok(Vec::new());
+            return Ok(HookPods::default());
         }
         let selector = LabelSelector::from_message(&hook.selector).map_err(|error| Setback::Fail(error.to_string()))?;
+        let needs_hook = |pod: &Pod| uses_any(pod, &self.pending) || !uses_any(pod, &self.settled);
+        let SleepingPods { has_stopped, unwoken } =
+            self.sleepers.wake(&self.making, &self.namespace, &selector, &needs_hook).await;
         let selected = self.making.shelf.view().select(Kind::Pod, &self.namespace, &selector);
         let mut pods: Vec<Pod> = selected.iter().filter_map(|object| object.as_pod().cloned()).collect();
-        if pods.is_empty() {
+        if pods.is_empty() && !has_stopped {
             return Err(Setback::Retry(format!("no running pod has the labels {selector}")));
         }
-        if pods.iter().any(is_running) {
+        if has_stopped || pods.iter().any(is_running) {
             pods.retain(is_running);
         }
-        pods.retain(|pod| uses_any(pod, &self.pending) || !uses_any(pod, &self.settled));
-        Ok(pods)
+        pods.retain(needs_hook);
+        Ok(HookPods { pods, unwoken })
     }
 
     async fn run(&self, hook: &Hook, path: &str, pod: &Pod) -> Attempt<()> {
@@ -141,10 +180,6 @@ impl Drop for Hooks {
             runtime.spawn(async move { hooks.run_after().await });
         }
     }
-}
-
-fn is_running(pod: &Pod) -> bool {
-    pod.phase() == Phase::Running && !pod.is_terminating()
 }
 
 fn uses_any(pod: &Pod, names: &BTreeSet<String>) -> bool {

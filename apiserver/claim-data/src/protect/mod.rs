@@ -7,6 +7,7 @@
 //! | `part.rs` | saves the claims and objects of a namespace |
 //! | `whole.rs` | saves all namespaces, and the cluster's store |
 //! | `hooks.rs` | chooses the pods of hooks, and the claims that a failed hook costs |
+//! | `sleepers.rs` | wakes the workloads that hooks need |
 //! | `expiry.rs` | deletes backups |
 //! | `unknown.rs` | finds the claims that are newer than a restored store |
 //! | `care.rs` | checks and prunes a destination each day |
@@ -20,6 +21,7 @@ mod expiry;
 mod hooks;
 mod part;
 mod report;
+mod sleepers;
 mod unknown;
 mod whole;
 
@@ -83,12 +85,23 @@ pub trait Origin: Send + Sync {
     fn permit(&self, namespace: &str) -> Attempt<()>;
     /// Stores the plan's status before the first byte is saved.
     fn begin(&self, status: PlanStatus) -> BoxFuture<'_, Attempt<()>>;
+    /// Wakes the workload of a stand-in, and waits until its pods are ready.
+    fn wake<'a>(&'a self, stand_in: &'a Pod) -> BoxFuture<'a, WakeOutcome>;
     /// Runs a hook in a pod.
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, Attempt<()>>;
     /// Saves claims of one node as of one instant.
     fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>>;
     /// Saves the namespace's objects or the cluster's store, and the manifest. Returns the manifest as it is written.
     fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>>;
+}
+
+/// The result of [`Origin::wake`].
+#[derive(Clone)]
+pub struct WakeOutcome {
+    /// The workload stays awake until this is dropped.
+    pub guard: Arc<dyn Send + Sync>,
+    /// The reason, if some pods are not ready.
+    pub failure: Option<Setback>,
 }
 
 /// The arguments of [`Origin::save_claims`].

@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_http::notes::{self, Violation};
 use minipod_apiserver_storage::error::ApiError;
+use minipod_controllers::users;
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, ObjectMeta, Pod},
@@ -91,7 +92,8 @@ fn check_existing_pods(registry: &Registry, old: &Object, new: &Object) -> Resul
     }
     let (entries, _) = registry.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, &new.meta().name, "", "")?);
     let pods = entries.iter().take(CHECKED_PODS).filter_map(|entry| entry.object.as_pod());
-    let warning = warn_of_existing(enforced, pods);
+    let stand_ins = users::stand_ins(&*registry.cache, &new.meta().name);
+    let warning = warn_of_existing(enforced, pods.chain(&stand_ins));
     notes::add(|notes| notes.warnings.extend(warning));
     if entries.len() > CHECKED_PODS {
         let warning = format!("only {CHECKED_PODS} of {} pods were compared with the new standard", entries.len());

@@ -4,8 +4,10 @@ use std::{sync::Arc, time::Instant};
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_controllers::users;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
@@ -39,6 +41,7 @@ impl WriteChain {
         Box::pin(async move {
             let deleted = self.delete_with_retries(request, key, options).await?;
             minipod_apiserver_auth::lingering::warn(&deleted);
+            self.warn_of_stopped_holder(&deleted);
             self.until_in_effect(request).await;
             if let Some(node) =
                 deleted.object.as_ref().and_then(Object::as_node).filter(|_| deleted.gone && !request.dry_run)
@@ -49,6 +52,18 @@ impl WriteChain {
             }
             Ok(deleted)
         })
+    }
+
+    /// No pod shows that a stopped workload keeps a deleted claim, so the answer says it.
+    fn warn_of_stopped_holder(&self, deleted: &DeleteResponse) {
+        let Some(claim) = deleted.object.as_ref().and_then(Object::as_claim).filter(|_| !deleted.gone) else { return };
+        let Some(holder) = users::stopped_holder(&*self.registry.cache, claim) else { return };
+        let warning = format!(
+            "{holder} is stopped, and cannot wake with the deleted claim {}. The claim and its data stay until you \
+             delete that workload, or scale it to 0",
+            claim.name()
+        );
+        notes::add(|notes| notes.warnings.push(warning));
     }
 
     /// Deletes the object of a cache entry, and no later one of its name. It is no error if the object is gone.

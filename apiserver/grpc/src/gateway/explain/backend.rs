@@ -8,9 +8,9 @@ use std::{
 use minipod_apiserver_ingress::note::{Note, Stage};
 use minipod_controllers::{
     policies::{Connection, End, NamespacePolicies, address_of},
-    sleep::explains_lack_of_pods,
+    sleep::{Wake, decide_wake, explains_lack_of_pods},
 };
-use minipod_proto::{Kind, Resource, policies::NamedPort};
+use minipod_proto::{Kind, Resource, policies::NamedPort, v1::WakeRequest};
 use minipod_routing::{
     NAMESPACE, POD_LABEL,
     route::{Action, Route},
@@ -76,11 +76,11 @@ fn check(facts: &Facts, source: &str, backend: &str, notes: &[&Note], gateways: 
         Some(Row::Backend(Backend { wake: Some(wake), .. })) => {
             let advice = format!("minictl why service/{name} -n {namespace}");
             let wait = format!("a request waits up to {} s for one", wake.timeout_s);
-            return if explains_lack_of_pods(service, facts.view) {
-                steps.passes("endpoints", format!("the Service has no pod, because its workload sleeps: {wait}"))
-            } else {
-                steps.wrong("endpoints", format!("no pod is ready: {wait}, and then gets 503. See: {advice}"))
-            };
+            if !explains_lack_of_pods(service, facts.view) {
+                return steps.wrong("endpoints", format!("no pod is ready: {wait}, and then gets 503. See: {advice}"));
+            }
+            steps.passes("endpoints", format!("the Service has no pod, because its workload sleeps: {wait}"));
+            return policy_of_wake(facts, service, wake.address.port(), gateways, steps);
         }
         Some(Row::Backend(backend)) => backend.endpoints,
         _ => Vec::new(),
@@ -160,10 +160,35 @@ fn policy(facts: &Facts, namespace: &str, endpoints: &[SocketAddr], gateways: &[
     if kept_in.endpoints.is_empty() && kept_out.endpoints.is_empty() {
         return steps.passes("policy", "no NetworkPolicy keeps the gateway from these endpoints");
     }
-    let in_namespace = |name: &str| format!("namespaceSelector: {{matchLabels: {{{NAME_LABEL}: {name}}}}}");
     let to = format!("to: [{{{}}}]", in_namespace(namespace));
     kept_in.tell(facts, &format!("does not let the gateway leave {NAMESPACE} for"), "spec.egress", &to, steps);
+    kept_out.tell(facts, "keeps the gateway from", "spec.ingress", &from_gateway(), steps);
+}
+
+/// A stopped workload has no endpoints, so this makes the decision that a request would meet.
+fn policy_of_wake(facts: &Facts, service: &str, port: u16, gateways: &[Ipv4Addr], steps: &mut Steps) {
+    let is_denied = |gateway: &Ipv4Addr| {
+        let request = WakeRequest {
+            service: service.to_owned(),
+            port: port.into(),
+            client: gateway.to_string(),
+            bridge_address: gateway.to_string(),
+            is_gateway: true,
+            ..WakeRequest::default()
+        };
+        matches!(decide_wake(&request, "", facts.view), Wake::Denied { .. })
+    };
+    if gateways.iter().take(MAX_GATEWAYS).any(is_denied) {
+        let advice = format!("Its NetworkPolicies need this in spec.ingress: {{{}}}", from_gateway());
+        steps.wrong("policy", format!("the gateway may not wake the workload. {advice}"));
+    }
+}
+
+fn in_namespace(name: &str) -> String {
+    format!("namespaceSelector: {{matchLabels: {{{NAME_LABEL}: {name}}}}}")
+}
+
+fn from_gateway() -> String {
     let is_gateway = format!("podSelector: {{matchLabels: {{{}: {}}}}}", POD_LABEL.0, POD_LABEL.1);
-    let from = format!("from: [{{{}, {is_gateway}}}]", in_namespace(NAMESPACE));
-    kept_out.tell(facts, "keeps the gateway from", "spec.ingress", &from, steps);
+    format!("from: [{{{}, {is_gateway}}}]", in_namespace(NAMESPACE))
 }

@@ -1,0 +1,94 @@
+//! Wakes a workload for the hooks of a plan, and keeps it awake.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_apiserver_write::registry::Verdict;
+use minipod_controllers::{View, sleep::kept_awake};
+use minipod_proto::{
+    Kind, Resource,
+    sleep::{CannotWake, DEFAULT_HOLD_S, MAX_WAKE_TIMEOUT_S, Obstacle, State},
+    templates,
+    v1::{Object, Pod},
+};
+use tokio::{task::JoinSet, time::Instant};
+
+use super::{exec::permit_exec, run::Run};
+use crate::{
+    Cluster,
+    protect::WakeOutcome,
+    setback::{Attempt, Setback},
+};
+
+/// A third of the hold, so that the hold outlasts a change of the leading API server.
+const RENEW_EVERY: Duration = Duration::from_secs(DEFAULT_HOLD_S as u64 / 3);
+/// Pause between two looks at the pods.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+pub async fn wake(run: &Run, stand_in: &Pod) -> WakeOutcome {
+    let mut renewal = JoinSet::new();
+    let failure = wake_and_renew(run, stand_in, &mut renewal).await.err();
+    WakeOutcome { guard: Arc::new(renewal), failure }
+}
+
+async fn wake_and_renew(run: &Run, stand_in: &Pod, renewal: &mut JoinSet<()>) -> Attempt<()> {
+    let Some((kind, name)) = templates::workload_of(stand_in) else { return Ok(()) };
+    // Only the pods of a StatefulSet have names that a role can know.
+    permit_exec(run, stand_in.namespace(), if kind == Kind::StatefulSet { stand_in.name() } else { "" })?;
+    let key = format!("{}/{name}", stand_in.namespace());
+    let (cluster, held_key) = (Arc::clone(&run.cluster), key.clone());
+    renewal.spawn(async move {
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            // The next round tries again.
+            let _ = hold(&cluster, kind, &held_key).await;
+        }
+    });
+    hold(&run.cluster, kind, &key).await?;
+    until_ready(run.cluster.cache(), kind, &key).await
+}
+
+async fn hold(cluster: &Cluster, kind: Kind, key: &str) -> Attempt<()> {
+    let now = cluster.registry().now();
+    let change = |workload: &Object| {
+        Ok(kept_awake(workload, "the hook of a backup", DEFAULT_HOLD_S, now).map_or(Verdict::Keep, Verdict::put))
+    };
+    let written = cluster.registry().modify(kind, key, change).await?;
+    Ok(cluster.cache().reach(written.revision).await?)
+}
+
+/// Each pod gets the longest time of a wake, because a StatefulSet starts them one after the other.
+async fn until_ready(view: &(dyn View + Sync), kind: Kind, key: &str) -> Attempt<()> {
+    let (mut fewest, mut since) = (usize::MAX, Instant::now());
+    while let Some(workload) = view.get(kind, key) {
+        let lacking = count_lacking(view, &workload);
+        if lacking == 0 {
+            break;
+        } else if lacking < fewest {
+            (fewest, since) = (lacking, Instant::now());
+        }
+        if let Some(obstacle) = lasting_obstacle(&workload) {
+            return Err(Setback::Retry(obstacle));
+        } else if since.elapsed().as_secs() >= u64::from(MAX_WAKE_TIMEOUT_S) {
+            return Err(Setback::Retry(format!("a pod was not ready within {MAX_WAKE_TIMEOUT_S} s: ask minictl why")));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+/// The number of stand-ins that no ready pod has replaced yet.
+fn count_lacking(view: &dyn View, workload: &Object) -> usize {
+    // Until the controller has seen the wake, a ready pod may be one that it is about to delete.
+    let is_stopped = templates::stopped_state(workload).is_some();
+    let listed = if is_stopped { Vec::new() } else { view.list(Kind::Pod, &workload.meta().namespace) };
+    let ready: Vec<&Pod> =
+        listed.iter().filter_map(|pod| pod.as_pod()).filter(|pod| pod.condition_true("Ready")).collect();
+    templates::stand_ins([workload], &ready).len()
+}
+
+/// The reason of a failed wake, unless its pods may only be slow.
+fn lasting_obstacle(workload: &Object) -> Option<String> {
+    templates::stopped_state(workload).filter(|state| *state == State::WakeFailed)?;
+    let CannotWake { cause, message, .. } = CannotWake::of(&workload.to_json()["status"])?;
+    (cause != Obstacle::NoReadyPod).then_some(message)
+}

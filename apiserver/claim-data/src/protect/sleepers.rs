@@ -1,0 +1,75 @@
+//! Wakes the workloads that hooks need, and keeps them awake. Otherwise a pod could stop between a hook before the
+//! backup and the hook after it.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use minipod_controllers::users;
+use minipod_proto::{
+    Kind, Phase, Resource,
+    selector::LabelSelector,
+    templates,
+    v1::{Object, Pod},
+};
+
+use super::{Setback, WakeOutcome, attempt::Making};
+
+/// The workloads of one namespace that an attempt has woken, by `KIND/NAME`. They may sleep when this is dropped.
+#[derive(Clone, Default)]
+pub(super) struct Sleepers(BTreeMap<String, WakeOutcome>);
+
+/// The part of a hook's pods that belongs to sleeping workloads.
+#[derive(Default)]
+pub(super) struct SleepingPods {
+    /// Whether the hook selects a workload that is still stopped.
+    pub has_stopped: bool,
+    /// The stand-ins that need the hook and have got no pod, each with the reason.
+    pub unwoken: Vec<(Pod, Setback)>,
+}
+
+impl Sleepers {
+    /// Wakes each workload with a selected pod for which `needs_hook` holds. It tries each workload only once.
+    pub async fn wake(
+        &mut self,
+        making: &Making,
+        namespace: &str,
+        selector: &LabelSelector,
+        needs_hook: &(dyn Fn(&Pod) -> bool + Sync),
+    ) -> SleepingPods {
+        let view = making.shelf.view();
+        let is_selected = |pod: &Pod| selector.matches(&pod.meta().labels);
+        let mut wakes = Vec::new();
+        for workload in users::sleepers(view, namespace) {
+            let name = name_of(&workload);
+            let wanted = users::pods_of(&workload, view).into_iter().find(|pod| is_selected(pod) && needs_hook(pod));
+            if let Some(pod) = wanted.filter(|_| !self.0.contains_key(&name)) {
+                wakes.push(async move { (name, making.origin.wake(&pod).await) });
+            }
+        }
+        self.0.extend(join_all(wakes).await);
+
+        let listed = view.select(Kind::Pod, namespace, selector);
+        let running: Vec<&Pod> = listed.iter().filter_map(|pod| pod.as_pod()).filter(|pod| is_running(pod)).collect();
+        let mut found = SleepingPods::default();
+        for workload in users::sleepers(view, namespace) {
+            let name = name_of(&workload);
+            // No pod of a stopped workload is ready, although one may run.
+            let serving = if templates::stopped_state(&workload).is_some() { &[][..] } else { &running[..] };
+            let failure = self.0.get(&name).and_then(|outcome| outcome.failure.clone());
+            let failure = failure.map(|setback| setback.about(&format!("{name} has not woken from its sleep")));
+            for pod in templates::stand_ins([&*workload], serving).into_iter().filter(is_selected) {
+                found.has_stopped = true;
+                found.unwoken.extend(failure.clone().filter(|_| needs_hook(&pod)).map(|setback| (pod, setback)));
+            }
+        }
+        found
+    }
+}
+
+pub(super) fn is_running(pod: &Pod) -> bool {
+    pod.phase() == Phase::Running && !pod.is_terminating()
+}
+
+fn name_of(workload: &Object) -> String {
+    format!("{}/{}", workload.kind_of().map_or("", Kind::name).to_lowercase(), workload.meta().name)
+}

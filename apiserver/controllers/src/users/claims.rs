@@ -1,0 +1,83 @@
+//! Finds the users of claims.
+
+use minipod_proto::{
+    Kind, Resource, claims, templates,
+    v1::{Object, PersistentVolumeClaim as Claim, Pod},
+};
+
+use super::pods::{complete, sleepers};
+use crate::{SharedObject, View};
+
+/// The users of the claims of one namespace: the pods that have not ended, and the stand-ins.
+pub struct ClaimUsers<'a> {
+    view: &'a dyn View,
+    listed: Vec<SharedObject>,
+    /// The users that no call has taken yet.
+    rest: Vec<Pod>,
+    /// The workloads whose stand-ins are not made yet.
+    unread: Vec<SharedObject>,
+}
+
+impl<'a> ClaimUsers<'a> {
+    /// Reads no template yet.
+    #[must_use]
+    pub fn new(view: &'a dyn View, namespace: &str) -> Self {
+        let listed = view.list(Kind::Pod, namespace);
+        let pods = listed.iter().filter_map(|object| object.as_pod());
+        let rest = pods.filter(|pod| !pod.is_terminal() && !claims::of_pod(pod).is_empty()).cloned().collect();
+        ClaimUsers { view, listed, rest, unread: sleepers(view, namespace) }
+    }
+
+    /// The users of a claim, without those that an earlier call has returned.
+    pub fn take(&mut self, claim: &str) -> Vec<Pod> {
+        let likely: Vec<SharedObject> = self.unread.extract_if(.., |workload| may_use(workload, claim)).collect();
+        let real: Vec<&Pod> = self.listed.iter().filter_map(|object| object.as_pod()).collect();
+        self.rest.extend(templates::stand_ins(likely.iter().map(|workload| &**workload), &real));
+        let users = self.rest.extract_if(.., |pod| claims::of_pod(pod).contains(claim));
+        let (stand_ins, mut pods): (Vec<Pod>, Vec<Pod>) = users.partition(|pod| templates::workload_of(pod).is_some());
+        pods.extend(complete(stand_ins, self.view));
+        pods
+    }
+}
+
+/// The pod of each workload whose template names one of these claims of a namespace. Such a workload need not be a
+/// user: it may be scaled down, or wait for its schedule.
+#[must_use]
+pub fn idle_templates(view: &dyn View, claims: &[Claim]) -> Vec<Pod> {
+    let namespace = claims.first().map_or("", Resource::namespace);
+    let workloads = templates::KINDS.into_iter().flat_map(|kind| view.list(kind, namespace));
+    let pod_of = |workload: SharedObject| {
+        let mut likely = claims.iter().filter(|claim| may_use(&workload, claim.name()));
+        likely.find_map(|claim| templates::pod_with_claim(&workload, claim.name()))
+    };
+    workloads.filter(|workload| templates::is_current(workload)).filter_map(pod_of).collect()
+}
+
+/// The stopped workload that keeps a claim after its deletion, as `KIND/NAME`. It does so during a wake too, so that no
+/// visitor ends the wait. A claim without data has nothing to protect.
+#[must_use]
+pub fn stopped_holder(view: &dyn View, claim: &Claim) -> Option<String> {
+    claim.status.as_ref().filter(|status| status.phase == claims::BOUND)?;
+    let holder = sleepers(view, claim.namespace()).into_iter().find(|workload| {
+        may_use(workload, claim.name())
+            && templates::stopped_state(workload).is_some()
+            && templates::pods_of(workload).iter().any(|pod| claims::of_pod(pod).contains(claim.name()))
+    })?;
+    Some(format!("{}/{}", holder.kind_of()?.name().to_lowercase(), holder.meta().name))
+}
+
+/// The only node on which a stand-in can run, because of its template or its data.
+#[must_use]
+pub fn node_of(view: &dyn View, stand_in: &Pod) -> Option<String> {
+    let of_claim = |name: &str| {
+        let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", stand_in.namespace()))?;
+        stored.as_claim().filter(|claim| !claim.is_lost())?.node().map(str::to_owned)
+    };
+    stand_in.node_name().map(str::to_owned).or_else(|| claims::of_pod(stand_in).into_iter().find_map(of_claim))
+}
+
+/// A namespace may have hundreds of workloads, so this search in the stored text comes before their parsing.
+fn may_use(workload: &Object, claim: &str) -> bool {
+    let is_of_set = claim.rsplit_once('-').is_some_and(|(stem, _)| stem.ends_with(&workload.meta().name));
+    is_of_set || workload.as_document().is_some_and(|document| document.content.contains(&format!("\"{claim}\"")))
+}

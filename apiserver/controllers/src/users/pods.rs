@@ -1,0 +1,84 @@
+//! Makes the stand-ins of workloads.
+
+use minipod_proto::{
+    Kind, Resource, sleep, templates,
+    v1::{Object, Pod},
+};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::{
+    SharedObject, View,
+    kinds::{controller_revision::ControllerRevision, stateful_set},
+    owner::{at_most, document},
+    sidecar::Injectors,
+};
+
+#[derive(Deserialize)]
+struct StoredSet {
+    spec: stateful_set::Spec,
+    status: stateful_set::Status,
+}
+
+/// As [`templates::pods_of`], with helpers.
+#[must_use]
+pub fn pods_of(workload: &Object, view: &dyn View) -> Vec<Pod> {
+    complete(templates::pods_of(workload), view)
+}
+
+/// The first of [`pods_of`].
+#[must_use]
+pub fn first_pod_of(workload: &Object, view: &dyn View) -> Option<Pod> {
+    complete(Vec::from_iter(templates::first_pod_of(workload)), view).pop()
+}
+
+/// The workloads that ask for sleep, in any state. The empty namespace stands for all.
+#[must_use]
+pub fn sleepers(view: &dyn View, namespace: &str) -> Vec<SharedObject> {
+    let all = templates::SLEEPING_KINDS.into_iter().flat_map(|kind| view.list(kind, namespace));
+    all.filter(|workload| workload.meta().annotations.contains_key(sleep::AFTER) && templates::is_current(workload))
+        .collect()
+}
+
+/// The pods that the stopped and waking workloads of a namespace lack. The empty namespace stands for all.
+#[must_use]
+pub fn stand_ins(view: &dyn View, namespace: &str) -> Vec<Pod> {
+    let workloads = sleepers(view, namespace);
+    let listed = if workloads.is_empty() { Vec::new() } else { view.list(Kind::Pod, namespace) };
+    let real: Vec<&Pod> = listed.iter().filter_map(|object| object.as_pod()).collect();
+    complete(templates::stand_ins(workloads.iter().map(|workload| &**workload), &real), view)
+}
+
+/// Adds to stand-ins the parts that come from other objects than their workloads.
+pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn View) -> Vec<Pod> {
+    for neighbours in pods.chunk_by_mut(|left, right| left.namespace() == right.namespace()) {
+        for siblings in neighbours.chunk_by_mut(|left, right| left.meta().controller() == right.meta().controller()) {
+            for former in below_partition(&siblings[0], view).unwrap_or_default() {
+                if let Some(pod) = siblings.iter_mut().find(|pod| pod.name() == former.name()) {
+                    *pod = former;
+                }
+            }
+        }
+        let injectors = Injectors::of(view, neighbours[0].namespace());
+        for pod in neighbours {
+            injectors.add_helpers(pod, view);
+        }
+    }
+    pods
+}
+
+/// The pods of a stand-in's StatefulSet that keep the template from before its update.
+fn below_partition(stand_in: &Pod, view: &dyn View) -> Option<Vec<Pod>> {
+    let (kind, name) = templates::workload_of(stand_in).filter(|(kind, _)| *kind == Kind::StatefulSet)?;
+    let key_of = |name: &str| format!("{}/{name}", stand_in.namespace());
+    let set = view.get(kind, &key_of(name))?;
+    let StoredSet { spec, status } = set.as_document()?.read().ok()?;
+    let partition = spec.update_strategy.rolling_update.partition;
+    let stored = view.get(Kind::ControllerRevision, &key_of(&status.current_revision)).filter(|_| partition > 0)?;
+    let template = stored.as_document()?.read::<ControllerRevision>().ok()?.data.spec.template;
+    let mut former = json!(set.as_document()?.fields().ok()?);
+    former["spec"]["template"] = json!({"metadata": template["metadata"], "spec": template["spec"]});
+    let mut pods = templates::pods_of(&document(kind, set.meta().clone(), former));
+    pods.truncate(at_most(partition));
+    Some(pods)
+}
