@@ -58,6 +58,11 @@ impl PodHelper {
         self.container.as_ref().map_or("", |container| &container.name)
     }
 
+    /// The ports that the version declares.
+    pub fn ports(&self) -> &[ContainerPort] {
+        self.container.as_ref().map_or(&[], |container| &container.ports)
+    }
+
     /// The name that a volume has on the node for this version.
     pub fn volume_run_name<'a>(&'a self, volume: &'a str) -> &'a str {
         self.volume_run_names.get(volume).map_or(volume, String::as_str)
@@ -90,6 +95,19 @@ impl PodSpec {
     /// The version that has this name on the node.
     pub fn helper_run_as(&self, run_name: &str) -> Option<&PodHelper> {
         self.helpers.iter().find(|helper| helper.run_name == run_name)
+    }
+}
+
+impl Pod {
+    /// The ports of all containers. A helper has those of its old version for as long as only that one is ready.
+    pub fn serving_ports(&self) -> impl Iterator<Item = &ContainerPort> {
+        let spec = self.spec();
+        let is_ready = move |version: &PodHelper| self.status().of_helper(version).is_some_and(|status| status.ready);
+        spec.all_containers().flat_map(move |container| {
+            let unready = spec.helper(&container.name).filter(|current| !is_ready(current));
+            let old = unready.and_then(|current| spec.helper_from(&current.source, Role::Predecessor));
+            old.filter(|old| is_ready(old)).map_or(&container.ports[..], PodHelper::ports)
+        })
     }
 }
 

@@ -62,9 +62,11 @@ pub struct NamedPort {
 }
 
 impl NamedPort {
-    /// Those of a pod.
+    /// Those of a pod. While a helper changes, a name stands for its number in each version.
     pub fn all_of(spec: &PodSpec) -> Vec<NamedPort> {
-        let declared = spec.all_containers().flat_map(|container| &container.ports);
+        let shown = || spec.all_containers().flat_map(|container| &container.ports);
+        let of_versions = spec.helpers.iter().flat_map(crate::v1::PodHelper::ports);
+        let declared = shown().chain(of_versions.filter(|port| shown().all(|other| other != *port)));
         let named = declared.filter(|port| !port.name.is_empty()).filter_map(|port| {
             let number = u16::try_from(port.container_port).ok()?;
             Some(NamedPort { name: port.name.clone(), protocol: protocol_number(&port.protocol)?, number })
@@ -109,6 +111,7 @@ impl Policy {
 pub struct PolicySet {
     policies: BTreeMap<String, Policy>,
     groups: BTreeMap<u64, Members>,
+    names: BTreeMap<String, u64>,
 }
 
 impl PolicySet {
@@ -131,6 +134,12 @@ impl PolicySet {
             }
             members.extend(group.added);
         }
+        for (name, id) in changes.group_names {
+            match id {
+                0 => self.names.remove(&name),
+                _ => self.names.insert(name, id),
+            };
+        }
         for id in &changes.removed_groups {
             self.groups.remove(id);
         }
@@ -146,6 +155,7 @@ impl PolicySet {
         PolicyChanges {
             policies: self.policies.values().map(|policy| policy.message.clone()).collect(),
             groups: groups.collect(),
+            group_names: self.names.clone(),
             is_complete: true,
             ..PolicyChanges::default()
         }
@@ -165,6 +175,11 @@ impl PolicySet {
     /// The members of a group. An unknown group has none.
     pub fn members(&self, id: u64) -> Members {
         self.groups.get(&id).cloned().unwrap_or_default()
+    }
+
+    /// The members of the groups that have names.
+    pub fn named_groups(&self) -> BTreeMap<String, Members> {
+        self.names.iter().map(|(name, id)| (name.clone(), self.members(*id))).collect()
     }
 
     /// The addresses from `first` to `last` that are in any group.

@@ -187,6 +187,16 @@ impl NodeServices {
         lock(&self.known).as_ref().is_some_and(|known| known.is_endpoint(ip, counts_ending))
     }
 
+    /// Whether a Service still leads to one of these ports of an address, as far as this node knows.
+    #[must_use]
+    pub fn leads_to(&self, ip: &str, ports: &[u32]) -> bool {
+        let known = lock(&self.known);
+        known.iter().flat_map(|known| known.services.values().chain(known.loaded.values())).any(|service| {
+            let found = service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip));
+            found.is_ok_and(|at| service.endpoints[at].ports.iter().any(|port| ports.contains(port)))
+        })
+    }
+
     /// Whether this node can serve the connections to a Service's moving address.
     #[must_use]
     pub fn serves(&self, key: &str, address: &str, node: &str) -> bool {

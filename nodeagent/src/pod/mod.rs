@@ -4,7 +4,7 @@
 //! - [`plan`] decides the next steps of a pod, from its desired and its observed state. Pure.
 //! - [`execute`] performs the steps. [`host`] has the parts of the agent that the steps need.
 //! - [`container`] builds the specs of sandboxes and containers, and [`shim`] sends them to the pod's supervisor.
-//! - [`probe`] checks whether containers work.
+//! - [`probe`] checks whether containers work, and [`helper_watch`] whether they still do with a new helper.
 //! - [`record`] saves the state of a pod on disk, and [`recover`] finds the pods again after a restart of the agent.
 //! - [`stages`] records how long the parts of a pod's start take. Pure.
 //! - [`state`] and [`status`]: the pod as other tasks and as the API server see it.
@@ -14,6 +14,7 @@ pub mod execute;
 pub mod failpoints;
 #[cfg(test)]
 mod handover_tests;
+pub mod helper_watch;
 pub mod host;
 pub mod images;
 pub mod named_images;

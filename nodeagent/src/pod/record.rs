@@ -15,6 +15,7 @@ use minipod_proto::v1::{PinnedImage, Pod};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
+use crate::pod::helper_watch::Watches;
 use crate::pod::plan::backoff::Backoff;
 use crate::pod::plan::model::{
     Ended, Health, ObservedContainer, ObservedHelper, ObservedPod, PendingKill, Resources, Run, RunState, Terminal,
@@ -54,6 +55,9 @@ pub struct Record {
     pub containers: BTreeMap<String, Box<ContainerRecord>>,
     /// The stages of the pod's first start.
     pub stages: Stages,
+    /// How the pod fares with new versions of helpers.
+    #[serde(skip_serializing_if = "Watches::is_empty")]
+    pub watches: Watches,
 }
 
 /// A container's runs.

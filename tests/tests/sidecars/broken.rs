@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use minipod_client::{ChangeKind, Query};
 use minipod_proto::sidecars::{Handover, Phase};
-use minipod_proto::v1::Pod;
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, text};
 use minipod_tests::registry::Registry;
@@ -68,7 +66,7 @@ async fn goes_back(cluster: &Cluster, registry: &Registry, fault: &Fault, handov
     let sidecar = team.add_sidecar(&format!("handover: {handover:?}, rollout: {{steps: [1, 100%]}}")).await;
     join_all(["a", "b"].map(|pod| team.add_pod(pod, "", ""))).await;
     let before = team.until_ready().await;
-    let start = team.client.list::<Pod>(&Query::namespace(&name)).await.expect("a list").revision;
+    let start = team.store_revision().await;
 
     sidecar.change(&fault.change.replace("REGISTRY", &registry.host)).await;
     let status = sidecar.until_ended(Phase::RolledBack).await;
@@ -80,7 +78,9 @@ async fn goes_back(cluster: &Cluster, registry: &Registry, fault: &Fault, handov
     let mut replaced = team.assert_runs(&before, &["v1"; 2]).await.helpers();
     replaced.retain(|helper| !before.helpers().contains(helper));
     assert!(replaced.len() <= usize::from(fault.ends_old_with.contains(&handover)), "{name}: {replaced:?}");
-    let reached = pods_that_had_revision_2(&team, start).await;
+    let mut changes = team.changes_since(start).await;
+    changes.retain(|pod| pod.spec().helpers.iter().any(|helper| helper.revision == 2));
+    let reached: BTreeSet<&str> = changes.iter().map(|pod| pod.name()).collect();
     assert!(reached.len() <= 1, "{name}: the release went beyond its first step: {reached:?}");
 
     let why = cluster.minictl(&["why", "-n", &name, "sidecar/tool"]);
@@ -89,23 +89,6 @@ async fn goes_back(cluster: &Cluster, registry: &Registry, fault: &Fault, handov
     let failure = &status.find(2).expect("the revision").failure;
     for said in [&status.message, failure, &text(&why.stdout), &text(&progress.stderr)] {
         assert!(said.contains(fault.cause), "{name}: want {:?} in: {said}", fault.cause);
-    }
-}
-
-/// Reads all changes of the pods since the store's revision `start`.
-async fn pods_that_had_revision_2(team: &Team, start: i64) -> BTreeSet<String> {
-    team.patch(Kind::Pod, "a", "metadata: {labels: {last: change}}").await;
-    let mut watch = team.client.watch::<Pod>(&Query::namespace(&team.namespace), start).await.expect("a watch");
-    let mut names = BTreeSet::new();
-    loop {
-        let change = watch.next().await.expect("a change").expect("no end");
-        let ChangeKind::Modified(pod) = change.kind else { continue };
-        if pod.spec().helpers.iter().any(|helper| helper.revision == 2) {
-            names.insert(pod.name().to_owned());
-        }
-        if pod.meta().labels.contains_key("last") {
-            return names;
-        }
     }
 }
 

@@ -12,7 +12,7 @@ use super::team::{APP, SidecarRef, Team};
 
 const PODS: usize = 200;
 const NODES: [&str; 2] = ["a", "b"];
-const STEPS: &str = "rollout: {steps: [1, 10%, 100%]}";
+const STEPS: &str = "rollout: {steps: [1, 10%, 100%], maxUnavailable: 100%}";
 /// The number of new helpers before the first step and after each step.
 const UPDATED: [usize; 4] = [0, 1, 20, PODS];
 
@@ -77,7 +77,7 @@ async fn release_with_crashes(cluster: &mut Cluster, team: &Team, sidecar: &Side
         sidecar.until("the step's end", |it| it.step_done_at.is_some() || it.phase != Phase::Progressing).await;
         assert_eq!(Processes::of(&pods).count(version), UPDATED[step], "after step {step}");
     }
-    sidecar.until_ended(Phase::Complete).await;
+    sidecar.release("rollout: {pauseSeconds: 0}").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,6 +11,7 @@ use minipod_tests::cluster::{Cluster, text};
 use minipod_tests::plane::http_get;
 use minipod_tests::{kernel, wait};
 
+use super::serving;
 use super::team::Team;
 
 /// Appends to `seen` until it has the line.
@@ -144,7 +145,11 @@ async fn the_cgroup_of_the_pod_follows_the_helper(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_node_changes_all_that_belongs_to_the_helper() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
+    let visitor = serving::visitor(&cluster).await;
     tokio::join!(
+        serving::a_named_port_gets_another_number_and_no_request_fails(&cluster, &visitor),
+        serving::a_frozen_pod_stays_thawed_for_a_slow_helper(&cluster),
+        serving::a_client_waits_for_the_app_behind_the_proxy(&cluster, &visitor),
         logs_go_on(&cluster, "Restart"),
         logs_go_on(&cluster, "Overlap"),
         files_and_the_token_follow_the_revision(&cluster),

@@ -4,10 +4,12 @@
 
 mod broken;
 mod fleet;
+mod harm;
 mod images;
 mod in_place;
 mod processes;
 mod selection;
+mod serving;
 mod team;
 
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! Writes and reads the pods and Sidecars of one namespace.
 
-use minipod_client::{Client, DeleteOptions, ExecOutput, Query};
+use minipod_client::{ChangeKind, Client, DeleteOptions, ExecOutput, Query};
 use minipod_proto::sidecars::{Phase, Sidecar, Status};
 use minipod_proto::v1::{ExecStart, Object, Pod};
 use minipod_proto::{Kind, Resource, manifest};
@@ -12,6 +12,16 @@ use super::processes::Processes;
 
 /// The fields of an app's container, except for its command.
 pub const APP: &str = "name: app, image: minipod.local/busybox, imagePullPolicy: Never";
+
+/// The script of a web server that only its own pod reaches.
+pub const SERVER: &str = "echo app >/tmp/index.html; httpd -f -p 127.0.0.1:8080 -h /tmp";
+/// The script of a proxy for that server.
+pub const PROXY: &str = "nc -ll -p 8000 -e nc 127.0.0.1 8080";
+
+/// The field `command` for a script whose last command runs until SIGTERM.
+pub fn script(text: &str) -> String {
+    format!("command: [sh, -c, 'trap exit TERM; {text} & wait']")
+}
 
 /// The spec that the tests change with merge patches. The argument is the helper's version.
 const SPEC: &str = "
@@ -77,6 +87,33 @@ impl Team {
     pub async fn add_pod(&self, name: &str, pod_fields: &str, app_fields: &str) {
         let app = format!("{{{APP}, command: [sh, -c, 'trap exit TERM; sleep infinity & wait'], {app_fields}}}");
         self.add(Kind::Pod, name, &format!("spec: {{containers: [{app}], {pod_fields}}}")).await;
+    }
+
+    /// Creates the Deployment `web`, and waits until its pods are ready.
+    pub async fn add_deployment(&self, replicas: usize, pod_fields: &str, app_fields: &str) {
+        let pod = format!("{{containers: [{{{APP}, {app_fields}}}], {pod_fields}}}");
+        let template = format!("template: {{metadata: {{labels: {{app: web}}}}, spec: {pod}}}");
+        let spec = format!("spec: {{replicas: {replicas}, selector: {{matchLabels: {{app: web}}}}, {template}}}");
+        self.add(Kind::Deployment, "web", &spec).await;
+        wait::until("the pods", async || (self.pods().await.len() == replicas).then_some(()).ok_or("too few")).await;
+        self.until_ready().await;
+    }
+
+    pub async fn store_revision(&self) -> i64 {
+        self.client.list::<Pod>(&Query::namespace(&self.namespace)).await.expect("a list").revision
+    }
+
+    /// The pod after each change since the store's revision `start`.
+    pub async fn changes_since(&self, start: i64) -> Vec<Pod> {
+        self.patch(Kind::Pod, self.pods().await[0].name(), "metadata: {labels: {last: change}}").await;
+        let mut watch = self.client.watch::<Pod>(&Query::namespace(&self.namespace), start).await.expect("a watch");
+        let mut pods: Vec<Pod> = Vec::new();
+        while pods.last().is_none_or(|pod| !pod.meta().labels.contains_key("last")) {
+            if let ChangeKind::Modified(pod) = watch.next().await.expect("a change").expect("no end").kind {
+                pods.push(pod);
+            }
+        }
+        pods
     }
 
     /// Creates the Sidecar `tool`.

@@ -14,7 +14,7 @@ pub(crate) mod triggers;
 use std::collections::BTreeMap;
 
 use minipod_kube_schema::rules::pod_selector;
-use minipod_proto::{Kind, Resource, v1::Pod};
+use minipod_proto::{Kind, Resource, sleep_ignore::ServiceSleep, v1::Pod};
 use serde_json::{Map, json};
 pub(crate) use slices::SERVICE_NAME;
 
@@ -26,7 +26,7 @@ use crate::{
     },
     owner::Owner,
     pods,
-    sleep::Stopping,
+    sleep::{self, Stopping, ignored},
     workload::Workload,
 };
 
@@ -71,7 +71,9 @@ pub(crate) fn plan(key: &str, context: &Context) -> Plan {
     match selector.filter(|selector| !selector.is_everything() && has_endpoints) {
         Some(selector) => {
             let mut groups = Groups::new();
-            let stopping = Stopping::behind(&service, context.view);
+            let sleepers = sleep::workloads_of(&service, context.view);
+            let ignored = ignored::common_to(&sleepers, &service, context.view);
+            let stopping = Stopping::among(sleepers);
             let selected = context.view.select(Kind::Pod, &service.meta().namespace, &selector);
             for (_, pod) in
                 pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && !pod.status().pod_ip.is_empty())
@@ -81,7 +83,8 @@ pub(crate) fn plan(key: &str, context: &Context) -> Plan {
             }
             legacy::write(&service, stored.as_ref(), &groups, &mut plan);
             let wake_timeout_s = stopping.iter().map(|it| it.settings.wake_timeout_s).max();
-            slices::write(&service, &service, groups, wake_timeout_s, context, &mut plan);
+            let ignored = ignored.map(|it| ServiceSleep { is_asleep: ignored::is_asleep(&stopping, &selected), ..it });
+            slices::write(&service, &service, groups, wake_timeout_s, ignored, context, &mut plan);
             if let Some(stored) = &stored {
                 slices::delete(stored, context, &mut plan);
             }
@@ -90,7 +93,7 @@ pub(crate) fn plan(key: &str, context: &Context) -> Plan {
             slices::delete(&service, context, &mut plan);
             let Some(stored) = stored.filter(|stored| !stored.is_deleted()) else { return plan };
             match legacy::read(&stored).filter(|_| has_endpoints) {
-                Some(groups) => slices::write(&service, &stored, groups, None, context, &mut plan),
+                Some(groups) => slices::write(&service, &stored, groups, None, None, context, &mut plan),
                 None => slices::delete(&stored, context, &mut plan),
             }
         }
@@ -103,7 +106,7 @@ pub(crate) fn resolve(port: &ServicePort, pod: &Pod) -> Option<EndpointPort> {
     let number = match &port.target_port {
         TargetPort::Number(number) => *number,
         TargetPort::Name(name) => {
-            let mut declared = pod.spec().all_containers().flat_map(|container| &container.ports);
+            let mut declared = pod.serving_ports();
             declared.find(|one| one.name == *name && one.protocol == port.protocol())?.container_port.into()
         }
         TargetPort::Unset => return None,

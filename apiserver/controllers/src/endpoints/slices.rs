@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use minipod_proto::{
     Kind,
     sleep::{WAKE_TIMEOUT, wake_timeout_of},
+    sleep_ignore::{OF_SLICE, ServiceSleep},
     v1::ObjectMeta,
 };
 use serde_json::json;
@@ -65,12 +66,14 @@ impl Slice {
 }
 
 /// Makes the slices of `owner` have exactly these endpoints. The owner is the Service, or its Endpoints object.
-/// `wake_timeout_s` tells nodes and gateways to hold connections while there is no endpoint.
+/// `wake_timeout_s` tells nodes and gateways to hold connections while there is no endpoint. `ignored` tells gateways
+/// which requests are no use.
 pub(super) fn write(
     service: &StoredService,
     owner: &Owner,
     groups: Groups,
     wake_timeout_s: Option<u32>,
+    ignored: Option<ServiceSleep>,
     context: &Context,
     plan: &mut Plan,
 ) {
@@ -102,14 +105,20 @@ pub(super) fn write(
     let mut labels = labels(service);
     labels.extend([(SERVICE_NAME.into(), service.name().into()), (MANAGED_BY.into(), manager(owner).into())]);
     let waits = Change::Annotate(WAKE_TIMEOUT, wake_timeout_s.map(|seconds| format!("{seconds}s")));
+    let ignored = ignored.map(|ignored| json!(ignored).to_string());
     for Slice { stored, ports, endpoints } in wanted {
         let content = json!(EndpointSlice { address_type: AddressType::IPv4, ports, endpoints });
         let labels = labels.clone();
         let slice_of = |mut meta: ObjectMeta, content| {
             waits.apply(&mut meta);
+            Change::Annotate(OF_SLICE, ignored.clone()).apply(&mut meta);
             document(Kind::EndpointSlice, meta, content)
         };
-        let has_meta = |meta: &ObjectMeta| meta.labels == labels && wake_timeout_of(meta) == wake_timeout_s;
+        let has_meta = |meta: &ObjectMeta| {
+            meta.labels == labels
+                && wake_timeout_of(meta) == wake_timeout_s
+                && meta.annotations.get(OF_SLICE) == ignored.as_ref()
+        };
         match stored.or_else(|| unused.pop()) {
             Some(slice) if has_meta(slice.meta()) && is_same(&slice.json, &content) => {}
             Some(slice) => {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use minipod_proto::{
-    Kind,
-    v1::{ObjectMeta, Time},
+    Kind, helpers,
+    policies::NamedPort,
+    v1::{ObjectMeta, Pod, PodHelperStatus, Time},
 };
 use serde_json::json;
 
@@ -45,4 +46,21 @@ fn a_mirrored_slice_keeps_the_fields_of_its_endpoints() {
     assert_eq!(slice["ports"], ports);
     let endpoint = json!({"addresses": ["192.0.2.1"], "conditions": {"ready": false}, "targetRef": target});
     assert_eq!(slice["endpoints"], json!([endpoint]));
+}
+
+#[test]
+fn a_named_port_of_a_helper_leads_to_the_version_that_serves() {
+    let version = |role: &str, port: u16| {
+        let container = json!({"name": "h", "ports": [{"name": "proxy", "containerPort": port, "protocol": "TCP"}]});
+        serde_json::from_value(json!({"runName": role, "role": role, "container": container})).expect("a version")
+    };
+    let mut pod = Pod::default();
+    helpers::edit(&mut pod, |list| *list = vec![version("Predecessor", 8000), version("Current", 8001)]);
+    assert_eq!(NamedPort::all_of(pod.spec()).len(), 2, "a policy lets both pass");
+    let port = serde_json::from_value(json!({"port": 80, "targetPort": "proxy"})).expect("a port");
+    for (ready, wanted) in [("Predecessor", 8000), ("Predecessor Current", 8001), ("Current", 8001), ("", 8001)] {
+        let report = |name: &str| PodHelperStatus { run_name: name.into(), ready: true, ..PodHelperStatus::default() };
+        pod.status_mut().helpers = ready.split(' ').map(report).collect();
+        assert_eq!(super::resolve(&port, &pod).map(|found| found.port), Some(wanted), "{ready}");
+    }
 }

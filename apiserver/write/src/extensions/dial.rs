@@ -199,7 +199,7 @@ impl Extensions {
         port: &'a str,
     ) -> BoxFuture<'a, Result<PodConnection, ApiError>> {
         Box::pin(async move {
-            let mut ports = pod.spec().all_containers().flat_map(|container| &container.ports);
+            let mut ports = pod.serving_ports();
             let declared = ports
                 .find(|one| port.is_empty() || one.name == port)
                 .and_then(|one| u16::try_from(one.container_port).ok());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::net::Ipv4Addr;
 
-use minipod_proto::policies::{NamedPort, PolicySet};
+use minipod_proto::policies::{Members, NamedPort, PolicySet};
 use minipod_proto::v1::{NetworkRules, Pod, PodPolicy};
 
 use super::PolicyPlan;
@@ -123,12 +123,14 @@ impl KnownPolicies {
         let Some(meta) = &pod.metadata else { return false };
         let known = self.pods.entry(meta.uid.clone()).or_default();
         known.is_gone = false;
-        if known.namespace == meta.namespace && known.labels == meta.labels {
+        // The ports change with the pod's helpers.
+        let ports = NamedPort::all_of(pod.spec());
+        if known.namespace == meta.namespace && known.labels == meta.labels && known.ports == ports {
             return false;
         }
         known.namespace.clone_from(&meta.namespace);
         known.labels.clone_from(&meta.labels);
-        known.ports = NamedPort::all_of(pod.spec());
+        known.ports = ports;
         known.address.is_some()
     }
 
@@ -174,6 +176,12 @@ impl KnownPolicies {
     #[must_use]
     pub fn peers_in(&self, range: Cidr) -> BTreeSet<Ipv4Addr> {
         self.selecting.listed_between(range.base, range.last())
+    }
+
+    /// The members of the groups that have names.
+    #[must_use]
+    pub fn named_groups(&self) -> BTreeMap<String, Members> {
+        self.selecting.named_groups()
     }
 
     /// The rules for a node whose pods have this range.

@@ -49,17 +49,23 @@ fn ports_of(container: &Container) -> Vec<u16> {
     if let Some(port) = probes.find_map(|probe| port_of(container, probe)) {
         return vec![port];
     }
+    declared_ports(container)
+}
+
+/// The container's TCP ports.
+pub(crate) fn declared_ports(container: &Container) -> Vec<u16> {
     let declared = container.ports.iter().filter(|port| matches!(port.protocol.as_str(), "" | "TCP"));
     declared.filter_map(|port| u16::try_from(port.container_port).ok()).collect()
 }
 
-/// Whether one of these processes, which share a network, listens on one of the ports.
-fn has_listener(pids: &[u32], ports: &[u16]) -> bool {
+/// Whether one of these processes, which share a network, listens on one of the ports. Without ports, any counts.
+pub(crate) fn has_listener(pids: &[u32], ports: &[u16]) -> bool {
     let Some(first) = pids.first() else { return false };
     let tables = ["tcp", "tcp6"].into_iter().filter_map(|table| File::open(format!("/proc/{first}/net/{table}")).ok());
     // The kernel lists the listeners first. The connections after them may be tens of thousands.
     let listeners = tables.flat_map(|table| BufReader::new(table).lines().skip(1).map_while(|it| listener(&it.ok()?)));
-    let sockets: Vec<PathBuf> = listeners.filter(|(port, _)| ports.contains(port)).map(|(_, link)| link).collect();
+    let sockets: Vec<PathBuf> =
+        listeners.filter(|(port, _)| ports.is_empty() || ports.contains(port)).map(|(_, link)| link).collect();
     let mut open = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok()).flatten().flatten();
     open.any(|file| fs::read_link(file.path()).is_ok_and(|target| sockets.contains(&target)))
 }

@@ -10,7 +10,7 @@ mod external_volumes;
 mod helpers;
 mod hooks;
 mod image;
-mod listener;
+pub(super) mod listener;
 mod sandbox;
 mod threads;
 

@@ -82,6 +82,32 @@ impl<'a> Version<'a> {
         self.is_serving() && self.state().is_ready(self.container.gates) && !self.awaits_listener()
     }
 
+    /// Whether the change to this version has begun to start or end a process.
+    #[must_use]
+    pub fn has_begun(self) -> bool {
+        self.is_live() || self.state().run.is_some() || self.siblings().any(|it| it.state().pending_kill.is_some())
+    }
+
+    /// Whether the version is ready, and all others have ended.
+    #[must_use]
+    pub fn serves_alone(self) -> bool {
+        self.is_ready() && self.siblings().filter(|version| version.is_live()).count() == 1
+    }
+
+    /// Whether the version is a predecessor that works beside the current version.
+    #[must_use]
+    pub fn serves_beside_successor(self) -> bool {
+        self.helper.role == Role::Predecessor
+            && self.is_ready()
+            && self.sibling(Role::Current).is_some_and(Self::is_ready)
+    }
+
+    /// Whether the version has become what its role says.
+    #[must_use]
+    pub fn is_settled(self) -> bool {
+        if self.helper.role == Role::Current { self.is_ready() } else { self.is_gone() }
+    }
+
     /// Whether the pod's cgroup has to grow for this version. Otherwise the version could take the app's memory.
     pub(super) fn awaits_room(self) -> bool {
         let Some(applied) = self.observed.pod_applied.filter(|_| self.state().run.is_none()) else { return false };

@@ -453,7 +453,7 @@ fn phase_from_counts(counts: &StateCounts, apps_have_started: bool, is_terminal:
 }
 
 /// Whether an app has run in the present sandbox. In a new sandbox the whole init list runs again before any app.
-fn apps_ran(spec: &PodSpecView, observed: &ObservedPod) -> bool {
+pub(crate) fn apps_ran(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     spec.containers.iter().filter(|container| container.kind == Kind::App).any(|container| {
         observed.container(&container.name).run.as_ref().is_some_and(|run| !is_of_earlier_sandbox(run, observed))
     })

@@ -86,6 +86,10 @@ struct ProbeState {
     extra_ms: u64,
     /// Whether the probe in flight is an extra one.
     is_extra: bool,
+    /// When the probe has last begun, or else the run.
+    last_ms: u64,
+    /// Whether the probe's initial delay is not over.
+    is_early: bool,
 }
 
 /// The probes of one run of a container.
@@ -97,6 +101,7 @@ pub struct Probes {
     startup_passed: bool,
     started_ms: u64,
     is_hurried: bool,
+    is_watched: bool,
 }
 
 /// The state of the run that decides which probes may run.
@@ -109,6 +114,19 @@ pub struct Gate {
 }
 
 const KINDS: [Kind; 3] = [Kind::Startup, Kind::Liveness, Kind::Readiness];
+
+/// The longest pause of a probe for which a release waits.
+pub const WATCHED_PERIOD_MS: u64 = 10_000;
+
+/// How often in a row a probe must fail to have an effect.
+#[must_use]
+pub fn failure_threshold(probe: &Probe) -> u32 {
+    positive_or(probe.failure_threshold, 3)
+}
+
+fn positive_or(value: i32, default: u32) -> u32 {
+    u32::try_from(value).ok().filter(|value| *value > 0).unwrap_or(default)
+}
 
 /// The pause between two looks at a pod for which clients wait. It adds at most an eighth to their wait, and a slow
 /// start gets few looks.
@@ -127,13 +145,37 @@ impl Probes {
             .filter_map(|kind| kind.of(container).map(|probe| ProbeState::new(kind, probe, started_ms)))
             .collect();
         let startup_passed = startup_passed || container.startup_probe.is_none();
-        (!probes.is_empty()).then_some(Self { attempt, probes, startup_passed, started_ms, is_hurried: false })
+        (!probes.is_empty()).then_some(Self {
+            attempt,
+            probes,
+            startup_passed,
+            started_ms,
+            is_hurried: false,
+            is_watched: false,
+        })
     }
 
     /// Sets whether clients wait for the pod. Then the probes that make it ready also run between their regular times.
     /// Only the success of such an *extra* probe counts, so a slow container is not killed sooner.
     pub fn hurry(&mut self, is_hurried: bool) {
         self.is_hurried = is_hurried;
+    }
+
+    /// Sets whether a release waits for these probes. Then extra probes fill pauses above [`WATCHED_PERIOD_MS`].
+    pub fn watch(&mut self, is_watched: bool) {
+        self.is_watched = is_watched;
+    }
+
+    /// Whether the newest outcome of a probe is a failure.
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        self.probes.iter().any(|probe| matches!(probe.streak, Some((false, _))))
+    }
+
+    /// Whether the initial delay of this probe is not over.
+    #[must_use]
+    pub fn is_early(&self, kind: Kind) -> bool {
+        self.probes.iter().any(|probe| probe.kind == kind && probe.is_early)
     }
 
     /// Whether the probe of this kind that is in flight is an extra one.
@@ -148,11 +190,13 @@ impl Probes {
         let startup_passed = self.startup_passed;
         let mut due = Vec::new();
         for probe in &mut self.probes {
-            if probe.may_run(startup_passed, gate) && probe.due_ms(self.is_hurried) <= now_ms {
+            if probe.may_run(startup_passed, gate) && probe.due_ms(self.is_hurried, self.is_watched) <= now_ms {
                 probe.in_flight = true;
                 probe.is_extra = now_ms < probe.next_ms;
                 probe.extra_ms = now_ms + hurried_pause_ms(now_ms.saturating_sub(self.started_ms));
+                probe.last_ms = now_ms;
                 if !probe.is_extra {
+                    probe.is_early = false;
                     probe.next_ms = now_ms + probe.period_ms;
                 }
                 due.push(probe.kind);
@@ -165,7 +209,7 @@ impl Probes {
     #[must_use]
     pub fn wake_at_ms(&self, gate: Gate) -> Option<u64> {
         let waiting = self.probes.iter().filter(|probe| probe.may_run(self.startup_passed, gate));
-        waiting.map(|probe| probe.due_ms(self.is_hurried)).min()
+        waiting.map(|probe| probe.due_ms(self.is_hurried, self.is_watched)).min()
     }
 
     /// Ends a probe whose outcome says nothing about the container.
@@ -216,13 +260,11 @@ impl Probes {
 
 impl ProbeState {
     fn new(kind: Kind, probe: &Probe, started_ms: u64) -> Self {
-        let positive_or =
-            |value: i32, default: u32| u32::try_from(value).ok().filter(|value| *value > 0).unwrap_or(default);
         let delay_ms = u64::from(positive_or(probe.initial_delay_seconds, 0)) * 1000;
         Self {
             kind,
             period_ms: u64::from(positive_or(probe.period_seconds, 10)) * 1000,
-            thresholds: (positive_or(probe.success_threshold, 1), positive_or(probe.failure_threshold, 3)),
+            thresholds: (positive_or(probe.success_threshold, 1), failure_threshold(probe)),
             grace_ms: probe.termination_grace_period_seconds.map(crate::manifest::grace_ms),
             next_ms: started_ms + delay_ms,
             in_flight: false,
@@ -231,13 +273,17 @@ impl ProbeState {
             is_done: false,
             extra_ms: started_ms,
             is_extra: false,
+            last_ms: started_ms,
+            is_early: true,
         }
     }
 
-    fn due_ms(&self, is_hurried: bool) -> u64 {
+    fn due_ms(&self, is_hurried: bool, is_watched: bool) -> u64 {
         let has_passed = self.streak.is_some_and(|(is_success, count)| is_success && count >= self.thresholds.0);
         if is_hurried && self.kind != Kind::Liveness && !has_passed {
             self.next_ms.min(self.extra_ms)
+        } else if is_watched {
+            self.next_ms.min(self.last_ms + WATCHED_PERIOD_MS)
         } else {
             self.next_ms
         }

@@ -22,11 +22,11 @@ const DRAIN_MS: u64 = 2_000;
 /// The longest drain time. The drain time grows up to this if the cluster is slow to remove the endpoint.
 const LONGEST_DRAIN_MS: u64 = 15_000;
 /// How often a draining pod looks whether it is still an endpoint.
-const DRAIN_CHECK_MS: u64 = 500;
+pub(super) const DRAIN_CHECK_MS: u64 = 500;
 
 /// The drain time of a pod that is still an endpoint of its own node after `passed_ms`. The slower this node is, the
 /// further the others can be behind it. So they get the same time once more.
-fn drain_ms(passed_ms: u64, grace_ms: u64) -> u64 {
+pub(super) fn drain_ms(passed_ms: u64, grace_ms: u64) -> u64 {
     (passed_ms + passed_ms.max(DRAIN_MS)).min(LONGEST_DRAIN_MS).min(grace_ms / 2)
 }
 

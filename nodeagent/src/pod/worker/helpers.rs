@@ -1,39 +1,68 @@
 //! Keeps the worker's facts about the versions of helpers. [`crate::pod::plan::handover`] decides about them.
 
+use minipod_proto::helpers::Role;
+use minipod_proto::v1::PodSpec;
+
 use super::Worker;
+use super::desired::{DRAIN_CHECK_MS, drain_ms};
 use crate::api::events::Severity;
-use crate::clock::boot_ms;
+use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::helpers::volumes_of;
 use crate::pod::execute::PreparedHelper;
+use crate::pod::helper_watch::Moment;
 use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{Ended, ObservedContainer, ObservedHelper, PendingKill, REPLACED};
 
 /// The longest text of a program that goes into the status of a helper.
 const MAX_QUOTE_BYTES: usize = 300;
 
-fn quote(text: &str) -> &str {
+pub(super) fn quote(text: &str) -> &str {
     text[..text.floor_char_boundary(MAX_QUOTE_BYTES)].trim_end()
+}
+
+/// How a run has ended, if that was its own fault.
+pub(super) fn crash_of(observed: &ObservedContainer, ended: &Ended) -> Option<String> {
+    let Ended { exit_code, reason, message, .. } = ended;
+    let probe_failure = observed.helper.as_ref().map_or("", |helper| &helper.probe_failure);
+    let crash = match (&observed.pending_kill, reason.as_str()) {
+        (Some(kill), _) if kill.why == REPLACED => return None,
+        (Some(_), _) => format!("it has failed a probe or its postStart hook. {probe_failure}"),
+        // Something else has killed it, such as the end of the sandbox.
+        (None, "Error") if ended.signal == libc::SIGKILL => return None,
+        (None, "Error" | "Completed" | "OOMKilled" | "StartError") => {
+            format!("exit code {exit_code} ({reason}) {}", quote(message))
+        }
+        (None, _) => return None,
+    };
+    Some(crash.trim_end_matches([' ', '.']).to_owned())
 }
 
 /// Notes why the run of a helper has ended. Returns whether it has made way for another version.
 pub(super) fn note_end(observed: &mut ObservedContainer, ended: &mut Ended) -> bool {
-    let Some(helper) = &mut observed.helper else { return false };
-    let Ended { exit_code, reason, message, .. } = &*ended;
-    match (&observed.pending_kill, reason.as_str()) {
-        (Some(kill), _) if kill.why == REPLACED => {
-            REPLACED.clone_into(&mut ended.reason);
-            return true;
-        }
-        (Some(_), _) => helper.crash = format!("it has failed a probe or its postStart hook. {}", helper.probe_failure),
-        // Something else has killed it, such as the end of the sandbox.
-        (None, "Error") if ended.signal == libc::SIGKILL => {}
-        (None, "Error" | "Completed" | "OOMKilled" | "StartError") => {
-            helper.crash = format!("exit code {exit_code} ({reason}) {}", quote(message));
-        }
-        (None, _) => {}
+    if let (Some(crash), Some(helper)) = (crash_of(observed, ended), &mut observed.helper) {
+        helper.crash = crash;
     }
-    helper.crash.truncate(helper.crash.trim_end().len());
-    false
+    let is_replaced = observed.pending_kill.as_ref().is_some_and(|kill| kill.why == REPLACED);
+    if is_replaced {
+        REPLACED.clone_into(&mut ended.reason);
+    }
+    is_replaced
+}
+
+/// The wait of an old version whose named port has another number in the new one. Nodes learn that number only after
+/// the new version is ready.
+pub(super) struct Drain {
+    run_name: String,
+    since_ms: u64,
+    length_ms: u64,
+}
+
+/// The numbers of a version's named ports that the current version does not have.
+fn moved_ports(spec: &PodSpec, run_name: &str) -> Vec<u32> {
+    let Some(old) = spec.helper_run_as(run_name) else { return Vec::new() };
+    let Some(new) = spec.helper_from(&old.source, Role::Current) else { return Vec::new() };
+    let named = old.ports().iter().filter(|port| !port.name.is_empty()).map(|port| port.container_port);
+    named.filter(|number| new.ports().iter().all(|it| it.container_port != *number)).map(i32::unsigned_abs).collect()
 }
 
 impl Worker {
@@ -55,9 +84,44 @@ impl Worker {
         }
     }
 
+    /// Ends old versions and watches new ones. Returns when this is due again.
+    pub(super) fn follow_helpers(&mut self, now_ms: u64) -> Option<u64> {
+        if self.is_stopping() {
+            return None;
+        }
+        self.follow_drains(now_ms);
+        self.end_relieved_helpers(now_ms);
+        let Self { pod, spec, observed, probes, record, .. } = self;
+        let moment = Moment { pod, spec, observed, probes: &probes.containers, now_ms, now_wall_ms: wall_ms() };
+        if record.watches.follow(moment) {
+            self.save();
+        }
+        self.drains.first().map(|_| now_ms + DRAIN_CHECK_MS).into_iter().chain(self.record.watches.end_ms()).min()
+    }
+
+    fn follow_drains(&mut self, now_ms: u64) {
+        let known = std::mem::take(&mut self.drains);
+        for old in Version::all(&self.spec, &self.observed).filter(|it| it.serves_beside_successor()) {
+            let run_name = old.container.name.clone();
+            let ports = moved_ports(self.pod.spec(), &run_name);
+            if ports.is_empty() {
+                continue;
+            }
+            let known = known.iter().find(|drain| drain.run_name == run_name);
+            let since_ms = known.map_or(now_ms, |drain| drain.since_ms);
+            let length_ms = match known {
+                Some(drain) if !self.host.services.leads_to(&self.address(), &ports) => drain.length_ms,
+                _ => drain_ms(now_ms - since_ms, u64::MAX),
+            };
+            self.drains.push(Drain { run_name, since_ms, length_ms });
+        }
+    }
+
     /// Ends the versions that are no longer needed.
-    pub(super) fn end_relieved_helpers(&mut self) {
-        let versions = Version::all(&self.spec, &self.observed);
+    fn end_relieved_helpers(&mut self, now_ms: u64) {
+        let drains =
+            |name: &str| self.drains.iter().any(|it| it.run_name == name && now_ms < it.since_ms + it.length_ms);
+        let versions = Version::all(&self.spec, &self.observed).filter(|it| !drains(&it.container.name));
         let due: Vec<_> = versions.filter_map(|it| Some((it.container.name.clone(), it.end_within_ms()?))).collect();
         for (name, grace_ms) in due {
             let message = format!("Stopping container {name}, because its Sidecar has changed");

@@ -7,6 +7,7 @@
 //!
 //! The pod's containers are children of a separate process, the supervisor (`Shim`), which sends events to the worker.
 
+mod app_ports;
 mod desired;
 mod helpers;
 mod lease;
@@ -93,6 +94,8 @@ struct Worker {
     start_inputs: watch::Receiver<()>,
     probes: RunningProbes,
     sleep: PodRest,
+    /// The old versions of helpers that wait until Services have left their ports.
+    drains: Vec<helpers::Drain>,
     reports: Reports,
     /// The state that other tasks can see.
     state: watch::Sender<PodState>,
@@ -156,6 +159,7 @@ impl Worker {
             start_inputs: host.start_inputs.subscribe(),
             probes: RunningProbes::default(),
             sleep: PodRest::default(),
+            drains: Vec::new(),
             reports: Reports { arrived_at: Some(Instant::now()), ..Reports::default() },
             state,
             host,
@@ -270,10 +274,11 @@ impl Worker {
         loop {
             let now_ms = boot_ms();
             self.follow_lease();
+            let helpers_at_ms = self.follow_helpers(now_ms);
             self.end_outdated_runs();
             self.end_needless_backoffs();
             let mut plan = self.plan(now_ms);
-            self.follow_sleep(&mut plan);
+            self.follow_sleep(&mut plan, now_ms);
             // This comes first, because a client may ask for an exec as soon as the report is out.
             self.publish_state(&plan.view);
             self.report(&plan);
@@ -285,7 +290,7 @@ impl Worker {
             self.begin_steps(&plan, now_ms);
             self.save_and_publish();
             let probe_at_ms = self.begin_probes();
-            let event = self.wait([plan.wake_at_ms, probe_at_ms].into_iter().flatten().min()).await;
+            let event = self.wait([plan.wake_at_ms, probe_at_ms, helpers_at_ms].into_iter().flatten().min()).await;
             if !self.handle(event).await {
                 return false;
             }

@@ -216,6 +216,11 @@ impl Worker {
             observed.pending_kill = None;
         }
         let is_replaced = is_news && !is_ending && super::helpers::note_end(observed, &mut ended);
+        if is_news && !is_ending && self.spec.shutdown_ms.is_none() {
+            let is_done = ended.exit_code == 0 && spec.is_some_and(|container| !container.restarts(&ended));
+            let crash = super::helpers::crash_of(observed, &ended).filter(|_| !changed && !is_done);
+            self.record.watches.note_end(name, attempt, crash.as_deref());
+        }
         let times = (boot_ms(), self.host.settings.max_restart_backoff_ms);
         if !note_ended(observed, (attempt, sandbox), ended, times) {
             return;

@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use super::Worker;
+use super::helpers::quote;
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::find_container;
 use crate::manifest::helpers::public_name;
+use crate::pod::helper_watch::Probed;
 use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{Health, PendingKill, RestartPolicy, Step};
 use crate::pod::plan::restart_reason::restart_reason;
@@ -73,6 +75,7 @@ impl Worker {
                 ending: is_stopping || observed.pending_kill.is_some(),
             };
             probes.hurry(self.sleep.is_awaited());
+            probes.watch(!is_stopping && self.record.watches.awaits(&spec.name));
             for kind in probes.due(gate, now_ms) {
                 let Some(probe) = kind.of(container).cloned() else { continue };
                 let target = Target {
@@ -94,6 +97,7 @@ impl Worker {
     }
 
     pub(super) fn handle_probe_result(&mut self, result: &ProbeResult) {
+        self.show_to_watches(result);
         let ProbeResult { name, attempt, kind, outcome, .. } = result;
         let probes = self.probes.containers.get_mut(name).filter(|probes| probes.attempt == *attempt);
         let Some(probes) = probes else { return };
@@ -137,6 +141,24 @@ impl Worker {
         self.save();
     }
 
+    /// The failure of an extra probe has no effect on its container, but it does count against a new helper.
+    fn show_to_watches(&mut self, ProbeResult { name, attempt, kind, outcome, took }: &ProbeResult) {
+        let is_watched = self.record.watches.end_ms().is_some() && !self.is_stopping();
+        let Some(probes) = self.probes.containers.get(name).filter(|it| is_watched && it.attempt == *attempt) else {
+            return;
+        };
+        let is_excused = || probes.is_early(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
+        let failure = match outcome {
+            Outcome::Success(_) => None,
+            Outcome::Failure(why) if !is_excused() => Some(quote(why)),
+            Outcome::Failure(_) | Outcome::Unknown(_) => return,
+        };
+        let began_ms = boot_ms().saturating_sub(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
+        if self.record.watches.note_probe(name, Probed { kind: *kind, began_ms, failure }) {
+            self.save();
+        }
+    }
+
     fn count_probe(&self, result: &ProbeResult) {
         let mut counts = self.host.metrics.counts();
         let probe = counts.probe(&self.uid, public_name(self.pod.spec(), &result.name), result.kind.as_str());
@@ -170,7 +192,6 @@ impl Worker {
         if self.is_stopping() {
             return;
         }
-        self.end_relieved_helpers();
         let due = self.spec.containers.iter().filter_map(|container| {
             let observed = self.observed.container(&container.name);
             let reason = restart_reason(container, observed).filter(|_| observed.pending_kill.is_none())?;

@@ -160,6 +160,9 @@ impl Worker {
         let previous = self.reports.last.as_ref().or(self.pod.status.as_ref()).unwrap_or(&empty);
         let mut status = pod_status(&self.pod, &plan.view, &facts, previous, wall_ms());
         status.conditions.extend(self.sleep.condition());
+        for helper in &mut status.helpers {
+            helper.watch = self.record.watches.report(&helper.run_name);
+        }
         status
     }
 

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use minipod_proto::helpers::Role;
 use minipod_proto::sleep::{Depth, FAILED, MAX_WAKE_TIMEOUT_S, POD_CONDITION, PodSleep, WOKEN_BY};
 use minipod_proto::v1::PodCondition;
 use tokio::sync::watch;
@@ -11,8 +12,10 @@ use tokio::task::JoinSet;
 use super::Worker;
 use crate::api::events::Severity;
 use crate::api::time;
-use crate::node::sleep::{Rest, RestState, Wish};
+use crate::node::sleep::{Ignoring, Rest, RestState, Wish};
+use crate::pod::helper_watch::deadline_ms;
 use crate::pod::plan::Plan;
+use crate::pod::plan::handover::Version;
 use crate::pod::probe::hurried_pause_ms;
 use crate::security::nobody;
 
@@ -36,6 +39,10 @@ struct State {
     rest: Rest,
     /// Set from the arrival of the pod until it is ready and listens. A frozen app could not finish its start.
     start: Option<Start>,
+    /// The run names and roles of the helpers' versions.
+    versions: Vec<(String, Role)>,
+    /// When `versions` has last changed.
+    changed_ms: u64,
 }
 
 struct Start {
@@ -103,27 +110,34 @@ impl Worker {
         if is_new {
             state.start = Some(Start { began: Instant::now(), listening: JoinSet::new(), is_listening: false });
         }
+        if let Some(start) = state.start.as_mut().filter(|_| state.settings.ports != settings.ports) {
+            start.listening = JoinSet::new();
+        }
         state.settings = settings;
     }
 
     /// Call this with each plan, before its steps begin: it thaws the pod for them.
-    pub(super) fn follow_sleep(&mut self, plan: &mut Plan) {
+    pub(super) fn follow_sleep(&mut self, plan: &mut Plan, now_ms: u64) {
         if self.sleep.0.is_none() {
             return;
         }
         self.await_ports(plan);
         let is_ready = plan.view.conditions.iter().any(|it| it.kind == "Ready" && it.status);
-        let is_calm = is_ready && plan.steps.is_empty() && self.observed.in_flight.is_empty() && !self.is_stopping();
+        let held_until_ms = self.held_by_helpers_until_ms(now_ms);
+        plan.wake_at_ms = plan.wake_at_ms.into_iter().chain(held_until_ms).min();
+        let is_idle = plan.steps.is_empty() && self.observed.in_flight.is_empty() && held_until_ms.is_none();
+        let is_calm = is_ready && is_idle && !self.is_stopping();
         let Some(state) = &mut self.sleep.0 else { return };
         let wish = state.settings.after_seconds.filter(|_| is_calm && state.start.is_none()).and_then(|after_s| {
             let after = Duration::from_secs(after_s.into());
-            Some(Wish { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth })
+            let ignored = Ignoring::of(&state.settings.ignored, &self.pod);
+            Some(Wish { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth, ignored })
         });
-        if state.allowed.take_if(|(allowed, _)| Some(*allowed) != wish).is_some() {
+        if state.allowed.take_if(|(allowed, _)| Some(&*allowed) != wish.as_ref()).is_some() {
             self.host.sleep.keep_awake(&self.uid.0);
         }
         if let Some(wish) = wish.filter(|_| state.allowed.is_none()) {
-            state.allowed = Some((wish, self.host.sleep.allow(&self.uid.0, wish)));
+            state.allowed = Some((wish.clone(), self.host.sleep.allow(&self.uid.0, wish)));
         }
         let rest = state.allowed.as_mut().map(|(_, rest)| rest.borrow_and_update().clone()).unwrap_or_default();
         if std::mem::replace(&mut state.rest, rest.clone()) != rest
@@ -133,15 +147,41 @@ impl Worker {
         }
     }
 
+    /// The time until which the pod stays awake, because a helper changes or is watched. A version that never becomes
+    /// ready holds the pod only until its release has failed: it has one deadline before the old version ends, and one
+    /// after.
+    pub(super) fn held_by_helpers_until_ms(&mut self, now_ms: u64) -> Option<u64> {
+        let (state, helpers) = (self.sleep.0.as_mut()?, &self.pod.spec().helpers);
+        let versions: Vec<_> = helpers.iter().map(|it| (it.run_name.clone(), it.role())).collect();
+        if state.versions != versions {
+            (state.versions, state.changed_ms) = (versions, now_ms);
+        }
+        let limit_ms = self.spec.grace_ms.saturating_add(2 * helpers.iter().map(deadline_ms).max()?);
+        let is_changing = !Version::all(&self.spec, &self.observed).all(Version::is_settled);
+        let of_change = is_changing.then(|| state.changed_ms.saturating_add(limit_ms));
+        of_change.max(self.record.watches.end_ms()).filter(|until_ms| *until_ms > now_ms)
+    }
+
     /// Waits until a new pod listens. With the depth `Stop` it is unready until then: without a probe it would refuse
     /// the clients that wait for it.
     fn await_ports(&mut self, plan: &mut Plan) {
+        let Some(State { settings, start: Some(start), .. }) = self.sleep.0.as_deref() else { return };
+        let ready = plan.view.conditions.iter_mut().find(|it| it.kind == "Ready" && it.status);
+        let apps = (ready.is_some() && start.listening.is_empty()).then(|| self.until_apps_listen(&settings.ports));
         let Some(State { settings, start, .. }) = self.sleep.0.as_deref_mut() else { return };
-        let Some(ready) = plan.view.conditions.iter_mut().find(|it| it.kind == "Ready" && it.status) else { return };
-        start.take_if(|start| start.is_listening || settings.ports.is_empty());
+        start.take_if(|start| ready.is_some() && (start.is_listening || settings.ports.is_empty()));
         let Some(start) = start else { return };
-        if start.listening.is_empty() {
-            start.listening.spawn(until_listening(self.record.pod_ip.clone(), settings.ports.clone()));
+        let Some(ready) = ready else {
+            // The task may look at a run that has ended.
+            start.listening = JoinSet::new();
+            return;
+        };
+        if let Some(apps) = apps {
+            let ports = until_listening(self.record.pod_ip.clone(), settings.ports.clone());
+            start.listening.spawn(async {
+                ports.await;
+                apps.await;
+            });
         }
         if settings.depth == Depth::Freeze {
             return;
@@ -149,7 +189,8 @@ impl Worker {
         let ports: Vec<String> = settings.ports.iter().map(u16::to_string).collect();
         ready.status = false;
         ready.reason = "NotListening";
-        ready.message = format!("the pod accepts no connection yet at the port {} of its Service", ports.join(", "));
+        ready.message =
+            format!("the pod accepts no connection yet at the port {} of its Service, or behind it", ports.join(", "));
     }
 }
 

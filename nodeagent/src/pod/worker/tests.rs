@@ -2,8 +2,8 @@
 
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::{
-    Container, ContainerState, ContainerStateTerminated, ContainerStatus, ObjectMeta, PodSpec, PodStatus, PodStatusAck,
-    ResourceRequirements, Time,
+    Container, ContainerState, ContainerStateTerminated, ContainerStatus, ObjectMeta, PodHelper, PodSpec, PodStatus,
+    PodStatusAck, ResourceRequirements, Time,
 };
 
 use super::*;
@@ -362,4 +362,18 @@ async fn where_no_supervisor_is_left_no_container_runs() {
     let ended = fixture.worker.observed.container("app").run.as_ref().and_then(Run::ended);
     assert_eq!(ended.map(|ended| ended.exit_code), Some(137));
     assert!(fixture.steps(boot_ms()).contains(&Step::SpawnShim));
+}
+
+#[tokio::test]
+async fn a_helper_that_never_becomes_ready_keeps_its_pod_awake_only_for_a_while() {
+    let mut fixture = Fixture::new(|pod| {
+        let annotation = minipod_proto::sleep::PodSleep::default().to_annotation();
+        pod.metadata.get_or_insert_default().annotations.insert(minipod_proto::sleep::OF_POD.into(), annotation);
+        let helper = PodHelper { run_name: "v1".into(), deadline_seconds: 10, ..PodHelper::default() };
+        pod.spec_mut().helpers.push(helper);
+        crate::manifest::helpers::use_run_names(pod);
+    });
+    fixture.update_pod(|_| {});
+    let held = [1_000, 50_999, 51_000].map(|now_ms| fixture.worker.held_by_helpers_until_ms(now_ms));
+    assert_eq!(held, [Some(51_000), Some(51_000), None], "two deadlines and the grace period");
 }

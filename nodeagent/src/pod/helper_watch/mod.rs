@@ -1,0 +1,261 @@
+//! Finds out how a pod fares with a new version of a helper. The API server judges releases by that. Pure.
+//!
+//! A *watch* notes which containers are well when the change begins. From then on their crashes count. Their probes
+//! count once the version runs alone, because until then the old version may answer them, or none. All times are on the
+//! boot clock and in the pod's record, so a restart of the agent loses nothing.
+
+mod subject;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use minipod_proto::helpers::Role;
+use minipod_proto::v1::{Pod, PodHelper, PodHelperWatch};
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::find_container;
+use crate::pod::plan::handover::Version;
+use crate::pod::plan::model::{ContainerSpecView, Kind, ObservedPod, PodSpecView, Run, Shim};
+use crate::pod::plan::view::apps_ran;
+use crate::pod::probe::{Probes, WATCHED_PERIOD_MS};
+pub use subject::Probed;
+use subject::{LONGEST_SERIES_MS, Subject, keeps_crashing, start_allowance_ms};
+
+/// The deadline of a version that names none.
+const DEFAULT_DEADLINE_MS: u64 = 120_000;
+
+/// A pod at one moment.
+#[derive(Clone, Copy)]
+pub struct Moment<'a> {
+    /// The pod, with run names.
+    pub pod: &'a Pod,
+    /// The planner's view of it.
+    pub spec: &'a PodSpecView,
+    /// Its state on the node.
+    pub observed: &'a ObservedPod,
+    /// The probes of its containers.
+    pub probes: &'a BTreeMap<String, Probes>,
+    /// The time on the boot clock.
+    pub now_ms: u64,
+    /// The time since the Unix epoch.
+    pub now_wall_ms: u64,
+}
+
+/// The watches of one pod.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Watches {
+    /// By the version's run name.
+    versions: BTreeMap<String, Box<Watch>>,
+    /// The last run of each container whose crash was a helper's harm. It is no excuse for the next version.
+    blamed_runs: BTreeMap<String, u32>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Watch {
+    stage: Stage,
+    /// The version itself and the containers that were well before it.
+    subjects: BTreeMap<String, Subject>,
+    /// When all probes had passed for the first time.
+    passed_ms: Option<u64>,
+    /// When the watch ends, unless `report.passed` changes.
+    end_ms: u64,
+    report: PodHelperWatch,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Stage {
+    /// The node prepares the version, which cannot harm the pod.
+    #[default]
+    Before,
+    Changing,
+    Alone {
+        since_ms: u64,
+    },
+    Over,
+}
+
+fn to_ms(seconds: i64) -> u64 {
+    u64::from(u32::try_from(seconds.max(0)).unwrap_or(u32::MAX)) * 1000
+}
+
+/// The time that a version has to become ready.
+#[must_use]
+pub fn deadline_ms(helper: &PodHelper) -> u64 {
+    if helper.deadline_seconds > 0 { to_ms(helper.deadline_seconds) } else { DEFAULT_DEADLINE_MS }
+}
+
+impl Watches {
+    /// Whether there is nothing to save.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.versions.is_empty() && self.blamed_runs.is_empty()
+    }
+
+    /// Begins, advances and ends the watches. Returns whether anything has changed.
+    pub fn follow(&mut self, moment: Moment<'_>) -> bool {
+        let asked = || moment.pod.spec().current_helpers().filter(|helper| helper.watch_seconds > 0);
+        let count = self.versions.len();
+        self.versions.retain(|name, _| asked().any(|helper| helper.run_name == *name));
+        self.blamed_runs.retain(|name, _| moment.spec.container(name).is_some());
+        let mut has_changed = count != self.versions.len();
+        for helper in asked() {
+            let known = self.versions.get(&helper.run_name);
+            let mut watch = match known {
+                Some(watch) if watch.stage == Stage::Over => continue,
+                Some(watch) if watch.stage != Stage::Before => watch.clone(),
+                _ => Box::new(self.begin(helper, moment)),
+            };
+            watch.advance(helper, moment);
+            has_changed |= known != Some(&watch);
+            self.versions.insert(helper.run_name.clone(), watch);
+        }
+        has_changed
+    }
+
+    fn begin(&self, helper: &PodHelper, moment: Moment<'_>) -> Watch {
+        let Moment { pod, spec, observed, .. } = moment;
+        // After a reboot, only the API server has the result.
+        let stored = pod.status().of_helper(helper).and_then(|status| status.watch.clone());
+        if let Some(report) = stored.filter(|report| report.passed || !report.harm.is_empty()) {
+            return Watch { stage: Stage::Over, report, ..Watch::default() };
+        }
+        let mut watch = Watch::default();
+        let is_new = observed.shim != Shim::Up || !apps_ran(spec, observed);
+        watch.report.was_new = is_new;
+        for container in spec.containers.iter().filter(|container| is_meant_to_run(container, observed)) {
+            let name = &container.name;
+            let is_app = container.helper.is_none();
+            let is_on_trial = self.versions.get(name).is_some_and(|other| !other.report.passed);
+            let starts = *name == helper.run_name || (is_new && is_app);
+            if starts || (self.is_well(container, moment) && !is_on_trial) {
+                let subject = Subject::new(container.public_name(), find_container(pod, name), !starts);
+                watch.subjects.insert(name.clone(), subject);
+            } else {
+                watch.report.was_sick |= is_app;
+            }
+        }
+        watch
+    }
+
+    fn is_well(&self, container: &ContainerSpecView, moment: Moment<'_>) -> bool {
+        let state = moment.observed.container(&container.name);
+        let previous = state.run.as_ref().and_then(|run| run.attempt.checked_sub(1));
+        let was_harmed = self.blamed_runs.get(&container.name).copied() == previous;
+        state.is_ready(container.gates)
+            && state.pending_kill.is_none()
+            && !moment.probes.get(&container.name).is_some_and(Probes::is_failing)
+            && (was_harmed || !keeps_crashing(state, moment.now_wall_ms))
+    }
+
+    /// Takes the outcome of a container's probe. Returns whether a watch has counted it.
+    pub fn note_probe(&mut self, container: &str, probed: Probed<'_>) -> bool {
+        let mut has_counted = false;
+        for (version, watch) in &mut self.versions {
+            let counts = matches!(watch.stage, Stage::Alone { since_ms } if since_ms <= probed.began_ms)
+                && watch.subjects.get(version).is_some_and(|helper| helper.was_ready);
+            let Some(subject) = watch.subjects.get_mut(container).filter(|it| counts && it.was_ready) else { continue };
+            has_counted = true;
+            if let Some(harm) = subject.count(probed) {
+                watch.end_with(harm);
+            }
+        }
+        has_counted
+    }
+
+    /// Takes the end of a container's run. `crash` says how it has ended, if that was its own fault.
+    pub fn note_end(&mut self, container: &str, attempt: u32, crash: Option<&str>) {
+        for (version, watch) in self.versions.iter_mut().filter(|(_, watch)| watch.stage != Stage::Before) {
+            let Some(subject) = watch.subjects.get_mut(container) else { continue };
+            subject.start_again();
+            // The version's own crash has a field of its own in the status.
+            let Some(crash) = crash.filter(|_| version != container) else { continue };
+            let harm = format!("container {} has ended: {crash}", subject.name);
+            watch.report.app_restarts = watch.report.app_restarts.saturating_add(1);
+            if watch.stage != Stage::Over {
+                watch.end_with(harm);
+            }
+            if !watch.report.passed {
+                self.blamed_runs.insert(container.to_owned(), attempt);
+            }
+        }
+    }
+
+    /// The report on a version.
+    #[must_use]
+    pub fn report(&self, run_name: &str) -> Option<PodHelperWatch> {
+        self.versions.get(run_name).map(|watch| watch.report.clone())
+    }
+
+    fn counting(&self) -> impl Iterator<Item = &Watch> {
+        self.versions.values().map(Box::as_ref).filter(|watch| matches!(watch.stage, Stage::Alone { .. }))
+    }
+
+    /// When the next watch ends. `None` if none counts probes.
+    #[must_use]
+    pub fn end_ms(&self) -> Option<u64> {
+        self.counting().map(|watch| watch.end_ms).min()
+    }
+
+    /// Whether a watch waits for the probes of this container.
+    #[must_use]
+    pub fn awaits(&self, container: &str) -> bool {
+        self.counting().filter_map(|watch| watch.subjects.get(container)).any(|it| it.was_ready && !it.has_passed())
+    }
+}
+
+impl Watch {
+    fn advance(&mut self, helper: &PodHelper, Moment { pod, spec, observed, now_ms, .. }: Moment<'_>) {
+        let Some(version) = spec.container(&helper.run_name).and_then(|it| Version::of(it, spec, observed)) else {
+            return;
+        };
+        let start_ms = if self.report.was_new { start_allowance_ms(pod.spec()) } else { 0 };
+        let give_up_ms = now_ms + start_ms + deadline_ms(helper) + WATCHED_PERIOD_MS + LONGEST_SERIES_MS;
+        if self.stage == Stage::Before && version.has_begun() {
+            self.stage = Stage::Changing;
+        }
+        if self.stage == Stage::Changing && version.serves_alone() {
+            (self.stage, self.end_ms) = (Stage::Alone { since_ms: now_ms }, give_up_ms);
+        }
+        if !matches!(self.stage, Stage::Alone { .. }) {
+            return;
+        }
+        let mut unready = None;
+        self.subjects.retain(|name, subject| {
+            let Some(container) = spec.container(name).filter(|it| is_meant_to_run(it, observed)) else { return false };
+            if observed.container(name).is_ready(container.gates) {
+                subject.was_ready = true;
+            } else {
+                unready = Some(format!("container {} does not become ready", subject.name));
+            }
+            true
+        });
+        let failing = self.subjects.values().find_map(Subject::failing);
+        let has_passed = unready.is_none() && self.subjects.values().all(Subject::has_passed);
+        if has_passed {
+            self.end_ms = *self.passed_ms.get_or_insert(now_ms) + to_ms(helper.watch_seconds);
+        } else if self.report.passed {
+            self.end_ms = give_up_ms;
+        }
+        (self.report.passed, self.report.failing) = (has_passed, failing.clone().unwrap_or_default());
+        if now_ms >= self.end_ms {
+            // A probe that could not run in all that time says nothing against the version.
+            self.end_with(failing.or(unready).unwrap_or_default());
+        }
+    }
+
+    fn end_with(&mut self, harm: String) {
+        self.stage = Stage::Over;
+        self.report.failing.clear();
+        (self.report.passed, self.report.harm) = (harm.is_empty(), harm);
+    }
+}
+
+fn is_meant_to_run(container: &ContainerSpecView, observed: &ObservedPod) -> bool {
+    let ended = observed.container(&container.name).run.as_ref().and_then(Run::ended);
+    matches!(container.kind, Kind::App | Kind::Sidecar)
+        && container.helper.as_ref().is_none_or(|helper| helper.role == Role::Current)
+        && ended.is_none_or(|ended| container.restarts(ended))
+}

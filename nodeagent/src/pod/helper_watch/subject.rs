@@ -1,0 +1,115 @@
+//! Counts the probes of one container in a watch.
+
+use minipod_proto::v1::{Container, PodSpec, Probe};
+use serde::{Deserialize, Serialize};
+
+use crate::pod::plan::model::ObservedContainer;
+use crate::pod::probe::{Kind, failure_threshold};
+
+/// A series of equal outcomes that lasts this long is complete, however high the probe's threshold is.
+pub(super) const LONGEST_SERIES_MS: u64 = 60_000;
+/// Shorter failures are no harm: a helper without a probe is ready before it listens, and the app has to connect again.
+const SHORTEST_HARM_MS: u64 = 10_000;
+/// The bounds of the time after a crash in which the next one is expected.
+const MIN_RELAPSE_MS: u64 = 60_000;
+const MAX_RELAPSE_MS: u64 = 600_000;
+
+/// The outcome of one probe.
+#[derive(Debug, Clone, Copy)]
+pub struct Probed<'a> {
+    /// Which of the container's probes it was.
+    pub kind: Kind,
+    /// When it began, on the boot clock.
+    pub began_ms: u64,
+    /// Why it has failed; `None` for a success.
+    pub failure: Option<&'a str>,
+}
+
+/// A container that a watch looks at.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Subject {
+    /// The name that users know.
+    pub name: String,
+    /// Whether the present run has been ready. The probes of a container that starts may fail.
+    pub was_ready: bool,
+    readiness: Option<Series>,
+    liveness: Option<Series>,
+}
+
+/// The latest equal outcomes of a probe.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Series {
+    threshold: u32,
+    is_success: bool,
+    count: u32,
+    since_ms: u64,
+    has_passed: bool,
+    /// The first failure since the probe has last passed. Each later text would cost a write of the pod.
+    failing: Option<String>,
+}
+
+impl Subject {
+    pub fn new(name: &str, container: Option<&Container>, was_ready: bool) -> Self {
+        let series =
+            |kind: Kind| Some(Series { threshold: failure_threshold(kind.of(container?)?), ..Series::default() });
+        Self { name: name.to_owned(), was_ready, readiness: series(Kind::Readiness), liveness: series(Kind::Liveness) }
+    }
+
+    /// Returns the harm, if the probe has now failed for good.
+    pub fn count(&mut self, Probed { kind, began_ms, failure }: Probed<'_>) -> Option<String> {
+        let series = match kind {
+            Kind::Readiness => self.readiness.as_mut()?,
+            Kind::Liveness => self.liveness.as_mut()?,
+            Kind::Startup => return None,
+        };
+        if series.count == 0 || series.is_success != failure.is_none() {
+            (series.is_success, series.count, series.since_ms) = (failure.is_none(), 0, began_ms);
+        }
+        series.count = series.threshold.min(series.count.saturating_add(1));
+        let lasted_ms = began_ms.saturating_sub(series.since_ms);
+        let is_complete = series.count == series.threshold || lasted_ms >= LONGEST_SERIES_MS;
+        series.has_passed = series.is_success && is_complete;
+        if series.has_passed {
+            series.failing = None;
+        }
+        let text = format!("container {} fails its {} probe: {}", self.name, kind.as_str().to_lowercase(), failure?);
+        series.failing.get_or_insert_with(|| text.clone());
+        (is_complete && lasted_ms >= SHORTEST_HARM_MS).then_some(text)
+    }
+
+    /// Forgets the probes of a run that has ended.
+    pub fn start_again(&mut self) {
+        self.was_ready = false;
+        for series in self.readiness.iter_mut().chain(&mut self.liveness) {
+            (series.count, series.has_passed) = (0, false);
+        }
+    }
+
+    pub fn has_passed(&self) -> bool {
+        self.readiness.iter().chain(&self.liveness).all(|series| series.has_passed)
+    }
+
+    pub fn failing(&self) -> Option<String> {
+        self.readiness.iter().chain(&self.liveness).find_map(|series| series.failing.clone())
+    }
+}
+
+/// Whether a container has crashed, and has not yet run twice as long as it did then.
+pub(super) fn keeps_crashing(state: &ObservedContainer, now_wall_ms: u64) -> bool {
+    let (Some(run), Some(previous)) = (&state.run, &state.previous) else { return false };
+    let lasted_ms = previous.finished_wall_ms.saturating_sub(previous.started_wall_ms);
+    let relapse_ms = lasted_ms.saturating_mul(2).clamp(MIN_RELAPSE_MS, MAX_RELAPSE_MS);
+    matches!(previous.reason.as_str(), "Error" | "Completed" | "OOMKilled")
+        && now_wall_ms.abs_diff(run.started_wall_ms) < relapse_ms
+}
+
+/// The longest time that the probes give one of a pod's containers for its start.
+pub(super) fn start_allowance_ms(spec: &PodSpec) -> u64 {
+    let seconds = |probe: &Probe| {
+        probe.period_seconds.saturating_mul(probe.failure_threshold).saturating_add(probe.initial_delay_seconds)
+    };
+    let probes = spec.all_containers().flat_map(|it| [Kind::Startup.of(it), Kind::Readiness.of(it)]).flatten();
+    u64::from(probes.map(seconds).max().unwrap_or(0).unsigned_abs()) * 1000
+}

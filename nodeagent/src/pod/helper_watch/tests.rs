@@ -1,0 +1,190 @@
+//! Timelines of a pod that gets a new version of its helper, with the real schedule of probes.
+
+use minipod_proto::v1::{Container, PodHelperStatus, Probe};
+
+use super::*;
+use crate::manifest::helpers::use_run_names;
+use crate::pod::plan::backoff::{note_ended, note_started};
+use crate::pod::plan::model::Ended;
+use crate::pod::probe::{Gate, Outcome, Verdict};
+use crate::pod::spec_view::pod_spec_view;
+
+/// Each row has the period and the threshold of the app's readiness probe, the events with their seconds, and each
+/// report with its second. The pod gets version 2 at 100. That starts at 103, and version 1 ends at 105. `over` is the
+/// end of the watch, from when the pod may sleep.
+const CASES: &str = "
+    -      |                              | 105 passed, 135 passed over
+    10 3   |                              | 130 passed, 160 passed over
+    3600 3 |                              | 125 passed, 155 passed over
+    10 99  |                              | 170 passed, 200 passed over
+    10 3   | 104 fails                    | 110 failing, 130 harm over
+    3600 3 | 104 fails                    | 105 failing, 125 harm over
+    10 3   | 125 fails                    | 130 failing, 150 harm over
+    10 3   | 145 fails                    | 130 passed, 150 failing, 170 harm over
+    10 3   | 165 fails                    | 130 passed, 160 passed over
+    10 3   | 115 fails, 125 works         | 120 failing, 150 passed, 180 passed over
+    1 1    | 104 fails, 105 works         | 105 passed, 135 passed over
+    1 1    | 104 fails, 110 works         | 105 failing, 110 passed, 140 passed over
+    1 1    | 104 fails                    | 105 failing, 115 harm over
+    10 3   | 104 flaps                    | 110 failing, 295 harm over
+    10 3   | 104 unknown                  | 295 passed over
+    10 3   | 50 fails                     | 100 sick, 105 sick passed, 135 sick passed over
+    10 3   | 95 fails                     | 100 sick, 105 sick passed, 135 sick passed over
+    -      | 104 crash, 110 crash         | 104 harm over 1, 110 harm over 2
+    -      | 130 crash                    | 105 passed, 130 harm over 1
+    -      | 140 crash                    | 105 passed, 135 passed over, 140 passed over 1
+    -      | 60 crash, 120 crash          | 100 sick, 105 sick passed, 135 sick passed over
+    -      | 102 crash, 120 crash         | 102 sick, 105 sick passed, 135 sick passed over
+    -      | 5 crash, 120 crash           | 105 passed, 120 harm over 1
+    -      | 104 crash, 110 again, 120 crash | 104 harm over 1, 110 passed, 120 harm over 1
+    10 3   | 125 killed, 125 fails, 170 works | 205 passed, 235 passed over
+    10 3   | 0 late, 0 fails, 200 works   | 100 new, 236 new passed, 266 new passed over
+    10 3   | 0 late, 0 fails              | 100 new, 325 new harm over
+    10 3   | 200 reboot, 200 fails        | 130 passed, 160 passed over";
+
+#[derive(Default)]
+struct Timeline {
+    pod: Pod,
+    spec: Option<PodSpecView>,
+    observed: ObservedPod,
+    probes: BTreeMap<String, Probes>,
+    watches: Watches,
+    now_ms: u64,
+}
+
+impl Timeline {
+    fn new(probe: &str) -> Self {
+        let readiness_probe = probe.split_once(' ').map(|(period, threshold)| {
+            let [period_seconds, failure_threshold] = [period, threshold].map(|it| it.parse().expect("a number"));
+            Box::new(Probe { period_seconds, failure_threshold, ..Probe::default() })
+        });
+        let mut pod = Pod::default();
+        pod.spec_mut().containers.push(Container { name: "app".into(), readiness_probe, ..Container::default() });
+        for (run_name, role) in [("v1", "Predecessor"), ("v2", "Current")] {
+            let container =
+                Container { name: "helper".into(), restart_policy: "Always".into(), ..Container::default() };
+            let (run_name, role, container) = (run_name.into(), role.into(), Some(container));
+            pod.spec_mut().helpers.push(PodHelper {
+                run_name,
+                role,
+                container,
+                watch_seconds: 30,
+                ..PodHelper::default()
+            });
+        }
+        use_run_names(&mut pod);
+        let observed = ObservedPod { shim: Shim::Up, ..ObservedPod::default() };
+        Self { spec: Some(pod_spec_view(&pod)), pod, observed, ..Self::default() }
+    }
+
+    fn start(&mut self, name: &str) {
+        let state = self.observed.containers.entry(name.into()).or_default();
+        let attempt = state.run.as_ref().map_or(0, |run| run.attempt + 1);
+        note_started(state, attempt, 0, self.now_ms);
+        let probes = Probes::of(find_container(&self.pod, name).expect(name), attempt, self.now_ms, true);
+        self.probes.extend(probes.map(|probes| (name.to_owned(), probes)));
+    }
+
+    fn end(&mut self, name: &str, crash: Option<&str>) {
+        let state = self.observed.containers.get_mut(name).expect(name);
+        let Run { attempt, started_wall_ms, .. } = state.run.clone().expect("a run");
+        let ended =
+            Ended { reason: "Error".into(), started_wall_ms, finished_wall_ms: self.now_ms, ..Ended::default() };
+        note_ended(state, (attempt, 0), ended, (self.now_ms, 300_000));
+        self.watches.note_end(name, attempt, crash);
+    }
+
+    fn probe(&mut self, behaviour: &str) {
+        let Some(probes) = self.probes.get_mut("app") else { return };
+        probes.watch(self.watches.awaits("app"));
+        for kind in probes.due(Gate { post_started: true, ending: false }, self.now_ms) {
+            if behaviour == "unknown" {
+                return probes.skip(kind);
+            }
+            // Each failure has another text, which must not lead to another report.
+            let text = self.now_ms.to_string();
+            let fails = behaviour == "fails" || (behaviour == "flaps" && self.now_ms % 20_000 >= 10_000);
+            self.watches.note_probe("app", Probed { kind, began_ms: self.now_ms, failure: fails.then_some(&*text) });
+            let outcome = if fails { Outcome::Failure(text) } else { Outcome::Success(text) };
+            if let (Some(Verdict::Ready(ready)), _) = probes.take(kind, &outcome) {
+                self.observed.containers.get_mut("app").expect("the app").health.ready = ready;
+            }
+        }
+    }
+
+    fn follow(&mut self) {
+        let Self { pod, spec: Some(spec), observed, probes, watches, now_ms: now_ms @ 100_000.. } = self else {
+            return;
+        };
+        watches.follow(Moment { pod, spec, observed, probes, now_ms: *now_ms, now_wall_ms: *now_ms });
+    }
+
+    fn reboot(&mut self) {
+        let watch = std::mem::take(&mut self.watches).report("v2");
+        self.pod.status_mut().helpers = vec![PodHelperStatus { run_name: "v2".into(), watch, ..Default::default() }];
+    }
+}
+
+fn describe(second: u64, (report, is_over): &(PodHelperWatch, bool)) -> String {
+    let restarts = report.app_restarts.to_string();
+    let words = [
+        ("new", report.was_new),
+        ("sick", report.was_sick),
+        ("passed", report.passed),
+        ("failing", !report.failing.is_empty()),
+        ("harm", !report.harm.is_empty()),
+        ("over", *is_over),
+        (&restarts, report.app_restarts > 0),
+    ];
+    words.iter().filter(|(_, holds)| *holds).fold(second.to_string(), |text, (word, _)| text + " " + word)
+}
+
+fn reports_of(probe: &str, events: &str) -> String {
+    let mut timeline = Timeline::new(probe);
+    let (mut behaviour, mut last, mut reports) = ("works", Default::default(), Vec::new());
+    let events = format!("0 v1, {} app, 103 v2, 105 alone, {events}", if events.contains("late") { 106 } else { 0 });
+    for second in 0..330 {
+        timeline.now_ms = second * 1000;
+        let prefix = format!("{second} ");
+        for event in events.split(", ").filter_map(|event| event.strip_prefix(&prefix)) {
+            match event {
+                "v1" | "v2" | "app" => timeline.start(event),
+                "alone" => timeline.end("v1", None),
+                "crash" | "killed" => {
+                    timeline.end("app", (event == "crash").then_some("exit code 1"));
+                    timeline.start("app");
+                }
+                "again" => timeline.watches.versions.clear(),
+                "reboot" => timeline.reboot(),
+                _ => behaviour = event,
+            }
+        }
+        timeline.follow();
+        timeline.probe(behaviour);
+        timeline.follow();
+        if second % 7 == 0 {
+            // The agent restarts.
+            let saved = serde_json::to_vec(&timeline.watches).expect("JSON");
+            timeline.watches = serde_json::from_slice(&saved).expect("the watches");
+        }
+        let report = timeline.watches.report("v2").unwrap_or_default();
+        let is_over = timeline.watches.end_ms().is_none() && (second >= 105 || !report.harm.is_empty());
+        let now = (report, is_over);
+        if now != last {
+            reports.push(describe(second, &now));
+            last = now;
+        }
+    }
+    reports.join(", ")
+}
+
+#[test]
+fn a_watch_reports_only_harm_that_begins_with_the_change_and_always_ends() {
+    let wrong = CASES.trim().lines().filter_map(|case| {
+        let [probe, events, wanted] = case.split('|').map(str::trim).collect::<Vec<_>>()[..] else { panic!("{case}") };
+        let found = reports_of(probe, events);
+        (found != wanted).then(|| format!("{case}\n    found {found}\n"))
+    });
+    let wrong: String = wrong.collect();
+    assert!(wrong.is_empty(), "{wrong}");
+}

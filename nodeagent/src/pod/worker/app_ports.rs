@@ -1,0 +1,94 @@
+//! Waits until the app of a new pod listens behind a proxy. The proxy has the Service's port, and would answer a
+//! waiting client with an error. Such an app often listens only on 127.0.0.1, so the agent looks at its sockets.
+
+use std::time::{Duration, Instant};
+
+use minipod_podshim::cgroup::Cgroups;
+use minipod_proto::v1::{Container, PodSpec};
+
+use super::Worker;
+use crate::pod::execute::listener::{declared_ports, has_listener};
+use crate::pod::probe::hurried_pause_ms;
+
+/// The app may never open a port that it declares. This is half of the default time for which a client waits.
+const DECLARED_WAIT: Duration = Duration::from_secs(30);
+/// An app that declares no port may have none.
+const UNDECLARED_WAIT: Duration = Duration::from_secs(10);
+
+/// One of these containers has to listen on one of these ports. Without ports, any will do.
+#[derive(Debug, PartialEq, Eq)]
+struct Listener {
+    containers: Vec<String>,
+    ports: Vec<u16>,
+}
+
+fn awaited(spec: &PodSpec, of_services: &[u16]) -> Vec<Listener> {
+    let has_sidecar = spec.init_containers.iter().any(|container| container.restart_policy == "Always");
+    if !has_sidecar && spec.containers.len() == 1 {
+        return Vec::new();
+    }
+    let has_probe = |app: &Container| app.readiness_probe.is_some() || app.startup_probe.is_some();
+    let listener = |app: &Container| {
+        let ports = Some(declared_ports(app)).filter(|ports| !ports.is_empty() && !has_probe(app))?;
+        Some(Listener { containers: vec![app.name.clone()], ports: [&ports[..], of_services].concat() })
+    };
+    let mut all: Vec<Listener> = spec.containers.iter().filter_map(listener).collect();
+    if all.is_empty() && has_sidecar && !spec.containers.iter().any(has_probe) {
+        let containers = spec.containers.iter().map(|app| app.name.clone()).collect();
+        all.push(Listener { containers, ports: Vec::new() });
+    }
+    all
+}
+
+impl Worker {
+    /// Ends when the present runs of the apps listen, or have had their time.
+    pub(super) fn until_apps_listen(&self, of_services: &[u16]) -> impl Future<Output = ()> + use<> {
+        let mut listeners = awaited(self.pod.spec(), of_services);
+        for name in listeners.iter_mut().flat_map(|listener| &mut listener.containers) {
+            *name = format!("{name}.{}", self.observed.container(name).run.as_ref().map_or(0, |run| run.attempt));
+        }
+        let (host, uid) = (self.host.clone(), self.uid.clone());
+        async move {
+            let began = Instant::now();
+            for Listener { containers, ports } in listeners {
+                let Ok(cgroups) = Cgroups::detect() else { return };
+                let of_pod = cgroups.pod(&host.launch(&uid).cgroup_root, &uid.0);
+                let limit = if ports.is_empty() { UNDECLARED_WAIT } else { DECLARED_WAIT };
+                while began.elapsed() < limit {
+                    let groups: Vec<_> = containers.iter().map(|name| of_pod.child(name)).collect();
+                    let ports = ports.clone();
+                    let look = move || groups.iter().any(|group| has_listener(&group.processes(), &ports));
+                    if tokio::task::spawn_blocking(look).await.unwrap_or(true) {
+                        break;
+                    }
+                    let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+                    tokio::time::sleep(Duration::from_millis(hurried_pause_ms(waited_ms))).await;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_an_app_without_a_probe_that_may_be_behind_a_proxy_is_awaited() {
+        let proxy = json!({"name": "proxy", "restartPolicy": "Always"});
+        let declaring = json!({"name": "app", "ports": [{"containerPort": 90}]});
+        let probed = json!({"name": "app", "ports": [{"containerPort": 90}], "readinessProbe": {}});
+        for (spec, ports) in [
+            (json!({"containers": [declaring]}), None),
+            (json!({"containers": [proxy, declaring]}), Some(vec![90, 80])),
+            (json!({"initContainers": [proxy], "containers": [declaring]}), Some(vec![90, 80])),
+            (json!({"initContainers": [proxy], "containers": [{"name": "app"}]}), Some(vec![])),
+            (json!({"initContainers": [proxy], "containers": [probed]}), None),
+        ] {
+            let wanted = Vec::from_iter(ports.map(|ports| Listener { containers: vec!["app".into()], ports }));
+            assert_eq!(awaited(&serde_json::from_value(spec.clone()).expect("a spec"), &[80]), wanted, "{spec}");
+        }
+    }
+}
