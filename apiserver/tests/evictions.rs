@@ -288,3 +288,38 @@ async fn preemption_marks_with_grace_and_says_why() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn releases_of_helpers_and_evictions_share_a_budget() {
+    let cluster = Cluster::start().await;
+    let (server, second) = (&cluster.server, Server::start(config(&cluster.etcd)).await);
+    register(server, node("n", "4", "4Gi", "100")).await;
+    let mut ready = node("n", "4", "4Gi", "100");
+    ready.status_mut().set_condition("Ready", "True", "", "", minipod_proto::v1::Time::from_unix(1, 0));
+    ready.status_mut().declared_features.push(minipod_proto::features::HELPERS.into());
+    let request = UpdateRequest { object: Some(ready.into()), dry_run: false };
+    server.objects().await.update_status(request).await.expect("written");
+    for at in 0..PODS {
+        running(server, &format!("p{at}")).await;
+    }
+    server.objects().await.create(create(budget("web", LEAST))).await.expect("created");
+    // No agent reports, so each release keeps its first pod on trial.
+    let release = async |number: usize| {
+        let spec = json!({
+            "selector": {}, "attach": "Running", "required": true, "rollout": {"deadlineSeconds": 3600},
+            "container": {"name": format!("h{number}"), "image": "a"},
+        });
+        let metadata = json!({"name": format!("s{number}"), "namespace": "default"});
+        let json = json!({"apiVersion": "minipod.dev/v1", "kind": "Sidecar", "metadata": metadata, "spec": spec});
+        server.objects().await.create(create(Document::from_json(json).expect("an object"))).await.expect("created");
+    };
+    release(0).await;
+    allowed(server, "web", PODS as i32 - LEAST - 1).await;
+
+    let eviction = async |at: usize| second.objects().await.evict(evict(&format!("p{at}"))).await.is_ok();
+    let evictions = futures_util::future::join_all((PODS - 3..PODS).map(eviction));
+    tokio::join!(futures_util::future::join_all((1..7).map(release)), evictions);
+    let status = allowed(server, "web", 0).await.status.expect("a status");
+    assert_eq!(status.current_healthy, LEAST);
+    assert!(!eviction(PODS - 4).await, "the pods on trial must not count as healthy");
+}

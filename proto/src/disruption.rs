@@ -1,5 +1,5 @@
 //! Arithmetic of PodDisruptionBudgets (policy/v1). A budget limits how many pods of an application may be unavailable
-//! at the same time because of evictions and preemptions. Pure functions.
+//! at the same time because of evictions, preemptions and releases of helpers. Pure functions.
 //!
 //! A percentage and `maxUnavailable` refer to the number of *expected* pods. For the pods of a controller such as a
 //! Deployment, the API server takes that number from the controller's replicas. Other pods count as they exist,
@@ -164,9 +164,14 @@ impl Scope {
     }
 }
 
-/// Whether a pod counts as healthy: it is ready, is not terminating, and has not ended.
+/// Whether a pod counts as healthy: it is ready, is not terminating, has not ended, and is not on trial.
 pub fn is_healthy(pod: &Pod) -> bool {
-    pod.condition_true("Ready") && !pod.is_terminating() && !pod.is_terminal()
+    pod.condition_true("Ready") && !pod.is_terminating() && !pod.is_terminal() && !is_on_trial(pod)
+}
+
+/// Whether a release has changed a helper of the pod, and that may still make the pod unready.
+pub fn is_on_trial(pod: &Pod) -> bool {
+    pod.spec().current_helpers().any(|helper| helper.on_trial)
 }
 
 /// Whether a pod may be evicted whatever its budgets say: it is pending, has ended, or is terminating already.
@@ -194,7 +199,7 @@ impl Standing {
         if goes_freely(pod) {
             return Verdict::Free;
         }
-        if !pod.condition_true("Ready") {
+        if !is_healthy(pod) {
             let is_budget_met = self.healthy >= self.desired && self.desired > 0;
             if spec.unhealthy_pod_eviction_policy == ALWAYS_ALLOW || is_budget_met {
                 return Verdict::Free;

@@ -101,7 +101,7 @@ pub enum Handover {
     Overlap,
 }
 
-/// The API server sets the defaults of these fields.
+/// The API server sets the defaults of the fields that are not optional.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Rollout {
@@ -109,6 +109,8 @@ pub struct Rollout {
     pub pause_seconds: i64,
     pub deadline_seconds: i64,
     pub auto_rollback: bool,
+    pub max_unavailable: Option<IntOrString>,
+    pub first: Option<LabelSelector>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -122,12 +124,14 @@ pub struct Status {
     pub step: usize,
     pub step_started_at: Option<MicroTime>,
     pub step_done_at: Option<MicroTime>,
+    pub watch_until: Option<Time>,
     pub selected_pods: usize,
     pub pods: usize,
     pub updated_pods: usize,
     pub ready_pods: usize,
     pub waiting_pods: usize,
     pub skipped_pods: usize,
+    pub left_out_pods: usize,
     pub problems: Vec<PodProblem>,
     pub conditions: Vec<Condition>,
     pub revisions: Vec<Revision>,
@@ -171,7 +175,7 @@ pub struct Revision {
     pub created_at: Option<Time>,
     pub change_cause: String,
     pub image: Option<PinnedImage>,
-    /// Whether a release of it was complete.
+    /// Whether pods have proved it.
     pub released: bool,
     pub failure: String,
     pub template: Template,

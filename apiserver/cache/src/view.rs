@@ -7,7 +7,7 @@ use std::{
 };
 
 use minipod_controllers::{SharedObject, View, collector};
-use minipod_proto::{Kind, selector::LabelSelector};
+use minipod_proto::{Kind, Resource, disruption::Counted, selector::LabelSelector, v1::PodDisruptionBudget};
 use sha2::{Digest, Sha256};
 
 use crate::Cache;
@@ -92,6 +92,10 @@ impl View for Cache {
         self.shared_where(Kind::Pod, namespace, |entry| {
             entry.outline.helpers.iter().flat_map(|helpers| &helpers.sources).any(|other| other == source)
         })
+    }
+
+    fn pods_of_budget(&self, budget: &PodDisruptionBudget) -> Option<Counted> {
+        self.read().counted(budget.namespace(), &budget.key())
     }
 
     fn custom_resources(&self, collection: &str, namespace: &str) -> Vec<SharedObject> {

@@ -4,8 +4,9 @@ use std::{ops::Deref, sync::Arc};
 
 use minipod_proto::{
     Kind,
+    disruption::{Counted, Scope},
     selector::LabelSelector,
-    v1::{Object, Time},
+    v1::{Object, PodDisruptionBudget, Time},
 };
 
 /// An object that is shared with the view, so that reading copies nothing.
@@ -48,6 +49,13 @@ pub trait View {
         let mut pods = self.list(Kind::Pod, namespace);
         pods.retain(|it| it.as_pod().is_some_and(|pod| pod.spec().helpers.iter().any(|it| it.source == source)));
         pods
+    }
+
+    /// The counts of the pods that a disruption budget selects. `None` if it can select none.
+    fn pods_of_budget(&self, budget: &PodDisruptionBudget) -> Option<Counted> {
+        let scope = Scope::of(budget).ok()?;
+        let pods = self.select(Kind::Pod, scope.namespace(), scope.selector()?);
+        Some(Counted::of(pods.iter().filter_map(|object| object.as_pod())))
     }
 
     /// The objects of a custom kind in a namespace. `collection` is `GROUP/PLURAL/`.

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use minipod_controllers::sidecar::{record_spec, steps::Share, versions::used_volumes};
 use minipod_kube_schema::{meaning::keep_spelling, rules};
 use minipod_proto::{
-    Kind, defaults, manifest, names,
+    Kind, defaults,
+    disruption::Amount,
+    manifest, names,
     problem::Problem,
     selector::LabelSelector,
     sidecars::{Rollout, Sidecar, Template},
@@ -21,6 +23,7 @@ const MAX_TEMPLATE_BYTES: usize = 128 << 10;
 /// Each file is a mount.
 const MAX_FILES: usize = 100;
 const MAX_STEPS: usize = 100;
+const WANT_SHARE: &str = "want a number of pods from 1 without quotes, or a percentage from 1% to 100%";
 
 pub struct SidecarStrategy;
 
@@ -193,6 +196,14 @@ fn check_rollout(rollout: &Rollout, problems: &mut Vec<Problem>) {
             problems.push(Problem::found(path, seconds.to_string(), format!("want {least} or more")));
         }
     }
+    if let Some(limit) = rollout.max_unavailable.as_ref()
+        && !matches!(Amount::read(limit), Ok(Amount::Count(1..) | Amount::Percent(1..)))
+    {
+        problems.push(Problem::found("spec.rollout.maxUnavailable", limit.to_string(), WANT_SHARE));
+    }
+    if let Some(Err(error)) = rollout.first.as_ref().map(LabelSelector::from_message) {
+        problems.push(Problem::new("spec.rollout.first", error.to_string()));
+    }
     if steps.len() > MAX_STEPS {
         let message = format!("has {}, want at most {MAX_STEPS}", steps.len());
         return problems.push(Problem::new("spec.rollout.steps", message));
@@ -201,7 +212,7 @@ fn check_rollout(rollout: &Rollout, problems: &mut Vec<Problem>) {
     for (index, step) in steps.iter().enumerate() {
         let share = Share::parse(step);
         let advice = match (std::mem::replace(&mut before, share), share) {
-            (_, None) => "want a number of pods from 1 without quotes, or a percentage from 1% to 100%",
+            (_, None) => WANT_SHARE,
             (Some(Share::Percent(100)), _) => "want no step after 100%",
             (Some(Share::Pods(earlier)), Some(Share::Pods(later)))
             | (Some(Share::Percent(earlier)), Some(Share::Percent(later)))

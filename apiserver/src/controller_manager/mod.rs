@@ -16,6 +16,7 @@ mod queue;
 mod queue_metrics;
 mod setup;
 mod sidecars;
+mod wake_checks;
 
 use std::{
     collections::HashMap,
@@ -54,10 +55,10 @@ pub struct Controllers {
     started: Time,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
     histories: Mutex<HashMap<String, autoscaler::History>>,
-    /// The changes of pods that have failed, for each Sidecar. A running task takes its entry out.
-    setbacks: Mutex<HashMap<Task, sidecar::Setbacks>>,
+    releases: sidecars::Releases,
     /// The brakes that know of writes without effect. A running task takes its brake out.
     brakes: Mutex<HashMap<Task, Brake>>,
+    wake_checks: wake_checks::WakeChecks,
 }
 
 impl Controllers {
@@ -80,8 +81,9 @@ impl Controllers {
             leader,
             queue_metrics: QueueMetrics::new(metrics),
             histories: Mutex::default(),
-            setbacks: Mutex::default(),
+            releases: sidecars::Releases::default(),
             brakes: Mutex::default(),
+            wake_checks: wake_checks::WakeChecks::default(),
         })
     }
 
@@ -95,7 +97,7 @@ impl Controllers {
         let work = async {
             setup::run(&self.chain, self.started).await;
             if is_on {
-                self.work().await;
+                tokio::join!(self.work(), self.check_stopped());
             }
         };
         tokio::select! {
@@ -161,7 +163,14 @@ impl Controllers {
                 // The Sidecar of a helper may be gone, or no longer select the pod.
                 let sources = entry.outline.helpers.iter().flat_map(|helpers| &helpers.sources);
                 let tasks = sources.filter_map(|source| sidecar::task_of_source(source, entry.namespace()));
-                tasks.for_each(|task| queue.push(task));
+                let has_ended =
+                    new.as_ref().or(old.as_ref()).and_then(|it| it.as_pod()).is_some_and(|it| it.is_terminal());
+                for task in tasks {
+                    if has_ended && self.leader.may_lead() {
+                        self.releases.note_ended(&task, entry);
+                    }
+                    queue.push(task);
+                }
             }
             triggers.after(self.cache(), old.as_deref(), new.as_deref()).into_iter().for_each(|task| queue.push(task));
             tokio::task::coop::consume_budget().await;
@@ -190,6 +199,9 @@ impl Controllers {
     async fn step(&self, task: &Task, refusal: Option<String>) -> Outcome {
         if let Task::Control(kind @ (Kind::Sidecar | Kind::ClusterSidecar), key) = task {
             return Box::pin(self.step_sidecar(task, (*kind, key))).await;
+        }
+        if let Some(outcome) = self.check_before_stop(task).await {
+            return outcome;
         }
         let mut brake = self.brakes().remove(task).unwrap_or_default();
         let refusal = refusal.or_else(|| brake.refusal().map(str::to_owned));

@@ -1,15 +1,17 @@
-//! Performs the plans for Sidecars, and remembers the changes of pods that have failed.
+//! Performs the plans for Sidecars, and keeps what the next plans need to know.
 
 use std::{
-    sync::PoisonError,
+    collections::{HashMap, HashSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use futures_util::{StreamExt, stream};
+use minipod_apiserver_cache::entry::Entry;
 use minipod_controllers::{
-    Context, ObjectRef, Task,
+    Context, ObjectRef, SharedObject, Task,
     brake::Brake,
-    sidecar::{self, Setback, Setbacks, SidecarPlan, versions::HelperChange},
+    sidecar::{self, Memory, Setback, SidecarPlan, TemplateTrial, versions::HelperChange},
 };
 use minipod_proto::Kind;
 
@@ -24,27 +26,58 @@ const REST_FACTOR: u32 = 10;
 /// A machine that stalls during a plan must not delay a rollback.
 const LONGEST_REST: Duration = Duration::from_secs(2);
 
+/// The state that the tasks of Sidecars keep and share.
+#[derive(Default)]
+pub(super) struct Releases {
+    /// A running task takes its entry out.
+    memories: Mutex<HashMap<Task, Memory>>,
+    /// The workloads whose pods each running task changes. A task holds the lock while it plans, so that two Sidecars
+    /// do not both use the limit of one workload.
+    busy: tokio::sync::Mutex<HashMap<Task, HashSet<String>>>,
+}
+
+impl Releases {
+    fn memories(&self) -> MutexGuard<'_, HashMap<Task, Memory>> {
+        self.memories.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Shows a pod that has ended to the task's next plan, even if the pod is gone by then.
+    pub fn note_ended(&self, task: &Task, pod: &Arc<Entry>) {
+        self.memories().entry(task.clone()).or_default().note_pod(SharedObject(Arc::<Entry>::clone(pod)));
+    }
+
+    fn put_back(&self, task: &Task, mut memory: Memory) {
+        let mut memories = self.memories();
+        memory.take_pods_of(memories.remove(task).unwrap_or_default());
+        if !memory.is_empty() {
+            memories.insert(task.clone(), memory);
+        }
+    }
+}
+
 impl Controllers {
     /// Makes the plan for a Sidecar and performs it.
     pub(super) async fn step_sidecar(&self, task: &Task, object: (Kind, &str)) -> Outcome {
-        let all_setbacks = || self.setbacks.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut setbacks = all_setbacks().remove(task).unwrap_or_default();
-        let began = Instant::now();
-        let now = self.chain.registry.now();
-        let plan = sidecar::plan(object, &mut setbacks, &Context { view: self.cache(), now, refusal: None });
+        let mut busy = self.releases.busy.lock().await;
+        let mut memory = self.releases.memories().remove(task).unwrap_or_default();
+        let (began, now) = (Instant::now(), self.chain.registry.now());
+        let of_others: HashSet<String> = busy.values().flatten().cloned().collect();
+        let mut plan =
+            sidecar::plan(object, &mut memory, &of_others, &Context { view: self.cache(), now, refusal: None });
+        busy.insert(task.clone(), std::mem::take(&mut plan.workloads));
+        drop(busy);
         let rested_at = began + (began.elapsed() * REST_FACTOR).clamp(SHORTEST_REST, LONGEST_REST);
-        let outcome = self.perform_sidecar(task, plan, &mut setbacks).await;
-        if !setbacks.is_empty() {
-            all_setbacks().insert(task.clone(), setbacks);
-        }
+        let outcome = self.perform_sidecar(task, plan, &mut memory).await;
+        self.releases.busy.lock().await.remove(task);
+        self.releases.put_back(task, memory);
         tokio::time::sleep_until(rested_at.into()).await;
         outcome
     }
 
-    async fn perform_sidecar(&self, task: &Task, planned: SidecarPlan, setbacks: &mut Setbacks) -> Outcome {
-        let SidecarPlan { plan, trials, mut changes } = planned;
+    async fn perform_sidecar(&self, task: &Task, planned: SidecarPlan, memory: &mut Memory) -> Outcome {
+        let SidecarPlan { plan, trials, mut changes, templates, .. } = planned;
         let outcome = self.perform_as_leader(task, plan, &mut Brake::default()).await;
-        if changes.is_empty() || !matches!(outcome, Outcome::Done { .. }) {
+        if (changes.is_empty() && templates.is_empty()) || !matches!(outcome, Outcome::Done { .. }) {
             return outcome;
         }
         if !self.leader.confirm().await {
@@ -56,10 +89,21 @@ impl Controllers {
         if failed.is_empty() {
             failed = self.change_helpers(changes, false).await;
         }
-        setbacks.extend(failed);
+        memory.setbacks.extend(failed);
+        for (trial, refusal) in self.try_templates(templates).await {
+            memory.templates.note(trial, refusal);
+        }
         self.until_cached().await;
         // A failed change triggers nothing, and the status has to show it.
         Outcome::Done { again_at: Some(Instant::now()) }
+    }
+
+    async fn try_templates(&self, trials: Vec<TemplateTrial>) -> Vec<(TemplateTrial, Option<String>)> {
+        let attempts = stream::iter(trials).map(|trial| async move {
+            let refusal = self.chain.try_template(&trial).await;
+            (trial, refusal)
+        });
+        attempts.buffer_unordered(WRITES_AT_ONCE).collect().await
     }
 
     /// Returns the failures, each with the uid of its pod.

@@ -1,7 +1,8 @@
 //! Tests of Sidecars that need no node: validation, rights, and the admission of pods with a helper.
 
 use minipod_proto::{
-    Resource, helpers,
+    Kind, Resource, helpers,
+    sidecars::{Phase, Sidecar, Status},
     v1::{Container, Pod},
 };
 
@@ -50,6 +51,9 @@ async fn a_refusal_names_the_wrong_field() {
         (SIDECARS, spec("", "rollout: {steps: [1, 101%]}"), "spec.rollout.steps[1]"),
         (SIDECARS, spec("", "rollout: {pauseSeconds: -1}"), "spec.rollout.pauseSeconds"),
         (SIDECARS, spec("", "rollout: {deadlineSeconds: 0}"), "spec.rollout.deadlineSeconds"),
+        (SIDECARS, spec("", "rollout: {maxUnavailable: 0}"), "spec.rollout.maxUnavailable"),
+        (SIDECARS, spec("", "rollout: {maxUnavailable: 101%}"), "spec.rollout.maxUnavailable"),
+        (SIDECARS, spec("", "rollout: {first: {matchExpressions: [{key: a, operator: In}]}}"), "spec.rollout.first"),
         (SIDECARS, spec("", "imagePullSecrets: [{name: a, namespace: b}]"), "spec.imagePullSecrets[0].namespace"),
         (CLUSTER_SIDECARS, spec("", "imagePullSecrets: [{name: a}]"), "spec.imagePullSecrets[0].namespace"),
     ] {
@@ -144,6 +148,37 @@ async fn in_a_release_a_webhook_changes_only_the_helper() {
 
     let new = add_pod(&secure, "name: b").await;
     assert_eq!([&helper(&new).working_dir, &new.spec().containers[0].image], ["/hooked", "hooked"]);
+}
+
+#[tokio::test]
+async fn admission_tries_a_revision_on_workloads_without_pods() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let baseline = "{metadata: {labels: {pod-security.kubernetes.io/enforce: baseline}}}";
+    admin.expect(&format!("PATCH {CORE}"), baseline, 200).await;
+    // The quota takes the app only with the default of the limit range.
+    secure.add(object("LimitRange", "name: a", "spec: {limits: [{type: Container, defaultRequest: {cpu: 1}}]}")).await;
+    secure.add(object("ResourceQuota", "name: a", "spec: {hard: {requests.cpu: 2}}")).await;
+    // Admission refuses the second workload with any helper or none.
+    for (name, more) in [("name: a", ""), ("name: b", "hostPID: true")] {
+        let pod = format!("{{spec: {{restartPolicy: Never, containers: [{{name: app, image: a}}], {more}}}}}");
+        let fields = format!("spec: {{schedule: '@daily', suspend: true, jobTemplate: {{spec: {{template: {pod}}}}}}}");
+        secure.add(object("CronJob", name, &fields)).await;
+    }
+    for (name, container, phase, why) in [
+        ("a", "securityContext: {privileged: true}", Phase::RolledBack, "violates PodSecurity"),
+        ("b", "resources: {requests: {cpu: 2}}", Phase::RolledBack, "exceeded quota"),
+        ("c", "", Phase::Complete, "no pod matches"),
+    ] {
+        secure.add(object("ClusterSidecar", &format!("name: {name}"), &spec(container, ""))).await;
+        let status: Status = eventually("the end of the release", || async {
+            let object = secure.admin().get_object(Kind::ClusterSidecar, "", name).await.expect("the object");
+            let status = object.as_document().and_then(Sidecar::read).expect("a Sidecar").status;
+            if matches!(status.phase, Phase::Complete | Phase::RolledBack) { Ok(status) } else { Err(status.message) }
+        })
+        .await;
+        assert!(status.phase == phase && status.message.contains(why), "{name}: {}", status.message);
+    }
 }
 
 /// The container that the node runs. Users must see the same one.

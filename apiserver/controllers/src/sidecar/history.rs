@@ -24,7 +24,8 @@ pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
         return;
     }
     let is_first = status.revisions.is_empty();
-    let same = status.revisions.iter().rfind(|revision| revision.released && revision.template == spec.template);
+    let is_good = |it: &Revision| it.released || (it.number == status.stable_revision && it.failure.is_empty());
+    let same = status.revisions.iter().rfind(|revision| is_good(revision) && revision.template == spec.template);
     if same.is_some_and(|same| same.number == status.stable_revision) {
         status.revision = status.stable_revision;
     } else {
@@ -35,13 +36,13 @@ pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
             change_cause: cause.chars().take(MAX_CAUSE_CHARS).collect(),
             // A return to an earlier template is a return to its image, even if the tag has moved.
             image: same.and_then(|same| same.image.clone()),
-            // No pod is there to try it on.
-            released: is_first && spec.attach == Attach::NewPods,
+            released: false,
             failure: String::new(),
             template: spec.template.clone(),
         };
         status.revision = revision.number;
-        if revision.released {
+        // No pod is there to change.
+        if is_first && spec.attach == Attach::NewPods {
             status.stable_revision = revision.number;
         }
         status.revisions.push(revision);
@@ -51,6 +52,7 @@ pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
     status.step = 1;
     status.step_started_at = Some(now.into());
     status.step_done_at = None;
+    status.watch_until = None;
     status.updated_pods = 0;
     // A client that waits for `Ready` must not see the condition of the last release.
     status.conditions.clear();
@@ -71,6 +73,11 @@ fn trim(status: &mut Status) {
 /// Why the release of the newest revision has failed, if it has.
 pub(super) fn failure(status: &Status) -> Option<&str> {
     status.find(status.revision).map(|revision| revision.failure.as_str()).filter(|failure| !failure.is_empty())
+}
+
+/// The newest revision, while it is neither proved nor has failed.
+pub(super) fn unproved(status: &Status) -> Option<&Revision> {
+    status.find(status.revision).filter(|revision| !revision.released && revision.failure.is_empty())
 }
 
 /// The revision that all pods shall have in the end. `None` if the first release is rolled back.

@@ -7,15 +7,20 @@ use minipod_proto::{
     helpers::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
     node_loss,
     sidecars::{Attach, Revision, Sidecar},
-    v1::{Pod, PodHelper, PodHelperStatus, Time},
+    v1::{OwnerReference, Pod, PodHelper, PodHelperStatus, Time},
 };
 
 use super::{
-    history,
+    history, steps,
     versions::{self, HelperChange, Obstacle, Reason},
 };
-use crate::{Context, ObjectRef, View};
+use crate::{
+    Context, ObjectRef, View,
+    release_judge::{Evidence, Finding},
+};
 
+/// Pause between two looks at a pod that waits for something without a trigger, such as its node.
+pub(super) const RECHECK_S: i64 = 2;
 /// The pauses before a change is tried again for a pod that waits, and for one that is skipped.
 const RETRY_WAITING_S: i64 = 2;
 const RETRY_SKIPPED_S: i64 = 30;
@@ -33,7 +38,7 @@ pub struct Setback {
     pub at: Time,
 }
 
-/// The setbacks of one Sidecar, by the pod's uid. They are only in memory: another server finds them again.
+/// The setbacks of one Sidecar, by the pod's uid.
 pub type Setbacks = HashMap<String, Setback>;
 
 #[derive(Debug)]
@@ -58,6 +63,9 @@ pub(super) struct Member<'a> {
     pub state: State,
     /// Whether the pod's node is ready, knows helpers, and has reported the pod. Otherwise its status says nothing.
     pub is_reachable: bool,
+    pub workload: Option<OwnerReference>,
+    /// How the pod fares with its current version, if that matters and the pod can show it.
+    pub evidence: Option<Evidence<'a>>,
 }
 
 impl<'a> Member<'a> {
@@ -82,7 +90,7 @@ impl<'a> Member<'a> {
                 }
                 (state, ..) => state,
             };
-            Member { pod, current, state, is_reachable }
+            Member { pod, current, state, is_reachable, workload: workload_of(pod, context.view), evidence: None }
         };
         pods.iter().copied().map(member).collect()
     }
@@ -92,6 +100,30 @@ impl<'a> Member<'a> {
             State::SetBack(Setback { obstacle, .. }) | State::Blocked(obstacle) => Some(obstacle),
             State::Updated | State::Outdated | State::LeftOut => None,
         }
+    }
+
+    /// The uid of the workload whose replicas stand in for each other. The pods of a Job do not.
+    pub fn serving_workload(&self) -> Option<&str> {
+        self.pod.meta().controller().filter(|owner| owner.kind != Kind::Job.name())?;
+        Some(&self.workload.as_ref()?.uid)
+    }
+
+    pub fn finding(&self, sidecar: &Sidecar, now: Time) -> Option<Finding> {
+        Some(self.evidence.as_ref()?.finding(&steps::rules(sidecar), now))
+    }
+
+    /// Whether this Sidecar has put the pod on trial.
+    pub fn is_on_trial(&self) -> bool {
+        self.current.is_some_and(|current| current.on_trial)
+    }
+
+    pub fn joins_later(&self) -> bool {
+        self.current.map_or(self.pod.node_name().is_some(), |current| current.joined_later)
+    }
+
+    pub fn target(&self) -> ObjectRef {
+        let uid = self.pod.meta().uid.clone();
+        ObjectRef { kind: Kind::Pod, key: self.pod.key(), uid, resource_version: String::new() }
     }
 
     /// The node's report on the current version.
@@ -142,7 +174,9 @@ impl<'a> Member<'a> {
     pub fn must_change(&self) -> bool {
         match &self.state {
             State::Outdated => true,
-            State::SetBack(setback) => setback.obstacle.reason.is_temporary() && self.current.is_some(),
+            State::SetBack(Setback { obstacle: Obstacle { reason, .. }, .. }) => {
+                *reason == Reason::DisruptionBudget || (reason.is_temporary() && self.current.is_some())
+            }
             State::Updated | State::Blocked(_) | State::LeftOut => false,
         }
     }
@@ -155,21 +189,33 @@ impl<'a> Member<'a> {
     }
 
     /// The change that gives the pod a revision, or takes its helper away.
-    pub fn change_to(&self, sidecar: &Sidecar, revision: Option<&Revision>) -> (ObjectRef, HelperChange) {
-        let uid = self.pod.meta().uid.clone();
-        let target = ObjectRef { kind: Kind::Pod, key: self.pod.key(), uid, resource_version: String::new() };
-        let source = sidecar.source();
+    pub fn change_to(
+        &self,
+        sidecar: &Sidecar,
+        revision: Option<&Revision>,
+        on_trial: bool,
+    ) -> (ObjectRef, HelperChange) {
+        let (target, source) = (self.target(), sidecar.source());
         let Some(revision) = revision else { return (target, HelperChange::Remove { source }) };
-        let joined_later = self.current.map_or(self.pod.node_name().is_some(), |current| current.joined_later);
-        let mut version = versions::of(sidecar, revision, joined_later);
+        let mut version = versions::of(sidecar, revision, self.joins_later());
         // A gap is better than a rollback that waits for room.
         let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
         version.overlaps &= !(goes_back && self.obstacle().is_some_and(|obstacle| obstacle.reason == Reason::NoRoom));
         if self.pod.spec().helper_from(&source, Role::Predecessor).is_some_and(|old| is_same(self.pod, old, &version)) {
-            return (target, HelperChange::GoBack { source });
+            return (target, HelperChange::GoBack { source, on_trial });
         }
-        (target, HelperChange::Install(Box::new(PodHelper { replaces_unready: self.is_unready(), ..version })))
+        // A rollback waits for the pods that the release has harmed.
+        let replaces_unready = self.is_unready() && (!goes_back || self.current.is_some_and(|it| it.replaces_unready));
+        (target, HelperChange::Install(Box::new(PodHelper { replaces_unready, on_trial, ..version })))
     }
+}
+
+/// The controller of a pod. For a ReplicaSet or a Job, it is the controller of that if there is one.
+pub(super) fn workload_of(pod: &Pod, view: &dyn View) -> Option<OwnerReference> {
+    let direct = pod.meta().controller()?;
+    let kind = Kind::from_name(&direct.kind).filter(|kind| matches!(kind, Kind::ReplicaSet | Kind::Job));
+    let object = kind.and_then(|kind| view.get(kind, &format!("{}/{}", pod.namespace(), direct.name)));
+    Some(object.as_ref().and_then(|object| object.meta().controller()).unwrap_or(direct).clone())
 }
 
 fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, sidecar: &Sidecar) -> State {

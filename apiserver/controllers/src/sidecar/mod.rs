@@ -7,36 +7,54 @@
 //! | `selection.rs` | which pods a Sidecar selects, and the helpers of a new pod |
 //! | [`versions`] | how the list of a pod's helpers changes |
 //! | `member.rs` | how far one pod is |
-//! | `release.rs` | which pods change next, and whether a release goes on, is complete or has failed |
+//! | `observe.rs` | what one pod shows to the [judge](crate::release_judge) |
+//! | `templates.rs` | whether workloads without pods could start with a revision |
+//! | `choice.rs` | which pods change next |
+//! | `release.rs` | whether a release goes on, is complete or has failed |
 //! | `summary.rs` | the counts and messages in the status |
 
+mod choice;
 mod history;
 mod member;
+mod memory;
+mod observe;
 mod release;
 mod selection;
 pub mod steps;
 mod summary;
+mod templates;
 #[cfg(test)]
 mod tests;
 pub mod versions;
 
+use std::collections::HashSet;
+
 use minipod_proto::{
-    Kind,
+    Kind, Resource,
     helpers::Role,
     sidecars::{Phase, Sidecar},
     v1::{Object, Pod},
 };
 
+use self::{
+    choice::Chooser,
+    member::{Member, RECHECK_S},
+    observe::Observer,
+    release::Release,
+    selection::Selection,
+    versions::HelperChange,
+};
 pub use self::{
     history::record_spec,
     member::{Setback, Setbacks},
-    selection::{Injector, sort_by_precedence},
+    memory::Memory,
+    selection::{Injector, Injectors, sort_by_precedence},
+    templates::{TemplateTrial, Tried},
 };
-use self::{member::Member, release::Release, selection::Selection, versions::HelperChange};
 use crate::{Context, ObjectRef, Plan, SharedObject, Task, View, Write, owner::Owner};
 
-/// Pause between two looks at a pod that waits for something without a trigger, such as its node.
-const RECHECK_S: i64 = 2;
+/// Pause between two looks at the workloads while no pod has proved a revision. Their changes trigger no plan.
+const RECHECK_TEMPLATES_S: i64 = 5;
 
 /// The next step for a Sidecar.
 #[derive(Debug, Default)]
@@ -47,11 +65,15 @@ pub struct SidecarPlan {
     pub trials: Vec<(ObjectRef, HelperChange)>,
     /// The changes of pods.
     pub changes: Vec<(ObjectRef, HelperChange)>,
+    /// The uids of the workloads in which no other Sidecar may choose pods until the view shows `changes`.
+    pub workloads: HashSet<String>,
+    /// Questions to admission. The answers belong into [`Memory::templates`].
+    pub templates: Vec<TemplateTrial>,
 }
 
-/// Plans for the Sidecar with this key. If it is gone, the plan removes its helpers. `setbacks` has the changes that
-/// could not be performed, and loses the entries that are out of date.
-pub fn plan((kind, key): (Kind, &str), setbacks: &mut Setbacks, context: &Context) -> SidecarPlan {
+/// Plans for the Sidecar with this key. If it is gone, the plan removes its helpers. `busy` has the
+/// [`SidecarPlan::workloads`] of the plans that are being performed.
+pub fn plan((kind, key): (Kind, &str), memory: &mut Memory, busy: &HashSet<String>, context: &Context) -> SidecarPlan {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
     let source = format!("{kind}/{name}");
     let owner = context.view.get(kind, key).and_then(Owner::of).filter(|owner| !owner.is_deleted());
@@ -63,9 +85,9 @@ pub fn plan((kind, key): (Kind, &str), setbacks: &mut Setbacks, context: &Contex
         // JSON has only whole seconds.
         sidecar.metadata.creation_timestamp = owner.meta().creation_timestamp;
         let selected = selection.insert(Selection::of(&sidecar)).pods(context.view);
-        out = plan_release(&owner, sidecar, &selected, setbacks, context);
+        out = plan_release(&owner, sidecar, &selected, memory, busy, context);
     } else {
-        setbacks.clear();
+        *memory = Memory::default();
     }
     for object in context.view.pods_with_helper(namespace, &source) {
         let Some(pod) = live_pod(&object) else { continue };
@@ -91,23 +113,35 @@ fn plan_release(
     owner: &Owner,
     sidecar: Sidecar,
     selected: &[SharedObject],
-    setbacks: &mut Setbacks,
+    memory: &mut Memory,
+    busy: &HashSet<String>,
     context: &Context,
 ) -> SidecarPlan {
     let pods: Vec<&Pod> = selected.iter().filter_map(|object| live_pod(object)).collect();
-    let members = Member::all(&sidecar, &pods, setbacks, context);
-    let source = sidecar.source();
-    let has_newest = |pod: &Pod| {
-        let helper = pod.spec().helper_from(&source, Role::Current).filter(|helper| !helper.replaces_unready);
-        helper.is_some_and(|it| it.revision == sidecar.status.revision && it.source_uid == sidecar.metadata.uid)
-    };
-    let ended: Vec<&Pod> =
-        selected.iter().filter_map(|it| it.as_pod()).filter(|pod| pod.is_terminal() && has_newest(pod)).collect();
-    let mut release = Release::decide(&sidecar, &members, &ended, context.now);
-    summary::fill(&mut release.status, &sidecar, &members, context.now);
-    let Release { status, mut plan, trials, changes, .. } = release;
-    if status.waiting_pods > 0 || !setbacks.is_empty() {
+    let mut members = Member::all(&sidecar, &pods, &mut memory.setbacks, context);
+    let is_unproved = history::unproved(&sidecar.status).is_some();
+    let ended = ended_pods(&sidecar, selected, &mut memory.evicted);
+    let has_success = ended.iter().any(|pod| pod.phase() == minipod_proto::Phase::Succeeded);
+    let observer = Observer { sidecar: &sidecar, context, has_success };
+    let ended: Vec<_> = ended.into_iter().filter_map(|pod| observer.of_ended(pod)).collect();
+    let is_at_rest = !is_unproved
+        && matches!(sidecar.status.phase, Phase::Complete | Phase::RolledBack)
+        && sidecar.status.observed_generation == sidecar.metadata.generation;
+    let mut known = std::mem::take(&mut memory.sightings);
+    for member in members.iter_mut().filter(|member| !is_at_rest || member.is_on_trial()) {
+        if let Some((evidence, seen)) = observer.of_member(member, known.remove(member.pod.uid())) {
+            memory.sightings.insert(member.pod.uid().to_owned(), seen);
+            member.evidence = Some(evidence);
+        }
+    }
+    let survey = memory.templates.survey(&sidecar, &members, context.view);
+    let chooser = Chooser { sidecar: &sidecar, members: &members, context, busy };
+    let Release { mut status, mut plan, trials, choice, .. } = Release::decide(&chooser, &observer, &ended, &survey);
+    summary::fill(&mut status, &sidecar, &members, &choice, &survey, context.now);
+    if status.waiting_pods > 0 || choice.has_waiting || !memory.setbacks.is_empty() {
         plan.wake_at(context.now.plus_seconds(RECHECK_S));
+    } else if is_unproved {
+        plan.wake_at(context.now.plus_seconds(RECHECK_TEMPLATES_S));
     }
     let before = &sidecar.status;
     if status.phase != before.phase || before.message.is_empty() {
@@ -123,7 +157,20 @@ fn plan_release(
     if status != *before {
         plan.writes.push(Write::Status(owner.with(|json| json["status"] = serde_json::json!(status))));
     }
-    SidecarPlan { plan, trials, changes }
+    SidecarPlan { plan, trials, changes: choice.changes, workloads: choice.workloads, templates: survey.due }
+}
+
+/// The pods that have ended with a revision that is still judged. `evicted` loses all others.
+fn ended_pods<'a>(sidecar: &Sidecar, selected: &'a [SharedObject], evicted: &'a mut Vec<SharedObject>) -> Vec<&'a Pod> {
+    let (source, judged) = (sidecar.source(), history::unproved(&sidecar.status).map(|revision| revision.number));
+    let counts = |pod: &Pod| {
+        let helper = pod.spec().helper_from(&source, Role::Current).filter(|_| pod.is_terminal());
+        helper.is_some_and(|it| Some(it.revision) == judged && it.source_uid == sidecar.metadata.uid)
+    };
+    evicted.retain(|object| object.as_pod().is_some_and(counts));
+    let mut uids = HashSet::new();
+    let pods = selected.iter().chain(evicted.iter()).filter_map(|object| object.as_pod());
+    pods.filter(|pod| counts(pod) && uids.insert(pod.uid().to_owned())).collect()
 }
 
 /// The task of the Sidecar from which a pod in `namespace` has a helper.

@@ -1,54 +1,53 @@
-//! Decides which pods change next, and whether a release goes on, is complete or has failed.
+//! Decides whether a release goes on, is complete or has failed.
 //!
 //! The status has the number of the step, and each pod has its revision. So another API server can go on at any time.
 
+use std::collections::HashSet;
+
 use minipod_proto::{
     Resource,
-    helpers::{CREATING, HANDING_OVER},
     sidecars::{Phase, Revision, Sidecar, Status},
-    v1::{Pod, Time},
+    v1::Time,
 };
 
 use super::{
+    choice::{Choice, Chooser},
     history,
-    member::{Member, State},
+    member::{Member, RECHECK_S, State},
+    observe::Observer,
     steps,
+    templates::Survey,
     versions::HelperChange,
 };
-use crate::{ObjectRef, Plan};
+use crate::{
+    ObjectRef, Plan,
+    release_judge::{self as judge, Before, Evidence, Finding, Rules, Verdict},
+};
 
-/// The shortest time for which the helpers of a step are watched. A helper without a probe is ready as soon as it runs,
-/// even if it crashes in the next moment.
-const MIN_WATCH_S: i64 = 1;
-/// A single pod may fail for its own reasons.
-const MIN_FAILED_PODS: usize = 2;
-/// The waiting reasons that fail a release before its deadline. One failed pull may be the registry's fault.
-const HOPELESS: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
+/// How long a pod must be ready to prove a first revision. This is short, because an app may soon go to sleep.
+const FIRST_PROOF_S: i64 = 2;
+/// The same for a helper that has crashed, for example because it was installed before its backend.
+const FIRST_PROOF_AFTER_CRASH_S: i64 = 60;
 
 /// One decision on a Sidecar.
 pub(super) struct Release<'a> {
     sidecar: &'a Sidecar,
     members: &'a [Member<'a>],
+    chooser: &'a Chooser<'a>,
+    /// The pods that have ended with the newest revision.
+    ended: &'a [Evidence<'a>],
+    rules: Rules,
     now: Time,
     pub status: Status,
     pub plan: Plan,
     pub trials: Vec<(ObjectRef, HelperChange)>,
-    pub changes: Vec<(ObjectRef, HelperChange)>,
+    pub choice: Choice,
 }
 
-/// Whether a pod that tries the revision was ready before. Only such pods count for the size of a step.
-fn was_ready(member: &Member) -> bool {
+/// Whether a pod that has the revision was well before. Only such pods count for the size of a step.
+fn was_well(member: &Member) -> bool {
     member.current.is_some_and(|current| !current.replaces_unready)
-}
-
-/// Whether a pod that was ready before its helper changed is not ready now.
-fn has_become_unready(member: &Member) -> bool {
-    let has_changed = member.current.is_some_and(|current| current.run_name != current.name());
-    has_changed && was_ready(member) && member.is_running() && !member.pod.condition_true("Ready")
-}
-
-fn has_failed(pod: &Pod) -> bool {
-    pod.phase() == minipod_proto::Phase::Failed
+        && member.evidence.as_ref().is_none_or(|evidence| evidence.before != Before::Sick)
 }
 
 fn works(member: &Member) -> bool {
@@ -56,32 +55,77 @@ fn works(member: &Member) -> bool {
 }
 
 impl<'a> Release<'a> {
-    /// `ended` has the pods that have ended with the newest revision.
-    pub fn decide(sidecar: &'a Sidecar, members: &'a [Member<'a>], ended: &[&Pod], now: Time) -> Release<'a> {
-        let status = sidecar.status.clone();
-        let mut release =
-            Release { sidecar, members, now, status, plan: Plan::default(), trials: Vec::new(), changes: Vec::new() };
-        let status = &sidecar.status;
-        let goes_back = sidecar.spec.rollout.auto_rollback;
-        // A client has overwritten the status. The next write of the spec mends it.
-        if status.find(status.revision).is_none() || release.pin_image() {
-            return release;
-        }
-        release.status.phase = match history::failure(status) {
-            Some(_) if goes_back => release.change_all(Phase::RollingBack, Phase::RolledBack),
-            Some(_) => Phase::Failed,
-            None if status.revision == status.stable_revision => {
-                release.change_all(Phase::Progressing, Phase::Complete)
-            }
-            None => match release.find_failure().or_else(|| release.find_failed_pods(ended)) {
-                Some(failure) => {
-                    release.edit_revision(status.revision, |revision| revision.failure = failure);
-                    if goes_back { Phase::RollingBack } else { Phase::Failed }
-                }
-                None => release.advance(ended),
-            },
+    pub fn decide(chooser: &'a Chooser<'a>, observer: &Observer, ended: &'a [Evidence<'a>], survey: &Survey) -> Self {
+        let Chooser { sidecar, members, context, .. } = *chooser;
+        let mut release = Release {
+            sidecar,
+            members,
+            chooser,
+            ended,
+            rules: steps::rules(sidecar),
+            now: context.now,
+            status: Status { watch_until: None, ..sidecar.status.clone() },
+            plan: Plan::default(),
+            trials: Vec::new(),
+            choice: Choice::default(),
         };
+        // A client may have overwritten the status. The next write of the spec mends it.
+        if sidecar.status.find(sidecar.status.revision).is_some() && !release.pin_image() {
+            release.status.phase = release.next_phase(observer, survey);
+        }
+        // After a new failure or a new image the members are out of date, and the next plan follows at once.
+        if release.status.revisions == sidecar.status.revisions {
+            release.end_trials();
+        }
         release
+    }
+
+    fn next_phase(&mut self, observer: &Observer, survey: &Survey) -> Phase {
+        let status = &self.sidecar.status;
+        let is_stable = status.revision == status.stable_revision;
+        if !is_stable || !(survey.is_open || survey.failure.is_some()) {
+            self.prove_first_revision();
+        }
+        if history::failure(status).is_some() {
+            let phase = self.after_failure();
+            let goes_on = phase == Phase::RollingBack && self.status.stable_revision == status.stable_revision;
+            return if goes_on { self.change_all(Phase::RollingBack, Phase::RolledBack) } else { phase };
+        }
+        let (evidence, refusal): (Vec<&Evidence>, _) = if is_stable {
+            // A first revision stays in the pods that were made with it, unless it keeps an app from waking.
+            let waking = self.updated().filter(|member| observer.is_waking(member));
+            (waking.flat_map(|member| &member.evidence).collect(), None)
+        } else {
+            (self.updated().flat_map(|member| &member.evidence).chain(self.ended).collect(), self.find_refusal())
+        };
+        let has_candidates = self.members.iter().any(|it| matches!(it.state, State::Outdated) && it.is_running());
+        let verdict = match refusal.or_else(|| survey.failure.clone()) {
+            Some(cause) => Verdict::Failed(cause),
+            None => judge::judge(&evidence, has_candidates, &self.rules, self.now),
+        };
+        if let Verdict::Wait(judge::Wait { until: Some(until), .. }) = verdict {
+            self.plan.wake_at(until);
+        }
+        match verdict {
+            Verdict::Failed(cause) => {
+                self.edit_revision(status.revision, |it| (it.failure, it.released) = (cause, false));
+                self.after_failure()
+            }
+            _ if survey.is_open => status.phase,
+            _ if is_stable => self.change_all(Phase::Progressing, Phase::Complete),
+            _ if self.sidecar.spec.paused => Phase::Paused,
+            verdict => self.advance(&verdict),
+        }
+    }
+
+    fn after_failure(&mut self) -> Phase {
+        if !self.sidecar.spec.rollout.auto_rollback {
+            return Phase::Failed;
+        }
+        if self.status.find(self.status.stable_revision).is_some_and(|stable| !stable.released) {
+            self.status.stable_revision = 0;
+        }
+        Phase::RollingBack
     }
 
     fn edit_revision(&mut self, number: i64, edit: impl FnOnce(&mut Revision)) {
@@ -90,8 +134,16 @@ impl<'a> Release<'a> {
         }
     }
 
+    fn updated(&self) -> impl Iterator<Item = &'a Member<'a>> + use<'a> {
+        self.members.iter().filter(|member| matches!(member.state, State::Updated))
+    }
+
     fn trying(&self) -> impl Iterator<Item = &'a Member<'a>> + use<'a> {
         self.members.iter().filter(|member| member.is_trying())
+    }
+
+    fn has_success(&self) -> bool {
+        self.ended.iter().any(|ended| ended.state == judge::State::Settled(Finding::Proved))
     }
 
     /// Records the first image that a node reports for the wanted revision. Returns whether it has done so.
@@ -102,164 +154,124 @@ impl<'a> Release<'a> {
         true
     }
 
-    /// The time by which a pod's new version must be ready. It begins again when the version or its pod stops being
-    /// ready, so that one bad moment fails no release. The grace period of the old version does not count.
-    fn deadline(&self, member: &Member) -> Time {
-        let unready_since = match member.report() {
-            Some(report) if !report.ready => report.unready_since.or(Some(self.now)),
-            _ => member.pod.condition("Ready").filter(|it| it.status != "True").and_then(|it| it.last_transition_time),
+    /// A first revision that had no pod to change is stable at once, but is a way back only after a pod has run it.
+    fn prove_first_revision(&mut self) {
+        let Sidecar { status, metadata, .. } = self.sidecar;
+        let Some(first) = status.find(status.stable_revision).filter(|it| !it.released && it.failure.is_empty()) else {
+            return;
         };
-        let times = member.current.and_then(|current| current.since).into_iter().chain(unready_since);
-        times.max_by_key(Time::unix_ms).unwrap_or(self.now).plus_seconds(self.sidecar.spec.rollout.deadline_seconds)
+        let is_newest = first.number == status.revision;
+        let proved_at = |member: &Member| {
+            let current = member.current.filter(|it| it.revision == first.number && it.source_uid == metadata.uid)?;
+            let ready = member.pod.condition("Ready").filter(|ready| ready.status == "True")?;
+            let seconds = match member.report().filter(|report| report.ready)? {
+                report if !report.crash.is_empty() => FIRST_PROOF_AFTER_CRASH_S,
+                _ if is_newest => FIRST_PROOF_S,
+                _ => return Some(self.now),
+            };
+            let since = ready.last_transition_time.into_iter().chain(current.since).max_by_key(Time::unix_ms)?;
+            Some(if self.chooser.context.is_ahead(since) { self.now } else { since.plus_seconds(seconds) })
+        };
+        let of_job = (is_newest && self.has_success()).then_some(self.now);
+        match self.members.iter().filter_map(proved_at).chain(of_job).min_by_key(Time::unix_ms) {
+            Some(at) if self.chooser.context.is_past(at) => self.edit_revision(first.number, |it| it.released = true),
+            Some(at) => self.plan.wake_at(at),
+            None => {}
+        }
     }
 
-    fn is_overdue(&self, member: &Member) -> bool {
-        self.deadline(member).unix_ms() <= self.now.unix_ms()
-    }
-
-    /// Whether some pod is still changing. If so, the plan wakes at its deadline.
-    fn is_under_way(&mut self) -> bool {
-        let has_proof = self.trying().any(works);
-        let is_changing = |member: &&Member| match member.report() {
-            None => true,
-            Some(report) if report.ready => member.versions().count() > 1 || has_become_unready(member),
-            Some(report) => {
-                was_ready(member) || !has_proof || matches!(report.reason.as_str(), CREATING | HANDING_OVER)
+    /// Gives the places of the pods whose result is known back to their workloads and budgets.
+    fn end_trials(&mut self) {
+        let changing: HashSet<String> = self.choice.changes.iter().map(|(pod, _)| pod.uid.clone()).collect();
+        for member in self.members.iter().filter(|it| it.is_on_trial() && it.is_reachable) {
+            match member.finding(self.sidecar, self.now) {
+                _ if changing.contains(member.pod.uid()) => {}
+                Some(Finding::Open(until)) => until.into_iter().for_each(|until| self.plan.wake_at(until)),
+                _ => {
+                    let change = HelperChange::EndTrial { source: self.sidecar.source() };
+                    self.choice.changes.push((member.target(), change));
+                }
             }
-        };
-        let changing = self.trying().filter(is_changing).filter(|member| !self.is_overdue(member));
-        let next_deadline = changing.map(|member| self.deadline(member)).min_by_key(Time::unix_ms);
-        next_deadline.inspect(|deadline| self.plan.wake_at(*deadline)).is_some()
+        }
     }
 
-    /// Gives all pods the stable revision at once. The phase is `done` from the time when all have had it.
+    /// Gives all pods the stable revision, without steps. The phase is `done` from the time when all have had it.
     fn change_all(&mut self, going: Phase, done: Phase) -> Phase {
-        let wanted = history::wanted(self.sidecar);
-        let due = self.members.iter().filter(|member| member.may_change(self.now));
-        self.changes = due.map(|member| member.change_to(self.sidecar, wanted)).collect();
+        self.choice = self.chooser.choose(usize::MAX, true);
+        if self.status.phase == done && self.status.observed_generation == self.sidecar.metadata.generation {
+            return done;
+        }
         let keeps_another = |member: &Member| {
             matches!(member.state, State::SetBack(_))
                 && member.current.is_some_and(|it| it.revision > self.status.stable_revision)
         };
-        let is_going =
-            self.members.iter().any(|member| member.must_change() || keeps_another(member)) || self.is_under_way();
-        let was_done = self.status.phase == done && self.status.observed_generation == self.sidecar.metadata.generation;
-        if is_going && !was_done { going } else { done }
+        let has_rest = self.members.iter().any(|member| member.must_change() || keeps_another(member));
+        let evidence: Vec<&Evidence> = self.trying().flat_map(|member| &member.evidence).collect();
+        let wait = judge::wait(&evidence, &self.rules, self.now);
+        if let Some(until) = wait.and_then(|wait| wait.until) {
+            self.plan.wake_at(until);
+        }
+        if has_rest || wait.is_some() { going } else { done }
     }
 
-    fn find_failure(&self) -> Option<String> {
-        let name = |member: &Member| format!("pod {}", member.pod.key());
+    /// Finds a failure that comes before any new helper starts.
+    fn find_refusal(&self) -> Option<String> {
         let refusal = self.members.iter().find_map(|member| match &member.state {
             State::SetBack(setback) if setback.blames_revision => {
-                Some(format!("admission refuses {} with it: {}", name(member), setback.obstacle.message))
+                Some(format!("admission refuses pod {} with it: {}", member.pod.key(), setback.obstacle.message))
             }
             _ => None,
         });
-        // Pods that were unready before can only show that the revision works nowhere.
-        let fails_everywhere = self.trying().all(|member| self.fault(member).is_some())
-            && !self.members.iter().any(|member| matches!(member.state, State::Outdated) && member.is_running());
-        let fault = || {
-            let mut judged = self.trying().filter(|member| was_ready(member) || fails_everywhere);
-            judged.find_map(|member| Some(format!("in {}, {}", name(member), self.fault(member)?)))
-        };
-        // Among many apps, one may become unready for its own reasons.
-        let harm = || {
-            let harmed: Vec<_> = self.trying().filter(|it| has_become_unready(it) && self.is_overdue(it)).collect();
-            let is_majority = harmed.len() * 2 > self.trying().filter(|member| was_ready(member)).count();
-            harmed.first().filter(|_| is_majority).map(|member| format!("{} is no longer ready", name(member)))
-        };
-        let misfit = || {
+        refusal.or_else(|| {
             let mut with_helper = self.members.iter().filter(|member| member.current.is_some()).peekable();
             let first = *with_helper.peek()?;
             let message = &first.obstacle()?.message;
             with_helper
                 .all(|member| member.obstacle().is_some_and(|obstacle| !obstacle.reason.is_temporary()))
-                .then(|| format!("no pod can get it; {}: {message}", name(first)))
-        };
-        refusal.or_else(fault).or_else(harm).or_else(misfit)
-    }
-
-    /// Finds a revision that makes whole pods fail. Each such pod leaves its step, and the next one would follow it.
-    fn find_failed_pods(&self, ended: &[&Pod]) -> Option<String> {
-        let (failed, succeeded): (Vec<&Pod>, Vec<&Pod>) = ended.iter().partition(|pod| has_failed(pod));
-        let is_most = failed.len() >= MIN_FAILED_PODS && failed.len() > succeeded.len() + self.trying().count();
-        failed
-            .first()
-            .filter(|_| is_most)
-            .map(|pod| format!("{} pods have failed with it, such as {}", failed.len(), pod.key()))
-    }
-
-    /// How the new version has failed in a pod.
-    fn fault(&self, member: &Member) -> Option<String> {
-        let report = member.report()?;
-        let state = || format!("{}: {}", report.reason, report.message);
-        if !report.crash.is_empty() {
-            Some(format!("the helper has crashed: {}", report.crash))
-        } else if HOPELESS.contains(&report.reason.as_str()) {
-            Some(format!("the helper cannot get its image: {}", state()))
-        } else if !report.ready && self.is_overdue(member) {
-            Some(format!("the helper is not ready after {} s: {}", self.sidecar.spec.rollout.deadline_seconds, state()))
-        } else {
-            None
-        }
+                .then(|| format!("no pod can get it; pod {}: {message}", first.pod.key()))
+        })
     }
 
     /// Performs the present step, or moves on to the next one.
-    fn advance(&mut self, ended: &[&Pod]) -> Phase {
-        let is_under_way = self.is_under_way();
-        if self.sidecar.spec.paused {
-            return Phase::Paused;
-        }
-        let rollout = &self.sidecar.spec.rollout;
-        let steps = steps::of(rollout);
+    fn advance(&mut self, verdict: &Verdict) -> Phase {
+        let is_changing = matches!(verdict, Verdict::Wait(wait) if wait.is_changing);
+        let lacks_proof = *verdict == Verdict::NoProof;
+        let steps = steps::of(&self.sidecar.spec.rollout);
         let step = self.status.step.clamp(1, steps.len());
         let is_last = step == steps.len();
-        let reached = self.trying().filter(|member| was_ready(member)).count();
+        let reached = self.trying().filter(|member| was_well(member)).count();
         let left = self.members.iter().filter(|member| member.must_change() && member.is_running()).count();
         let unreachable = self.members.iter().filter(|member| !member.is_reachable && member.is_running());
         let all = reached + left + unreachable.clone().count();
-        let away = unreachable.filter(|member| matches!(member.state, State::Updated) && was_ready(member)).count();
+        let away = unreachable.filter(|member| matches!(member.state, State::Updated) && was_well(member)).count();
         // Updated pods on unreachable nodes count for the step, so the controller updates no others in their place.
         // But at least one updated pod must be reachable, to show that the revision works.
         let size_of = |step: usize| {
             let step = &steps[step - 1];
             step.of(reached + left).min(step.of(all).saturating_sub(away).max(1))
         };
-        self.choose_pods(if is_last { usize::MAX } else { size_of(step).saturating_sub(reached) }, is_under_way);
+        let needs_witness = lacks_proof && self.trying().all(|member| member.report().is_some());
+        let missing = size_of(step).saturating_sub(reached).max(needs_witness.into());
+        self.choose_pods(if is_last { usize::MAX } else { missing }, is_changing);
         let is_filled = if is_last { !self.members.iter().any(Member::must_change) } else { reached >= size_of(step) };
-        let has_proof = self.trying().any(works);
         // The watch begins again when its pods are gone. The pods of short Jobs have to share one.
-        if !has_proof && ended.iter().all(|pod| has_failed(pod)) {
+        if !self.trying().any(works) && !self.has_success() {
             self.status.step_done_at = None;
         }
-        // A revision must not become stable only because the nodes of its pods are silent.
-        let awaits_proof = !has_proof && self.members.iter().any(Member::could_try);
-        if awaits_proof {
-            self.plan.wake_at(self.now.plus_seconds(super::RECHECK_S));
+        // A revision must not get on only because the nodes of its pods are silent.
+        if lacks_proof && self.members.iter().any(|it| it.could_try() && !(it.is_trying() && it.report().is_some())) {
+            self.plan.wake_at(self.now.plus_seconds(RECHECK_S));
             return Phase::Progressing;
         }
-        if !is_filled || (is_under_way && self.status.step_done_at.is_none()) {
-            return Phase::Progressing;
-        }
-        // New pods get the revision from now on. The release is judged when they have tried it.
-        if is_last && !has_proof && self.status.stable_revision > 0 {
-            return Phase::Complete;
-        }
-        // The wall clock may have been set back.
-        self.status.step_done_at.take_if(|at| at.seconds > self.now.seconds);
-        let done_at = *self.status.step_done_at.get_or_insert(self.now.into());
-        let watch_s = if is_last { MIN_WATCH_S } else { rollout.pause_seconds.max(MIN_WATCH_S) };
-        let watched_at = Time::from_unix(done_at.seconds, done_at.nanos).plus_seconds(watch_s);
-        if is_under_way {
-            return Phase::Progressing;
-        }
-        if has_proof && self.now.unix_ms() < watched_at.unix_ms() {
-            self.plan.wake_at(watched_at);
+        if !is_filled || is_changing || !(lacks_proof || self.watch_step()) || matches!(verdict, Verdict::Wait(_)) {
             return Phase::Progressing;
         }
         if is_last {
-            self.status.stable_revision = self.status.revision;
-            self.edit_revision(self.status.revision, |revision| revision.released = true);
+            // Without proof, new pods get the revision from now on, and the release is judged when they have tried it.
+            if !lacks_proof || self.status.stable_revision == 0 {
+                self.status.stable_revision = self.status.revision;
+                self.edit_revision(self.status.revision, |revision| revision.released = !lacks_proof);
+            }
             return Phase::Complete;
         }
         self.status.step = (step + 1..steps.len()).find(|next| size_of(*next) > reached).unwrap_or(steps.len());
@@ -268,30 +280,37 @@ impl<'a> Release<'a> {
         Phase::Progressing
     }
 
-    /// Changes all unready pods, and up to `budget` others. Pods that do not run yet wait for the last step.
-    fn choose_pods(&mut self, budget: usize, is_under_way: bool) {
+    /// Begins the pause of a step whose pods are ready, or goes on with it. Returns whether it is over.
+    fn watch_step(&mut self) -> bool {
+        // The wall clock may have been set back.
+        self.status.step_done_at.take_if(|at| at.seconds > self.now.seconds);
+        let done_at = *self.status.step_done_at.get_or_insert(self.now.into());
+        let end = Time::from_unix(done_at.seconds, done_at.nanos).plus_seconds(self.rules.watch_s());
+        let is_over = self.chooser.context.is_past(end);
+        if !is_over {
+            self.plan.wake_at(end);
+            // JSON has only whole seconds.
+            self.status.watch_until = Some(Time::from_unix(end.seconds, 0));
+        }
+        is_over
+    }
+
+    /// Changes all unready pods, and up to `count` others. Pods that do not run yet wait for the last step.
+    fn choose_pods(&mut self, count: usize, is_changing: bool) {
         let wanted = history::wanted(self.sidecar);
-        let due = self.members.iter().filter(|member| member.may_change(self.now));
-        let (mut chosen, mut others): (Vec<&Member>, Vec<&Member>) = due.partition(|member| member.is_unready());
         let awaits_proof = !self.trying().any(works) && self.members.iter().any(|it| it.is_running() && it.could_try());
-        others.retain(|member| member.is_running() || (budget == usize::MAX && !awaits_proof));
-        others.sort_by_key(|member| {
-            let tried_at = if let State::SetBack(setback) = &member.state { setback.at.unix_ms() } else { 0 };
-            let is_stable = member.current.is_none_or(|current| current.revision == self.status.stable_revision);
-            // An old pod is the most likely one to outlast the step.
-            (tried_at, !member.is_running(), is_stable, member.pod.meta().creation_timestamp.map(|time| time.seconds))
-        });
         // One pod goes ahead and finds the image for all others.
-        let needs_image = wanted.is_some_and(|it| it.image.is_none()) && others.iter().any(|it| it.is_running());
-        let is_looking = is_under_way && self.trying().any(was_ready);
-        others.truncate(if needs_image { budget.min(usize::from(!is_looking)) } else { budget });
-        chosen.append(&mut others);
+        let needs_image = wanted.is_some_and(|it| it.image.is_none())
+            && self.members.iter().any(|it| it.may_change(self.now) && it.is_running() && !it.is_unready());
+        let is_looking = is_changing && self.trying().any(was_well);
+        let allowed = if needs_image { count.min(usize::from(!is_looking)) } else { count };
+        self.choice = self.chooser.choose(allowed, count == usize::MAX && !awaits_proof);
         // Each namespace has its own rules. If one refuses the revision, the release ends before its first pod.
-        if !chosen.is_empty() && self.sidecar.metadata.namespace.is_empty() && self.trying().next().is_none() {
+        let begins = !self.choice.changes.is_empty() && self.trying().next().is_none();
+        if begins && self.sidecar.metadata.namespace.is_empty() {
             let mut samples: Vec<_> = self.members.iter().filter(|it| matches!(it.state, State::Outdated)).collect();
             samples.dedup_by_key(|member| member.pod.namespace());
-            self.trials = samples.into_iter().map(|member| member.change_to(self.sidecar, wanted)).collect();
+            self.trials = samples.into_iter().map(|member| member.change_to(self.sidecar, wanted, false)).collect();
         }
-        self.changes = chosen.into_iter().map(|member| member.change_to(self.sidecar, wanted)).collect();
     }
 }

@@ -95,6 +95,38 @@ impl Injector {
     }
 }
 
+/// The Sidecars that reach one namespace, for pods that do not exist yet.
+#[derive(Debug)]
+pub struct Injectors(Vec<Injector>);
+
+impl Injectors {
+    /// Reads the ClusterSidecars, and the Sidecars of the namespace.
+    pub fn of(view: &dyn View, namespace: &str) -> Injectors {
+        let mut objects = view.list(Kind::ClusterSidecar, "");
+        objects.extend(view.list(Kind::Sidecar, namespace));
+        sort_by_precedence(&mut objects);
+        Injectors(objects.iter().filter_map(|it| Some(Injector::of(&Sidecar::read(it.as_document()?)?))).collect())
+    }
+
+    /// Whether no Sidecar reaches the namespace.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn without(mut self, source: &str) -> Injectors {
+        self.0.retain(|injector| injector.helper.as_ref().is_some_and(|helper| helper.source != source));
+        self
+    }
+
+    /// Gives a pod the helpers that it would get if it were created now.
+    pub fn add_helpers(&self, pod: &mut Pod, view: &dyn View) {
+        for injector in &self.0 {
+            // A skipped pod starts without that helper.
+            _ = injector.inject(pod, view, Time::default());
+        }
+    }
+}
+
 /// Sorts Sidecars so that the first one gets a name that several want: ClusterSidecars, and then the older object.
 pub fn sort_by_precedence(sidecars: &mut [SharedObject]) {
     sidecars.sort_by_key(|object| (!object.meta().namespace.is_empty(), crate::owner::created_ms(object)));

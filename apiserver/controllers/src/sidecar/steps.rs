@@ -1,9 +1,11 @@
-//! Reads `rollout.steps`.
+//! Reads `spec.rollout`.
 
 use minipod_proto::{
-    sidecars::Rollout,
+    sidecars::{Rollout, Sidecar},
     v1::{IntOrString, int_or_string::Value},
 };
+
+use crate::release_judge::Rules;
 
 /// How many pods have the new revision after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +34,17 @@ impl Share {
             Share::Pods(count) => count.min(pods),
             Share::Percent(percent) => (pods * percent).div_ceil(100),
         }
+    }
+}
+
+/// The settings for the judge.
+pub(super) fn rules(sidecar: &Sidecar) -> Rules {
+    let (rollout, status) = (&sidecar.spec.rollout, &sidecar.status);
+    Rules {
+        subject: "the helper",
+        pause_s: rollout.pause_seconds,
+        deadline_s: rollout.deadline_seconds,
+        has_predecessor: status.find(status.stable_revision).is_some_and(|stable| stable.released),
     }
 }
 

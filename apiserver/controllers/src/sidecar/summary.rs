@@ -8,18 +8,32 @@ use minipod_proto::{
 };
 
 use super::{
+    choice::Choice,
     history,
     member::{Member, State},
     steps,
+    templates::Survey,
+    versions::Obstacle,
 };
 
 const MAX_PROBLEMS: usize = 20;
 const MAX_MESSAGE_CHARS: usize = 1000;
+const LEFT_OUT: &str = "the pod is older than the Sidecar; replace the pod, or set attach: Running";
 
 /// Completes a status that has its phase and its step.
-pub(super) fn fill(status: &mut Status, sidecar: &Sidecar, members: &[Member], now: Time) {
+pub(super) fn fill(
+    status: &mut Status,
+    sidecar: &Sidecar,
+    members: &[Member],
+    choice: &Choice,
+    survey: &Survey,
+    now: Time,
+) {
     let count = |counts: &dyn Fn(&Member) -> bool| members.iter().filter(|member| counts(member)).count();
-    let waits = |member: &Member| member.obstacle().is_some_and(|obstacle| obstacle.reason.is_temporary());
+    let is_temporary = |member: &Member| Some(obstacle(member, choice)?.reason.is_temporary());
+    let waits = |member: &Member| is_temporary(member) == Some(true);
+    // After the rollback of a first revision no pod is meant to have a helper.
+    let has_helper = history::wanted(sidecar).is_some();
     let newest = (&sidecar.metadata.uid, status.revision);
     status.observed_generation = sidecar.metadata.generation;
     status.selected_pods = members.len();
@@ -27,22 +41,31 @@ pub(super) fn fill(status: &mut Status, sidecar: &Sidecar, members: &[Member], n
     status.updated_pods = count(&|it| it.current.is_some_and(|it| (&it.source_uid, it.revision) == newest));
     status.ready_pods = count(&|member| member.has_ready_helper());
     status.waiting_pods = count(&waits);
-    status.skipped_pods = count(&|member| member.obstacle().is_some()) - status.waiting_pods;
-    status.problems = problems(members);
+    status.skipped_pods = count(&|member| is_temporary(member) == Some(false));
+    status.left_out_pods = count(&|member| has_helper && matches!(member.state, State::LeftOut));
+    status.problems = problems(members, choice, has_helper);
     status.message = message(status, sidecar);
-    status.conditions = vec![ready_condition(status, now)];
+    status.message.extend(survey.skipped.iter().filter(|_| survey.failure.is_none()).map(|note| format!("; {note}")));
+    status.conditions = conditions(status, now);
+}
+
+fn obstacle<'a>(member: &'a Member, choice: &'a Choice) -> Option<&'a Obstacle> {
+    choice.budgeted.get(member.pod.uid()).or(member.obstacle())
 }
 
 /// The problems of the pods. Each reason gets its turn, so that a frequent one hides no other.
-fn problems(members: &[Member]) -> Vec<PodProblem> {
+fn problems(members: &[Member], choice: &Choice, has_helper: bool) -> Vec<PodProblem> {
     let mut counts = std::collections::BTreeMap::<String, usize>::new();
     let mut ranked = Vec::new();
     for member in members {
         let unready = member.report().filter(|report| !report.ready && report.reason != POD_INITIALIZING);
-        let (reason, message) = match (member.obstacle(), unready) {
-            (Some(obstacle), _) => (format!("{:?}", obstacle.reason), &obstacle.message),
-            (None, Some(report)) => (report.reason.clone(), &report.message),
-            (None, None) => continue,
+        let watch = member.report().filter(|_| member.evidence.is_some()).and_then(|report| report.watch.as_ref());
+        let (reason, message) = match (obstacle(member, choice), unready, watch) {
+            (Some(obstacle), ..) => (format!("{:?}", obstacle.reason), obstacle.message.as_str()),
+            (_, Some(report), _) => (report.reason.clone(), report.message.as_str()),
+            (.., Some(watch)) if !watch.failing.is_empty() => ("ProbeFailing".to_owned(), watch.failing.as_str()),
+            _ if has_helper && matches!(member.state, State::LeftOut) => ("LeftOut".to_owned(), LEFT_OUT),
+            _ => continue,
         };
         let count = counts.entry(reason.clone()).or_default();
         *count += 1;
@@ -66,6 +89,9 @@ fn message(status: &Status, sidecar: &Sidecar) -> String {
     let mut message = match status.phase {
         Phase::Progressing if revision != stable_revision => format!("{step}: {progress}"),
         Phase::Paused => format!("paused at {step}: {progress}"),
+        Phase::Complete if revision != stable_revision && *updated_pods > 0 => {
+            format!("{progress}, but none has proved it yet")
+        }
         Phase::Complete if revision != stable_revision => {
             format!("no pod has tried revision {revision} yet; new pods get it")
         }
@@ -76,7 +102,8 @@ fn message(status: &Status, sidecar: &Sidecar) -> String {
         Phase::RolledBack => failed(&format!("the pods are back at revision {stable_revision}")),
         Phase::Failed => failed("autoRollback is off"),
     };
-    for (count, what) in [(status.waiting_pods, "wait"), (status.skipped_pods, "are skipped")] {
+    let left_out = (status.left_out_pods, "are older and left out");
+    for (count, what) in [(status.waiting_pods, "wait"), (status.skipped_pods, "are skipped"), left_out] {
         if count > 0 {
             message += &format!("; {count} of {} selected pods {what}", status.selected_pods);
         }
@@ -84,16 +111,26 @@ fn message(status: &Status, sidecar: &Sidecar) -> String {
     message
 }
 
-fn ready_condition(status: &Status, now: Time) -> Condition {
+fn conditions(status: &Status, now: Time) -> Vec<Condition> {
     let (is_true, reason) = match status.phase {
         Phase::Complete if status.pods == 0 && status.skipped_pods > 0 => (false, "AllPodsSkipped".to_owned()),
         Phase::Complete if status.ready_pods < status.pods => (false, "HelpersNotReady".to_owned()),
+        Phase::Complete if status.left_out_pods > 0 => (false, "PodsLeftOut".to_owned()),
         phase => (phase == Phase::Complete, format!("{phase:?}")),
     };
+    let mut conditions = vec![condition(status, "Ready", is_true, reason, now)];
+    // With this condition, tools that use kstatus see a failure. Helm 4 and Flux do.
+    if history::failure(status).is_some() {
+        conditions.push(condition(status, "Stalled", true, "ReleaseFailed".to_owned(), now));
+    }
+    conditions
+}
+
+fn condition(status: &Status, name: &str, is_true: bool, reason: String, now: Time) -> Condition {
     let value = if is_true { "True" } else { "False" };
-    let unchanged = status.conditions.first().filter(|old| old.status == value);
+    let unchanged = status.conditions.iter().find(|old| old.r#type == name && old.status == value);
     Condition {
-        r#type: "Ready".to_owned(),
+        r#type: name.to_owned(),
         status: value.to_owned(),
         observed_generation: status.observed_generation,
         last_transition_time: unchanged.and_then(|old| old.last_transition_time).or(Some(now)),

@@ -10,6 +10,7 @@ use minipod_proto::{
     validate,
 };
 
+use super::steps;
 use crate::owner::{letters, name_with};
 
 /// The longest name of a container or a volume.
@@ -23,6 +24,7 @@ const SUFFIX_CHARS: usize = 6;
 pub enum Reason {
     NoRoom,
     Delayed,
+    DisruptionBudget,
     NodeNotReady,
     NodeTooOld,
     MissingVolume,
@@ -34,7 +36,10 @@ pub enum Reason {
 impl Reason {
     /// Whether the pod waits. Otherwise it is skipped.
     pub fn is_temporary(self) -> bool {
-        matches!(self, Reason::NoRoom | Reason::Delayed | Reason::NodeNotReady | Reason::NodeTooOld)
+        matches!(
+            self,
+            Reason::NoRoom | Reason::Delayed | Reason::DisruptionBudget | Reason::NodeNotReady | Reason::NodeTooOld
+        )
     }
 
     /// An obstacle with this reason.
@@ -59,7 +64,9 @@ pub enum HelperChange {
     /// Adds the helper, or replaces its current version. Only this change needs admission.
     Install(Box<PodHelper>),
     /// Makes the predecessor the current version again. If it still runs, it runs on.
-    GoBack { source: String },
+    GoBack { source: String, on_trial: bool },
+    /// Lets the pod count as healthy again for its workload and its disruption budgets.
+    EndTrial { source: String },
     /// Ends all versions.
     Remove { source: String },
     /// Drops the versions that have ended.
@@ -70,10 +77,17 @@ impl HelperChange {
     fn source(&self) -> &str {
         match self {
             HelperChange::Install(version) => &version.source,
-            HelperChange::GoBack { source } | HelperChange::Remove { source } | HelperChange::DropGone { source } => {
-                source
-            }
+            HelperChange::GoBack { source, .. }
+            | HelperChange::EndTrial { source }
+            | HelperChange::Remove { source }
+            | HelperChange::DropGone { source } => source,
         }
+    }
+
+    /// Whether the change needs the consent of the pod's disruption budgets.
+    pub fn begins_trial(&self) -> bool {
+        matches!(self, HelperChange::GoBack { on_trial: true, .. })
+            || matches!(self, HelperChange::Install(version) if version.on_trial)
     }
 
     /// The versions of a pod that the change is about.
@@ -85,8 +99,8 @@ impl HelperChange {
     pub fn revision(&self, pod: &Pod) -> i64 {
         let version = match self {
             HelperChange::Install(version) => Some(&**version),
-            HelperChange::GoBack { source } => pod.spec().helper_from(source, Role::Predecessor),
-            HelperChange::Remove { .. } | HelperChange::DropGone { .. } => None,
+            HelperChange::GoBack { source, .. } => pod.spec().helper_from(source, Role::Predecessor),
+            HelperChange::EndTrial { .. } | HelperChange::Remove { .. } | HelperChange::DropGone { .. } => None,
         };
         version.map_or(0, |version| version.revision)
     }
@@ -102,7 +116,10 @@ impl HelperChange {
                 check_names(old, version)?;
                 install(&mut list, PodHelper { since: Some(now), ..PodHelper::clone(version) }, old);
             }
-            HelperChange::GoBack { source } => go_back(&mut list, source, old),
+            HelperChange::GoBack { source, on_trial } => go_back(&mut list, source, *on_trial, old),
+            HelperChange::EndTrial { source } => {
+                list.iter_mut().filter(|it| it.source == *source).for_each(|it| it.on_trial = false);
+            }
             HelperChange::Remove { source } => {
                 list.iter_mut().filter(|it| it.source == *source).for_each(|it| it.set_role(Role::Leaving));
             }
@@ -150,6 +167,10 @@ pub(super) fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> 
         joined_later,
         ..PodHelper::default()
     };
+    if revision.number != sidecar.status.stable_revision {
+        let rules = steps::rules(sidecar);
+        (helper.watch_seconds, helper.deadline_seconds) = (rules.watch_s(), rules.deadline_s);
+    }
     helper.set_role(Role::Current);
     helper
 }
@@ -265,7 +286,7 @@ fn inherit(version: &mut PodHelper, old: &PodHelper, pod: &Pod) {
     }
 }
 
-fn go_back(list: &mut [PodHelper], source: &str, pod: &Pod) {
+fn go_back(list: &mut [PodHelper], source: &str, on_trial: bool, pod: &Pod) {
     let find = |role| pod.spec().helper_from(source, role);
     let (Some(failed), Some(_)) = (find(Role::Current), find(Role::Predecessor)) else { return };
     for version in list.iter_mut().filter(|version| version.source == source) {
@@ -275,6 +296,9 @@ fn go_back(list: &mut [PodHelper], source: &str, pod: &Pod) {
                 version.set_role(Role::Current);
                 // With the same hand-over, the way back needs no more room.
                 version.overlaps = failed.overlaps;
+                version.replaces_unready = failed.replaces_unready;
+                version.on_trial = on_trial;
+                version.watch_seconds = 0;
                 inherit(version, failed, pod);
             }
             Role::Leaving => {}

@@ -9,7 +9,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_controllers::{
     ObjectRef,
     sidecar::{
-        Setback,
+        Setback, TemplateTrial,
         versions::{self, HelperChange, Obstacle, Reason},
     },
 };
@@ -30,7 +30,7 @@ impl WriteChain {
     /// Performs a change, unless the pod has ended meanwhile. A dry run only asks admission.
     ///
     /// # Errors
-    /// When admission refuses a new version, the node has no room, or the store fails.
+    /// When admission refuses a new version, the node or a disruption budget has no room, or the store fails.
     pub fn change_helper<'a>(
         &'a self,
         target: &'a ObjectRef,
@@ -66,20 +66,47 @@ impl WriteChain {
             if dry_run {
                 return Ok(());
             }
-            let written = registry.modify(Kind::Pod, &target.key, |stored| {
+            let changed = |stored: &Object| -> Result<Option<Pod>, ApiError> {
                 // The change was made for the helpers in the cache. If they differ, the next plan decides again.
                 let is_as_planned = |old: &&Pod| change.source_versions(old).eq(change.source_versions(pod));
-                let Some(old) = stored.as_pod().filter(is_target).filter(is_as_planned) else {
-                    return Ok(Verdict::Keep);
-                };
+                let Some(old) = stored.as_pod().filter(is_target).filter(is_as_planned) else { return Ok(None) };
                 let new = change.apply(old, registry.now()).map_err(|obstacle| ApiError::Invalid(obstacle.message))?;
-                Ok(if new == *old { Verdict::Keep } else { Verdict::put(new) })
-            });
-            match written.await {
-                Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
+                Ok(Some(new).filter(|new| new != old))
+            };
+            let written = if change.begins_trial() {
+                registry.disrupt(pod.namespace(), &target.key, changed).await
+            } else {
+                let decide = |stored: &Object| Ok(changed(stored)?.map_or(Verdict::Keep, Verdict::put));
+                registry.modify(Kind::Pod, &target.key, decide).await.map(drop)
+            };
+            match written {
+                Ok(()) | Err(ApiError::NotFound { .. }) => Ok(()),
                 Err(error) => Err(setback(obstacle_of(&error))),
             }
         })
+    }
+
+    /// The refusal of a workload's new pod, if the revision of its helper is to blame.
+    pub fn try_template<'a>(&'a self, trial: &'a TemplateTrial) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let refusal = obstacle_of(&self.try_new_pod(&trial.with).await.err()?);
+            let otherwise = self.try_new_pod(&trial.without).await.err().map(|error| obstacle_of(&error).reason);
+            let is_to_blame = match refusal.reason {
+                Reason::Refused | Reason::Invalid => matches!(otherwise, None | Some(Reason::NoRoom)),
+                Reason::NoRoom => trial.needs_quota && otherwise.is_none(),
+                _ => false,
+            };
+            is_to_blame.then_some(refusal.message)
+        })
+    }
+
+    /// The dry run of a new pod with the helpers that it has. Unlike a running pod, it takes all changes of admission.
+    async fn try_new_pod(&self, pod: &Pod) -> Result<(), ApiError> {
+        let (request, mut object) = (trial_request(), Object::from(as_new(pod)));
+        let mut admission = Admission::begin(self, &request).await?;
+        Box::pin(admission.run_steps(None, &mut object)).await?;
+        let quotas = quota::quotas_for(&self.registry.cache, Kind::Pod, pod.namespace());
+        quota::charge(&self.registry, quotas, None, &object, true).await
     }
 
     /// The version as admission leaves it.
@@ -92,8 +119,7 @@ impl WriteChain {
 
     /// Runs the steps of a creation. Of their changes, only those to the helper from `source` count.
     async fn trial(&self, pod: Pod, source: &str) -> Result<Object, ApiError> {
-        let request = WriteRequest::by_controller(Operation::Create, Kind::Pod).with_dry_run(true);
-        let request = WriteRequest { origin: Origin::Trial, ..request };
+        let request = trial_request();
         let mut object = Object::from(pod.clone());
         let mut admission = Admission::begin(self, &request).await?;
         admission.trial = Some((&pod, source));
@@ -115,8 +141,14 @@ impl WriteChain {
     }
 }
 
+fn trial_request() -> WriteRequest<'static> {
+    let request = WriteRequest::by_controller(Operation::Create, Kind::Pod).with_dry_run(true);
+    WriteRequest { origin: Origin::Trial, ..request }
+}
+
 fn obstacle_of(error: &ApiError) -> Obstacle {
     let reason = match error {
+        ApiError::Budget { detail, .. } => return Reason::DisruptionBudget.because(detail),
         ApiError::NoRoom { .. } => Reason::NoRoom,
         ApiError::Forbidden(message) if message.starts_with(minipod_controllers::quota::EXCEEDED) => Reason::NoRoom,
         ApiError::Forbidden(_) | ApiError::Refused { code: ..500, .. } => Reason::Refused,

@@ -34,6 +34,8 @@ pub(super) struct Admission<'a> {
     pub has_admission_rules: bool,
     /// For [`Origin::Trial`]: the pod before the steps, and the source of the only helper that they may change.
     pub trial: Option<(&'a Pod, &'a str)>,
+    /// Whether the caller judges the quotas itself.
+    pub skips_quotas: bool,
     /// The object for which the quotas were charged, so that the next attempt is not charged again.
     charged: Option<Box<Object>>,
 }
@@ -45,6 +47,7 @@ impl<'a> Admission<'a> {
             request,
             has_admission_rules: chain.has_admission_rules(request).await?,
             trial: None,
+            skips_quotas: false,
             charged: None,
         })
     }
@@ -59,8 +62,9 @@ impl<'a> Admission<'a> {
             client: (request.origin == Origin::Client).then_some(request.user),
             custom_version: request.resource.custom_schema(),
         };
-        // A webhook's patch goes through JSON, which lacks `spec.helpers`.
-        let mut injected = Vec::new();
+        // A webhook's patch goes through JSON, which lacks `spec.helpers`. The pod of a trial brings its own helpers.
+        let tried = new.as_pod().filter(|_| request.origin == Origin::Trial && self.trial.is_none());
+        let mut injected = tried.map(|pod| pod.spec().helpers.clone()).unwrap_or_default();
         let mut additions = None;
         for step in steps::of(request) {
             match (step, old) {
@@ -164,6 +168,7 @@ impl<'a> Admission<'a> {
                         chain.extensions.convert(&custom.storage_version(), std::slice::from_mut(new)).await?;
                     }
                 }
+                (Step::Quota, _) if self.skips_quotas => {}
                 (Step::Quota, _) => self.charge_quotas(old, new).await?,
             }
         }

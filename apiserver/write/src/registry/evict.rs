@@ -4,17 +4,18 @@
 //! A budget (PodDisruptionBudget) allows a number of evictions at a time. An eviction sets the pod's
 //! `deletionTimestamp` and updates the budget's status in one transaction, which fails if the pod or the budget has
 //! changed since it was read. So two concurrent evictions never exceed the budget, even at different API servers: the
-//! second transaction fails, and its next attempt sees that one more pod is terminating.
+//! second transaction fails, and its next attempt sees that one more pod is terminating. The release of a helper
+//! takes from a budget in the same way.
 
 use std::time::Duration;
 
-use minipod_apiserver_cache::Budgeted;
+use minipod_apiserver_cache::{Budgeted, entry::Entry};
 use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
     Kind, Resource,
     disruption::{self, Scope, Standing, Verdict as BudgetVerdict},
-    v1::{DeleteResponse, EvictRequest, Object, Time, preempt_request::Nominee},
+    v1::{DeleteResponse, EvictRequest, Object, Pod, Time, preempt_request::Nominee},
 };
 
 use super::{ATTEMPTS, Registry, Verdict, check_preconditions, commit::stamp, delete};
@@ -27,9 +28,15 @@ pub(crate) const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evic
 struct Plan {
     /// The write that the eviction makes to the pod.
     verdict: Verdict,
+    charge: Charge,
+}
+
+/// The part of a disruption's transaction that concerns the budgets.
+#[derive(Debug, Default)]
+struct Charge {
     /// Key and revision of each budget that selects the pod. The transaction fails if one of them has changed.
     budget_revisions: Vec<(String, i64)>,
-    /// The budgets against which the eviction counts, in their new state.
+    /// The budgets against which the disruption counts, in their new state.
     budget_updates: Vec<(String, Object)>,
 }
 
@@ -62,13 +69,7 @@ impl Registry {
                 let gone = new.is_none();
                 return Ok(DeleteResponse { object: Some(new.unwrap_or_else(|| pod.object.clone())), gone });
             }
-            let budget = |key: &str| keys::object(Kind::PodDisruptionBudget, key);
-            let guards = plan.budget_revisions.iter().map(|(key, revision)| Guard::new(budget(key), *revision));
-            let writes = plan.budget_updates.iter().map(|(key, object)| Write::Put(budget(key), object.encode_inner()));
-            let mut transaction = self.transaction(Kind::Pod, &key, Some(&pod), new.as_ref(), None, None).await?;
-            transaction.part.guards.extend(guards);
-            transaction.part.writes.extend(writes);
-            if let Outcome::Done { revision } = transaction.run(self).await? {
+            if let Outcome::Done { revision } = self.write_charged(&pod, new.as_ref(), &plan.charge).await? {
                 let gone = new.is_none();
                 let mut object = new.unwrap_or_else(|| pod.object.clone());
                 stamp(&mut object, revision);
@@ -81,6 +82,49 @@ impl Registry {
         }
         let detail = format!("it or its disruption budgets changed {ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind: Kind::Pod, key, detail })
+    }
+
+    /// Writes a change that may make a pod unready, if its disruption budgets allow that now. The changed pod must not
+    /// count as healthy. `change` returns `None` to leave the pod alone.
+    ///
+    /// # Errors
+    /// [`ApiError::Budget`] if a budget does not allow it, and the errors of `change` and of a write.
+    pub(crate) async fn disrupt(
+        &self,
+        namespace: &str,
+        key: &str,
+        change: impl Fn(&Object) -> Result<Option<Pod>, ApiError>,
+    ) -> Result<(), ApiError> {
+        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+        for _ in 0..ATTEMPTS {
+            self.cache.reach(self.storage.revision().await?).await?;
+            let (budgets, old) = self.cache.budgeted(namespace, key);
+            let old = old.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.to_owned() })?;
+            let Some(mut new) = change(&old.object)? else { return Ok(()) };
+            new.meta_mut().resource_version.clear();
+            let healthy = old.object.as_pod().filter(|pod| disruption::is_healthy(pod));
+            let charge = healthy.map(|pod| charge(pod, &budgets, self.now())).transpose()?.unwrap_or_default();
+            if let Outcome::Done { .. } = self.write_charged(&old, Some(&new.into()), &charge).await? {
+                return Ok(());
+            }
+            self.conflicts.increment();
+            tokio::time::sleep(backoff.next_wait()).await;
+        }
+        let detail = format!("it or its disruption budgets changed {ATTEMPTS} times meanwhile");
+        Err(ApiError::Stale { kind: Kind::Pod, key: key.to_owned(), detail })
+    }
+
+    /// Writes or removes a pod, in one transaction with its budgets.
+    async fn write_charged(&self, old: &Entry, new: Option<&Object>, charge: &Charge) -> Result<Outcome, ApiError> {
+        let budget = |key: &str| keys::object(Kind::PodDisruptionBudget, key);
+        let mut transaction = self.transaction(Kind::Pod, &old.key, Some(old), new, None, None).await?;
+        for (key, revision) in &charge.budget_revisions {
+            transaction.part.guards.push(Guard::new(budget(key), *revision));
+        }
+        for (key, object) in &charge.budget_updates {
+            transaction.part.writes.push(Write::Put(budget(key), object.encode_inner()));
+        }
+        transaction.run(self).await
     }
 }
 
@@ -168,6 +212,16 @@ fn with_disruption_target(mut object: Box<Object>, why: (&str, &str), now: Time)
 /// Decides on an eviction. `budgets` are those of the pod's namespace.
 fn decide(object: &Object, budgets: &[Budgeted], grace: Option<i64>, now: Time) -> Result<Plan, ApiError> {
     let Some(pod) = object.as_pod() else { return Err(ApiError::Invalid("only a pod can be evicted".into())) };
+    let charge = charge(pod, budgets, now)?;
+    let verdict = match delete::decide(object, grace, now)? {
+        Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, EVICTION_REASON, now)),
+        other => other,
+    };
+    Ok(Plan { verdict, charge })
+}
+
+/// Asks the budgets of a pod's namespace for one disruption.
+fn charge(pod: &Pod, budgets: &[Budgeted], now: Time) -> Result<Charge, ApiError> {
     let (mut budget_revisions, mut budget_updates, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
     for (entry, pods) in budgets.iter().filter(|_| !disruption::goes_freely(pod)) {
         let Some(budget) = entry.object.as_budget() else { continue };
@@ -189,13 +243,9 @@ fn decide(object: &Object, budgets: &[Budgeted], grace: Option<i64>, now: Time) 
         }
     }
     if !refusals.is_empty() {
-        return Err(ApiError::Budget { pod: object.key(), detail: refusals.join("; ") });
+        return Err(ApiError::Budget { pod: pod.key(), detail: refusals.join("; ") });
     }
-    let verdict = match delete::decide(object, grace, now)? {
-        Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, EVICTION_REASON, now)),
-        other => other,
-    };
-    Ok(Plan { verdict, budget_revisions, budget_updates })
+    Ok(Charge { budget_revisions, budget_updates })
 }
 
 #[cfg(test)]
@@ -288,7 +338,7 @@ mod tests {
             let budgets: Vec<Budgeted> = budgets.iter().map(counted).collect();
             let shown = decide(&pod, &budgets, None, now).map(|plan| {
                 let budget_revisions: Vec<String> =
-                    plan.budget_revisions.iter().map(|(key, at)| format!("{key}@{at}")).collect();
+                    plan.charge.budget_revisions.iter().map(|(key, at)| format!("{key}@{at}")).collect();
                 let allowed = |object: &Object| {
                     object
                         .as_budget()
@@ -296,6 +346,7 @@ mod tests {
                         .map_or(-1, |one| one.disruptions_allowed)
                 };
                 let budget_updates: Vec<String> = plan
+                    .charge
                     .budget_updates
                     .iter()
                     .map(|(key, object)| format!("{key} allows {}", allowed(object)))

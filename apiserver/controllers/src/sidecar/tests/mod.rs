@@ -1,5 +1,8 @@
 //! Releases in a cluster in memory. The name of a helper's image says how it behaves.
 
+mod apps;
+mod without_pods;
+
 use std::sync::Arc;
 
 use minipod_kube_schema::defaults;
@@ -18,7 +21,12 @@ struct World {
     pods: Vec<Pod>,
     node: Node,
     now: Time,
-    setbacks: Setbacks,
+    memory: Memory,
+    busy: HashSet<String>,
+    /// Workloads and budgets.
+    others: Vec<Object>,
+    agent: fn(&mut Pod, Time),
+    tick_s: i64,
     /// The pods for which the node has no room.
     cramped: Vec<&'static str>,
     /// The number of pods with the newest revision, each time that it has changed.
@@ -39,8 +47,19 @@ impl World {
         node.meta_mut().name = "node".into();
         node.status_mut().set_condition("Ready", "True", "", "", now);
         node.status_mut().declared_features.push(features::HELPERS.into());
-        let mut world =
-            World { sidecar, pods: Vec::new(), node, now, setbacks: Setbacks::new(), cramped: vec![], counts: vec![] };
+        let mut world = World {
+            sidecar,
+            pods: Vec::new(),
+            node,
+            now,
+            memory: Memory::default(),
+            busy: HashSet::new(),
+            others: Vec::new(),
+            agent: report,
+            tick_s: 1,
+            cramped: vec![],
+            counts: vec![],
+        };
         world.pods = (0..pods).map(|number| world.new_pod(&format!("p{number}"))).collect();
         world.run(1);
         world
@@ -57,6 +76,24 @@ impl World {
         pod
     }
 
+    fn new_replica(&self, app: &str, number: usize) -> Pod {
+        let mut pod = self.new_pod(&format!("{app}{number}"));
+        let owner = json!([{"kind": "StatefulSet", "name": app, "uid": app, "controller": true}]);
+        pod.meta_mut().owner_references = serde_json::from_value(owner).expect("owners");
+        pod.meta_mut().labels.insert("app".into(), app.into());
+        pod
+    }
+
+    /// Adds an object, which hides an earlier one of its name.
+    fn put(&mut self, kind: Kind, mut json: serde_json::Value) {
+        json["kind"] = kind.name().into();
+        self.others.push(Object::from_json(kind, json).expect("an object"));
+    }
+
+    fn conditions(&self) -> Vec<String> {
+        self.sidecar.status.conditions.iter().map(|it| format!("{}={} {}", it.r#type, it.status, it.reason)).collect()
+    }
+
     fn edit(&mut self, edit: impl FnOnce(&mut Spec)) {
         let old = self.sidecar.spec.clone();
         edit(&mut self.sidecar.spec);
@@ -70,23 +107,33 @@ impl World {
     }
 
     fn run(&mut self, seconds: i64) -> Phase {
-        for _ in 0..seconds {
+        for _ in 0..seconds / self.tick_s {
             while self.step() {}
-            self.now = self.now.plus_seconds(1);
+            self.now = self.now.plus_seconds(self.tick_s);
         }
         self.sidecar.status.phase
     }
 
     /// Lets the node report, and performs one plan. Returns whether that had anything to do.
     fn step(&mut self) -> bool {
-        self.pods.iter_mut().filter(|pod| !node_loss::has_stale_status(pod)).for_each(|pod| report(pod, self.now));
+        self.pods
+            .iter_mut()
+            .filter(|pod| !node_loss::has_stale_status(pod))
+            .for_each(|pod| (self.agent)(pod, self.now));
         let Sidecar { kind, metadata, spec, status } = &self.sidecar;
         let document = Document::from_json(json!({"kind": kind, "metadata": metadata, "spec": spec, "status": status}));
         let others = [Object::from(document.expect("an object")), self.node.clone().into()];
+        let (others, key) = (others.into_iter().chain(self.others.clone()), format!("n/{}", metadata.name));
         let entry = |it: Object| ((it.kind_of().expect("a kind"), it.key()), SharedObject(Arc::new(Stored(it))));
         let view = Objects(self.pods.iter().cloned().map(Object::from).chain(others).map(entry).collect());
         let context = Context { view: &view, now: self.now, refusal: None };
-        let SidecarPlan { plan, changes, .. } = plan((Kind::Sidecar, "n/s"), &mut self.setbacks, &context);
+        let SidecarPlan { plan, changes, templates, .. } =
+            plan((Kind::Sidecar, &key), &mut self.memory, &self.busy, &context);
+        let is_idle = plan.writes.is_empty() && changes.is_empty() && templates.is_empty();
+        for trial in templates {
+            let refusal = (image_of(&trial.with) == "refused").then(|| "no".to_owned());
+            self.memory.templates.note(trial, refusal);
+        }
         if let [Write::Status(written)] = &plan.writes[..] {
             self.sidecar = written.as_document().and_then(Sidecar::read).expect("a Sidecar");
             self.counts.push(self.sidecar.status.updated_pods);
@@ -98,12 +145,12 @@ impl World {
                 let obstacle = Reason::NoRoom.because("full");
                 let setback =
                     Setback { revision: change.revision(pod), obstacle, blames_revision: false, at: self.now };
-                self.setbacks.insert(target.uid.clone(), setback);
+                self.memory.setbacks.insert(target.uid.clone(), setback);
             } else {
                 *pod = change.apply(pod, self.now).expect("the helper fits");
             }
         }
-        !(plan.writes.is_empty() && changes.is_empty())
+        !is_idle
     }
 
     fn has_only(&self, image: &str) -> bool {
@@ -147,7 +194,8 @@ fn a_release_goes_in_steps_and_new_pods_get_the_stable_revision() {
     world.release("better");
     assert_eq!((world.run(10), &world.counts[..]), (Phase::Progressing, &[0, 1][..]));
     assert_eq!(image_of(&world.new_pod("new")), "good");
-    assert_eq!((world.run(12), &world.counts[..]), (Phase::Complete, &[0, 1, 3, 30][..]));
+    assert_eq!((world.run(20), &world.counts[..]), (Phase::Progressing, &[0, 1, 3, 30][..]));
+    assert_eq!(world.run(1), Phase::Complete, "the last step is watched like the others");
     assert!(world.has_only("better"));
     assert_eq!(image_of(&world.new_pod("new")), "better");
     let unpinned = world.pods.iter().filter(|pod| pod.spec().helpers[0].pinned_image.is_none());
@@ -184,7 +232,7 @@ fn a_bad_moment_late_in_a_release_does_not_fail_it() {
     world.pods[0].status_mut().reason = "Rebooting".into();
     world.run(5);
     world.pods[0].status_mut().reason.clear();
-    assert_eq!(world.run(302), Phase::Complete, "after a whole pause");
+    assert_eq!((world.run(600), world.run(1)), (Phase::Progressing, Phase::Complete), "after two whole pauses");
 }
 
 #[test]
@@ -202,19 +250,28 @@ fn the_pause_begins_again_when_its_pod_is_deleted() {
     world.run(6);
     world.pods.remove(0);
     assert_eq!((world.run(9), world.sidecar.status.updated_pods), (Phase::Progressing, 1));
-    assert_eq!(world.run(4), Phase::Complete);
+    assert_eq!(world.run(12), Phase::Complete);
 }
 
 #[test]
-fn a_release_without_pods_is_judged_by_the_first_one() {
-    for (image, phase, stable) in [("crashes", Phase::RolledBack, 1), ("better", Phase::Complete, 2)] {
-        let mut world = World::new(0);
+fn deadlines_hold_after_the_clock_is_set_back() {
+    for (image, phase) in [("unready", Phase::RolledBack), ("harms", Phase::RolledBack), ("better", Phase::Complete)] {
+        let mut world = World::new(2);
         world.release(image);
-        assert_eq!((world.run(500), world.sidecar.status.stable_revision), (Phase::Complete, 1));
-        world.pods.push(world.new_pod("first"));
-        assert_eq!(image_of(&world.pods[0]), image);
-        assert_eq!((world.run(2), world.sidecar.status.stable_revision), (phase, stable));
+        world.run(5);
+        world.now = world.now.plus_seconds(-86_400);
+        assert_eq!(world.run(122), phase, "{image}");
     }
+}
+
+#[test]
+fn a_settled_sidecar_costs_no_write_and_its_pace_is_no_revision() {
+    let mut world = World::new(2);
+    world.run(3);
+    assert!(!world.step() && world.memory.is_empty());
+    let before = world.pods.clone();
+    world.edit(|spec| (spec.rollout.max_unavailable, spec.rollout.first) = (Some(2.into()), Some(Default::default())));
+    assert_eq!((world.run(1), world.sidecar.status.revision, &world.pods), (Phase::Complete, 1, &before));
 }
 
 #[test]
@@ -258,7 +315,7 @@ fn unready_pods_come_first_and_do_not_count() {
     world.release("better");
     world.run(1);
     assert_eq!(world.pods.iter().map(image_of).collect::<Vec<_>>().join(" "), "better good good good better better");
-    assert_eq!(world.run(12), Phase::Complete);
+    assert_eq!(world.run(20), Phase::Complete);
 }
 
 #[test]
@@ -272,7 +329,7 @@ fn a_pause_or_a_failure_without_rollback_leaves_the_pods_alone() {
         assert_eq!((world.run(200), world.sidecar.status.updated_pods), (phase, 1));
         world.edit(|spec| spec.paused = false);
         world.release("better");
-        assert!(world.run(12) == Phase::Complete && world.has_only("better"), "{image}");
+        assert!(world.run(21) == Phase::Complete && world.has_only("better"), "{image}");
     }
 }
 
@@ -292,7 +349,7 @@ fn a_release_waits_for_room_and_for_nodes() {
         assert_eq!((world.run(200), world.sidecar.status.updated_pods), (Phase::Progressing, updated), "{reason}");
         assert_eq!(world.sidecar.status.problems[0].reason, reason);
         (world.node, world.cramped) = (healthy, Vec::new());
-        assert!(world.run(15) == Phase::Complete && world.has_only("better"), "{reason}");
+        assert!(world.run(24) == Phase::Complete && world.has_only("better"), "{reason}");
     }
 }
 

@@ -1,0 +1,142 @@
+//! Says what one pod shows about a new version.
+
+use minipod_proto::v1::{Container, Pod, Probe, Time};
+
+/// A program without a probe is ready as soon as it runs, even if it crashes in the next moment.
+const MIN_WATCH_S: i64 = 1;
+/// A longer pause is for the whole step. It would be multiplied if each batch of a workload waited for it.
+const MAX_PAUSE_OF_POD_S: i64 = 10;
+
+/// The settings of a release.
+#[derive(Debug, Clone, Copy)]
+pub struct Rules {
+    /// The released thing in messages, such as `the helper`.
+    pub subject: &'static str,
+    /// The shortest watch of a step.
+    pub pause_s: i64,
+    /// How long a changed pod may be unready.
+    pub deadline_s: i64,
+    /// Whether pods have run with an earlier version. If not, an app that fails from its start blames nothing.
+    pub has_predecessor: bool,
+}
+
+impl Rules {
+    /// How long a step is watched from the time when its pods are ready. Their probes may need longer.
+    pub fn watch_s(&self) -> i64 {
+        self.pause_s.max(MIN_WATCH_S)
+    }
+}
+
+/// The state of the app before the change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Before {
+    /// It worked, so harm has begun with the change.
+    Well,
+    /// It was unready or kept crashing.
+    Sick,
+    /// It has started with the new version.
+    New,
+}
+
+/// The results of a pod's probes with the new version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Probes {
+    /// All have passed as often as they may fail.
+    Passed,
+    /// None has failed so far. The node reports the result.
+    Running,
+    /// One has begun to fail. The node reports the result.
+    Failing,
+    /// The node reports only the pod's readiness.
+    Unreported,
+}
+
+/// The present state of a changed pod. No `since` may lie in the future.
+#[derive(Debug, Clone, PartialEq)]
+#[expect(missing_docs, reason = "the variants describe their fields")]
+pub enum State {
+    /// The node is at work, and the new version has not had its chance yet.
+    Changing { since: Time },
+    /// The new version is not ready.
+    Unready { since: Time, why: String },
+    /// The new version shows no fault of its own, but the pod does not serve.
+    AppDown { since: Time, what: String },
+    /// The pod is ready with the new version alone.
+    Up { since: Time, probes: Probes },
+    /// The result needs no more time.
+    Settled(Finding),
+}
+
+/// The meaning of one pod for the release.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Finding {
+    /// The result is open until this time, or until the node reports more.
+    Open(Option<Time>),
+    /// The new version works here.
+    Proved,
+    /// The new version itself has failed.
+    Broken(String),
+    /// The app has failed.
+    Harmed(String),
+    /// The pod has ended with a failure, as pods of Jobs may do.
+    PodFailed,
+    /// The pod shows nothing.
+    Silent,
+}
+
+/// The facts about one pod that has the new version.
+#[derive(Debug, Clone)]
+pub struct Evidence<'a> {
+    /// The pod.
+    pub pod: &'a Pod,
+    /// Equal for the replicas of one app.
+    pub workload: String,
+    /// The state of the app before the change.
+    pub before: Before,
+    /// The present state.
+    pub state: State,
+}
+
+impl Evidence<'_> {
+    /// Applies the deadline and the watch to the pod's state.
+    pub fn finding(&self, rules: &Rules, now: Time) -> Finding {
+        let Rules { subject, deadline_s, .. } = *rules;
+        let open = |since: &Time, seconds: i64| {
+            let end = since.plus_seconds(seconds);
+            (now.unix_ms() < end.unix_ms()).then_some(Finding::Open(Some(end)))
+        };
+        let probes_s = || seconds_to_fail(self.pod.spec().all_containers());
+        let pause_s = rules.watch_s().min(MAX_PAUSE_OF_POD_S);
+        match &self.state {
+            State::Changing { since } => open(since, deadline_s).unwrap_or(Finding::Silent),
+            State::Unready { since, why } => open(since, deadline_s)
+                .unwrap_or_else(|| Finding::Broken(format!("{subject} is not ready after {deadline_s} s: {why}"))),
+            // The new version may be the cure.
+            State::AppDown { since, .. } if self.before == Before::Sick => {
+                open(since, probes_s().min(deadline_s)).unwrap_or(Finding::Silent)
+            }
+            State::AppDown { since, what } => {
+                open(since, deadline_s.max(probes_s())).unwrap_or_else(|| Finding::Harmed(what.clone()))
+            }
+            State::Up { since, probes: Probes::Passed } => open(since, pause_s).unwrap_or(Finding::Proved),
+            State::Up { since, probes: Probes::Unreported } => {
+                open(since, pause_s.max(probes_s())).unwrap_or(Finding::Proved)
+            }
+            State::Up { probes: Probes::Running | Probes::Failing, .. } => Finding::Open(None),
+            State::Settled(finding) => finding.clone(),
+        }
+    }
+}
+
+/// The longest time from a fault until a readiness or liveness probe of these containers has failed for good. It is 0
+/// without such probes.
+pub fn seconds_to_fail<'a>(containers: impl IntoIterator<Item = &'a Container>) -> i64 {
+    let needs = |probe: &Probe| {
+        let or = |value: i32, default: i64| if value > 0 { i64::from(value) } else { default };
+        let timeout_s = or(probe.timeout_seconds, 1);
+        let attempts_s = or(probe.period_seconds, 10).max(timeout_s) * or(probe.failure_threshold, 3);
+        or(probe.initial_delay_seconds, 0) + attempts_s + timeout_s
+    };
+    let probes = containers.into_iter().flat_map(|it| it.readiness_probe.iter().chain(&it.liveness_probe));
+    probes.map(|probe| needs(probe)).max().unwrap_or(0).min(i32::MAX.into())
+}

@@ -1,0 +1,122 @@
+//! Decides whether one more pod that serves may get a change that can make it unready.
+//!
+//! The view may be behind the store. So the write of the change checks the disruption budgets again.
+
+use std::collections::HashMap;
+
+use minipod_proto::{
+    Kind, Resource,
+    disruption::{Amount, Scope, Standing},
+    v1::Pod,
+};
+
+use crate::{View, owner::at_most};
+
+const DEFAULT_LIMIT: Amount = Amount::Percent(25);
+
+/// The part that a pod has in the limit of its workload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Seat {
+    /// The pod does not count against the limit.
+    Free,
+    /// The pod is changing, or is not proved yet.
+    Taken,
+    /// No other pod of the workload may change now.
+    Blocking,
+}
+
+/// Why a pod may not change now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Hold {
+    /// Other pods of its workload come first.
+    Turn,
+    /// A disruption budget forbids it, with this message.
+    Budget(String),
+}
+
+#[derive(Default)]
+struct Load {
+    pods: usize,
+    taken: usize,
+    is_blocked: bool,
+}
+
+struct Budget {
+    name: String,
+    scope: Scope,
+    standing: Standing,
+}
+
+/// The room for changes in one plan.
+pub struct Pace<'a> {
+    view: &'a dyn View,
+    limit: Amount,
+    workloads: HashMap<&'a str, Load>,
+    /// By namespace, read at the first use.
+    budgets: HashMap<&'a str, Vec<Budget>>,
+}
+
+impl<'a> Pace<'a> {
+    /// `limit` is for each workload, and is a quarter by default. `pods` has the workload and the seat of each pod.
+    pub fn new(view: &'a dyn View, limit: Option<Amount>, pods: impl IntoIterator<Item = (&'a str, Seat)>) -> Pace<'a> {
+        let mut workloads = HashMap::<&str, Load>::new();
+        for (workload, seat) in pods {
+            let load = workloads.entry(workload).or_default();
+            load.pods += 1;
+            load.taken += usize::from(seat == Seat::Taken);
+            load.is_blocked |= seat == Seat::Blocking;
+        }
+        Pace { view, limit: limit.unwrap_or(DEFAULT_LIMIT), workloads, budgets: HashMap::new() }
+    }
+
+    /// Whether a disruption budget selects the pod.
+    pub fn has_budget(&mut self, pod: &'a Pod) -> bool {
+        self.budgets_of(pod).next().is_some()
+    }
+
+    /// Counts the change of a pod. A pod that does not serve may always change.
+    ///
+    /// # Errors
+    /// When the pod has to wait. Then nothing is counted.
+    pub fn take(&mut self, pod: &'a Pod, workload: Option<&'a str>) -> Result<(), Hold> {
+        if pod.condition_true("Ready") {
+            let load = workload.and_then(|workload| self.workloads.get(workload));
+            if load.is_some_and(|load| load.is_blocked || load.taken >= self.limit_of(load.pods)) {
+                return Err(Hold::Turn);
+            }
+            if let Some(Budget { name, standing, .. }) = self.budgets_of(pod).find(|it| it.standing.allowed == 0) {
+                return Err(Hold::Budget(format!("the disruption budget {name} {standing}")));
+            }
+            self.budgets_of(pod).for_each(|budget| budget.standing = budget.standing.without(pod));
+        }
+        if let Some(workload) = workload {
+            self.workloads.entry(workload).or_default().taken += 1;
+        }
+        Ok(())
+    }
+
+    /// A percentage is rounded down, as the `maxUnavailable` of a Deployment is.
+    fn limit_of(&self, pods: usize) -> usize {
+        let limit = match self.limit {
+            Amount::Count(count) => at_most(count.into()),
+            Amount::Percent(percent) => pods * at_most(percent.into()) / 100,
+        };
+        limit.max(1)
+    }
+
+    fn budgets_of(&mut self, pod: &'a Pod) -> impl Iterator<Item = &mut Budget> {
+        let (view, namespace) = (self.view, pod.namespace());
+        let budgets = self.budgets.entry(namespace).or_insert_with(|| read_budgets(view, namespace));
+        budgets.iter_mut().filter(move |budget| budget.scope.has(pod))
+    }
+}
+
+fn read_budgets(view: &dyn View, namespace: &str) -> Vec<Budget> {
+    let objects = view.list(Kind::PodDisruptionBudget, namespace);
+    let budgets = objects.iter().filter_map(|object| {
+        let budget = object.as_budget()?;
+        let standing = Standing::of(budget.spec(), view.pods_of_budget(budget)?);
+        Some(Budget { name: budget.name().to_owned(), scope: Scope::of(budget).ok()?, standing })
+    });
+    budgets.collect()
+}

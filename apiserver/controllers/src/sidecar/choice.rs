@@ -1,0 +1,136 @@
+//! Chooses the pods that change next, within the limits of their workloads and their disruption budgets.
+
+use std::collections::{HashMap, HashSet};
+
+use minipod_proto::{
+    Resource,
+    disruption::{Amount, is_on_trial},
+    selector::LabelSelector,
+    sidecars::{Revision, Sidecar},
+};
+
+use super::{
+    history,
+    member::{Member, State},
+    versions::{HelperChange, Obstacle, Reason},
+};
+use crate::{
+    Context, ObjectRef,
+    release_judge::{self as judge, Before, Finding, Hold, Pace, Probes, Seat, seconds_to_fail},
+};
+
+/// For this long, a new pod that is not ready counts against its workload's limit. An app that never gets ready must
+/// not hold a release.
+const STARTING_S: i64 = 30;
+
+/// The pods that change now.
+#[derive(Debug, Default)]
+pub(super) struct Choice {
+    pub changes: Vec<(ObjectRef, HelperChange)>,
+    /// The uids of the workloads whose limits the changes use. A pod without a workload stands for itself.
+    pub workloads: HashSet<String>,
+    /// The pods that a disruption budget holds, by uid.
+    pub budgeted: HashMap<String, Obstacle>,
+    /// Whether a pod waits for its turn or for a budget.
+    pub has_waiting: bool,
+}
+
+pub(super) struct Chooser<'a> {
+    pub sidecar: &'a Sidecar,
+    pub members: &'a [Member<'a>],
+    pub context: &'a Context<'a>,
+    /// The workloads in which another Sidecar is changing pods that the view does not show yet.
+    pub busy: &'a HashSet<String>,
+}
+
+/// Whether the change can take the pod out of its Services: by the helper's own state, or by a probe of the app. The
+/// removal of a first helper only restores the pod.
+fn can_make_unready(member: &Member, wanted: Option<&Revision>) -> bool {
+    let Some(wanted) = wanted.filter(|_| member.is_running()) else { return false };
+    let spec = member.pod.spec();
+    let others = spec.all_containers().filter(|it| spec.helper(&it.name).is_none_or(|helper| helper.required));
+    wanted.template.required.unwrap_or(!member.joins_later())
+        || member.current.is_some_and(|current| current.required)
+        || seconds_to_fail(others) > 0
+}
+
+/// Whether a pod that was well has begun to fail, apart from the gap of its hand-over.
+fn is_failing(member: &Member) -> bool {
+    member.evidence.as_ref().filter(|it| it.before == Before::Well).is_some_and(|it| match it.state {
+        judge::State::Up { probes, .. } => probes == Probes::Failing,
+        judge::State::Unready { .. } | judge::State::AppDown { .. } => !is_on_trial(member.pod),
+        judge::State::Changing { .. } | judge::State::Settled(_) => false,
+    })
+}
+
+impl Chooser<'_> {
+    /// Chooses all unready pods, and up to `count` others. Those must run, unless `takes_pending` is true.
+    pub fn choose(&self, mut count: usize, takes_pending: bool) -> Choice {
+        let Chooser { sidecar, members, context, .. } = *self;
+        let (rollout, wanted, mut choice) = (&sidecar.spec.rollout, history::wanted(sidecar), Choice::default());
+        let mut due: Vec<&Member> = members.iter().filter(|member| member.may_change(context.now)).collect();
+        due.retain(|member| takes_pending || member.is_running() || member.is_unready());
+        if due.is_empty() {
+            return choice;
+        }
+        let is_release = wanted.is_some_and(|wanted| wanted.number != sidecar.status.stable_revision);
+        let labels = rollout.first.as_ref().filter(|_| is_release).and_then(|it| LabelSelector::from_message(it).ok());
+        let is_first = |member: &Member| labels.as_ref().is_some_and(|it| it.matches(&member.pod.meta().labels));
+        due.sort_by_cached_key(|member| {
+            let tried_at = if let State::SetBack(setback) = &member.state { setback.at.unix_ms() } else { 0 };
+            let unstable = member.current.filter(|current| current.revision != sidecar.status.stable_revision);
+            // Slow harm comes first to the pod that has changed first.
+            let changed_at = unstable.and_then(|current| current.since).map_or(i64::MAX, |since| since.seconds);
+            // An old pod is the most likely one to outlast the step.
+            let created_at = member.pod.meta().creation_timestamp.map(|time| time.seconds);
+            let urgency = (!member.is_unready(), tried_at, !member.is_running(), !is_first(member));
+            (urgency, !member.is_on_trial(), !is_failing(member), changed_at, created_at)
+        });
+        let limit = rollout.max_unavailable.as_ref().and_then(|limit| Amount::read(limit).ok());
+        let seats = members.iter().filter_map(|it| Some((it.serving_workload()?, self.seat(it, is_release))));
+        let mut pace = Pace::new(context.view, limit, seats);
+        let mut awaits_first = false;
+        for member in due {
+            let counts = !member.is_unready();
+            if counts && (count == 0 || (awaits_first && !is_first(member))) {
+                continue;
+            }
+            let (pod, workload) = (member.pod, member.serving_workload());
+            let is_paced = can_make_unready(member, wanted) && (workload.is_some() || pace.has_budget(pod));
+            let turn = match (member.is_on_trial(), is_on_trial(pod) || self.busy.contains(pod.uid())) {
+                // With two new helpers at once, no harm could be traced to its cause.
+                (false, true) if is_release => Err(Hold::Turn),
+                (_, false) if is_paced => pace.take(pod, workload),
+                _ => Ok(()),
+            };
+            choice.has_waiting |= turn.is_err();
+            match turn {
+                Ok(()) => {
+                    count -= usize::from(counts);
+                    choice.workloads.extend(is_paced.then(|| workload.unwrap_or(pod.uid()).to_owned()));
+                    choice.changes.push(member.change_to(sidecar, wanted, is_paced));
+                }
+                Err(Hold::Turn) => awaits_first |= is_first(member),
+                Err(Hold::Budget(message)) => {
+                    choice.budgeted.insert(pod.uid().to_owned(), Reason::DisruptionBudget.because(message));
+                }
+            }
+        }
+        choice
+    }
+
+    fn seat(&self, member: &Member, is_release: bool) -> Seat {
+        let (pod, now) = (member.pod, self.context.now);
+        let is_young = pod.meta().creation_timestamp.is_some_and(|at| (now.seconds - at.seconds).abs() < STARTING_S);
+        let is_open = || matches!(member.finding(self.sidecar, now), Some(Finding::Open(_)));
+        if member.serving_workload().is_some_and(|workload| self.busy.contains(workload))
+            || (is_release && member.is_trying() && is_failing(member) && is_open())
+        {
+            Seat::Blocking
+        } else if (member.is_reachable && is_on_trial(pod)) || (is_young && !pod.condition_true("Ready")) {
+            Seat::Taken
+        } else {
+            Seat::Free
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The facts that the controller keeps between two plans for a Sidecar. They are not stored: another API server finds
+//! them again.
+
+use super::{member::Setbacks, observe::Sightings, templates::Tried};
+use crate::SharedObject;
+
+/// A verdict needs only the first few.
+const MAX_EVICTED_PODS: usize = 64;
+
+/// The facts about one Sidecar. Each plan drops those that are out of date.
+#[derive(Default)]
+pub struct Memory {
+    /// The changes that could not be performed.
+    pub setbacks: Setbacks,
+    /// The trials on the templates of workloads.
+    pub templates: Tried,
+    pub(super) sightings: Sightings,
+    pub(super) evicted: Vec<SharedObject>,
+}
+
+impl Memory {
+    /// Keeps a pod if its node has evicted it. Its workload may delete it before the next plan.
+    pub fn note_pod(&mut self, object: SharedObject) {
+        if object.as_pod().is_some_and(|pod| pod.is_terminal() && pod.status().reason == super::observe::EVICTED)
+            && self.evicted.len() < MAX_EVICTED_PODS
+            && self.evicted.iter().all(|known| known.meta().uid != object.meta().uid)
+        {
+            self.evicted.push(object);
+        }
+    }
+
+    /// Adds the pods that were noted elsewhere while a plan used this memory.
+    pub fn take_pods_of(&mut self, other: Memory) {
+        other.evicted.into_iter().for_each(|pod| self.note_pod(pod));
+    }
+
+    /// Whether there is nothing to keep.
+    pub fn is_empty(&self) -> bool {
+        self.setbacks.is_empty() && self.templates.is_empty() && self.sightings.is_empty() && self.evicted.is_empty()
+    }
+}

@@ -1,0 +1,236 @@
+//! Turns the status of a pod with a helper into evidence for the [judge](crate::release_judge).
+
+use std::collections::HashMap;
+
+use minipod_proto::{
+    Kind, Phase, Resource,
+    helpers::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
+    sidecars::{Revision, Sidecar},
+    sleep::{self, Sleeping},
+    v1::{ContainerStatus, Pod, PodHelper, PodHelperStatus, Time},
+};
+
+use super::member::{Member, workload_of};
+use crate::{
+    Context,
+    owner::Owner,
+    release_judge::{Before, Evidence, Finding, Probes, State},
+};
+
+/// The reason of a pod that its node has ended, for example because a volume was full.
+pub(super) const EVICTED: &str = "Evicted";
+/// The waiting reasons that fail a release before its deadline. One failed pull may be the registry's fault.
+const HOPELESS: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
+/// Trouble of an app has to do with a change if it lies this near to the change and its pause. This is twice the
+/// longest back-off of a crashing container.
+const NEAR_S: i64 = 600;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Unreported,
+    HandingOver,
+    Unready,
+    AppDown,
+    Up,
+}
+
+/// The controller's own notes on a version in a pod. They need no node's clock, and no report that old agents lack.
+#[derive(Debug)]
+pub(super) struct Seen {
+    run_name: String,
+    stage: Stage,
+    /// When this controller has first seen the stage.
+    since: Time,
+    /// The restarts of the app at the first look.
+    restarts: i64,
+    /// Whether the app has crashed shortly before the change.
+    was_crashing: bool,
+}
+
+/// By the pod's uid. After a change of the leader the notes are lost, which only makes a watch longer.
+pub(super) type Sightings = HashMap<String, Seen>;
+
+pub(super) struct Observer<'a> {
+    pub sidecar: &'a Sidecar,
+    pub context: &'a Context<'a>,
+    /// Whether a pod has run to its end with the newest revision.
+    pub has_success: bool,
+}
+
+fn earlier(a: Time, b: Time) -> Time {
+    std::cmp::min_by_key(a, b, Time::unix_ms)
+}
+
+fn app_restarts(pod: &Pod) -> i64 {
+    pod.status().container_statuses.iter().map(|status| i64::from(status.restart_count)).sum()
+}
+
+fn has_crashed_before(pod: &Pod, change: Time) -> bool {
+    let end = |status: &ContainerStatus| status.last_state.as_ref()?.terminated.as_ref()?.finished_at;
+    let mut ends = pod.status().container_statuses.iter().filter_map(end);
+    ends.any(|end| (change.seconds - NEAR_S..change.seconds).contains(&end.seconds))
+}
+
+fn before(pod: &Pod, version: &PodHelper, was_crashing: bool) -> Before {
+    let watch = pod.status().of_helper(version).and_then(|report| report.watch.as_ref());
+    if version.replaces_unready || watch.map_or(was_crashing, |watch| watch.was_sick) {
+        Before::Sick
+    } else if version.run_name == version.name() || pod.node_name().is_none() || watch.is_some_and(|it| it.was_new) {
+        Before::New
+    } else {
+        Before::Well
+    }
+}
+
+fn stage_of(member: &Member) -> Stage {
+    match member.report() {
+        None => Stage::Unreported,
+        Some(report) if !report.ready && report.unready_since.is_some() => Stage::Unready,
+        Some(report) if !report.ready || member.versions().count() > 1 => Stage::HandingOver,
+        Some(_) if member.pod.condition_true("Ready") => Stage::Up,
+        Some(_) => Stage::AppDown,
+    }
+}
+
+fn breakage(report: &PodHelperStatus) -> Option<Finding> {
+    let PodHelperStatus { crash, reason, message, .. } = report;
+    if !crash.is_empty() {
+        return Some(Finding::Broken(format!("the helper has crashed: {crash}")));
+    }
+    let lacks_image = HOPELESS.contains(&reason.as_str());
+    lacks_image.then(|| Finding::Broken(format!("the helper cannot get its image: {reason}: {message}")))
+}
+
+impl Observer<'_> {
+    /// The evidence on a pod's current version, and the notes for the next plan. `None` if the pod cannot show any.
+    pub fn of_member<'p>(&self, member: &Member<'p>, known: Option<Seen>) -> Option<(Evidence<'p>, Seen)> {
+        let (pod, now) = (member.pod, self.context.now);
+        let has_turn = member.report().is_none_or(|report| report.reason != POD_INITIALIZING);
+        let current = member.current.filter(|_| member.is_reachable && has_turn)?;
+        let stage = stage_of(member);
+        let mut seen = known.filter(|seen| seen.run_name == current.run_name).unwrap_or_else(|| Seen {
+            run_name: current.run_name.clone(),
+            stage,
+            since: now,
+            restarts: app_restarts(pod),
+            was_crashing: has_crashed_before(pod, current.since.unwrap_or(now)),
+        });
+        (seen.since, seen.stage) = (if seen.stage == stage { earlier(seen.since, now) } else { now }, stage);
+        let mut before = before(pod, current, seen.was_crashing);
+        // A workload stops only while all its pods are ready.
+        let is_waking = before == Before::New && self.is_waking(member);
+        if is_waking || (before == Before::New && current.on_trial) {
+            before = Before::Well;
+        }
+        let is_judged = is_waking || current.revision != self.sidecar.status.stable_revision;
+        let state = if pod.node_name().is_none() {
+            State::AppDown { since: seen.since, what: self.lack_of_room(pod, current).filter(|_| is_judged)? }
+        } else if let Some(fault) = self.fault(member, current, &seen).filter(|_| is_judged) {
+            State::Settled(fault)
+        } else {
+            self.progress(member, current, &seen, before, is_judged)
+        };
+        let workload = member.workload.as_ref().map_or(pod.uid(), |owner| &owner.uid).to_owned();
+        Some((Evidence { pod, workload, before, state }, seen))
+    }
+
+    /// The evidence of a pod that has ended.
+    pub fn of_ended<'p>(&self, pod: &'p Pod) -> Option<Evidence<'p>> {
+        let (version, status) = (pod.spec().helper_from(&self.sidecar.source(), Role::Current)?, pod.status());
+        let finding = if pod.phase() == Phase::Succeeded {
+            let has_run = status.of_helper(version).is_some_and(|it| it.attempt.is_some() && it.crash.is_empty());
+            if has_run { Finding::Proved } else { Finding::Silent }
+        } else if status.reason == EVICTED && self.is_near(version, self.context.now) {
+            Finding::Harmed(format!("the node has evicted the pod: {}", status.message))
+        } else {
+            Finding::PodFailed
+        };
+        let workload = workload_of(pod, self.context.view).map_or_else(|| pod.uid().to_owned(), |owner| owner.uid);
+        Some(Evidence { pod, workload, before: before(pod, version, false), state: State::Settled(finding) })
+    }
+
+    /// Whether a stopped workload waits for this pod, and no pod has proved its helper.
+    pub fn is_waking(&self, member: &Member) -> bool {
+        let pod = member.pod;
+        let state = || {
+            self.sidecar.status.find(member.current?.revision).filter(|revision| !revision.released)?;
+            let owner = member.workload.as_ref()?;
+            let key = format!("{}/{}", pod.namespace(), owner.name);
+            let workload = Owner::of(self.context.view.get(Kind::from_name(&owner.kind)?, &key)?)?;
+            Some(Sleeping::of(workload.status())?.state)
+        };
+        pod.meta().annotations.contains_key(sleep::OF_POD)
+            && matches!(state(), Some(sleep::State::Waking | sleep::State::WakeFailed))
+    }
+
+    fn is_near(&self, version: &PodHelper, time: Time) -> bool {
+        let seconds = self.sidecar.spec.rollout.pause_seconds + NEAR_S;
+        version.on_trial || version.since.is_none_or(|since| time.seconds < since.plus_seconds(seconds).seconds)
+    }
+
+    /// The scheduler's complaint, if the version asks for something else than the proved revision.
+    fn lack_of_room(&self, pod: &Pod, version: &PodHelper) -> Option<String> {
+        let status = &self.sidecar.status;
+        let needs = |revision: Option<&Revision>| {
+            let container = revision.map(|revision| &revision.template.container);
+            let ports = container.iter().flat_map(|it| &it.ports).map(|port| port.host_port).filter(|port| *port > 0);
+            (ports.collect::<Vec<_>>(), container.and_then(|it| it.resources.clone()).unwrap_or_default())
+        };
+        let refusal = pod.condition("PodScheduled").filter(|it| it.reason == "Unschedulable")?;
+        let proved = status.find(status.stable_revision).filter(|stable| stable.released);
+        (needs(status.find(version.revision)) != needs(proved))
+            .then(|| format!("the pod fits no node with the helper: {}", refusal.message))
+    }
+
+    fn fault(&self, member: &Member, current: &PodHelper, seen: &Seen) -> Option<Finding> {
+        let report = member.report()?;
+        let has_restarted =
+            report.watch.as_ref().map_or(app_restarts(member.pod) > seen.restarts, |watch| watch.app_restarts > 0);
+        let harm = match report.watch.as_ref().filter(|watch| !watch.harm.is_empty()) {
+            Some(watch) => Some(watch.harm.as_str()),
+            None => (has_restarted && self.is_near(current, self.context.now)).then_some("the app has restarted"),
+        };
+        breakage(report).or_else(|| Some(Finding::Harmed(harm?.to_owned())))
+    }
+
+    fn progress(&self, member: &Member, current: &PodHelper, seen: &Seen, before: Before, is_judged: bool) -> State {
+        let pod = member.pod;
+        // A deadline begins again with each stage, so that one bad moment fails no release. The stored times let it
+        // outlast a change of the leader, but they may lie in the future.
+        let since = |reported: Option<Time>| {
+            let stored = current.since.into_iter().chain(reported).max_by_key(Time::unix_ms);
+            earlier(stored.unwrap_or(seen.since), seen.since)
+        };
+        let Some(report) = member.report() else { return State::Changing { since: since(None) } };
+        let probes = match &report.watch {
+            None => Probes::Unreported,
+            Some(watch) if watch.passed => Probes::Passed,
+            Some(watch) if watch.failing.is_empty() => Probes::Running,
+            Some(_) => Probes::Failing,
+        };
+        // The pods of short Jobs do not live through a watch.
+        let is_short = self.has_success && matches!(pod.spec().restart_policy.as_str(), "Never" | "OnFailure");
+        match seen.stage {
+            // The grace period of the old version does not count.
+            Stage::Unreported | Stage::HandingOver => State::Changing { since: self.context.now },
+            Stage::Unready if before == Before::Sick && matches!(report.reason.as_str(), CREATING | HANDING_OVER) => {
+                State::Changing { since: since(report.unready_since) }
+            }
+            Stage::Unready => {
+                let why = format!("{}: {}", report.reason, report.message);
+                State::Unready { since: since(report.unready_since), why }
+            }
+            Stage::AppDown if !is_judged && !current.on_trial => State::Settled(Finding::Proved),
+            Stage::AppDown if !self.is_near(current, seen.since) => State::Settled(Finding::Silent),
+            Stage::AppDown => {
+                let what = if before == Before::Well { "the app is no longer ready" } else { "the app is not ready" };
+                // The node sets the deadline of an app that starts, because its startup probe may allow more time.
+                let starts = report.watch.as_ref().is_some_and(|watch| watch.was_new && !watch.passed);
+                let since = if starts && before != Before::Sick && is_judged { self.context.now } else { seen.since };
+                State::AppDown { since, what: what.to_owned() }
+            }
+            Stage::Up if !is_judged || is_short => State::Settled(Finding::Proved),
+            Stage::Up => State::Up { since: seen.since, probes },
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Releases to workloads that have no pod, or only pods that are left out.
+
+use minipod_proto::{sidecars::Attach, sleep};
+
+use super::*;
+
+impl World {
+    /// No pod runs, but one has proved revision 1.
+    fn after_proof() -> World {
+        let mut world = World::new(1);
+        world.run(3);
+        world.pods.clear();
+        world
+    }
+
+    fn set_workload(&mut self, state: &str) {
+        let sleeping = json!({"type": "Sleeping", "reason": state, "lastTransitionTime": self.now});
+        let workload = json!({
+            "metadata": {"name": "a", "namespace": "n", "uid": "a", "resourceVersion": state},
+            "spec": {"replicas": 1, "template": {"spec": {"containers": [{"name": "app", "image": "good"}]}}},
+            "status": {"conditions": [sleeping]},
+        });
+        self.put(Kind::StatefulSet, workload);
+    }
+
+    fn begin_anew(&mut self, image: &str) {
+        self.sidecar.status = Default::default();
+        self.sidecar.spec.template.container.image = image.into();
+        record_spec(&mut self.sidecar, None, self.now);
+    }
+}
+
+#[test]
+fn a_release_without_pods_is_judged_by_the_first_one() {
+    for (mut world, image, phase, stable) in [
+        (World::after_proof(), "better", Phase::Complete, 2),
+        (World::after_proof(), "crashes", Phase::RolledBack, 1),
+        (World::after_proof(), "harms", Phase::RolledBack, 1),
+        (World::new(0), "crashes", Phase::RolledBack, 0),
+    ] {
+        world.release(image);
+        assert_eq!((world.run(500), world.sidecar.status.stable_revision), (Phase::Complete, 1));
+        world.pods.push(world.new_pod("first"));
+        assert_eq!(image_of(&world.pods[0]), image);
+        assert_eq!((world.run(122), world.sidecar.status.stable_revision), (phase, stable), "{image}");
+    }
+}
+
+#[test]
+fn admission_and_fit_are_tried_on_templates() {
+    type Edit = fn(&mut minipod_proto::v1::Container);
+    let cases: [(Edit, &str); 3] = [
+        (|it| it.image = "refused".into(), "admission refuses the pods of StatefulSet n/a with it: no"),
+        (|it| it.name = "app".into(), "no pod can get it; the pods of StatefulSet n/a would be skipped"),
+        (|it| _ = it.resources.get_or_insert_default().requests.insert("cpu".into(), "3".into()), "than any node has"),
+    ];
+    for (edit, why) in cases {
+        let mut world = World::after_proof();
+        world.node.status_mut().allocatable = [("cpu".into(), "2".into()), ("pods".into(), "9".into())].into();
+        world.set_workload("Stopped");
+        let before = world.new_pod("new");
+        world.edit(|spec| edit(&mut spec.template.container));
+        while world.step() {
+            assert_eq!(world.new_pod("new"), before, "{why}");
+        }
+        assert_eq!(world.sidecar.status.phase, Phase::RolledBack, "{why}");
+        assert!(world.sidecar.status.message.contains(why), "{}", world.sidecar.status.message);
+    }
+}
+
+#[test]
+fn a_first_revision_goes_only_if_it_keeps_an_app_from_starting() {
+    for (image, state, has_pod, want) in [
+        ("refused", "Stopped", false, ""),
+        ("crashes", "Waking", true, ""),
+        ("harms", "WakeFailed", true, ""),
+        ("crashes", "RollingOut", true, "crashes"),
+    ] {
+        let mut world = World::new(0);
+        world.begin_anew(image);
+        world.set_workload(state);
+        let mut pod = world.new_replica("a", 0);
+        pod.meta_mut().annotations.insert(sleep::OF_POD.into(), String::new());
+        world.pods.extend(has_pod.then_some(pod));
+        world.run(122);
+        assert!(world.pods.iter().chain([&world.new_pod("new")]).all(|pod| image_of(pod) == want), "{image} {state}");
+    }
+}
+
+#[test]
+fn pods_that_are_left_out_show_and_allow_a_trial() {
+    for image in ["good", "refused"] {
+        let mut world = World::new(0);
+        world.pods.push(world.new_pod("old"));
+        minipod_proto::helpers::edit(&mut world.pods[0], Vec::clear);
+        world.sidecar.metadata.creation_timestamp = Some(world.now);
+        world.begin_anew(image);
+        if image == "refused" {
+            assert_eq!((world.run(1), world.sidecar.status.left_out_pods), (Phase::RolledBack, 0));
+            continue;
+        }
+        assert_eq!((world.run(1), world.sidecar.status.left_out_pods), (Phase::Complete, 1));
+        assert_eq!(world.conditions(), ["Ready=False PodsLeftOut"]);
+        world.edit(|spec| spec.attach = Attach::Running);
+        world.run(1);
+        assert_eq!(world.conditions(), ["Ready=True Complete"]);
+    }
+}
