@@ -17,9 +17,9 @@ use minipod_proto::v1::versions_client::VersionsClient;
 use minipod_proto::v1::{
     AcceptNodeRequest, BindBatchRequest, BindBatchResponse, CreateManyRequest, CreateRequest, CreateResult,
     DeleteRequest, EvictRequest, ExplainRequest, Explanation, FitRequest, FitResponse, GetRequest, ListRequest, Object,
-    ObjectMeta, PatchRequest, Pod, PreemptRequest, PreemptResponse, ReportUnschedulableRequest, ResizeRequest,
-    SchedulerMessage, SchedulerQuestion, Timeline, TimelineRequest, UpdateRequest, UsageReport, UsageRequest,
-    VersionRequest,
+    ObjectMeta, PatchRequest, Pod, PodUse, PodUseRequest, PreemptRequest, PreemptResponse, ReportUnschedulableRequest,
+    ResizeRequest, SchedulerMessage, SchedulerQuestion, Timeline, TimelineRequest, UpdateRequest, UsageReport,
+    UsageRequest, VersionRequest,
 };
 use minipod_proto::{Kind, Resource};
 use prost::Message;
@@ -279,6 +279,19 @@ impl Client {
         let call = |channel| {
             let request = request.clone();
             async move { TimelinesClient::new(channel).get(request).await }
+        };
+        self.call(operation, Retry::Always, call).await
+    }
+
+    /// Asks the node of a pod that can sleep who keeps the pod awake.
+    ///
+    /// # Errors
+    /// `NotFound`, `Unsupported` from an older API server, and the errors that every call has.
+    pub async fn pod_use(&self, request: PodUseRequest) -> Result<PodUse, ClientError> {
+        let operation = Operation::new("get the clients of", subject(Kind::Pod, &request.namespace, &request.pod));
+        let call = |channel| {
+            let request = request.clone();
+            async move { TimelinesClient::new(channel).get_use(request).await }
         };
         self.call(operation, Retry::Always, call).await
     }

@@ -12,9 +12,10 @@ use minipod_proto::{
         CreateJoinTokenRequest, CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest,
         DescribeVolumeRequest, DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest,
         ExplainRouteRequest, FitRequest, GetRequest, ListRequest, LogsRequest, MeasureClaimsRequest,
-        NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest, PortFrame, PreemptRequest,
-        RegisterRequest, ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest, TimelineRequest, UpdateRequest,
-        UsageRequest, VerifyBackupsRequest, WatchRequest, agent_message, copy_frame, exec_frame, port_frame,
+        NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest, PodUseRequest, PortFrame,
+        PreemptRequest, RegisterRequest, ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest, TimelineRequest,
+        UpdateRequest, UsageRequest, VerifyBackupsRequest, WakeWorkloadRequest, WatchRequest, agent_message,
+        copy_frame, exec_frame, port_frame,
     },
 };
 use minipod_routing::gateway_api;
@@ -147,6 +148,10 @@ pub fn needs(path: &str) -> Option<Needs> {
                 let request = EvictRequest::decode(bytes)?;
                 Ok(vec![of_pod("create", "eviction", request.namespace, request.pod)])
             }),
+            "Workloads/Wake" => Rights(|bytes| {
+                let request = WakeWorkloadRequest::decode(bytes)?;
+                Ok(vec![of_kind("patch", &request.kind, "", request.namespace, request.name)])
+            }),
 
             "PodAccess/Logs" => Rights(|bytes| {
                 let request = LogsRequest::decode(bytes)?;
@@ -208,6 +213,10 @@ pub fn needs(path: &str) -> Option<Needs> {
             }),
             "Explaining/Answer" => Rights(|_| Ok(vec![own("update", "schedulings")])),
 
+            "Timelines/GetUse" => Rights(|bytes| {
+                let request = PodUseRequest::decode(bytes)?;
+                Ok(vec![of_pod("get", "", request.namespace, request.pod)])
+            }),
             "Timelines/Get" => Rights(|bytes| {
                 let request = TimelineRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "", request.namespace, request.pod)])

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc, Mutex, PoisonError,
-    atomic::{AtomicU64, Ordering::SeqCst},
+    atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
 };
 
 use minipod_proto::Kind;
@@ -14,7 +14,8 @@ use crate::{Cache, Change};
 /// Maximum number of changes that wait for a follower. Beyond that, it has to read all objects again.
 const MAX_WAITING: usize = 50_000;
 
-/// Says whether a follower wants the changes of a kind. The second argument says whether a NetworkPolicy exists.
+/// Says whether a follower wants the changes of a kind. The second argument says whether a NetworkPolicy exists, or
+/// [`Follower::need_peers`] holds.
 pub type Interest = fn(Kind, bool) -> bool;
 
 /// The states of an object before and after a change.
@@ -27,12 +28,13 @@ pub struct Follower {
     waiting: Mutex<Option<Vec<States>>>,
     /// Changes only while `waiting` is locked.
     policy_changes: AtomicU64,
+    needs_peers: AtomicBool,
     more: Notify,
 }
 
 impl Follower {
     pub(super) fn offer(&self, kind: Kind, change: &Change, has_policies: bool) {
-        if (self.wants)(kind, has_policies) {
+        if (self.wants)(kind, has_policies || self.needs_peers.load(SeqCst)) {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
             waiting.iter_mut().for_each(|waiting| waiting.push((change.before.clone(), change.after.clone())));
             self.policy_changes.fetch_add(u64::from(kind == Kind::NetworkPolicy), SeqCst);
@@ -46,6 +48,13 @@ impl Follower {
         *waiting = None;
         self.policy_changes.fetch_add(1, SeqCst);
         self.more.notify_one();
+    }
+
+    /// Says whether the follower wants the same changes as with a NetworkPolicy. It has missed the earlier ones.
+    pub fn need_peers(&self, is_needed: bool) {
+        if !self.needs_peers.swap(is_needed, SeqCst) && is_needed {
+            self.miss();
+        }
     }
 
     /// Waits for changes. `None` says that some are missing, and is the first result. Cancel safe.
@@ -73,6 +82,7 @@ impl Cache {
             wants,
             waiting: Mutex::default(),
             policy_changes: AtomicU64::new(0),
+            needs_peers: AtomicBool::new(false),
             more: Notify::new(),
         });
         follower.miss();

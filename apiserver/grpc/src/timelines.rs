@@ -1,4 +1,4 @@
-//! The service Timelines: reports when the stages of a pod's startup happened. The pod's status lacks these times.
+//! The service Timelines: reports when the stages of a pod's startup happened, and who has used a pod that can sleep.
 //!
 //! The store keeps none of these times, so they cost no write. The time of the commit is in this server's cache, and
 //! the stages on the node are in the agent's record of the pod.
@@ -12,9 +12,12 @@ use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
+use minipod_controllers::sleep::name_client;
 use minipod_proto::{
     Kind,
-    v1::{PodStage, Timeline, TimelineRequest, open_stream, timelines_server, tunnel_frame::Frame},
+    v1::{
+        PodStage, PodUse, PodUseRequest, Timeline, TimelineRequest, open_stream, timelines_server, tunnel_frame::Frame,
+    },
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -61,6 +64,38 @@ impl TimelinesApi {
         Ok(timeline)
     }
 
+    async fn pod_use(&self, request: PodUseRequest) -> Result<PodUse, ApiError> {
+        let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
+        let cache = &*self.registry.cache;
+        let entry = cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
+        let (node, meta) = (entry.node(), entry.object.meta());
+        if node.is_empty() {
+            return Ok(PodUse::default());
+        }
+        let ask = async {
+            let mut tunnel = self.tunnels.open(node, open_stream::Request::PodUse(request), &meta.uid).await?;
+            let mut found = PodUse::default();
+            while let Some(frame) = tunnel.next().await? {
+                if let Frame::PodUse(answer) = frame {
+                    found = answer;
+                }
+            }
+            Ok::<_, Status>(found)
+        };
+        let node_problem = match tokio::time::timeout(NODE_TIMEOUT, ask).await {
+            Ok(Ok(mut found)) => {
+                found.clients.iter_mut().for_each(|client| name_client(client, &meta.namespace, cache));
+                return Ok(found);
+            }
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                format!("the agent of node {node} is too old to record clients")
+            }
+            Ok(Err(status)) => status.message().to_owned(),
+            Err(_) => format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs()),
+        };
+        Ok(PodUse { node_problem, ..PodUse::default() })
+    }
+
     async fn stages(&self, node: &str, request: TimelineRequest, uid: &str) -> Result<Vec<PodStage>, Status> {
         let mut tunnel = self.tunnels.open(node, open_stream::Request::Timeline(request), uid).await?;
         let mut stages = Vec::new();
@@ -76,11 +111,16 @@ impl TimelinesApi {
 grpc_service! {
     impl timelines_server::Timelines for TimelinesApi {
         fn get(TimelineRequest) -> Timeline;
+        fn get_use(PodUseRequest) -> PodUse;
     }
 }
 
 impl TimelinesApi {
     async fn get(&self, request: Request<TimelineRequest>) -> Result<Response<Timeline>, Status> {
         Ok(Response::new(self.timeline(request.into_inner()).await?))
+    }
+
+    async fn get_use(&self, request: Request<PodUseRequest>) -> Result<Response<PodUse>, Status> {
+        Ok(Response::new(self.pod_use(request.into_inner()).await?))
     }
 }

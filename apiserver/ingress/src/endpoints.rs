@@ -10,8 +10,8 @@ use std::{
 
 use ipnet::Ipv4Net;
 use minipod_routing::{
-    NAMESPACE, SETTINGS,
-    table::{Backend, Wake},
+    NAMESPACE, SETTINGS, path,
+    table::{Backend, Ignored, Range, Wake},
 };
 
 use crate::{
@@ -138,6 +138,7 @@ impl Source<'_> {
             Ok(port) => {
                 let (endpoints, note) = self.endpoints(backend, &port.name, holder);
                 row.wake = self.wake(port.port).filter(|_| endpoints.is_empty());
+                row.ignored = self.ignored(port.port).map(Box::new);
                 row.endpoints = endpoints;
                 note
             }
@@ -151,6 +152,18 @@ impl Source<'_> {
     fn wake(&self, port: u16) -> Option<Wake> {
         let timeout_s = self.slices.iter().filter_map(|slice| slice.wake_timeout_s).max()?;
         Some(Wake { address: SocketAddr::new(self.service?.spec.cluster_ip.parse().ok()?, port), timeout_s })
+    }
+
+    /// `None` if all requests to this port are use of the Service's workload.
+    fn ignored(&self, port: u16) -> Option<Ignored> {
+        let sleep = self.slices.iter().find_map(|slice| slice.sleep.as_ref())?;
+        let ignored = Ignored {
+            is_all: sleep.ports.contains(&port),
+            paths: sleep.paths.iter().filter_map(|it| Some(path::normalise(it).ok()?.into_owned())).collect(),
+            clients: sleep.ranges.iter().filter_map(|it| Range::try_from(it.clone()).ok()).collect(),
+            is_asleep: false,
+        };
+        (ignored != Ignored::default()).then_some(Ignored { is_asleep: sleep.is_asleep, ..ignored })
     }
 
     fn endpoints(&self, backend: &BackendRef, port: &str, holder: FindHolder<'_>) -> (Vec<SocketAddr>, Option<Note>) {

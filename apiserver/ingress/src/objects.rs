@@ -210,6 +210,9 @@ pub struct EndpointSlice {
     /// From the annotation that the slices of a workload with the sleep depth `Stop` have.
     #[serde(skip)]
     pub wake_timeout_s: Option<u32>,
+    /// From the annotation that the slices have if their workload ignores some requests.
+    #[serde(skip)]
+    pub sleep: Option<minipod_proto::sleep_ignore::ServiceSleep>,
 }
 
 #[derive(Debug, Default, Deserialize)]

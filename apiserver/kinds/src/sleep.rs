@@ -5,12 +5,13 @@ use minipod_proto::{
     Kind,
     problem::Problem,
     sleep::{AFTER, DEPTH, Settings, WAKE_TIMEOUT},
+    sleep_ignore::{self, CLIENTS, Ignored, PATHS, PORTS},
     v1::{Document, Object},
 };
 
 use crate::{WriteContext, document, strategy::Strategy};
 
-const ANNOTATIONS: [&str; 3] = [AFTER, DEPTH, WAKE_TIMEOUT];
+const ANNOTATIONS: [&str; 6] = [AFTER, DEPTH, WAKE_TIMEOUT, PORTS, PATHS, CLIENTS];
 
 pub struct DeploymentStrategy;
 
@@ -29,8 +30,17 @@ impl Strategy for DeploymentStrategy {
 /// The write of a client gives the annotations their effect. An earlier release may have stored them, and an
 /// upgrade must not end a pod.
 pub(crate) fn enforce(new: &mut Document, context: &WriteContext) {
-    if context.client.is_some() && new.meta().annotations.contains_key(AFTER) {
-        dormant::enforce(new.meta_mut());
+    if context.client.is_none() {
+        return;
+    }
+    let meta = new.meta_mut();
+    meta.annotations.remove(sleep_ignore::ENFORCED);
+    if meta.annotations.contains_key(AFTER) {
+        dormant::enforce(meta);
+        // A release that knew sleep may have stored these without effect, so they need a mark of their own.
+        if [PORTS, PATHS, CLIENTS].into_iter().any(|name| meta.annotations.contains_key(name)) {
+            meta.annotations.insert(sleep_ignore::ENFORCED.to_owned(), "true".to_owned());
+        }
     }
 }
 
@@ -42,6 +52,8 @@ pub(crate) fn problems(old: Option<&Object>, new: &Object) -> Vec<Problem> {
     let problem_of = |workload: &Document| Settings::read(&workload.meta().annotations).err();
     let mut problems: Vec<Problem> =
         problem_of(new).filter(|it| old.and_then(problem_of).as_ref() != Some(it)).into_iter().collect();
+    let stored = old.map(|old| Ignored::problems(&old.meta().annotations)).unwrap_or_default();
+    problems.extend(Ignored::problems(&new.meta().annotations).into_iter().filter(|it| !stored.contains(it)));
     problems.extend(in_template(new).filter(|name| old.and_then(in_template) != Some(name)).map(|name| {
         let path = format!("spec.template.metadata.annotations[{name}]");
         Problem::forbidden(path, "it has no effect on pods: move it to metadata.annotations of the workload")

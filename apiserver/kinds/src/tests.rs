@@ -82,6 +82,39 @@ fn a_stored_cron_job_with_a_wrong_schedule_can_be_suspended() {
 }
 
 #[test]
+fn ignored_traffic_is_checked_and_takes_effect_with_a_write_of_a_client() {
+    use minipod_proto::sleep_ignore::{CLIENTS, Ignored, PATHS, PORTS};
+
+    let workload = |name: &str, value: &str| {
+        let template = "{metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}";
+        let spec = format!("spec: {{selector: {{matchLabels: {{a: b}}}}, template: {template}}}");
+        let mut workload = object(Kind::Deployment, &spec);
+        for (name, value) in [("minipod.dev/sleep-after", "1m"), ("minipod.dev/enforced", "true"), (name, value)] {
+            workload.meta_mut().expect("metadata").annotations.insert(name.to_owned(), value.to_owned());
+        }
+        workload
+    };
+    let user = User::default();
+    for (name, valid, wrong) in [
+        (PORTS, "9100, metrics", "0|65536|80 81|Metrics|80/TCP"),
+        (PATHS, "/,/healthz\n/status/*\n", "healthz|/a?b|/a*|/*/b|/a/../b|/a b"),
+        (CLIENTS, "192.0.2.7,2001:db8::/32,a/*,a/example.org/app=b", "prometheus|192.0.2.0/33|192.0.2/24|a/b|a/b!=c"),
+    ] {
+        let stored = workload(name, valid);
+        assert!(Ignored::of(updated(&stored, stored.clone(), None).expect(valid).meta()).is_empty());
+        assert!(!Ignored::of(updated(&stored, stored.clone(), Some(&user)).expect(valid).meta()).is_empty());
+        updated(&stored, workload(name, &[valid; 400].join(",")), None).expect_err("too long");
+        for entry in wrong.split('|') {
+            let new = workload(name, &format!("{valid},{entry}"));
+            let error = updated(&stored, new.clone(), Some(&user)).expect_err(entry).to_string();
+            assert!(error.contains(name) && error.contains(&format!("{entry:?}: want")), "{error}");
+            let kept = updated(&new, new.clone(), Some(&user)).expect("an earlier release has stored it");
+            assert!(Ignored::of(kept.meta()).is_empty());
+        }
+    }
+}
+
+#[test]
 fn the_annotations_for_sleep_are_checked_and_take_effect_with_a_write_of_a_client() {
     use minipod_kube_schema::dormant::is_enforced;
     use minipod_proto::sleep::AFTER;

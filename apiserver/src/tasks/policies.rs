@@ -11,7 +11,7 @@ use minipod_apiserver_nodes::policies::{PolicyTable, PolicyTables};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::shutdown::Shutdown;
 use minipod_controllers::policies::{Resolver, address_of, address_of_gateway};
-use minipod_proto::Kind;
+use minipod_proto::{Kind, sleep_ignore::Ignored};
 use tokio::sync::watch;
 
 /// The minimum pause between two updates of the table, because each update sends a message to every node.
@@ -20,7 +20,7 @@ const SETTLE: Duration = Duration::from_millis(5);
 /// Starts the task that keeps the table up to date.
 pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
     let follower = registry.cache.follow(|kind, has_policies| match kind {
-        Kind::NetworkPolicy => true,
+        Kind::NetworkPolicy | Kind::Deployment | Kind::StatefulSet => true,
         Kind::Pod | Kind::Node | Kind::Namespace => has_policies,
         _ => false,
     });
@@ -46,6 +46,7 @@ async fn run(registry: Arc<Registry>, follower: Arc<Follower>, table: watch::Sen
             }
             None => resolver.refresh_all(cache),
         }
+        follower.need_peers(resolver.has_named_groups());
         let changes = resolver.take_changes();
         table.send_if_modified(|table| table.advance(changes, policy_changes));
         // The pause is at least as long as the work, so the task takes at most half of a core.
@@ -53,7 +54,7 @@ async fn run(registry: Arc<Registry>, follower: Arc<Follower>, table: watch::Sen
     }
 }
 
-/// The object of a change, if the change may matter to a policy.
+/// The object of a change, if the change may matter to a policy or to the clients that a workload ignores.
 fn concerned((before, after): &States) -> Option<(Kind, &str)> {
     fn selected_by(entry: Option<&Arc<Entry>>) -> Option<impl PartialEq> {
         let object = &entry?.object;
@@ -66,6 +67,12 @@ fn concerned((before, after): &States) -> Option<(Kind, &str)> {
     }
     let entry = after.as_ref().or(before.as_ref())?;
     let kind = entry.object.kind_of()?;
-    let matters = kind == Kind::NetworkPolicy || selected_by(before.as_ref()) != selected_by(after.as_ref());
+    let ignored =
+        |entry: Option<&Arc<Entry>>| entry.map(|it| Ignored::of(it.object.peek_head().meta())).unwrap_or_default();
+    let matters = match kind {
+        Kind::NetworkPolicy => true,
+        Kind::Deployment | Kind::StatefulSet => ignored(before.as_ref()) != ignored(after.as_ref()),
+        _ => selected_by(before.as_ref()) != selected_by(after.as_ref()),
+    };
     matters.then_some((kind, entry.key.as_str()))
 }

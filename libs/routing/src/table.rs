@@ -1,7 +1,7 @@
 //! The rows of a gateway's table. Each row is one line of its file: the key, a space, and JSON. A row refers to other
 //! rows only by their keys, so a new endpoint or certificate changes one line.
 
-use std::{fmt, net::SocketAddr};
+use std::{fmt, net::SocketAddr, ops::RangeInclusive};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -118,6 +118,27 @@ pub struct Backend {
     /// Set while the Service has no endpoints because its workload may sleep.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wake: Option<Wake>,
+    /// Set if some requests are no use of its workload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ignored: Option<Box<Ignored>>,
+}
+
+/// The ports from which a gateway sends the requests that are no use. The pod's node recognizes them by that. They lie
+/// above the ports that the kernel chooses in a new network namespace.
+pub const IGNORED_SOURCE_PORTS: RangeInclusive<u16> = 61_000..=65_535;
+
+/// The requests that neither wake the workload of a backend, nor keep it awake.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Ignored {
+    /// Whether that holds for all requests, because of the backend's port.
+    pub is_all: bool,
+    /// Whole paths. A `*` at the end stands for any rest.
+    pub paths: Vec<String>,
+    /// The clients.
+    pub clients: Vec<Range>,
+    /// Whether the workload sleeps and can wake. The gateway then answers in its place.
+    pub is_asleep: bool,
 }
 
 /// The way to wake the workload of a backend.

@@ -39,6 +39,8 @@ pub struct Limits {
     /// The time for which the gateway keeps an unused connection to an endpoint. The gateway must close it before the
     /// endpoint does: Gunicorn waits 2 seconds, Node.js and Apache 5.
     pub backend_idle: Duration,
+    /// The wait of an ignored request for a table that says that the refusing pods are frozen.
+    pub sleep_news: Duration,
     /// The time for which a gateway that ends serves its open connections.
     pub drain: Duration,
     /// Replaces `idle` during the drain. A request in this time gets its answer with `Connection: close`.
@@ -64,6 +66,7 @@ impl Default for Limits {
             send: Duration::from_secs(60),
             stream_silence: Duration::from_secs(3_600),
             backend_idle: Duration::from_millis(1_500),
+            sleep_news: Duration::from_secs(5),
             drain: Duration::from_secs(600),
             drain_idle: Duration::from_secs(10),
         }

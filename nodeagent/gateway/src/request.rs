@@ -21,6 +21,7 @@ use crate::{
     back::{
         choice,
         exchange::{Exchange, LONGEST_MS, Times},
+        ignored,
         upload::Upload,
         wake,
     },
@@ -256,8 +257,11 @@ impl<'a> Visit<'a> {
             backend = &canary.backend;
             self.stats = found.counted.canary_stats.as_ref().unwrap_or(self.stats);
         }
-        let woken = wake::table_after(&self.worker.shared.table, self.table, backend).await?;
-        let times = Times::new(&self.worker.shared.limits, Some(forward), hops::is_grpc(&head.headers));
+        let shared = &self.worker.shared;
+        let row = self.table.backend(backend);
+        let is_ignored = ignored::is_ignored(row, self.sender.address, self.target.path());
+        let woken = if is_ignored { None } else { wake::table_after(&shared.table, self.table, backend).await? };
+        let times = Times::new(&shared.limits, Some(forward), hops::is_grpc(&head.headers));
         let protocol = match forward.protocol {
             // Only HTTP/1.1 has upgrades. Servers with both gRPC and WebSocket speak both versions at one port.
             Protocol::H2c if upgrade.is_some() => Protocol::Http,
@@ -266,7 +270,7 @@ impl<'a> Visit<'a> {
         };
         let mut exchange = Exchange {
             pools: &self.worker.pools,
-            backend: woken.as_deref().unwrap_or(self.table).backend(backend),
+            backend: woken.as_deref().map_or(row, |table| table.backend(backend)),
             protocol,
             token,
             times,
@@ -278,12 +282,18 @@ impl<'a> Visit<'a> {
             upload: Upload::new(body, max_bytes, protocol),
         };
         let (mut response, endpoint) = match forward.answer_timeout_ms {
-            Some(limit_ms) => {
-                let deadline = self.began + Duration::from_millis(limit_ms.min(LONGEST_MS));
+            None if !is_ignored => exchange.run().await?,
+            limit_ms => {
+                let deadline = self.began + Duration::from_millis(limit_ms.unwrap_or(LONGEST_MS).min(LONGEST_MS));
                 let late = Refusal::new(StatusCode::GATEWAY_TIMEOUT, "the route's timeout has passed");
-                Box::pin(tokio::time::timeout_at(deadline.into(), exchange.run())).await.map_err(|_| late)??
+                let run = async {
+                    if is_ignored {
+                        return Box::pin(ignored::run(&mut exchange, &shared.table, backend)).await;
+                    }
+                    exchange.run().await
+                };
+                Box::pin(tokio::time::timeout_at(deadline.into(), run)).await.map_err(|_| late)??
             }
-            None => exchange.run().await?,
         };
         self.outcome.endpoint = Some(endpoint.address);
         self.outcome.reason = "";

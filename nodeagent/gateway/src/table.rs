@@ -122,6 +122,8 @@ pub struct Backend {
     pub turn: Arc<AtomicUsize>,
     /// Set while its workload sleeps.
     pub wake: Option<rows::Wake>,
+    /// The requests that are no use of its workload.
+    pub ignored: Option<Box<rows::Ignored>>,
 }
 
 /// One endpoint.
@@ -259,7 +261,8 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, Problem> {
         Endpoint { address: *address, token }
     };
     let turn = old.map(|old| Arc::clone(&old.turn)).unwrap_or_default();
-    Ok(Backend { endpoints: backend.endpoints.iter().map(endpoint).collect(), turn, wake: backend.wake })
+    let endpoints = backend.endpoints.iter().map(endpoint).collect();
+    Ok(Backend { endpoints, turn, wake: backend.wake, ignored: backend.ignored })
 }
 
 fn certificate(row: Row) -> Result<Certificate, Problem> {
@@ -303,8 +306,12 @@ mod tests {
         let registry = Arc::default();
         let file = |port: u16| {
             let site = Row::Site(rows::Site { host: "a".into(), ..rows::Site::default() });
-            let backend =
-                Row::Backend(rows::Backend { name: "b".into(), endpoints: vec![([10; 4], port).into()], wake: None });
+            let backend = Row::Backend(rows::Backend {
+                name: "b".into(),
+                endpoints: vec![([10; 4], port).into()],
+                wake: None,
+                ignored: None,
+            });
             String::from_utf8(rows::to_file([site, backend].map(|row| (row.key(), row.to_json())))).expect("JSON")
         };
         let old = Table::default().next(&file(1), &registry);

@@ -10,7 +10,7 @@ use minipod_routing::{
     conditions::{Conditions, ValueMatch},
     gateway_api::{Listener, Mode, Port},
     route::{Action, Edited, Forward, HeaderEdit, NewPath, Relocation, Route, Share},
-    table::{Row, Site},
+    table::{self, Row, Site, Wake},
 };
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 use tokio::{io::AsyncWriteExt, net::TcpStream};
@@ -158,6 +158,18 @@ async fn the_name_decides_who_ends_tls() {
         assert_ne!(error.kind(), std::io::ErrorKind::InvalidData, "the client gets no certificate at all");
     }
     assert!(!raw(address, "GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n").await.contains("HTTP/1.1"));
+
+    // A connection of a TLSRoute wakes a stopped workload.
+    let service = Backend::start("service");
+    let wake = Some(Wake { address: service.address, timeout_s: 120 });
+    let stopped = Row::Backend(table::Backend { name: "pod".into(), wake, ..table::Backend::default() });
+    gateway.change(&[&rows[..], &[stopped]].concat(), "").await;
+    let start_pod = async {
+        until(async || count(&service.counts.connections) > 0).await;
+        gateway.write(&rows, "");
+    };
+    let (stream, ()) = tokio::join!(tls(address, "pod.test", &config), start_pod);
+    assert_eq!(rest(&mut stream.expect("TLS")).await, "from the pod");
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ mod endpoints;
 mod gateways;
 mod guards;
 mod headers;
+mod ignored;
 mod options;
 mod protocols;
 mod reports;

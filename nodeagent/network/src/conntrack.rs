@@ -80,23 +80,26 @@ pub(super) fn delete_entries_of(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()
     })
 }
 
-/// Those of the addresses that have accepted a TCP connection which is still open, and lacks the bits `ignored_mark`.
+/// Calls `visit` for each open TCP connection that lacks the bits `ignored_mark`. It gets the client before the address
+/// translation, and the receiver after it.
 ///
 /// # Errors
 /// An error of netlink.
-pub(super) fn with_open_connections(among: &BTreeSet<Ipv4Addr>, ignored_mark: u32) -> io::Result<BTreeSet<Ipv4Addr>> {
-    let receiver = |entry: &[u8]| {
+pub(super) fn for_open_connections(
+    ignored_mark: u32,
+    mut visit: impl FnMut(SocketAddrV4, SocketAddrV4),
+) -> io::Result<()> {
+    let ends = |entry: &[u8]| {
         let tcp = attribute(attribute(entry, CTA_PROTOINFO)?.0, CTA_PROTOINFO_TCP)?.0;
         let state = attribute(tcp, CTA_PROTOINFO_TCP_STATE)?.0.first()?;
         let mark = attribute(entry, CTA_MARK).and_then(|(mark, _)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
         let reply = Tuple::parse(attribute(entry, CTA_TUPLE_REPLY)?.0)?;
-        (OPEN_STATES.contains(state) && mark & ignored_mark == 0).then_some(*reply.from.ip())
+        let first = Tuple::parse(attribute(entry, CTA_TUPLE_ORIG)?.0)?;
+        (OPEN_STATES.contains(state) && mark & ignored_mark == 0).then_some((first.from, reply.from))
     };
     let socket = nfnetlink::open()?;
-    let mut found = BTreeSet::new();
     socket.send(&message(GET, NLM_F_DUMP, &[]), 0)?;
-    receive(&socket, |entry| found.extend(receiver(entry).filter(|address| among.contains(address))))?;
-    Ok(found)
+    receive(&socket, |entry| ends(entry).into_iter().for_each(|(from, to)| visit(from, to)))
 }
 
 /// Deletes each entry for which `stale_tuple` returns the attribute that identifies it.

@@ -92,6 +92,7 @@ impl SessionHandler for Agent {
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
             Some(Message::NetworkRules(mut rules)) => {
                 self.policies.take(&mut rules);
+                self.host.sleep.set_groups(self.policies.named_groups());
                 if rules == minipod_proto::v1::NetworkRules::default() {
                     return;
                 }

@@ -56,6 +56,7 @@ impl Kind {
                 Request::Measure(_)
                 | Request::Inspect(_)
                 | Request::Timeline(_)
+                | Request::PodUse(_)
                 | Request::Accept(_)
                 | Request::ClaimRemove(_)
                 | Request::ClaimWork(_)

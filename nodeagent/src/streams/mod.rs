@@ -172,6 +172,7 @@ impl Streams {
                 let stages = self.find_pod(uid).await?.1.stages.to_api();
                 tunnel.send(Frame::Timeline(Timeline { stages, ..Timeline::default() })).await
             }
+            Some(Request::PodUse(_)) => self.send_use(tunnel, uid).await,
             Some(Request::ImageLoad(start)) => images::load(&self.images, tunnel, start).await,
             Some(Request::ImageList(_)) => images::list(&self.images, tunnel).await,
             Some(Request::ImagePrune(request)) => images::prune(&self.images, tunnel, request.all).await,
@@ -199,6 +200,14 @@ impl Streams {
         let already_member =
             || Status::failed_precondition(format!("node {} belongs to this cluster already", self.node));
         self.cluster.accept().then_some(()).ok_or_else(already_member)
+    }
+
+    async fn send_use(&self, tunnel: &mut Tunnel, uid: &str) -> Result<(), Status> {
+        let (sleep, uid) = (Arc::clone(&self.sleep), uid.to_owned());
+        let found = tokio::task::spawn_blocking(move || sleep.use_of(&uid)).await;
+        let found = found.map_err(|_| Status::unavailable("the node's agent is ending"))?;
+        let found = found.map_err(|error| Status::internal(format!("read the clients of the pod: {error}")))?;
+        tunnel.send(Frame::PodUse(found)).await
     }
 
     async fn list_claims(&self, tunnel: &mut Tunnel) -> Result<(), Status> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use minipod_proto::Resource;
 use minipod_proto::sleep::{Depth, State};
+use minipod_tests::cluster::Cluster;
 use minipod_tests::sleeper::{NGINX, Sleeper, ask, get};
 use minipod_tests::wait;
 use minipod_tests::web::{client::Client, ingress, node_ip};
@@ -44,6 +45,13 @@ async fn until_frozen(dir: &Path) {
     .await;
 }
 
+/// A controller that is late sees only the next freeze, and records no event. So a connection keeps the pod awake.
+async fn assert_woken_by(cluster: &Cluster, web: &Sleeper, waker: &str) {
+    let _open = TcpStream::connect(web.address(cluster, 0)).await.expect("connected");
+    assert_eq!(web.until(cluster, State::Woken).await, format!("woken by {waker}"));
+    until_woken_by(cluster, waker).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_pod_wakes_for_all_who_may_use_it() {
     let (mut cluster, shell) = cluster_with_clients().await;
@@ -79,17 +87,21 @@ async fn a_frozen_pod_wakes_for_all_who_may_use_it() {
     let open = TcpStream::connect(address).await.expect("connected");
     assert_stays(&cluster, &web, State::Woken).await;
     until_running(dir.path()).await;
+    let said = shell.output_of("minictl why deployment/web");
+    assert!(said.contains("1 open connection"), "{said}");
     assert_eq!(ask(open).await.expect("an answer"), pod.name());
 
     // A client that keeps its connection to the gateway does not.
     web.until_asleep(&cluster).await;
     let mut browser = Client::new(node_ip(&cluster, 1));
     assert_eq!(browser.get("web.localhost", "/").expect("an answer"), format!("200 {}", pod.name()));
-    until_woken_by(&cluster, "the gateway of b").await;
+    assert_woken_by(&cluster, &web, "the gateway of b").await;
 
     web.until_asleep(&cluster).await;
     shell.output_of(&format!("minictl exec {} -- true", pod.name()));
-    until_woken_by(&cluster, "exec").await;
+    assert_woken_by(&cluster, &web, "exec").await;
+
+    super::ignored::checks_and_scrapes_let_apps_sleep(&cluster, &shell);
 
     web.until_asleep(&cluster).await;
     let restarts = web.pods(&cluster).await[0].status().container_statuses[0].restart_count;

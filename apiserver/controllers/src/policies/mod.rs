@@ -7,11 +7,13 @@
 //! | `spec.rs` | reads a NetworkPolicy |
 //! | `groups.rs` | keeps the members of the groups |
 //! | `gateway.rs` | lets the gateway of a node count as a pod |
+//! | `ignored_clients.rs` | keeps groups for the clients that sleeping workloads ignore |
 //! | `resolved.rs` | makes the form that agents of version 0.1.1 need |
 //! | `verdict.rs` | decides whether one connection passes, for `minictl why` |
 
 mod gateway;
 mod groups;
+mod ignored_clients;
 mod resolved;
 mod spec;
 #[cfg(test)]
@@ -22,6 +24,7 @@ use std::{collections::BTreeMap, mem, net::Ipv4Addr};
 
 pub use gateway::address_of_gateway;
 use groups::Groups;
+use ignored_clients::IgnoredClients;
 use minipod_proto::{
     Kind,
     v1::{Pod, PolicyChanges, SelectingPolicy},
@@ -43,6 +46,7 @@ pub fn address_of(pod: &Pod) -> Option<Ipv4Addr> {
 pub struct Resolver {
     policies: BTreeMap<String, SelectingPolicy>,
     groups: Groups,
+    ignored: IgnoredClients,
     /// The policies that have changed since [`Resolver::take_changes`]; `None` for one that is gone.
     changed: BTreeMap<String, Option<SelectingPolicy>>,
 }
@@ -55,6 +59,7 @@ impl Resolver {
             Kind::Pod => self.groups.refresh_pod(key, view),
             Kind::Node => self.groups.refresh_gateway(key, view),
             Kind::Namespace => self.groups.refresh_namespace(key, view),
+            Kind::Deployment | Kind::StatefulSet => self.ignored.refresh(kind, key, &mut self.groups, view),
             _ => {}
         }
     }
@@ -62,6 +67,7 @@ impl Resolver {
     /// Reads everything again, after changes were missed.
     pub fn refresh_all(&mut self, view: &dyn View) {
         self.groups.refresh_all(view);
+        self.ignored.refresh_all(&mut self.groups, view);
         let mut keys: Vec<String> = self.policies.keys().cloned().collect();
         keys.extend(view.list(Kind::NetworkPolicy, "").iter().map(|policy| policy.key()));
         for key in keys {
@@ -69,9 +75,16 @@ impl Resolver {
         }
     }
 
+    /// Whether changes of pods and nodes matter even without a policy.
+    #[must_use]
+    pub fn has_named_groups(&self) -> bool {
+        !self.ignored.is_empty()
+    }
+
     /// The changes since the last call.
     pub fn take_changes(&mut self) -> PolicyChanges {
         let mut changes = self.groups.take_changes();
+        changes.group_names = self.ignored.take_changes();
         for (key, policy) in mem::take(&mut self.changed) {
             match policy {
                 Some(policy) => changes.policies.push(policy),

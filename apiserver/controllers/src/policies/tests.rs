@@ -268,3 +268,27 @@ fn the_gateway_of_a_node_is_a_pod_of_kube_system() {
     set_gateway(&mut cluster, "");
     assert_eq!(peers(&cluster.node)[0], "");
 }
+
+#[test]
+fn the_group_of_an_ignored_client_follows_its_pods_while_a_workload_names_it() {
+    use minipod_proto::sleep_ignore::{CLIENTS, ENFORCED};
+
+    let name = "monitoring/app=prometheus";
+    let members = |cluster: &Cluster| -> Vec<u8> {
+        cluster.node.named_groups()[name].iter().map(|it| Member::unpack(*it).address.octets()[3]).collect()
+    };
+    let workload = json!({"metadata": {"annotations": {CLIENTS: name, ENFORCED: "true"}}});
+    let mut cluster = Cluster::default();
+    cluster.pod("monitoring/p", "prometheus", 1, "Running");
+    cluster.pod("monitoring/g", "grafana", 2, "Running");
+    cluster.pod("shop/p", "prometheus", 3, "Running");
+    cluster.put(Kind::Deployment, "shop/a", workload.clone());
+    assert_eq!(cluster.put(Kind::StatefulSet, "shop/a", workload), PolicyChanges::default());
+    assert_eq!(members(&cluster), [1]);
+    cluster.put(Kind::Deployment, "shop/a", Json::Null);
+    cluster.pod("monitoring/p", "prometheus", 4, "Running");
+    cluster.node.apply(cluster.node.complete());
+    assert_eq!(members(&cluster), [4]);
+    cluster.put(Kind::StatefulSet, "shop/a", json!({}));
+    assert_eq!(cluster.node, PolicySet::default());
+}

@@ -123,7 +123,8 @@ impl Backends {
             // The cache may be ahead of the index.
             service_of(&object).filter(|service| service == key)?;
             let wake_timeout_s = minipod_proto::sleep::wake_timeout_of(object.meta());
-            Some(EndpointSlice { wake_timeout_s, ..objects::read(content(&object)).ok()? })
+            let sleep = minipod_proto::sleep_ignore::ServiceSleep::of(object.meta());
+            Some(EndpointSlice { wake_timeout_s, sleep, ..objects::read(content(&object)).ok()? })
         };
         let slices: Vec<EndpointSlice> = self.slices.get(key).into_iter().flatten().filter_map(read_slice).collect();
         let service = read_service(cache, key);

@@ -25,7 +25,8 @@ pub struct Download {
     incoming: Incoming,
     link: Option<Link>,
     pools: Rc<Pools>,
-    key: Key,
+    /// `None` if no other request may use the connection.
+    key: Option<Key>,
     /// The request's body, which may still be on its way.
     upload: Option<Upload>,
     silence: Duration,
@@ -44,9 +45,14 @@ impl Download {
         upload: Option<Upload>,
         silence: Duration,
     ) -> Download {
-        let link = Some(link);
+        let (link, key) = (Some(link), Some(key));
         let alarm = Alarm::default();
         Download { incoming, link, pools, key, upload, silence, waiting_since: None, alarm, has_ended: false }
+    }
+
+    /// Closes the connection after this answer.
+    pub fn forbid_reuse(&mut self) {
+        self.key = None;
     }
 
     /// The body as hyper has it.
@@ -92,8 +98,10 @@ impl Download {
 
 impl Drop for Download {
     fn drop(&mut self) {
-        if let Some(link) = self.link.take().filter(|_| self.has_ended || self.incoming.is_end_stream()) {
-            self.pools.give_back(self.key, link);
+        if let Some(link) = self.link.take().filter(|_| self.has_ended || self.incoming.is_end_stream())
+            && let Some(key) = self.key
+        {
+            self.pools.give_back(key, link);
         }
     }
 }

@@ -19,7 +19,7 @@ use http::{
 use http_body::Body;
 use hyper::{body::Incoming, client::conn::TrySendError};
 use minipod_routing::route::{Forward, Protocol};
-use tokio::{task::unconstrained, time::Instant};
+use tokio::{net::TcpStream, task::unconstrained, time::Instant};
 
 use super::{
     choice,
@@ -36,6 +36,7 @@ use crate::{
     table::{Backend, Endpoint},
 };
 
+const NO_ANSWER: &str = "the endpoint has closed the connection without an answer";
 /// The attempts for one request.
 pub(super) const ATTEMPTS: usize = 6;
 /// The longest time that a route can set: a year, in milliseconds. A much longer one would overflow a deadline.
@@ -148,7 +149,7 @@ impl Exchange<'_> {
                 }
             };
             let is_repeatable = self.upload.is_none() && self.method.is_idempotent();
-            refusal = bad_gateway("the endpoint has closed the connection without an answer");
+            refusal = bad_gateway(NO_ANSWER);
             match self.attempt(&mut link, endpoint.address).await {
                 Ok(response) => return Ok((self.finish(response, link, endpoint, may_upgrade)?, endpoint)),
                 Err(Failure::Final(refusal)) => return Err(refusal),
@@ -166,6 +167,24 @@ impl Exchange<'_> {
             }
         }
         Err(refusal)
+    }
+
+    /// As [`Exchange::run`], on a connection that is only for this request.
+    pub async fn run_on(
+        &mut self,
+        stream: TcpStream,
+        endpoint: Endpoint,
+    ) -> Result<(Response<Download>, Endpoint), Refusal> {
+        let may_upgrade = self.frame();
+        let link = self.pools.open(stream, (endpoint.address, self.protocol)).await;
+        let mut link = link.map_err(|error| not_connected(&error))?;
+        let response = self.attempt(&mut link, endpoint.address).await.map_err(|failure| match failure {
+            Failure::Final(refusal) => refusal,
+            Failure::Unprocessed | Failure::Closed => bad_gateway(NO_ANSWER),
+        })?;
+        let mut response = self.finish(response, link, endpoint, may_upgrade)?;
+        response.body_mut().forbid_reuse();
+        Ok((response, endpoint))
     }
 
     /// Sets the headers for the body and for an upgrade. Returns whether it has asked for an upgrade.

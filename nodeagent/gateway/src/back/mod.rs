@@ -3,6 +3,7 @@
 pub mod choice;
 pub mod download;
 pub mod exchange;
+pub mod ignored;
 pub mod link;
 pub mod pool;
 pub mod stream;

@@ -106,7 +106,7 @@ impl Pools {
     pub async fn connect(&self, key: Key, limit: Duration) -> io::Result<Link> {
         let connect = async {
             let stream = timeout(limit, TcpStream::connect(key.0)).await??;
-            timeout(self.limits.handshake, link::open(stream, key, &self.tls, self.limits.head_bytes)).await?
+            self.open(stream, key).await
         };
         let result = connect.await;
         match &result {
@@ -115,6 +115,11 @@ impl Pools {
             Err(_) => self.avoid(key.0),
         }
         result
+    }
+
+    /// Begins TLS and HTTP on a connection, and does not keep it.
+    pub async fn open(&self, stream: TcpStream, key: Key) -> io::Result<Link> {
+        timeout(self.limits.handshake, link::open(stream, key, &self.tls, self.limits.head_bytes)).await?
     }
 
     /// Notes that an endpoint has not accepted a connection.

@@ -1,6 +1,6 @@
 //! Begins a TLS connection. The name that the client asks for decides who ends TLS, and with which certificate.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -16,7 +16,7 @@ use tokio_rustls::server::{StartHandshake, TlsStream};
 
 use super::{Connection, Next, Start, hello};
 use crate::{
-    back::{choice, stream},
+    back::{choice, ignored, stream, wake},
     client::Stage,
     lookup,
     message::refusal::Refusal,
@@ -82,6 +82,18 @@ impl Connection {
         Some(Start { socket: Box::new(stream), unread: Bytes::new(), next })
     }
 
+    /// Connects to an endpoint of a backend, whose workload may sleep.
+    async fn reach(&self, table: &Table, name: &str) -> Result<(TcpStream, SocketAddr), Refusal> {
+        let shared = &self.worker.shared;
+        if ignored::is_ignored(table.backend(name), self.client.peer, "")
+            && let Some((stream, endpoint)) = ignored::connect(&shared.table, name, false, &shared.limits).await?
+        {
+            return Ok((stream, endpoint.address));
+        }
+        let woken = wake::table_after(&shared.table, table, name).await?;
+        stream::connect(&self.worker.pools, woken.as_deref().unwrap_or(table).backend(name)).await
+    }
+
     /// Connects to an endpoint of the host's TLSRoute. The connection counts as one request with the method `TLS`.
     async fn connect(&self, table: &Table, port: &Port, listener: &Listener, host: &str) -> Option<Box<Tunnel>> {
         let began = Instant::now();
@@ -89,7 +101,7 @@ impl Connection {
         let found = lookup::in_listener(table, port, listener, host, &Request::get("/"));
         let stats = found.as_ref().map_or(&shared.unrouted, |found| &found.counted.stats);
         let result = match found.map(|found| choice::action(&found.counted.route.action).0) {
-            Ok(Action::Forward(forward)) => stream::connect(&self.worker.pools, table.backend(&forward.backend)).await,
+            Ok(Action::Forward(forward)) => Box::pin(self.reach(table, &forward.backend)).await,
             Ok(_) => Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "the route has no valid backend")),
             Err(refusal) => Err(refusal),
         };

@@ -68,7 +68,7 @@ pub fn site(host: &str, routes: impl Into<Vec<Route>>) -> Row {
 }
 
 pub fn endpoints(name: &str, endpoints: &[SocketAddr]) -> Row {
-    Row::Backend(table::Backend { name: name.into(), endpoints: endpoints.into(), wake: None })
+    Row::Backend(table::Backend { name: name.into(), endpoints: endpoints.into(), wake: None, ignored: None })
 }
 
 /// The rows for [`HOST`] with these routes, and the backend `web`.

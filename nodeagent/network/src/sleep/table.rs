@@ -9,15 +9,19 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use minipod_proto::{duration, sleep::MAX_AFTER_S};
-
+use super::clients::{CLIENT_REMEMBERED, PROBE_MARK, USE_REMEMBERED, last_uses};
+use super::ignored::IgnoredTraffic;
 use super::queue_rule::{self, CHAIN, WithoutAgent};
 use crate::{conntrack, firewall};
 
-/// The bit in the marks of the packets and connections of probes, which are no use of a pod.
-pub const PROBE_MARK: u32 = 0x1000;
-/// The life of an element in the set `used`.
-const REMEMBERED: Duration = Duration::from_secs(MAX_AFTER_S as u64 + 86_400);
+/// The result of a look at the use of a pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Look {
+    /// The time since its last use: zero while it has an open connection, and very long if it has never been used.
+    pub unused: Duration,
+    /// Whether it has an open connection that is no use.
+    pub has_ignored_connection: bool,
+}
 
 /// The addresses of the pods that can sleep.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,6 +32,8 @@ pub struct Watched {
     pub resting: BTreeSet<Ipv4Addr>,
     /// Those for which the data on their own connections goes through the queue too.
     pub frozen: BTreeSet<Ipv4Addr>,
+    /// The packets that are no use of them.
+    pub ignored: IgnoredTraffic,
 }
 
 /// The table that this agent has given to the kernel.
@@ -75,6 +81,9 @@ impl SleepRules {
             }
         };
         let mut commands = String::new();
+        if old.ignored != wanted.ignored {
+            commands += &wanted.ignored.commands(&old.ignored, &self.name, PROBE_MARK);
+        }
         let sets = [
             ("watched", &old.all, &wanted.all),
             ("resting", &old.resting, &wanted.resting),
@@ -95,53 +104,73 @@ impl SleepRules {
         Ok(())
     }
 
-    /// The time since the last use of each of these pods: zero while it has an open connection, and very long if it has
-    /// never been used. A pod that was used within its time in `after` needs no look at its connections.
+    /// Looks at the use of these pods. A pod that was used within its time in `after` needs no look at its connections.
     ///
     /// # Errors
     /// An error of nft or netlink.
-    pub fn unused_times(&self, after: &BTreeMap<Ipv4Addr, Duration>) -> io::Result<BTreeMap<Ipv4Addr, Duration>> {
-        let used = parse_used(&firewall::run_nft(&["list", "set", "ip", &self.name, "used"], "")?);
-        let mut times: BTreeMap<_, _> =
-            after.keys().map(|it| (*it, used.get(it).copied().unwrap_or(REMEMBERED))).collect();
-        let quiet: BTreeSet<Ipv4Addr> =
-            after.iter().filter(|(it, after)| times[*it] >= **after).map(|(it, _)| *it).collect();
-        if !quiet.is_empty() {
-            let connected = conntrack::with_open_connections(&quiet, PROBE_MARK)?;
-            times.extend(connected.into_iter().map(|address| (address, Duration::ZERO)));
+    pub fn look(&self, after: &BTreeMap<Ipv4Addr, Duration>) -> io::Result<BTreeMap<Ipv4Addr, Look>> {
+        let used = last_uses(&self.name)?;
+        let mut looks = BTreeMap::new();
+        for pod in after.keys() {
+            let unused = used.get(pod).copied().unwrap_or(USE_REMEMBERED);
+            looks.insert(*pod, Look { unused, has_ignored_connection: false });
         }
-        Ok(times)
+        let quiet: BTreeSet<Ipv4Addr> =
+            after.iter().filter(|(it, after)| looks[*it].unused >= **after).map(|(it, _)| *it).collect();
+        if !quiet.is_empty() {
+            conntrack::for_open_connections(PROBE_MARK, |from, to| {
+                let Some(look) = looks.get_mut(to.ip()).filter(|_| quiet.contains(to.ip())) else { return };
+                if self.applied.as_ref().is_some_and(|applied| applied.ignored.has(from, to)) {
+                    look.has_ignored_connection = true;
+                } else {
+                    look.unused = Duration::ZERO;
+                }
+            })?;
+        }
+        Ok(looks)
     }
-}
 
-/// Reads elements such as `10.42.0.5 expires 7d23h59m58s12ms`. An unknown form of the time counts as use.
-fn parse_used(listing: &str) -> BTreeMap<Ipv4Addr, Duration> {
-    let elements = listing.split_once("elements = {").unwrap_or_default().1.split([',', '}']);
-    let parse = |element: &str| {
-        let mut words = element.split_whitespace();
-        let address = words.next()?.parse().ok()?;
-        let left = words.skip_while(|word| *word != "expires").nth(1).and_then(|time| duration::parse(time).ok());
-        Some((address, REMEMBERED.saturating_sub(left.unwrap_or(REMEMBERED))))
-    };
-    elements.filter_map(parse).collect()
+    /// Ends the refusal of ignored connections, for pods that run without an agent.
+    ///
+    /// # Errors
+    /// An error of nft.
+    pub fn end_refusals(&mut self) -> io::Result<()> {
+        let refuses = self.applied.as_ref().is_some_and(|applied| !applied.ignored.pods.is_empty());
+        if refuses { self.apply(&Watched::default()) } else { Ok(()) }
+    }
 }
 
 /// Chain `to_pod`: the connections that a pod has opened itself are no use. Their data still wakes a frozen pod, which
 /// would otherwise miss it. Their bare acknowledgements do not, or TCP's keep-alive would keep each pod awake.
+///
+/// Chain `client`: only the start and the end of a TCP connection go there, so its data costs no further update.
 fn rules(name: &str) -> String {
-    let remembered_s = REMEMBERED.as_secs();
+    let remembered_s = USE_REMEMBERED.as_secs();
+    let client_s = CLIENT_REMEMBERED.as_secs();
     format!(
         r"table ip {name} {{
     set watched {{ type ipv4_addr; }}
     set resting {{ type ipv4_addr; }}
     set frozen {{ type ipv4_addr; }}
     set used {{ type ipv4_addr; flags dynamic, timeout; timeout {remembered_s}s; size 65536; }}
+    set clients {{
+        type ipv4_addr . ipv4_addr . inet_service; flags dynamic, timeout; timeout {client_s}s; size 16384;
+    }}
+    chain skip {{
+    }}
+    chain client {{
+        meta l4proto {{ tcp, udp, sctp }} update @clients {{ ip daddr . ip saddr . th dport }} return
+        update @clients {{ ip daddr . ip saddr . th dport & 0 }}
+    }}
     chain {CHAIN} {{
     }}
     chain to_pod {{
         meta mark & {PROBE_MARK} != 0 ct mark set ct mark | {PROBE_MARK}
         ct mark & {PROBE_MARK} != 0 return
+        jump skip
         ct direction original update @used {{ ip daddr }}
+        tcp flags & (syn | fin | rst) != 0 ct direction original jump client
+        meta l4proto != tcp ct direction original jump client
         ip daddr != @resting return
         ct state new goto {CHAIN}
         ct direction original meta l4proto != tcp goto {CHAIN}
@@ -156,18 +185,4 @@ fn rules(name: &str) -> String {
 }}
 "
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_time_since_the_last_use_follows_from_the_expiry() {
-        let listing = "set used {\n\ttimeout 8d\n\telements = { 10.0.0.1 expires 7d23h59m58s12ms, 10.0.0.2 timeout 8d expires 7d,\n\t 10.0.0.3 }\n}";
-        let found: Vec<_> =
-            parse_used(listing).into_iter().map(|(it, time)| (it.octets()[3], time.as_millis())).collect();
-        assert_eq!(found, [(1, 1_988), (2, 86_400_000), (3, 0)]);
-        assert_eq!(parse_used("set used {\n\ttimeout 8d\n}"), BTreeMap::new());
-    }
 }

@@ -5,12 +5,13 @@
 
 mod file;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::mem;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use minipod_proto::policies::Members;
 use minipod_proto::v1::{NetworkRules, ObjectMeta, Pod};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -144,6 +145,12 @@ impl NodePolicies {
     /// Notes that the API server has removed a pod.
     pub fn note_gone(&self, uid: &str) {
         self.state().known.note_gone(|known| known == uid);
+    }
+
+    /// The clients that sleeping workloads ignore. They come with the policies, as groups with names.
+    #[must_use]
+    pub fn named_groups(&self) -> BTreeMap<String, Members> {
+        self.state().known.named_groups()
     }
 
     /// The addresses that a new pod must not get, because rules still list them for other pods.

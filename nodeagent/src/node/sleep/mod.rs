@@ -3,10 +3,12 @@
 //! | file | what it decides |
 //! |---|---|
 //! | `pods.rs` | when a pod of this node rests |
+//! | `ignored.rs` | which addresses and ports are no use of a pod |
 //! | `waiting.rs` | what happens to a connection to a Service without a backend |
 //!
 //! The thread `packet-queue` reads the held packets. It exists only after a pod or a Service has needed it.
 
+mod ignored;
 mod pods;
 mod waiting;
 
@@ -16,17 +18,18 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use minipod_proto::sleep::Depth;
-use minipod_proto::v1::WakeRequest;
+use minipod_proto::v1::{PodUse, WakeRequest};
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 
+pub use self::ignored::{Groups, Ignoring};
 use self::pods::Sleepers;
 pub use self::pods::{Rest, RestState, Wish};
 use self::waiting::{ASK_EVERY, Ask, Caller, Effects, Waiting};
 use super::lock;
 use crate::freezer::{Freezer, Frozen};
 use crate::net::WaitingPorts;
-use crate::net::sleep::{Packet, PacketQueue, SleepRules, Stage, Verdict};
+use crate::net::sleep::{Packet, PacketQueue, SleepRules, Stage, Verdict, use_of};
 use crate::report::chain;
 
 /// The shortest pause before the kernel's sets change. Then nft does not slow down the answer that has woken a pod.
@@ -59,11 +62,12 @@ pub struct NodeSleep {
 pub struct Visit<'a> {
     sleep: &'a NodeSleep,
     uid: &'a str,
+    visitor: String,
 }
 
 impl Drop for Visit<'_> {
     fn drop(&mut self) {
-        lock(&self.sleep.sleepers).end_visit(self.uid, Instant::now());
+        lock(&self.sleep.sleepers).end_visit(self.uid, &self.visitor, Instant::now());
     }
 }
 
@@ -102,14 +106,38 @@ impl NodeSleep {
     pub fn visit<'a>(&'a self, uid: &'a str, visitor: &str) -> Visit<'a> {
         let frozen = lock(&self.sleepers).begin_visit(uid, visitor, Instant::now());
         self.thaw(frozen);
-        Visit { sleep: self, uid }
+        Visit { sleep: self, uid, visitor: visitor.to_owned() }
+    }
+
+    /// Takes the present addresses of the clients that pods ignore.
+    pub fn set_groups(&self, groups: Groups) {
+        if lock(&self.sleepers).set_groups(groups) {
+            self.sleepers_changed.notify_one();
+        }
+    }
+
+    /// Finds who keeps a pod awake. Blocks.
+    ///
+    /// # Errors
+    /// An error of nft or netlink.
+    pub fn use_of(&self, uid: &str) -> io::Result<PodUse> {
+        let has_table = lock(&self.rules).is_intact();
+        let sleepers = lock(&self.sleepers);
+        let watch = sleepers.watch_of(uid, Instant::now());
+        let (visits, ignored) = (sleepers.visitors(uid), sleepers.watched().ignored);
+        drop(sleepers);
+        let found = watch.filter(|_| has_table).map(|(pod, time)| use_of(&self.bridge, pod, time, &ignored));
+        Ok(PodUse { visits, ..found.transpose()?.unwrap_or_default() })
     }
 
     /// Thaws all pods for the end of the agent, because nobody would wake them. Blocks.
     pub fn end(&self) {
-        let _no_round = lock(&self.rules);
+        let mut rules = lock(&self.rules);
         let all = std::mem::take(&mut *lock(&self.sleepers));
         drop(all);
+        if let Err(error) = rules.end_refusals() {
+            tracing::warn!(%error, "the thawed pods refuse ignored connections until the next agent runs");
+        }
     }
 
     /// Call this before the rules of Services change.
@@ -130,8 +158,9 @@ impl NodeSleep {
     /// Takes the API server's answer that a connection may not wake a workload.
     pub fn deny(&self, request: &WakeRequest) {
         let Ok(address) = request.client.parse() else { return };
-        let effects =
-            lock(&self.waiting).deny(&request.service, Caller { address, port: request.port }, Instant::now());
+        let caller = Caller { address, port: request.port };
+        let verdict = if request.is_ignored { Verdict::Pass } else { Verdict::Drop };
+        let effects = lock(&self.waiting).deny(&request.service, caller, verdict, Instant::now());
         self.perform(effects);
     }
 
@@ -219,8 +248,8 @@ impl NodeSleep {
             if due.is_empty() {
                 return Ok(());
             }
-            let times = rules.unused_times(&due)?;
-            unused = lock(&self.sleepers).judge(&times, now);
+            let looks = rules.look(&due)?;
+            unused = lock(&self.sleepers).judge(&looks, now);
         }
         for (uid, depth) in unused {
             let frozen = (depth == Depth::Freeze).then(|| self.freezer.freeze(std::slice::from_ref(&uid)));

@@ -3,19 +3,23 @@
 //! A pod that seems unused first becomes *drowsy*: its new connections go through the queue. Only if it is still unused
 //! after that does it rest. So each connection is either seen by the second look, or wakes the pod.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use minipod_proto::sleep::Depth;
 use tokio::sync::watch;
 
+use super::ignored::{self, Groups, Ignoring};
 use crate::clock::wall_ms;
 use crate::freezer::Frozen;
-use crate::net::sleep::Watched;
+use crate::net::sleep::{Look, Watched};
+
+/// The time in which a pod can finish its answers on ignored connections before it freezes. It gets no new requests.
+const LAST_ANSWERS: Duration = Duration::from_secs(3);
 
 /// The settings of a pod that is ready and has nothing else to do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wish {
     /// The pod's address.
     pub address: Ipv4Addr,
@@ -23,6 +27,8 @@ pub struct Wish {
     pub after: Duration,
     /// Whether it is frozen then.
     pub depth: Depth,
+    /// The traffic that is no use of it.
+    pub ignored: Option<Ignoring>,
 }
 
 /// The state of a pod for its condition, with the time at which that has begun.
@@ -53,12 +59,15 @@ enum Phase {
     /// With the time of the next look.
     Awake(Instant),
     Drowsy,
+    /// Drowsy, with the end of [`LAST_ANSWERS`].
+    Finishing(Instant),
     Resting(Option<Frozen>),
 }
 
 #[derive(Debug)]
 struct Sleeper {
     wish: Wish,
+    added: Instant,
     phase: Phase,
     rest: watch::Sender<Rest>,
 }
@@ -90,15 +99,16 @@ impl Sleeper {
 #[derive(Debug, Default)]
 pub struct Sleepers {
     pods: BTreeMap<String, Sleeper>,
-    /// The number of users' requests that are under way in each pod, such as `exec`.
-    visits: BTreeMap<String, usize>,
+    /// The users' requests that are under way in each pod, such as `exec`.
+    visits: BTreeMap<String, Vec<String>>,
+    groups: Groups,
 }
 
 impl Sleepers {
     /// Adds a pod, whose time begins now.
     pub fn add(&mut self, uid: &str, wish: Wish, now: Instant) -> watch::Receiver<Rest> {
         let (rest, receiver) = watch::channel(Rest::default());
-        self.pods.insert(uid.to_owned(), Sleeper { wish, phase: Phase::Awake(now + wish.after), rest });
+        self.pods.insert(uid.to_owned(), Sleeper { phase: Phase::Awake(now + wish.after), wish, added: now, rest });
         receiver
     }
 
@@ -108,6 +118,21 @@ impl Sleepers {
 
     pub fn is_empty(&self) -> bool {
         self.pods.is_empty()
+    }
+
+    /// Returns whether the groups have changed.
+    pub fn set_groups(&mut self, groups: Groups) -> bool {
+        std::mem::replace(&mut self.groups, groups) != self.groups
+    }
+
+    /// The address of a pod, and the time before `now` in which its clients keep it awake.
+    pub fn watch_of(&self, uid: &str, now: Instant) -> Option<(Ipv4Addr, Duration)> {
+        self.pods.get(uid).map(|pod| (pod.wish.address, pod.wish.after.min(now - pod.added)))
+    }
+
+    /// The kinds of users' requests that are under way in a pod.
+    pub fn visitors(&self, uid: &str) -> Vec<String> {
+        self.visits.get(uid).into_iter().flatten().cloned().collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Wakes the pod with this address. `None` if it was awake.
@@ -130,13 +155,17 @@ impl Sleepers {
     }
 
     pub fn begin_visit(&mut self, uid: &str, visitor: &str, now: Instant) -> Option<Frozen> {
-        *self.visits.entry(uid.to_owned()).or_default() += 1;
+        self.visits.entry(uid.to_owned()).or_default().push(visitor.to_owned());
         self.pods.get_mut(uid)?.wake(visitor, now)
     }
 
-    pub fn end_visit(&mut self, uid: &str, now: Instant) {
-        self.visits.entry(uid.to_owned()).and_modify(|count| *count -= 1);
-        self.visits.retain(|_, count| *count > 0);
+    pub fn end_visit(&mut self, uid: &str, visitor: &str, now: Instant) {
+        if let Some(visitors) = self.visits.get_mut(uid)
+            && let Some(position) = visitors.iter().position(|it| it == visitor)
+        {
+            visitors.swap_remove(position);
+        }
+        self.visits.retain(|_, visitors| !visitors.is_empty());
         if let Some(pod) = self.pods.get_mut(uid) {
             pod.restart(now);
         }
@@ -144,7 +173,8 @@ impl Sleepers {
 
     /// The sets that the kernel should have.
     pub fn watched(&self) -> Watched {
-        let mut watched = Watched::default();
+        let ignoring = self.pods.values().filter_map(|pod| Some((pod.wish.address, pod.wish.ignored.as_ref()?)));
+        let mut watched = Watched { ignored: ignored::resolve(ignoring, &self.groups), ..Watched::default() };
         for Sleeper { wish, phase, .. } in self.pods.values() {
             let rests = !matches!(phase, Phase::Awake(_));
             watched.all.insert(wish.address);
@@ -156,7 +186,11 @@ impl Sleepers {
 
     /// The time at which the next pod may have become unused.
     pub fn next_look(&self) -> Option<Instant> {
-        self.pods.values().filter_map(|pod| if let Phase::Awake(at) = pod.phase { Some(at) } else { None }).min()
+        let time = |pod: &Sleeper| match pod.phase {
+            Phase::Awake(at) | Phase::Finishing(at) => Some(at),
+            Phase::Drowsy | Phase::Resting(_) => None,
+        };
+        self.pods.values().filter_map(time).min()
     }
 
     /// The pods that need a look, each with its time.
@@ -165,15 +199,18 @@ impl Sleepers {
     }
 
     /// Takes the result of a look that has begun at `now`. Returns the drowsy pods that are still unused.
-    pub fn judge(&mut self, unused: &BTreeMap<Ipv4Addr, Duration>, now: Instant) -> Vec<(String, Depth)> {
+    pub fn judge(&mut self, looks: &BTreeMap<Ipv4Addr, Look>, now: Instant) -> Vec<(String, Depth)> {
         let mut confirmed = Vec::new();
         for (uid, pod) in self.pods.iter_mut().filter(|(_, pod)| is_due(&pod.phase, now)) {
-            let Some(time) = unused.get(&pod.wish.address) else { continue };
+            let Some(look) = looks.get(&pod.wish.address) else { continue };
             let left =
-                if self.visits.contains_key(uid) { pod.wish.after } else { pod.wish.after.saturating_sub(*time) };
+                if self.visits.contains_key(uid) { pod.wish.after } else { pod.wish.after.saturating_sub(look.unused) };
             match pod.phase {
                 _ if !left.is_zero() => pod.phase = Phase::Awake(now + left),
-                Phase::Drowsy => confirmed.push((uid.clone(), pod.wish.depth)),
+                Phase::Drowsy if look.has_ignored_connection && pod.wish.depth == Depth::Freeze => {
+                    pod.phase = Phase::Finishing(now + LAST_ANSWERS);
+                }
+                Phase::Drowsy | Phase::Finishing(_) => confirmed.push((uid.clone(), pod.wish.depth)),
                 _ => pod.phase = Phase::Drowsy,
             }
         }
@@ -182,7 +219,8 @@ impl Sleepers {
 
     /// Lets a drowsy pod rest. Returns the freeze if the pod was woken meanwhile.
     pub fn rest(&mut self, uid: &str, frozen: Result<Option<Frozen>, String>, now: Instant) -> Option<Frozen> {
-        let Some(pod) = self.pods.get_mut(uid).filter(|pod| matches!(pod.phase, Phase::Drowsy)) else {
+        let Some(pod) = self.pods.get_mut(uid).filter(|pod| matches!(pod.phase, Phase::Drowsy | Phase::Finishing(_)))
+        else {
             return frozen.ok().flatten();
         };
         match frozen {
@@ -201,7 +239,7 @@ impl Sleepers {
 
 fn is_due(phase: &Phase, now: Instant) -> bool {
     match phase {
-        Phase::Awake(at) => *at <= now,
+        Phase::Awake(at) | Phase::Finishing(at) => *at <= now,
         Phase::Drowsy => true,
         Phase::Resting(_) => false,
     }
@@ -218,13 +256,14 @@ mod tests {
     fn one_pod() -> (Sleepers, watch::Receiver<Rest>, Instant) {
         let mut sleepers = Sleepers::default();
         let start = Instant::now();
-        let rest = sleepers.add("a", Wish { address: POD, after: AFTER, depth: Depth::Stop }, start);
+        let rest = sleepers.add("a", Wish { address: POD, after: AFTER, depth: Depth::Stop, ignored: None }, start);
         (sleepers, rest, start + AFTER)
     }
 
     fn look(sleepers: &mut Sleepers, unused: Duration, now: Instant) -> usize {
-        let times = sleepers.due(now).into_keys().map(|address| (address, unused)).collect();
-        sleepers.judge(&times, now).len()
+        let look = Look { unused, has_ignored_connection: true };
+        let looks = sleepers.due(now).into_keys().map(|address| (address, look)).collect();
+        sleepers.judge(&looks, now).len()
     }
 
     #[test]
@@ -243,6 +282,18 @@ mod tests {
     }
 
     #[test]
+    fn an_ignored_connection_delays_the_freeze_only_for_its_last_answer() {
+        let (mut sleepers, start) = (Sleepers::default(), Instant::now());
+        let rest = sleepers.add("a", Wish { address: POD, after: AFTER, depth: Depth::Freeze, ignored: None }, start);
+        assert_eq!([(); 3].map(|()| look(&mut sleepers, AFTER, start + AFTER)), [0; 3]);
+        let end = start + AFTER + LAST_ANSWERS;
+        assert_eq!((sleepers.next_look(), sleepers.watched().frozen.len()), (Some(end), 1));
+        assert_eq!(look(&mut sleepers, AFTER, end), 1);
+        sleepers.rest("a", Ok(None), end);
+        assert_eq!(rest.borrow().state, RestState::Resting(Depth::Freeze));
+    }
+
+    #[test]
     fn use_at_any_step_keeps_a_pod_awake() {
         let (mut sleepers, rest, now) = one_pod();
         look(&mut sleepers, AFTER, now);
@@ -257,7 +308,8 @@ mod tests {
         sleepers.begin_visit("a", "exec", now);
         let now = now + AFTER * 2;
         assert_eq!([look(&mut sleepers, AFTER, now), look(&mut sleepers, AFTER, now)], [0, 0]);
-        sleepers.end_visit("a", now);
+        assert_eq!(sleepers.visitors("a"), ["exec"]);
+        sleepers.end_visit("a", "exec", now);
         assert_eq!([look(&mut sleepers, AFTER, now + AFTER), look(&mut sleepers, AFTER, now + AFTER)], [0, 1]);
     }
 }

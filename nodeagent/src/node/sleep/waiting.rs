@@ -53,7 +53,8 @@ struct Held {
 #[derive(Debug)]
 struct Asked {
     at: Instant,
-    is_denied: bool,
+    /// The verdict for the packets of a caller that wakes nothing.
+    denial: Option<Verdict>,
 }
 
 /// The connections that wait for one Service.
@@ -107,7 +108,7 @@ impl Waiting {
             let has_moved = |to| self.ports.get(to).is_none_or(|port| port.service != *service);
             moved.extend(line.held.extract_if(.., |(_, to), _| has_moved(*to)).map(|(_, held)| held));
             // The workload may stop again before the next tick.
-            line.asked.retain(|_, asked| asked.is_denied || !line.held.is_empty());
+            line.asked.retain(|_, asked| asked.denial.is_some() || !line.held.is_empty());
         }
         moved.sort_by_key(|held| held.since);
         let mut effects = Effects::default();
@@ -117,13 +118,14 @@ impl Waiting {
         effects
     }
 
-    /// Drops the connections of a caller that the NetworkPolicies do not allow, as the policies would.
-    pub fn deny(&mut self, service: &str, caller: Caller, now: Instant) -> Effects {
+    /// Ends the wait of a caller that wakes nothing. [`Verdict::Drop`] is for one that the NetworkPolicies do not
+    /// allow, and [`Verdict::Pass`] refuses one that the workload ignores.
+    pub fn deny(&mut self, service: &str, caller: Caller, verdict: Verdict, now: Instant) -> Effects {
         let Some(line) = self.lines.get_mut(service) else { return Effects::default() };
-        line.asked.insert(caller, Asked { at: now, is_denied: true });
+        line.asked.insert(caller, Asked { at: now, denial: Some(verdict) });
         let is_denied = |flow: &Flow| caller_of(&self.ports, *flow) == Some(caller);
         let denied = line.held.extract_if(.., |flow, _| is_denied(flow));
-        Effects { verdicts: denied.map(|(_, held)| (held.packet.id, Verdict::Drop)).collect(), asks: Vec::new() }
+        Effects { verdicts: denied.map(|(_, held)| (held.packet.id, verdict)).collect(), asks: Vec::new() }
     }
 
     /// Refuses the connections that have waited too long, and asks again about the others.
@@ -157,15 +159,15 @@ impl Waiting {
         let is_node_full = self.lines.values().map(|line| line.held.len()).sum::<usize>() >= MAX_HELD;
         let line = self.lines.entry(Arc::clone(&service)).or_default();
         let asked = caller_of(&self.ports, flow).and_then(|caller| line.asked.get(&caller));
-        let is_denied = asked.is_some_and(|asked| asked.is_denied);
+        let denial = asked.and_then(|asked| asked.denial);
         // A repeated packet replaces the first one, which the kernel may have dropped.
         if let Some(first) = line.held.remove(&flow) {
             held.since = held.since.min(first.since);
             effects.verdicts.push((first.packet.id, Verdict::Drop));
-        } else if is_denied || is_node_full || line.held.len() >= MAX_HELD_FOR_SERVICE {
+        } else if denial.is_some() || is_node_full || line.held.len() >= MAX_HELD_FOR_SERVICE {
             // A flood of packets must not keep other callers from waking the workload.
             effects.asks.extend(line.ask(&service, &self.ports, packet, now));
-            return effects.verdicts.push((packet.id, Verdict::Drop));
+            return effects.verdicts.push((packet.id, denial.unwrap_or(Verdict::Drop)));
         }
         line.held.insert(flow, held);
         effects.asks.extend(line.ask(&service, &self.ports, packet, now));
@@ -178,7 +180,7 @@ impl Line {
         if self.asked.len() >= MAX_ASKED || self.asked.contains_key(&caller) {
             return None;
         }
-        self.asked.insert(caller, Asked { at: now, is_denied: false });
+        self.asked.insert(caller, Asked { at: now, denial: None });
         Some(Ask { service: Arc::clone(service), caller, is_node: packet.stage == Stage::FromNode })
     }
 }
@@ -255,13 +257,15 @@ mod tests {
 
     #[test]
     fn a_denied_caller_takes_no_room() {
-        let now = Instant::now();
-        let mut waiting = asleep(&[1], now);
-        let caller = waiting.arrive(packet(1, 7, 1), now).asks[0].caller;
-        waiting.arrive(packet(2, 8, 1), now);
-        assert_eq!(waiting.deny("1", caller, now).verdicts, [(1, Verdict::Drop)]);
-        assert_eq!(summary(waiting.arrive(packet(3, 7, 1), now)), (vec![(3, Verdict::Drop)], vec![]));
-        assert_eq!(waiting.end_change(ports(&[]), now).verdicts, [(2, Verdict::Repeat)]);
+        for verdict in [Verdict::Drop, Verdict::Pass] {
+            let now = Instant::now();
+            let mut waiting = asleep(&[1], now);
+            let caller = waiting.arrive(packet(1, 7, 1), now).asks[0].caller;
+            waiting.arrive(packet(2, 8, 1), now);
+            assert_eq!(waiting.deny("1", caller, verdict, now).verdicts, [(1, verdict)]);
+            assert_eq!(summary(waiting.arrive(packet(3, 7, 1), now)), (vec![(3, verdict)], vec![]));
+            assert_eq!(waiting.end_change(ports(&[]), now).verdicts, [(2, Verdict::Repeat)]);
+        }
     }
 
     #[test]

@@ -141,7 +141,7 @@ impl World {
 
     fn endpoints(&mut self, endpoints: &[&str]) {
         let endpoints = endpoints.iter().map(|text| text.parse().expect("an address")).collect();
-        self.row(&Row::Backend(Backend { name: BACKEND.into(), endpoints, wake: None }));
+        self.row(&Row::Backend(Backend { name: BACKEND.into(), endpoints, wake: None, ignored: None }));
     }
 
     fn certificate(&mut self, name: &str, last_year: i32) {

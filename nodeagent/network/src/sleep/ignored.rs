@@ -1,0 +1,137 @@
+//! Makes the rules for the packets that are no use of a pod. A node without such pods has none of them.
+//!
+//! Each pod has two chains with the same conditions. One keeps the packets from counting. The other refuses them while
+//! the pod is frozen: the kernel would accept a connection that no process answers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::ops::RangeInclusive;
+
+/// The packets that are no use of one pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoUse {
+    /// Ports of the pod.
+    pub ports: BTreeSet<u16>,
+    /// Clients. A gateway is never among them, because it calls for all visitors.
+    pub clients: Vec<RangeInclusive<Ipv4Addr>>,
+    /// The ports from which gateways send the requests that they ignore.
+    pub gateway_ports: RangeInclusive<u16>,
+}
+
+/// The packets that are no use, for all pods of the node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct IgnoredTraffic {
+    /// By the pod's address.
+    pub pods: BTreeMap<Ipv4Addr, NoUse>,
+    /// The addresses of the cluster's gateways.
+    pub gateways: BTreeSet<Ipv4Addr>,
+}
+
+impl IgnoredTraffic {
+    /// Whether the rules ignore a TCP connection.
+    #[must_use]
+    pub fn has(&self, from: SocketAddrV4, to: SocketAddrV4) -> bool {
+        match self.pods.get(to.ip()) {
+            None => false,
+            Some(pod) if pod.ports.contains(&to.port()) => true,
+            Some(pod) if self.gateways.contains(from.ip()) => pod.gateway_ports.contains(&from.port()),
+            Some(pod) => pod.clients.iter().any(|range| range.contains(from.ip())),
+        }
+    }
+
+    /// The commands that replace the rules of `old`. The base chains stay, because the kernel drops all held packets
+    /// when one goes. They come after those of the NetworkPolicies.
+    ///
+    /// Chain `refuse`: acknowledgements pass, so that an answer that is under way can end before the freeze.
+    pub(super) fn commands(&self, old: &IgnoredTraffic, table: &str, probe_mark: u32) -> String {
+        let mut text = format!(
+            "table ip {table} {{
+    set gateways {{ type ipv4_addr; }}
+    chain refuse {{
+    }}
+    chain refuse_forward {{ type filter hook forward priority 10; policy accept; }}
+    chain refuse_output {{ type filter hook output priority 10; policy accept; }}
+}}
+"
+        );
+        let mut command = |verb: &str, rest: &str| {
+            let _ = writeln!(text, "{verb} ip {table} {rest}");
+        };
+        command("flush set", "gateways");
+        for chain in ["skip", "refuse", "refuse_forward", "refuse_output"] {
+            command("flush chain", chain);
+        }
+        // The chains of pods that have gone stay empty, and later pods get them.
+        for number in 0..old.pods.len() {
+            command("flush chain", &format!("skip_{number}"));
+            command("flush chain", &format!("refuse_{number}"));
+        }
+        if self.pods.is_empty() {
+            return text;
+        }
+        if let Some(gateways) = set_of(&self.gateways) {
+            command("add element", &format!("gateways {gateways}"));
+        }
+        command("add rule", "refuse meta l4proto != tcp reject");
+        command("add rule", "refuse tcp flags & (syn | psh) != 0 reject with tcp reset");
+        for (number, pod) in self.pods.values().enumerate() {
+            for (chain, verdict) in [("skip", "accept"), ("refuse", "goto refuse")] {
+                command("add chain", &format!("{chain}_{number}"));
+                for condition in pod.conditions() {
+                    command("add rule", &format!("{chain}_{number} {condition} {verdict}"));
+                }
+            }
+        }
+        let choose = |chain: &str| {
+            let jumps = self.pods.keys().enumerate().map(|(number, pod)| format!("{pod} : jump {chain}_{number}"));
+            format!("ct direction original ip daddr vmap {}", set_of(jumps).unwrap_or_default())
+        };
+        command("add rule", &format!("skip {}", choose("skip")));
+        for chain in ["refuse_forward", "refuse_output"] {
+            command(
+                "add rule",
+                &format!("{chain} ip daddr @frozen meta mark & {probe_mark} == 0 {}", choose("refuse")),
+            );
+        }
+        text
+    }
+}
+
+impl NoUse {
+    fn conditions(&self) -> Vec<String> {
+        let (first, last) = (self.gateway_ports.start(), self.gateway_ports.end());
+        let mut conditions = vec![format!("ip saddr @gateways tcp sport {first}-{last}")];
+        conditions.extend(set_of(&self.ports).map(|it| format!("meta l4proto {{ tcp, udp, sctp }} th dport {it}")));
+        let clients = self.clients.iter().map(|range| match (range.start(), range.end()) {
+            (first, last) if first == last => first.to_string(),
+            (first, last) => format!("{first}-{last}"),
+        });
+        conditions.extend(set_of(clients).map(|it| format!("ip saddr != @gateways ip saddr {it}")));
+        conditions
+    }
+}
+
+/// `None` without elements, because nft has no empty set in a rule.
+fn set_of(elements: impl IntoIterator<Item: ToString>) -> Option<String> {
+    let elements: Vec<String> = elements.into_iter().map(|it| it.to_string()).collect();
+    (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::sleep_ignore::Client;
+
+    use super::*;
+
+    #[test]
+    fn a_range_of_clients_has_the_addresses_with_its_prefix() {
+        for seed in 0..500 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let (address, bits, flipped) = (rng.u32(..), rng.u32(0..=32), rng.u32(0..32));
+            let client = Client::parse(&format!("{}/{bits}", Ipv4Addr::from_bits(address))).expect("a range");
+            let other = Ipv4Addr::from_bits(address ^ (1 << (31 - flipped)));
+            assert_eq!(client.addresses().expect("IPv4").contains(&other), flipped >= bits, "seed {seed}");
+        }
+    }
+}

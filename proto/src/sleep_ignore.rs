@@ -1,0 +1,178 @@
+//! The annotations that name the traffic which is no use of a workload, such as a scrape or an uptime check.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+    ops::RangeInclusive,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    names,
+    problem::Problem,
+    selector::LabelSelector,
+    v1::{ObjectMeta, Pod},
+};
+
+/// The annotation of a workload with numbers and names of its pods' ports.
+pub const PORTS: &str = "minipod.dev/sleep-ignore-ports";
+/// The annotation of a workload with paths of requests to the gateway.
+pub const PATHS: &str = "minipod.dev/sleep-ignore-paths";
+/// The annotation of a workload with [`Client`]s.
+pub const CLIENTS: &str = "minipod.dev/sleep-ignore-clients";
+/// Gives these annotations their effect. The API server adds it when a client writes them.
+pub const ENFORCED: &str = "minipod.dev/sleep-ignore-enforced";
+/// The annotation of an EndpointSlice with its [`ServiceSleep`].
+pub const OF_SLICE: &str = "minipod.dev/sleep-ignored";
+/// The name of the group of all gateways in a [`PolicySet`](crate::policies::PolicySet). The group of
+/// [`Client::Pods`] has the client's text as its name.
+pub const GATEWAYS: &str = "gateways";
+
+/// The longest value of one annotation. Each pod of the workload gets a copy.
+pub const MAX_BYTES: usize = 4_096;
+
+const WANT_PORT: &str = "want the number or the name of a container's port, such as 9100 or metrics";
+const WANT_PATH: &str = "want a path without a query, such as /healthz, or /status/* for all paths below /status";
+const WANT_CLIENT: &str =
+    "want an address, a range such as 192.0.2.0/24, or pods as NAMESPACE/* or NAMESPACE/LABEL=VALUE";
+
+/// The entries of the three annotations.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ignored {
+    /// [`PORTS`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<String>,
+    /// [`PATHS`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+    /// [`CLIENTS`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub clients: Vec<String>,
+}
+
+impl Ignored {
+    /// The entries that have an effect on a workload. An annotation with a wrong entry has none.
+    #[must_use]
+    pub fn of(workload: &ObjectMeta) -> Ignored {
+        if !workload.annotations.contains_key(ENFORCED) {
+            return Ignored::default();
+        }
+        let [ports, paths, clients] = read(&workload.annotations).map(Result::unwrap_or_default);
+        Ignored { ports, paths, clients }
+    }
+
+    /// The first wrong entry of each annotation.
+    #[must_use]
+    pub fn problems(annotations: &BTreeMap<String, String>) -> Vec<Problem> {
+        read(annotations).into_iter().filter_map(Result::err).collect()
+    }
+
+    /// Whether all traffic is use.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.ports.is_empty() && self.paths.is_empty() && self.clients.is_empty()
+    }
+
+    /// The numbers of the ports in this pod, with all versions of its helpers. A name that the pod lacks has none.
+    #[must_use]
+    pub fn ports_of(&self, pod: &Pod) -> Vec<u16> {
+        let helpers = pod.spec().helpers.iter().filter_map(|helper| helper.container.as_ref());
+        let declared = pod.spec().all_containers().chain(helpers).flat_map(|container| &container.ports);
+        let named = declared.filter(|port| self.ports.contains(&port.name));
+        let named = named.filter_map(|port| u16::try_from(port.container_port).ok());
+        self.ports.iter().filter_map(|port| port.parse().ok()).chain(named).collect()
+    }
+}
+
+/// An entry of [`CLIENTS`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Client {
+    /// An address, with the length of the range's prefix.
+    Range(IpAddr, u8),
+    /// The pods of a namespace that have certain labels.
+    Pods(String, LabelSelector),
+}
+
+impl Client {
+    /// `None` for a wrong entry.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Client> {
+        let (first, rest) = text.split_once('/').map_or((text, None), |(first, rest)| (first, Some(rest)));
+        if let Ok(address) = first.parse::<IpAddr>() {
+            let all = if address.is_ipv4() { 32 } else { 128 };
+            let bits: u8 = rest.map_or(Some(all), |bits| bits.parse().ok())?;
+            return (bits <= all).then_some(Client::Range(address, bits));
+        }
+        names::dns_label(first).ok()?;
+        let mut labels = LabelSelector::default();
+        if rest? != "*" {
+            let (key, value) = rest?.split_once('=')?;
+            labels = labels.and(key, value, false).ok()?;
+        }
+        Some(Client::Pods(first.to_owned(), labels))
+    }
+
+    /// The addresses of a range of IPv4.
+    #[must_use]
+    pub fn addresses(&self) -> Option<RangeInclusive<Ipv4Addr>> {
+        let Client::Range(IpAddr::V4(address), bits) = self else { return None };
+        let hosts = u32::MAX.checked_shr(u32::from(*bits)).unwrap_or(0);
+        Some(Ipv4Addr::from_bits(address.to_bits() & !hosts)..=Ipv4Addr::from_bits(address.to_bits() | hosts))
+    }
+}
+
+/// The facts that the gateway needs about the workloads of a Service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ServiceSleep {
+    /// The Service's own ports that lead to ignored ports.
+    pub ports: Vec<u16>,
+    /// The ignored paths.
+    pub paths: Vec<String>,
+    /// The ignored ranges of clients.
+    pub ranges: Vec<String>,
+    /// Whether no pod answers only because of sleep, and a visitor would wake one.
+    pub is_asleep: bool,
+}
+
+impl ServiceSleep {
+    /// Reads the annotation of an EndpointSlice. A team can write any text there, so the size has a limit.
+    #[must_use]
+    pub fn of(slice: &ObjectMeta) -> Option<ServiceSleep> {
+        serde_json::from_str(slice.annotations.get(OF_SLICE).filter(|text| text.len() <= 8 * MAX_BYTES)?).ok()
+    }
+}
+
+fn read(annotations: &BTreeMap<String, String>) -> [Result<Vec<String>, Problem>; 3] {
+    let list = |name: &str, is_valid: fn(&str) -> bool, wanted: &str| {
+        let text = annotations.get(name).map_or("", String::as_str);
+        let path = || format!("metadata.annotations[{name}]");
+        if text.len() > MAX_BYTES {
+            return Err(Problem::forbidden(
+                path(),
+                format_args!("it has {} bytes: want at most {MAX_BYTES}", text.len()),
+            ));
+        }
+        let entries = text.split([',', '\n']).map(str::trim).filter(|entry| !entry.is_empty());
+        match entries.clone().find(|entry| !is_valid(entry)) {
+            Some(wrong) => Err(Problem::invalid(path(), wrong, format_args!("{wanted}. Commas separate the entries"))),
+            None => Ok(entries.map(str::to_owned).collect::<Vec<_>>()),
+        }
+    };
+    [
+        list(PORTS, |port| port.parse::<u16>().is_ok_and(|it| it > 0) || names::port_name(port).is_ok(), WANT_PORT),
+        list(PATHS, is_path, WANT_PATH),
+        list(CLIENTS, |client| Client::parse(client).is_some(), WANT_CLIENT),
+    ]
+}
+
+/// The gateway removes empty segments and dots from a request's path, so an entry with them would never fit.
+fn is_path(text: &str) -> bool {
+    let path = text.strip_suffix('*').filter(|start| start.ends_with('/')).unwrap_or(text);
+    path.starts_with('/')
+        && !path.contains("//")
+        && path.split('/').all(|segment| !matches!(segment, "." | ".."))
+        && path.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#*\\".contains(&byte))
+}
