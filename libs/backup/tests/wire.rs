@@ -3,14 +3,18 @@
 use std::{
     fs,
     io::{self, Cursor, ErrorKind, Read},
+    ops::Range,
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    sync::Arc,
+    sync::{Arc, Condvar, Mutex},
+    time::Duration,
 };
 
+use bytes::Bytes;
 use minipod_backup::{
-    Repository, Shared, append_only, below, directory, limited, read_only, remote, serve, serve_destination, used_bytes,
+    Repository, Shared, Storage, append_only, below, directory, limited, read_only, remote, serve, serve_destination,
+    used_bytes,
 };
 
 use crate::fixture::{Fixture, PASSWORD};
@@ -33,6 +37,45 @@ fn a_node_saves_and_restores_through_limited_storages() {
     let into = fixture.path("scratch");
     open(read_only(fixture.storage())).restore_tree(&saved.snapshot, "data", &into, Arc::default()).unwrap();
     assert_eq!(fs::read(into.join("file")).unwrap(), b"content");
+}
+
+/// A read ends only when two have begun. Its answer is the name, and larger than the buffers of a socket.
+#[derive(Default)]
+struct Meeting(Mutex<u32>, Condvar);
+
+impl Storage for Meeting {
+    fn list(&self, _: &str) -> io::Result<Vec<(String, u64)>> {
+        Err(ErrorKind::Unsupported.into())
+    }
+
+    fn read(&self, name: &str, _: Option<Range<u64>>) -> io::Result<Bytes> {
+        let mut begun = self.0.lock().unwrap();
+        *begun += 1;
+        self.1.notify_all();
+        let waited = self.1.wait_timeout_while(begun, Duration::from_secs(120), |begun| *begun < 2).unwrap().1;
+        if waited.timed_out() { Err(ErrorKind::TimedOut.into()) } else { Ok(name.repeat(10_000).into()) }
+    }
+
+    fn write(&self, _: &str, _: Vec<Bytes>) -> io::Result<()> {
+        Err(ErrorKind::StorageFull.into())
+    }
+
+    fn remove(&self, _: &str) -> io::Result<()> {
+        Err(ErrorKind::Unsupported.into())
+    }
+}
+
+#[test]
+fn requests_overlap_through_two_streams_and_each_gets_its_own_answer() {
+    let storage = &through_stream(through_stream(Arc::new(Meeting::default())));
+    std::thread::scope(|scope| {
+        for name in (0..16).map(pack) {
+            scope.spawn(move || {
+                assert!(storage.read(&name, None).unwrap() == name.repeat(10_000));
+                assert_eq!(write_bytes(storage, &name, 1 << 20), Err(ErrorKind::StorageFull));
+            });
+        }
+    });
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::{
     task::Task,
 };
 
-/// A pack ends after so many bytes or blobs. A save has three packs in memory.
+/// A pack ends after so many bytes or blobs. A save has four packs in memory.
 pub(crate) const PACK_BYTES: usize = 8 << 20;
 pub(crate) const PACK_BLOBS: usize = FILE_BLOBS;
 /// The work of one thread: some milliseconds.
@@ -36,8 +36,8 @@ const BATCH_BYTES: usize = 1 << 20;
 const BATCH_BLOBS: usize = 1000;
 /// So many threads compress as fast as one reads.
 const SEALERS: usize = 3;
-/// One pack is hashed while another one travels.
-const UPLOADS: usize = 2;
+/// One pack is hashed while two others travel.
+const UPLOADS: usize = 3;
 /// An index file follows after so many packs, so that an interrupted save keeps its uploads.
 const FILE_PACKS: usize = 32;
 

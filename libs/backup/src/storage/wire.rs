@@ -2,11 +2,14 @@
 //!
 //! A request is an operation (one byte) and two fields: a name and a body. An answer is a status (one byte) and one
 //! field. A field is a length (32 bits) and that many bytes. Numbers are big-endian.
+//!
+//! Two requests can be under way, so that one travels while the other is performed. Answers keep their order.
 
 use std::{
     io::{self, BufReader, BufWriter, ErrorKind, Read, Write},
     ops::Range,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError, mpsc},
+    thread::{self, ScopedJoinHandle},
 };
 
 use bytes::{Buf, BufMut, Bytes};
@@ -102,12 +105,12 @@ fn decode_range(mut body: &[u8]) -> io::Result<Option<Range<u64>>> {
 /// Answers the requests of [`remote`] from the files of one repository, until the input ends.
 ///
 /// The other end is not trusted: it can name only files of restic's layout, and a message has at most 64 MiB.
-pub fn serve(storage: &dyn Storage, input: impl Read, output: impl Write) -> io::Result<()> {
+pub fn serve(storage: &dyn Storage, input: impl Read, output: impl Write + Send) -> io::Result<()> {
     serve_names(storage, check_in_repository, input, output)
 }
 
 /// As [`serve`], for the files of all repositories of a destination.
-pub fn serve_destination(storage: &dyn Storage, input: impl Read, output: impl Write) -> io::Result<()> {
+pub fn serve_destination(storage: &dyn Storage, input: impl Read, output: impl Write + Send) -> io::Result<()> {
     serve_names(storage, check_in_destination, input, output)
 }
 
@@ -141,16 +144,38 @@ fn serve_names(
     storage: &dyn Storage,
     check: fn(u8, &str) -> io::Result<()>,
     input: impl Read,
-    output: impl Write,
+    output: impl Write + Send,
 ) -> io::Result<()> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+    thread::scope(|scope| {
+        // The channel holds nothing, so no third request is read before the first one is answered.
+        let (queue, running) = mpsc::sync_channel(0);
+        let answering = thread::Builder::new().spawn_scoped(scope, move || write_answers(running, output))?;
+        while let Some(operation) = input.by_ref().bytes().next().transpose()? {
+            let name = String::from_utf8_lossy(&read_field(&mut input, MAX_NAME_BYTES)?).into_owned();
+            let limit = if matches!(operation, WRITE | WRITE_WITH_RESERVE) { MAX_BODY_BYTES } else { 16 };
+            let body = read_field(&mut input, limit)?;
+            let work = move || check(operation, &name).and_then(|()| perform(storage, operation, &name, body));
+            if queue.send(thread::Builder::new().spawn_scoped(scope, work)?).is_err() {
+                break;
+            }
+        }
+        drop(queue);
+        result_of(answering)
+    })
+}
+
+fn result_of<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn write_answers(
+    running: mpsc::Receiver<ScopedJoinHandle<'_, io::Result<Bytes>>>,
+    output: impl Write,
+) -> io::Result<()> {
     let mut output = BufWriter::with_capacity(BUFFER_BYTES, output);
-    while let Some(operation) = input.by_ref().bytes().next().transpose()? {
-        let name = read_field(&mut input, MAX_NAME_BYTES)?;
-        let body =
-            read_field(&mut input, if matches!(operation, WRITE | WRITE_WITH_RESERVE) { MAX_BODY_BYTES } else { 16 })?;
-        let name = String::from_utf8_lossy(&name);
-        let (status, answer) = match check(operation, &name).and_then(|()| perform(storage, operation, &name, body)) {
+    for request in running {
+        let (status, answer) = match result_of(request) {
             Ok(answer) => (SUCCESS, answer),
             Err(error) => {
                 let place = ERROR_KINDS.iter().position(|kind| *kind == error.kind());
@@ -179,51 +204,54 @@ fn perform(storage: &dyn Storage, operation: u8, name: &str, body: Bytes) -> io:
     Ok(answer)
 }
 
-/// The storage that [`serve`] offers at the other end of a byte stream. It sends one request at a time.
+/// The storage that [`serve`] offers at the other end of a byte stream.
 pub fn remote(input: impl Read + Send + 'static, output: impl Write + Send + 'static) -> Shared {
     let input = BufReader::with_capacity(BUFFER_BYTES, Box::new(input) as Box<dyn Read + Send>);
     let output = BufWriter::with_capacity(BUFFER_BYTES, Box::new(output) as Box<dyn Write + Send>);
-    Arc::new(Remote(Mutex::new(Ok(Stream { input, output }))))
+    Arc::new(Remote { input: Mutex::new(Some(input)), output: Mutex::new(Some(output)), failure: OnceLock::new() })
 }
 
-/// After an error of the stream only its text remains: the next byte may be in the middle of an answer.
-struct Remote(Mutex<Result<Stream, String>>);
-
-struct Stream {
-    input: BufReader<Box<dyn Read + Send>>,
-    output: BufWriter<Box<dyn Write + Send>>,
-}
-
-impl Stream {
-    fn exchange(&mut self, operation: u8, name: &str, body: &[Bytes]) -> io::Result<(u8, Bytes)> {
-        self.output.write_all(&[operation])?;
-        write_field(&mut self.output, &[Bytes::copy_from_slice(name.as_bytes())])?;
-        write_field(&mut self.output, body)?;
-        self.output.flush()?;
-        let mut status = [0];
-        self.input.read_exact(&mut status)?;
-        Ok((status[0], read_field(&mut self.input, MAX_BODY_BYTES)?))
-    }
+struct Remote {
+    input: Mutex<Option<BufReader<Box<dyn Read + Send>>>>,
+    output: Mutex<Option<BufWriter<Box<dyn Write + Send>>>>,
+    /// After an error of the stream every call fails: the next byte may be in the middle of a message.
+    failure: OnceLock<String>,
 }
 
 impl Remote {
+    /// Uses one direction of the stream, and closes it after an error.
+    fn with<S, T>(&self, stream: &mut Option<S>, step: impl FnOnce(&mut S) -> io::Result<T>) -> io::Result<T> {
+        let usable = stream.as_mut().filter(|_| self.failure.get().is_none());
+        usable.ok_or_else(|| ErrorKind::NotConnected.into()).and_then(step).map_err(|error| {
+            *stream = None;
+            let text = self.failure.get_or_init(|| format!("the connection to the storage failed: {error}"));
+            io::Error::other(text.clone())
+        })
+    }
+
     fn call(&self, operation: u8, name: &str, body: &[Bytes]) -> io::Result<Bytes> {
         check_length(name.len(), MAX_NAME_BYTES)?;
         check_length(body.iter().map(Bytes::len).sum(), MAX_BODY_BYTES)?;
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let stream = state.as_mut().map_err(|text| io::Error::other(text.clone()))?;
-        match stream.exchange(operation, name, body) {
-            Ok((SUCCESS, answer)) => Ok(answer),
-            Ok((status, text)) => {
-                let kind = ERROR_KINDS.get(usize::from(status) - 1).copied().unwrap_or(ErrorKind::Other);
-                Err(io::Error::new(kind, String::from_utf8_lossy(&text)))
-            }
-            Err(error) => {
-                let text = format!("the connection to the storage failed: {error}");
-                *state = Err(text.clone());
-                Err(io::Error::other(text))
-            }
+        let mut output = self.output.lock().unwrap_or_else(PoisonError::into_inner);
+        self.with(&mut *output, |output| {
+            output.write_all(&[operation])?;
+            write_field(output, &[Bytes::copy_from_slice(name.as_bytes())])?;
+            write_field(output, body)?;
+            output.flush()
+        })?;
+        // A call takes the input before it frees the output, so the next answer is its own.
+        let mut input = self.input.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(output);
+        let (status, answer) = self.with(&mut *input, |input| {
+            let mut status = [0];
+            input.read_exact(&mut status)?;
+            Ok((status[0], read_field(input, MAX_BODY_BYTES)?))
+        })?;
+        if status == SUCCESS {
+            return Ok(answer);
         }
+        let kind = ERROR_KINDS.get(usize::from(status) - 1).copied().unwrap_or(ErrorKind::Other);
+        Err(io::Error::new(kind, String::from_utf8_lossy(&answer)))
     }
 }
 
