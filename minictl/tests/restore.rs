@@ -1,10 +1,11 @@
 //! `backup restore` after a first failure. The test plays the part of the API server that fills the claims.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use minipod_client::fake::Fake;
 use minipod_client::{Client, Options, Query};
-use minipod_proto::data_kinds::{BackupPlan, Phase, VolumeRestore};
+use minipod_proto::data_kinds::{BackupPlan, Phase, Progress, VolumeMove, VolumeRestore};
+use minipod_proto::sidecars::{Attach, Sidecar};
 use minipod_proto::v1::{BackupObject, BackupSummary, Object, PersistentVolumeClaim, Time, backup_summary};
 use minipod_proto::{Kind, Resource, manifest};
 use serde_json::json;
@@ -52,22 +53,29 @@ async fn cluster(claims: &[(&str, &str)], others: &[Object]) -> Fake {
 
 /// Runs `backup restore`. Also returns each restored claim as `NAMESPACE/NAME<BACKUP`.
 async fn restore(fake: &Fake, words: &str) -> (Ran, String) {
+    restore_with(fake, words, &Progress { phase: Phase::Succeeded, ..Progress::default() }).await
+}
+
+/// Each new VolumeRestore gets the status `end`. A promotion succeeds, with a copy that is five hours old.
+async fn restore_with(fake: &Fake, words: &str, end: &Progress) -> (Ran, String) {
     let client = Client::new(&Options::servers(&fake.url())).unwrap();
     let mut filled = Vec::new();
     let server = async {
         loop {
             for object in client.list_objects(Kind::VolumeRestore, &Query::all()).await.unwrap().items {
                 let VolumeRestore { metadata, spec, status } = VolumeRestore::read(&object).unwrap();
-                if status.phase != Phase::Succeeded {
-                    for claim in &spec.claims {
-                        let key = format!("{}/{}", metadata.namespace, claim.name);
-                        let stored = fake.stored(Kind::PersistentVolumeClaim, &key).unwrap();
-                        fake.put(PersistentVolumeClaim { status: None, ..stored.as_claim().unwrap().clone() });
-                        filled.push(format!("{key}<{}", spec.backup));
-                    }
-                    let mut json = object.to_json();
-                    json["status"] = json!({"phase": "Succeeded"});
-                    fake.put(Object::from_json(Kind::VolumeRestore, json).unwrap());
+                if status.phase == Phase::Waiting {
+                    let keys =
+                        Vec::from_iter(spec.claims.iter().map(|it| format!("{}/{}", metadata.namespace, it.name)));
+                    filled.extend(keys.iter().map(|key| format!("{key}<{}", spec.backup)));
+                    perform(fake, &object, &keys, end);
+                }
+            }
+            for object in client.list_objects(Kind::VolumeMove, &Query::all()).await.unwrap().items {
+                if VolumeMove::read(&object).unwrap().status.phase == Phase::Waiting {
+                    let data_time = Some(Time::from(SystemTime::now()).plus_seconds(-5 * 3_600 - 1));
+                    let end = Progress { phase: Phase::Succeeded, data_time, ..Progress::default() };
+                    perform(fake, &object, &[object.key()], &end);
                 }
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -77,6 +85,74 @@ async fn restore(fake: &Fake, words: &str) -> (Ran, String) {
     let ran = tokio::select! { ran = minictl(fake, &words) => ran, never = server => never };
     filled.sort();
     (ran, filled.join(" ").replace("default/", ""))
+}
+
+fn perform(fake: &Fake, request: &Object, claims: &[String], end: &Progress) {
+    for key in claims {
+        let stored = fake.stored(Kind::PersistentVolumeClaim, key).unwrap();
+        let mut claim = PersistentVolumeClaim { status: None, ..stored.as_claim().unwrap().clone() };
+        claim.change_data(|data| {
+            data.awaits_restore = end.phase != Phase::Succeeded;
+            data.changed_by.clone_from(&request.meta().uid);
+        });
+        fake.put(claim);
+    }
+    let mut json = request.to_json();
+    json["status"] = json!(end);
+    fake.put(Object::from_json(request.kind_of().unwrap(), json).unwrap());
+}
+
+/// The row of the claim `web` in the table.
+fn row(ran: &Ran) -> String {
+    let line = ran.stdout.lines().rfind(|line| line.starts_with("default")).unwrap_or(&ran.stderr);
+    Vec::from_iter(line.split_whitespace()).join(" ")
+}
+
+#[tokio::test]
+async fn the_table_says_what_this_restore_has_done() {
+    let fake = cluster(&[("web", "lost")], &[]).await;
+    for want in ["default web restored node-a second", "default web kept node-a - -"] {
+        let row = row(&restore(&fake, "latest --cluster").await.0);
+        assert!(row.starts_with(want), "{row}");
+    }
+    for (claim, want) in [(Some("web"), "default web standby copy node-a - 5h"), (None, "default web MISSING")] {
+        let refusal = Progress { phase: Phase::Failed, newer_standby: claim.map(str::to_owned), ..Progress::default() };
+        let row = row(&restore_with(&cluster(&[("web", "lost")], &[]).await, "latest --cluster", &refusal).await.0);
+        assert!(row.starts_with(want), "{row}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_restore_into_a_claim_deletes_only_one_that_it_has_created_and_that_gets_no_data() {
+    for (claims, phase, timeout, stays) in [
+        (&[][..], Phase::Failed, "5m", false),
+        (&[], Phase::Copying, "1s", true),
+        (&[("copy", "lost")], Phase::Failed, "5m", true),
+    ] {
+        let fake = cluster(claims, &[]).await;
+        let words = format!("latest --claim web --into copy --timeout {timeout}");
+        let (ran, _) = restore_with(&fake, &words, &Progress { phase, ..Progress::default() }).await;
+        let exists = fake.stored(Kind::PersistentVolumeClaim, "default/copy").is_some();
+        assert_eq!(
+            (ran.code, exists, ran.stderr.contains("deleted again")),
+            (Some(1), stays, !stays),
+            "{}",
+            ran.stderr
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_namespace_that_is_being_deleted_gets_nothing() {
+    let fake = cluster(&[], &[]).await;
+    let mut going = object(Kind::Namespace, "going", "");
+    going.meta_mut().unwrap().deletion_timestamp = Some(Time::from_unix(1, 0));
+    let revision = fake.put(going);
+    for words in ["latest -n going", "latest -n going --claim web", "latest --into-namespace going"] {
+        let (ran, _) = restore(&fake, words).await;
+        assert!(ran.stderr.contains("namespace/going is being deleted"), "{words}: {}", ran.stderr);
+        assert_eq!((ran.code, fake.revision()), (Some(1), revision), "{words}");
+    }
 }
 
 #[tokio::test]
@@ -125,4 +201,27 @@ async fn only_the_original_namespace_gets_its_volume_again() {
     let (ran, _) = restore(&fake, "latest -n other --into-namespace default").await;
     assert!(ran.stderr.contains("the namespace is in use"), "{}", ran.stderr);
     assert_eq!(fake.stored(Kind::NetworkPolicy, "default/minipod-rehearsal"), None);
+}
+
+#[tokio::test]
+async fn a_sidecar_comes_back_with_a_revision_that_has_worked() {
+    let cases = [
+        ("failed", "RolledBack", true, Some("old")),
+        ("complete", "Complete", true, Some("new")),
+        ("mended", "Progressing", false, Some("new")),
+        ("useless", "RolledBack", false, None),
+    ];
+    let saved = cases.map(|(name, phase, released, _)| {
+        let first = format!("{{number: 1, released: {released}, template: {{container: {{image: old}}}}}}");
+        let status = format!("status: {{phase: {phase}, revision: 2, stableRevision: 1, revisions: [{first}]}}");
+        object(Kind::Sidecar, name, &format!("spec: {{attach: Running, container: {{image: new}}}}, {status}"))
+    });
+    let fake = cluster(&[], &saved).await;
+    ok(&restore(&fake, "latest").await.0);
+    for (name, _, _, image) in cases {
+        let stored = fake.stored(Kind::Sidecar, &format!("default/{name}"));
+        let spec = stored.map(|it| Sidecar::read(it.as_document().unwrap()).unwrap().spec);
+        let found = spec.as_ref().map(|spec| (spec.template.container.image.as_str(), spec.attach));
+        assert_eq!(found, image.zip(Some(Attach::Running)), "{name}");
+    }
 }

@@ -105,6 +105,20 @@ pub struct StandbyPolicy {
     pub max_loss_seconds: u32,
 }
 
+impl StandbyPolicy {
+    /// A copy counts as old after three times its wanted age. One or two slow rounds are no fault.
+    #[must_use]
+    pub fn old_after_ms(self) -> i64 {
+        i64::from(self.max_age_seconds) * 3_000
+    }
+}
+
+/// The most that a claim with a standby copy and this size can hold. A fast writer gets beyond the size.
+#[must_use]
+pub fn ceiling(size_bytes: u64) -> u64 {
+    size_bytes.saturating_mul(2)
+}
+
 /// The last step of a move, a promotion or a restore, during which no pod runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

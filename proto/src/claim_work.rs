@@ -159,6 +159,11 @@ pub enum Report {
         time_ms: i64,
         snapshots: Vec<SavedClaim>,
     },
+    /// A restore has met damage in the repository, and its error follows. `part` is the first byte of the bad pack's
+    /// id, if a pack is the cause.
+    Damaged {
+        part: Option<u8>,
+    },
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -132,6 +132,10 @@ pub struct Progress {
     pub pause_milliseconds: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_time: Option<Time>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newer_standby: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -39,6 +39,8 @@ pub struct Agent {
     data: Option<mpsc::Receiver<Bytes>>,
     /// The bytes that the node has reported as done.
     pub progress: Arc<AtomicU64>,
+    /// After [`Report::Damaged`]: the parts of the repository that a check has to read.
+    pub suspect_parts: Option<Vec<u8>>,
     tasks: JoinSet<()>,
 }
 
@@ -52,7 +54,7 @@ impl Agent {
         let mut tasks = JoinSet::new();
         let has_one_pass = matches!(work, Work::Restore { .. });
         tasks.spawn(sort_frames(tunnel, data_sender, report_sender, Arc::clone(&progress), has_one_pass));
-        Ok(Agent { node: node.to_owned(), outbound, reports, data: Some(data), progress, tasks })
+        Ok(Agent { node: node.to_owned(), outbound, reports, data: Some(data), progress, suspect_parts: None, tasks })
     }
 
     /// Does a work that needs no orders. Returns its report, if it has one.
@@ -79,6 +81,10 @@ impl Agent {
     pub async fn passed(&mut self) -> Attempt<u64> {
         match self.next().await? {
             Some(Report::Passed { sent_bytes }) => Ok(sent_bytes),
+            Some(Report::Damaged { part }) => {
+                self.suspect_parts = Some(Vec::from_iter(part));
+                Err(self.failure().await)
+            }
             _ => Err(wrong_answer(&self.node)),
         }
     }

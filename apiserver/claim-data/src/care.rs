@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minipod_proto::{
     Kind,
-    data_kinds::{BackupDestination, CareRecord, Phase, VolumeRestore},
+    data_kinds::{BackupDestination, CareRecord, RestoreSpec},
     v1::Object,
 };
 
@@ -27,16 +27,11 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
     change_record(cluster, &meta.name, |record| CareRecord { damage: record.damage, ..next.clone() }).await
 }
 
-/// Checks the damage on which a restore has failed. Otherwise the next backup would rely on the same blocks.
-pub fn after_change(cluster: &Arc<Cluster>, object: &Object) {
-    let stored = cluster.cache().get(Kind::VolumeRestore, &object.key());
-    let restore = stored.and_then(|entry| VolumeRestore::read(&entry.object));
-    let Some(VolumeRestore { metadata, spec, status }) = restore else { return };
-    let Some(parts) = minipod_backup::suspect_parts(&status.message) else { return };
-    let is_ours = Destination::find(cluster, &spec.destination).is_ok_and(|found| location::is_used(&found));
-    if metadata.uid == object.meta().uid && status.phase == Phase::Failed && is_ours {
+/// Checks the damage that a restore in `namespace` has met. Otherwise the next backup would rely on the same blocks.
+pub fn after_damage(cluster: &Arc<Cluster>, spec: &RestoreSpec, namespace: &str, parts: Vec<u8>) {
+    if Destination::find(cluster, &spec.destination).is_ok_and(|found| location::is_used(&found)) {
         let shelf = ClusterShelf::new(cluster, &spec.destination);
-        let namespace = source_namespace(&spec, &metadata.namespace).to_owned();
+        let namespace = source_namespace(spec, namespace).to_owned();
         // The restore's message advises a full check, which reports its own failure.
         tokio::spawn(async move { drop(protect::verify_parts(&shelf, &namespace, parts).await) });
     }

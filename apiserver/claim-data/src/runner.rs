@@ -152,7 +152,7 @@ async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<Entry>) -> Attem
     let object = &*entry.object;
     let claim = object.as_claim().cloned().unwrap_or_default();
     match job.action {
-        Action::Change => change::run(cluster, object).await.map(|()| care::after_change(cluster, object))?,
+        Action::Change => change::run(cluster, object).await?,
         Action::Expire => upkeep::delete(cluster, job.kind, object.meta()).await?,
         Action::Schedule => backup::schedule(cluster, object).await?,
         Action::Backup => backup::run(cluster, object).await?,

@@ -63,6 +63,8 @@ pub struct WorldState {
     pub troubles: BTreeMap<String, Setback>,
     /// The claim whose backup never ends.
     pub hanging: &'static str,
+    /// The namespace that goes while a node saves the next claim.
+    pub deleted_by_next_save: &'static str,
     /// The claim and the true time of each snapshot.
     pub saved: BTreeMap<String, (String, i64)>,
     /// The store in each backup of the cluster.

@@ -13,7 +13,8 @@ pub struct Error {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Cause {
     Full,
-    Damage,
+    /// With the part of the repository that has the bad pack.
+    Damage(Option<u8>),
     Volume,
     Other,
 }
@@ -29,6 +30,16 @@ impl Error {
         self.cause == Cause::Volume
     }
 
+    /// Whether some content of the repository is missing or wrong.
+    pub fn is_damage(&self) -> bool {
+        matches!(self.cause, Cause::Damage(_))
+    }
+
+    /// If a pack is the cause: the part that [`crate::Repository::verify`] has to read to find the damage.
+    pub fn suspect_part(&self) -> Option<u8> {
+        if let Cause::Damage(part) = self.cause { part } else { None }
+    }
+
     pub(crate) fn about_volume(self) -> Error {
         Error { cause: Cause::Volume, ..self }
     }
@@ -39,11 +50,11 @@ impl Error {
 
     /// The storage has answered, and its content is missing or wrong. A storage that fails is no damage.
     pub(crate) fn damage(text: impl AsRef<str>) -> Error {
-        Error { cause: Cause::Damage, ..Error::new(text) }
+        Error { cause: Cause::Damage(None), ..Error::new(text) }
     }
 
-    pub(crate) fn is_damage(&self) -> bool {
-        self.cause == Cause::Damage
+    pub(crate) fn damage_in(part: u8, text: impl AsRef<str>) -> Error {
+        Error { cause: Cause::Damage(Some(part)), ..Error::new(text) }
     }
 
     /// Joins an error and its causes.

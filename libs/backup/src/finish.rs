@@ -148,7 +148,9 @@ fn settle(manifest: &mut Manifest, sequence: u64, faults: &BTreeMap<u32, String>
     manifest.sequence = sequence;
     manifest.damage = None;
     for claim in manifest.claims.extract_if(.., |claim| faults.contains_key(&claim.group)) {
-        manifest.left_out.push(format!("claim {} is not saved, because {}", claim.name, faults[&claim.group]));
+        let sentence = format!("claim {} is not saved, because {}", claim.name, faults[&claim.group]);
+        manifest.left_out.push(sentence.clone());
+        manifest.reasons.insert(claim.name.clone(), sentence);
         if !manifest.missing.contains(&claim.name) {
             manifest.missing.push(claim.name);
         }

@@ -29,7 +29,6 @@ pub use care::{mend::Verified, prune::Pruned};
 pub use error::Error;
 pub use keys::{namespace_password, new_password};
 pub use manifest::{ClaimCopy, Manifest};
-pub use reader::suspect_parts;
 pub use repository::{CLUSTER_REPOSITORY, Repository, namespace_repository};
 pub use save::{
     Saved, Tree,

@@ -1,5 +1,7 @@
 //! The description of a complete backup. This is a stored format.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Context, Error};
@@ -42,6 +44,10 @@ pub struct Manifest {
     /// The claims whose data the backup should have, but lacks. A backup of the cluster has `NAMESPACE/NAME` here, or
     /// `NAMESPACE/` for a whole namespace. `left_out` has the reasons.
     pub missing: Vec<String>,
+    /// In a backup of a namespace: the sentence of `left_out` for each claim of `missing`.
+    pub reasons: BTreeMap<String, String>,
+    /// The backup lacks objects of kinds that its author may not list.
+    pub lacks_kinds: bool,
     /// The number of claims in all parts of a backup of the cluster.
     pub total_claims: u64,
     /// The size of these claims.
@@ -109,7 +115,12 @@ impl Manifest {
 
     pub(crate) fn decode(json: &[u8]) -> Result<Manifest, Error> {
         check_format(serde_json::from_slice::<Version>(json).context("decode the manifest")?.format)?;
-        serde_json::from_slice(json).context("decode the manifest")
+        let mut manifest: Manifest = serde_json::from_slice(json).context("decode the manifest")?;
+        if manifest.sequence == 0 {
+            // Earlier releases have stored only the sentence.
+            manifest.lacks_kinds = manifest.left_out.iter().any(|sentence| sentence.contains(" may not list "));
+        }
+        Ok(manifest)
     }
 }
 
@@ -122,5 +133,13 @@ mod tests {
         let error = Manifest::decode(br#"{"format":2,"claims":{}}"#).unwrap_err();
         assert!(error.to_string().contains("format 2"), "{error}");
         assert_eq!(Manifest::decode(br#"{"format":1,"timeMs":5,"later":1}"#).unwrap().time_ms, 5);
+    }
+
+    #[test]
+    fn only_the_sentences_of_earlier_releases_have_a_meaning() {
+        for (sequence, lacks_kinds) in [(0, true), (1, false)] {
+            let json = format!(r#"{{"sequence":{sequence},"leftOut":["dev may not list roles in shop"]}}"#);
+            assert_eq!(Manifest::decode(json.as_bytes()).unwrap().lacks_kinds, lacks_kinds);
+        }
     }
 }

@@ -23,18 +23,6 @@ use crate::{
     index::{Index, Listings},
 };
 
-const BAD_FILE: &str = "the repository's file";
-const LOST_BLOCK: &str = "the repository is damaged: it has lost the block";
-
-/// For the text of a read that has met damage on another machine: the parts that [`crate::Repository::verify`] has to
-/// read to find it. `None` for any other text.
-pub fn suspect_parts(error: &str) -> Option<Vec<u8>> {
-    match error.split_once(&format!("{BAD_FILE} {PACKS}/")) {
-        Some((_, name)) => Some(vec![u8::from_str_radix(name.get(..2)?, 16).ok()?]),
-        None => error.contains(LOST_BLOCK).then(Vec::new),
-    }
-}
-
 /// Small files and directories that are neighbours in a tree are neighbours in a pack. So a read of a small blob
 /// fetches the aligned window around it, which takes about as long as one round trip. Most packs of directories fit.
 const WINDOW_BYTES: usize = 512 << 10;
@@ -167,10 +155,11 @@ impl Blobs for Reader {
                 None => last_pack = Some(pack),
             }
         }
-        Err(Error::damage(match last_pack {
-            Some(pack) => format!("{BAD_FILE} {PACKS}/{pack:.2}/{pack} is missing or damaged"),
-            None => format!("{LOST_BLOCK} {:.8}", key.0),
-        }))
+        let Some(pack) = last_pack else {
+            return Err(Error::damage(format!("the repository is damaged: it has lost the block {:.8}", key.0)));
+        };
+        let text = format!("the repository's file {PACKS}/{pack:.2}/{pack} is missing or damaged");
+        Err(Error::damage_in(pack.0[0], text))
     }
 }
 

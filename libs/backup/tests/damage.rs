@@ -65,6 +65,21 @@ fn a_verify_finds_a_wrong_bit_in_its_part_and_only_that_blob_is_stored_again() {
 }
 
 #[test]
+fn a_verify_reads_at_least_its_share_and_a_failed_restore_names_the_bad_part() {
+    let fixture = Fixture::new();
+    let (saved, [_, pack]) = first_backup(&fixture);
+    for (first, percent) in [(0, 0), (0, 1), (90, 1), (255, 10), (170, 100)] {
+        let found = fixture.repository.verify_share(first, percent).unwrap();
+        assert!(found.read_bytes * 100 >= found.stored_bytes * u64::from(percent), "{percent}: {found:?}");
+        assert_eq!(found.read_bytes == 0, percent == 0);
+    }
+    flip(&pack, 70_000);
+    let restored = fixture.repository.restore_tree(&saved.snapshot, "data", &fixture.path("scratch"), Arc::default());
+    let part = restored.unwrap_err().suspect_part().unwrap();
+    assert_eq!(fixture.repository.verify(&[part]).unwrap().damaged_files, 1);
+}
+
+#[test]
 fn a_lost_or_damaged_index_is_made_again() {
     let fixture = Fixture::new();
     let (first, _) = first_backup(&fixture);
@@ -192,6 +207,7 @@ fn a_backup_is_not_complete_without_its_snapshots_and_their_blobs() {
     let manifest = fixture.repository.finish(&manifest, Vec::new()).unwrap();
     assert_eq!(manifest.missing, ["forgotten", "db", "log", "other"]);
     assert!(manifest.left_out[2].starts_with("claim log is not saved, because the copy of claim db"), "{manifest:?}");
+    assert_eq!(manifest.reasons["log"], manifest.left_out[2]);
     assert_eq!(manifest.claims.len(), 1);
     assert_eq!(fixture.repository.backups().unwrap(), [manifest]);
 }

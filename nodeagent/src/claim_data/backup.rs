@@ -162,6 +162,9 @@ pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Li
     let restored = repository.restore_tree(&from.snapshot, &from.source, &into.map_err(failed)?, progress);
     if let Err(error) = restored {
         discard()?;
+        if error.is_damage() {
+            report(&output, &Report::Damaged { part: error.suspect_part() })?;
+        }
         let advice = "if the repository is damaged, minictl backup verify shows it";
         return Err(Status::internal(format!("{} ({advice})", crate::report::chain(&error))));
     }

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use minipod_podshim::file_error::{FileError, file_error};
+use minipod_proto::claim_data::ceiling;
 
 use super::disk::{Disk, btrfs};
 use crate::node::pressure::disk_usage::{Usage, measure};
@@ -79,11 +80,6 @@ struct Balance {
     used_bytes: u64,
     /// The limit for the quota group.
     group_bytes: u64,
-}
-
-/// The highest limit of a quota group. A new disk holds that much.
-fn ceiling(size_bytes: u64) -> u64 {
-    size_bytes * 2
 }
 
 /// `charged_bytes` is the count of the quota group, and `file_bytes` the sum of the files' blocks.

@@ -10,7 +10,9 @@ use minipod_tests::cluster::{Cluster, image};
 use minipod_tests::databases::now_ms;
 use minipod_tests::wait;
 
-use super::claims::{Keeper, claim, claim_manifest, node_of, other_node, standby_class, two_nodes, until_standby_has};
+use super::claims::{
+    Keeper, claim, claim_manifest, node_of, options, other_node, standby_class, two_nodes, until_standby_has,
+};
 use super::repository::Destination;
 use super::user::{User, assert_has};
 
@@ -48,6 +50,26 @@ async fn claims_follow_their_pods() {
     a_cancelled_move_stops_no_pod(&cluster, &web).await;
     a_drain_can_leave_the_claims(&cluster, &web).await;
     admin.ok("check");
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_tries_each_node_for_an_image() {
+    let cluster = Cluster::start_with(options(&["node-a", "node-b", "node-c"])).await;
+    let admin = User::admin(&cluster);
+    admin.ok("cordon node-c");
+    let web = Keeper::deployment(&cluster, &admin, "web").await;
+    admin.ok("uncordon node-c");
+    let others = [other_node(&node_of(&cluster, "web").await), "node-c"];
+    for node in others {
+        admin.ok(&format!("image rm minipod.local/busybox --node {node}"));
+    }
+    for node in others {
+        admin.refused("volume move web", &format!("node {node} lacks image"));
+    }
+    admin.ok(&format!("image load {} --node node-c", image("busybox").display()));
+    admin.ok("volume move web");
+    assert_eq!(web.running(&cluster).await.node_name(), Some("node-c"));
     cluster.local.stop().expect("taken down");
 }
 

@@ -88,6 +88,7 @@ async fn a_team_reaches_only_its_own_backups() {
     planner.apply(HOOKED);
     planner.until_says("get backupplan hooked -o yaml", &["Failed", "pods/exec"]).await;
     assert_eq!(web.shell(&cluster, "ls /data").await, "note");
+    a_rehearsal_does_without_the_quota(&root, &editor, &of_editor, &of_root);
 
     editor.refused("volume undo web", "nothing to undo");
     web.write(&cluster, "second").await;
@@ -107,6 +108,15 @@ async fn a_team_reaches_only_its_own_backups() {
     restores_leave_two_copies_and_name_a_missing_image(&cluster, &root, &of_root).await;
     a_pod_that_does_not_end_stops_no_backup(&cluster, &editor, &of_root).await;
     cluster.local.stop().expect("taken down");
+}
+
+fn a_rehearsal_does_without_the_quota(root: &User, editor: &User, backup: &str, fuller: &str) {
+    root.ok("create namespace trial");
+    root.in_namespace("trial").ok("create rolebinding edit --clusterrole=edit --serviceaccount=shop:edit");
+    let output = editor.run(&format!("backup restore {backup} --into-namespace trial"));
+    let said = both(&output);
+    assert!(output.status.success(), "{said}");
+    assert_has(&said, &["guarded-quota is left out", &format!("backup {fuller} has these kinds")]);
 }
 
 async fn a_restore_needs_rights_in_the_namespace_of_its_backup(editor: &User, of_bank: &str) {

@@ -47,9 +47,11 @@ pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
         password: job.into.password.clone(),
         max_pause_ms: u64::from(run.plan.spec.max_pause_seconds.unwrap_or(DEFAULT_MAX_PAUSE_SECONDS)) * 1_000,
     };
+    // A node knows the use of a claim's disk without a walk.
+    let measure_ms = if copies.iter().all(|copy| copy.disk_bytes.is_some()) { 0 } else { MEASURE_MS };
     let nodes = [node];
     let report = cluster.while_heard(&nodes, async {
-        let found = Agent::inspect(&cluster.tunnels, node, &copies, MEASURE_MS).await.map_err(Setback::passing)?;
+        let found = Agent::inspect(&cluster.tunnels, node, &copies, measure_ms).await.map_err(Setback::passing)?;
         if found.claims.iter().any(|claim| !claim.exists) {
             return Err(Setback::Retry(format!("node {node} does not have the claim's directory")));
         }

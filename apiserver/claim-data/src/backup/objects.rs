@@ -72,6 +72,7 @@ fn objects(run: &Run, author: &User, manifest: &mut Manifest) -> Vec<u8> {
             manifest.objects += 1;
         }
     }
+    manifest.lacks_kinds = !denied.is_empty();
     let author = &author.name;
     manifest
         .left_out

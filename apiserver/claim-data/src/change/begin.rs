@@ -257,6 +257,7 @@ impl Beginning<'_> {
         let newer = found.newest_snapshot.filter(|newest| copies.iter().all(|copy| copy.snapshot < *newest));
         let recorded_ms = copies.iter().map(|copy| copy.time_ms()).min().unwrap_or_default();
         let since = Time::from_unix_ms(recorded_ms.max(self.time_of_snapshot_ms(newer)));
+        status.change(|progress| progress.data_time = Some(since));
         let message = format!(
             "the standby copy on node {} is now the claim's data: writes on node {from} since {since} are missing",
             copy.node

@@ -137,6 +137,12 @@ impl Source {
         }
     }
 
+    /// See [`Agent::suspect_parts`].
+    pub fn suspect_parts(&self) -> Option<Vec<u8>> {
+        let Source::Backup(from) = self else { return None };
+        from.restores.iter().find_map(|agent| agent.suspect_parts.clone())
+    }
+
     /// Whether the new directory of this claim is made from its standby copy.
     pub fn takes_standby(&self, claim: &Claim) -> bool {
         has_standby(claim) && !self.is_restore()

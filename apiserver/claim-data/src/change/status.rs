@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -29,6 +29,8 @@ const WRITE_EVERY: Duration = Duration::from_millis(500);
 pub struct Status {
     pub kind: Kind,
     pub meta: ObjectMeta,
+    /// The parts of the repository in which an attempt has met damage.
+    pub suspect_parts: OnceLock<Vec<u8>>,
     progress: Mutex<Progress>,
     changed: Notify,
     /// The bytes that each running copy has done.
@@ -37,7 +39,8 @@ pub struct Status {
 
 impl Status {
     pub fn new(kind: Kind, meta: ObjectMeta, stored: Progress) -> Status {
-        Status { kind, meta, progress: Mutex::new(stored), changed: Notify::new(), counters: Mutex::default() }
+        let (suspect_parts, changed, counters) = Default::default();
+        Status { kind, meta, suspect_parts, progress: Mutex::new(stored), changed, counters }
     }
 
     /// Whether the API server has created the object for this cause.

@@ -1,6 +1,9 @@
 //! Finds the jobs that the objects of the cluster call for, each with the time from which it is due.
 
-use std::collections::BTreeSet;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use minipod_controllers::View;
 use minipod_proto::{
@@ -22,6 +25,8 @@ use super::{
 
 /// A failed move of a drain or a failover is kept for this long. The next one has the same name, and so has to wait.
 const AUTOMATIC_RETRY_SECONDS: i64 = 60;
+/// A namespace keeps so many finished moves and restores, because no quota counts them.
+const MAX_FINISHED: usize = 500;
 /// The time between two cares of a destination, and that after a failed one.
 const CARE_SECONDS: i64 = 24 * 3_600;
 const CARE_RETRY_SECONDS: i64 = 3 * 3_600;
@@ -94,6 +99,7 @@ pub fn agenda(view: &dyn View, now_ms: i64) -> Vec<Due> {
         all.push((Job { action, kind, key, uid: uid.to_owned() }, due_ms));
     };
     let mut running = BTreeSet::new();
+    let mut finished = BTreeMap::<String, Vec<_>>::new();
     for kind in [Kind::VolumeMove, Kind::VolumeRestore] {
         for object in view.list(kind, "") {
             let Some(Typed { metadata, status, .. }) = Typed::<IgnoredAny, Progress>::read(&object) else { continue };
@@ -102,9 +108,19 @@ pub fn agenda(view: &dyn View, now_ms: i64) -> Vec<Due> {
                 running.insert(metadata.uid);
                 continue;
             }
-            let is_retried = status.phase == Phase::Failed && metadata.labels.contains_key(data_kinds::CAUSE);
-            let kept = if is_retried { AUTOMATIC_RETRY_SECONDS } else { KEEP_SECONDS };
-            add(Action::Expire, kind, object.key(), &metadata.uid, after(status.finished_at, kept, now_ms));
+            if status.phase == Phase::Failed && metadata.labels.contains_key(data_kinds::CAUSE) {
+                let due_ms = after(status.finished_at, AUTOMATIC_RETRY_SECONDS, now_ms);
+                add(Action::Expire, kind, object.key(), &metadata.uid, due_ms);
+            } else {
+                let due_ms = after(status.finished_at, KEEP_SECONDS, now_ms);
+                finished.entry(metadata.namespace).or_default().push((due_ms, kind, object));
+            }
+        }
+    }
+    for mut requests in finished.into_values() {
+        requests.sort_by_key(|(due_ms, ..)| Reverse(*due_ms));
+        for (newer, (due_ms, kind, object)) in requests.into_iter().enumerate() {
+            add(Action::Expire, kind, object.key(), &object.meta().uid, if newer < MAX_FINISHED { due_ms } else { 0 });
         }
     }
     for kind in data_kinds::PLAN_KINDS {

@@ -6,8 +6,6 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimCondition, Time},
 };
 
-/// A standby copy counts as old after this many times its wanted age. One or two slow rounds are no fault.
-const OLD_FACTOR: i64 = 3;
 /// The first copy has all data, and so may take at least this long.
 const FIRST_COPY_MS: i64 = 60_000;
 
@@ -49,7 +47,7 @@ pub fn record_size(claim: &mut Claim, disk_bytes: u64, failure: Option<&ResizeFa
 /// stands in for the age of a copy that is missing or has a time in the future.
 pub fn is_standby_old(data: &DataRecord, now_ms: i64, round_ms: i64) -> bool {
     let Some(policy) = data.standby_policy() else { return false };
-    let limit_ms = i64::from(policy.max_age_seconds) * OLD_FACTOR * 1_000;
+    let limit_ms = policy.old_after_ms();
     match &data.standby {
         Some(copy) => (now_ms - copy.time_ms()).max(round_ms) > limit_ms,
         None => round_ms > limit_ms.max(FIRST_COPY_MS),

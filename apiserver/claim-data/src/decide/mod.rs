@@ -1,6 +1,7 @@
 //! The decisions about claims' data. They read a `View` of the cluster, and do no I/O.
 
 pub mod agenda;
+pub mod author;
 pub mod content;
 pub mod disk;
 pub mod group;

@@ -3,7 +3,8 @@
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_controllers::View;
 use minipod_proto::{
-    Kind, Resource, claim_work::CopyName, data_kinds::RestoreSpec, v1::PersistentVolumeClaim as Claim,
+    Kind, Resource, claim_data::ceiling, claim_work::CopyName, data_kinds::RestoreSpec,
+    v1::PersistentVolumeClaim as Claim,
 };
 
 use super::{record, retention::copies_of};
@@ -21,9 +22,9 @@ pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &Copy
     }
     // An earlier release has recorded only the lengths of the files, which say nothing about holes and hard links.
     let Some((size_bytes, needed_bytes)) = into.disk_bytes.zip(found.disk_bytes) else { return Ok(found.clone()) };
-    // A fast writer gets a little beyond the size of its claim. Its backup must still go back into that claim.
-    let slack_bytes = if found.name == into.name { size_bytes / 4 } else { 0 };
-    if found.uid != into.uid && needed_bytes.saturating_sub(slack_bytes) > size_bytes {
+    // A fast writer gets beyond the size of its claim. Its backup must still go back into that claim.
+    let room_bytes = if found.name == into.name { ceiling(size_bytes) } else { size_bytes };
+    if found.uid != into.uid && needed_bytes > room_bytes {
         let needed = mebibytes(needed_bytes);
         return Err(Setback::Fail(format!("claim {} is too small for {needed} of data: raise its size", into.name)));
     }

@@ -24,8 +24,10 @@ fn parts_before(end: u8, count: u16) -> Vec<u8> {
 /// # Errors
 /// When the repository cannot be read. Damage is no error.
 pub async fn verify(shelf: &dyn Shelf, namespace: &str, percent: u8) -> Attempt<Verified> {
-    let parts = parts_before(shelf.now().unix_ms() as u8, (u16::from(percent) * PARTS).div_ceil(100));
-    verify_parts(shelf, namespace, parts).await
+    let first = shelf.now().unix_ms() as u8;
+    let locked = shelf.lock(namespace, UNLIMITED).await?;
+    let verified = locked.call(move |repository| repository.verify_share(first, percent)).await?;
+    report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
 }
 
 /// The same for chosen parts of the stored files.

@@ -164,7 +164,8 @@ impl Part<'_> {
             is_partial: self.outcome.manifest.as_ref().map_or(is_chosen || is_going, |earlier| earlier.is_partial),
             claims: std::mem::take(&mut self.copies),
             missing: lacks.keys().cloned().collect(),
-            left_out: lacks.into_values().chain(content.notes).collect(),
+            left_out: lacks.values().cloned().chain(content.notes).collect(),
+            reasons: lacks,
             ..self.making.manifest(self.namespace)
         };
         let earlier = self.outcome.manifest.as_ref();
@@ -174,8 +175,11 @@ impl Part<'_> {
             return Ok(());
         }
         let expected = manifest.missing.clone();
-        let written = match earlier.map(|old| old.objects) {
-            Some(objects) => locked.call(move |repository| repository.amend(&Manifest { objects, ..manifest })).await?,
+        let written = match earlier {
+            Some(old) => {
+                let manifest = Manifest { objects: old.objects, lacks_kinds: old.lacks_kinds, ..manifest };
+                locked.call(move |repository| repository.amend(&manifest)).await?
+            }
             None => self.making.origin.finish(locked, manifest).await?,
         };
         for name in written.missing.iter().filter(|name| !expected.contains(name)) {

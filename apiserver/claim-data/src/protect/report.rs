@@ -163,6 +163,7 @@ pub fn summary(backup: Manifest) -> BackupSummary {
         namespaces: backup.namespaces,
         left_out: backup.left_out,
         missing: backup.missing,
+        lacks_kinds: backup.lacks_kinds,
         damage: backup.damage.unwrap_or_default(),
         ..BackupSummary::default()
     }

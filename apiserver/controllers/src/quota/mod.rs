@@ -15,6 +15,7 @@ use minipod_kube_schema::{
 };
 use minipod_proto::{
     Kind, claims,
+    data_kinds::{VolumeMove, VolumeRestore},
     quantity::Quantity,
     resources::{self, CPU, MEMORY, QosClass},
     v1::{Object, ObjectMeta, Pod, PodAffinityTerm, PodSpec, ResourceRequirements, WeightedPodAffinityTerm},
@@ -22,12 +23,12 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Context, Plan, View,
+    Context, Plan, SharedObject, View,
     kinds::{
         resource_quota::{Operator, Requirement, ResourceQuota, Scope, Spec},
         service::{Service, ServiceType},
     },
-    owner::count,
+    owner::{Owner, count},
     sums::saturated,
     workload::parse,
 };
@@ -40,9 +41,20 @@ const RECOUNT_S: i64 = 10;
 /// Amounts by their names in `spec.hard`.
 type Usage = BTreeMap<String, Quantity>;
 
-/// Whether an object counts against more than its `count/…` quota. That is true for all objects except ended pods.
+/// Whether an object counts in full. An ended pod counts only against its `count/…` quota.
 pub(crate) fn is_counted(object: &Object) -> bool {
-    object.as_pod().is_none_or(|pod| !pod.is_terminal())
+    object.as_pod().is_none_or(|pod| !pod.is_terminal()) && !is_finished_request(object)
+}
+
+/// These do not count at all, so that they never stand in the way of a restore. The API server limits their number.
+fn is_finished_request(object: &Object) -> bool {
+    match object.kind_of() {
+        // The API server could not remove such an object.
+        _ if !object.meta().finalizers.is_empty() => false,
+        Some(Kind::VolumeMove) => VolumeMove::read(object).is_some_and(|it| it.status.phase.is_finished()),
+        Some(Kind::VolumeRestore) => VolumeRestore::read(object).is_some_and(|it| it.status.phase.is_finished()),
+        _ => false,
+    }
 }
 
 /// The name in `spec.hard` for the number of objects of a kind, such as `count/deployments.apps`.
@@ -69,7 +81,7 @@ fn usage(object: &Object, quota: &Spec) -> Usage {
     {
         return [(format!("count/{plural}.{group}"), one)].into();
     }
-    usage.insert(count_name(kind), one);
+    usage.extend((!is_finished_request(object)).then(|| (count_name(kind), one)));
     usage.extend(is_counted(object).then(|| (kind.plural().to_owned(), one)));
     if let Some(pod) = object.as_pod().filter(|_| is_counted(object)) {
         let amounts = |sum| saturated(pod.spec(), sum).to_map().into_iter().filter(|(name, _)| name != resources::PODS);
@@ -225,6 +237,29 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
         status["used"][&resource] = sum.to_string().into();
     }
     Ok(Some(status))
+}
+
+/// The message if a pod would not fit the quota even after the pods in `leaving` are gone.
+pub(crate) fn refusal_of_successor(
+    quota: &SharedObject,
+    leaving: &[SharedObject],
+    pod: &Pod,
+    view: &dyn View,
+) -> Option<String> {
+    let quota = Owner::of(quota.clone())?;
+    let spec: Spec = parse(&quota.object, "spec", &quota.json).ok()?;
+    // Until the controller has counted for a new spec, `charge` would count the leaving pods again.
+    if quota.status()["hard"] != quota.spec()["hard"] {
+        return None;
+    }
+    let relieved = quota.with(|json| {
+        for (name, amount) in leaving.iter().flat_map(|pod| usage(pod, &spec)) {
+            let used = &mut json["status"]["used"][&name];
+            let left = quantity(used).checked_sub(amount).ok().filter(|left| left.sign() > 0);
+            *used = left.unwrap_or(Quantity::ZERO).to_string().into();
+        }
+    });
+    charge(&relieved, (None, &pod.clone().into()), view).err()
 }
 
 /// Returns a message if a container omits a CPU or memory amount that the quota limits. Such a container could use any

@@ -108,3 +108,16 @@ fn custom_resources_count_once_the_quota_is_written() {
     assert_eq!(used(&written, &custom("example.org/backups/")), "nothing");
     assert_eq!(used(&stored, &custom("example.com/backups/")), "nothing");
 }
+
+#[test]
+fn finished_moves_and_restores_do_not_count() {
+    for kind in [Kind::VolumeMove, Kind::VolumeRestore] {
+        let quota = object(Kind::ResourceQuota, &format!("{{hard: {{count/{}.minipod.dev: '1'}}}}", kind.plural()));
+        for (phase, counts) in [("Waiting", true), ("Starting", true), ("Succeeded", false), ("Failed", false)] {
+            let mut request = object(kind, &format!("{{}}, status: {{phase: {phase}}}"));
+            assert_eq!(used(&quota, &request).ends_with(":1}"), counts, "{kind} {phase}");
+            request.meta_mut().expect("metadata").finalizers.push("example.com/keep".into());
+            assert!(used(&quota, &request).ends_with(":1}"), "{kind} {phase}");
+        }
+    }
+}

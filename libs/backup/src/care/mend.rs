@@ -49,9 +49,29 @@ impl Repository {
 
     /// Mends, walks all snapshots, and reads the packs whose id begins with one of `parts`.
     pub fn verify(&self, parts: &[u8]) -> Result<Verified, Error> {
+        self.verify_chosen(|sizes| sizes.keys().copied().filter(|id| parts.contains(&id.0[0])).collect())
+    }
+
+    /// The same for at least `percent` of the stored bytes, from the part `first` on.
+    pub fn verify_share(&self, first: u8, percent: u8) -> Result<Verified, Error> {
+        self.verify_chosen(|sizes| {
+            let mut packs = Vec::from_iter(sizes);
+            packs.sort_by_key(|(id, _)| id.0[0].wrapping_sub(first));
+            let mut owed_bytes = sizes.values().sum::<u64>().saturating_mul(percent.into()).div_ceil(100);
+            let chosen = packs.into_iter().take_while(|(_, size)| {
+                let is_owed = owed_bytes > 0;
+                owed_bytes = owed_bytes.saturating_sub(**size);
+                is_owed
+            });
+            chosen.map(|(id, _)| *id).collect()
+        })
+    }
+
+    /// `choose` gets the size of each pack.
+    fn verify_chosen(&self, choose: impl FnOnce(&BTreeMap<Id, u64>) -> BTreeSet<Id>) -> Result<Verified, Error> {
         let verify = || {
             let mut survey = Survey::begin(&self.files)?;
-            survey.examine(survey.sizes.keys().copied().filter(|id| parts.contains(&id.0[0])).collect())?;
+            survey.examine(choose(&survey.sizes))?;
             let assessment = survey.assess()?;
             let verified = assessment.verified;
             assessment.store(&BTreeSet::new()).map(|_| verified)

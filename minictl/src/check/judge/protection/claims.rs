@@ -8,9 +8,6 @@ use minipod_proto::{Kind, Resource};
 use super::{LONG_WAIT_SECONDS, is_in_future};
 use crate::view::claim_data::{newer_data, standby_age};
 
-/// A standby copy counts as old after this many times its wanted age. One or two slow rounds are no fault.
-const OLD_FACTOR: i64 = 3;
-
 pub(super) fn problems(
     claim: &Claim,
     plans: &[BackupPlan],
@@ -92,7 +89,7 @@ fn shared_machine(claim: &Claim, destinations: &[BackupDestination]) -> Option<S
 
 fn old_standby(claim: &Claim, now: Time) -> Option<String> {
     let data = claim.data();
-    let limit_ms = i64::from(data.standby_policy()?.max_age_seconds) * OLD_FACTOR * 1_000;
+    let limit_ms = data.standby_policy()?.old_after_ms();
     let state = match &data.standby {
         Some(copy) if is_in_future(Time::from_unix_ms(copy.time_ms()), now) => "has a time in the future".to_owned(),
         Some(copy) if now.unix_ms().saturating_sub(copy.time_ms()) <= limit_ms => return None,

@@ -58,6 +58,8 @@ pub struct PreparedClaims {
     pub missing: BTreeSet<String>,
     /// The claims that exist, and stay as they are.
     pub kept: BTreeSet<String>,
+    /// The claims that were created to get data.
+    pub created: BTreeSet<String>,
 }
 
 impl PreparedClaims {
@@ -103,6 +105,7 @@ impl<'a> NamespaceClaims<'a> {
                 let from = if source.copy.name == name { String::new() } else { source.copy.name.clone() };
                 let fill = groups.entry(source.instant()).or_insert_with(|| self.empty_fill(source));
                 fill.spec.claims.push(RestoredClaim { name: name.to_owned(), from });
+                prepared.created.extend(claim.existing.is_none().then(|| name.to_owned()));
             } else if claim.step == ClaimStep::Keep {
                 prepared.kept.insert(name.to_owned());
             }

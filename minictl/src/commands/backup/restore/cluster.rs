@@ -113,7 +113,7 @@ impl RestoreRun<'_> {
             let listed = backup.and_then(|name| repository::find(lists.get(claim.namespace())?, name).ok());
             let source = listed.and_then(|listed| ClaimSource::within(listed, claim.name()));
             let time = source.map(|source| Time::from_unix_ms(source.copy.time_ms));
-            let time = time.or(promotion.as_ref().and_then(time_of_copy));
+            let time = time.or(promotion.and_then(|moved| moved.status.data_time));
             let age = time.map(|time| age::since(Some(time), SystemTime::now().into()));
             shown.extend(backup.map(str::to_owned));
             let details = [node, backup, age.as_deref()];
@@ -125,11 +125,6 @@ impl RestoreRun<'_> {
         }
         Ok(shown)
     }
-}
-
-/// The time since which a promotion has lost writes. Only its message has it.
-fn time_of_copy(promotion: &VolumeMove) -> Option<Time> {
-    promotion.status.message.split(' ').find_map(|word| serde_json::from_value(word.into()).ok())
 }
 
 /// The backups of a namespace may be newer than the store.

@@ -1,7 +1,7 @@
 //! Lets VolumeRestores fill claims.
 
 use minipod_proto::Kind;
-use minipod_proto::data_kinds::{MoveSpec, RestoreSpec, VolumeRestore, new_object};
+use minipod_proto::data_kinds::{MoveSpec, Phase, RestoreSpec, VolumeRestore, new_object};
 use minipod_proto::v1::{ObjectMeta, Time};
 
 use super::RestoreRun;
@@ -23,11 +23,6 @@ pub fn backups(fills: &[GroupFill]) -> impl Iterator<Item = String> {
     fills.iter().map(|fill| fill.spec.backup.clone())
 }
 
-/// The claim whose standby copy has made the API server refuse a restore. Only the copy's node knows its real age.
-fn with_newer_standby(refusal: &CliError) -> Option<String> {
-    Some(refusal.sentence().split_once("minictl volume promote ")?.1.split_once(',')?.0.to_owned())
-}
-
 impl RestoreRun<'_> {
     /// Starts all restores, and waits for them. Returns whether all have succeeded.
     pub(super) async fn fill(&self, fills: &[GroupFill], tally: &mut Tally) -> bool {
@@ -38,7 +33,10 @@ impl RestoreRun<'_> {
         let mut succeeded = 0;
         for (GroupFill { namespace, spec, time }, meta) in started {
             let ended = operations::follow(self.connection, Kind::VolumeRestore, &meta, self.limit).await;
-            if let Some(claim) = ended.as_ref().err().and_then(with_newer_standby).filter(|_| self.promotes) {
+            if ended.is_err()
+                && self.promotes
+                && let Some(claim) = self.with_newer_standby(&meta).await
+            {
                 succeeded += usize::from(tally.count(self.promote(namespace, claim).await).is_some());
                 continue;
             }
@@ -56,6 +54,27 @@ impl RestoreRun<'_> {
         succeeded == fills.len()
     }
 
+    /// The claim whose standby copy has made the API server refuse a restore. Only the copy's node knows its real age.
+    async fn with_newer_standby(&self, restore: &ObjectMeta) -> Option<String> {
+        let found = operations::find(self.connection, Kind::VolumeRestore, restore).await.ok()??;
+        let status = operations::progress(&found);
+        status.newer_standby.filter(|_| status.phase == Phase::Failed && found.meta().uid == restore.uid)
+    }
+
+    /// Deletes a claim that has got no data, unless its restore goes on. Returns whether it has done so.
+    pub(super) async fn delete_unfilled(&self, claim: &ObjectMeta) -> Result<bool, CliError> {
+        let restore = operations::find(self.connection, Kind::VolumeRestore, claim).await?;
+        if restore.is_some_and(|restore| !operations::progress(&restore).phase.is_finished()) {
+            return Ok(false);
+        }
+        let found = operations::find(self.connection, Kind::PersistentVolumeClaim, claim).await?;
+        let Some(empty) = found.filter(|found| found.as_claim().is_some_and(|it| it.data().awaits_restore)) else {
+            return Ok(false);
+        };
+        operations::delete(self.connection, Kind::PersistentVolumeClaim, empty.meta()).await?;
+        Ok(true)
+    }
+
     async fn promote(&self, namespace: &str, claim: String) -> Result<(), CliError> {
         let spec = MoveSpec { claim, promote: true, ..MoveSpec::default() };
         let started = operations::start_move(self.connection, namespace, &spec).await?;
@@ -68,12 +87,7 @@ impl RestoreRun<'_> {
     async fn start(&self, GroupFill { namespace, spec, .. }: &GroupFill) -> Result<ObjectMeta, CliError> {
         let meta = operations::named(namespace, spec.claims.first().map_or("", |claim| &claim.name));
         let object = new_object(Kind::VolumeRestore, &meta, spec);
-        let running = operations::start(self.connection, Kind::VolumeRestore, &object).await;
-        let hint = format!("finished ones count for a day; delete some of: minictl get volumerestores -n {namespace}");
-        let running = running.map_err(|error| match error.to_string() {
-            message if message.contains("count/volumerestores") => CliError::failed(message, hint),
-            _ => error.into(),
-        })?;
+        let running = operations::start(self.connection, Kind::VolumeRestore, &object).await?;
         if VolumeRestore::read(&running).is_none_or(|running| running.spec != *spec) {
             return Err(CliError::failed(
                 format!("volumerestore/{} is not finished, and has another backup or other options", meta.name),

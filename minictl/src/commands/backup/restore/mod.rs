@@ -19,6 +19,7 @@ mod namespace;
 pub mod objects;
 mod plans;
 mod rehearsal;
+mod releases;
 mod sources;
 mod startup;
 pub mod workloads;

@@ -12,7 +12,7 @@ use super::objects::{self, Tally};
 use super::rehearsal::Rehearsal;
 use super::sources::{self, ClaimSource};
 use super::startup::{self, WatchedApps};
-use super::{RestoreRun, choice, filling, plans};
+use super::{RestoreRun, choice, filling, plans, releases};
 use crate::commands::backup::repository::{self, LATEST};
 use crate::console::print_stderr;
 use crate::error::CliError;
@@ -40,7 +40,8 @@ impl RestoreRun<'_> {
             );
         }
         let saved = objects::read(connection, &self.backup_name(from, &base.name), tally).await?;
-        let mut created: Vec<Object> = saved.iter().filter(|object| choice::is_wanted(object)).cloned().collect();
+        let mut created: Vec<Object> =
+            saved.iter().filter(|object| choice::is_wanted(object)).filter_map(releases::proven).collect();
         if target == from {
             objects::ensure_namespace(connection, objects::namespace_of(&saved, from)).await?;
         } else {
@@ -127,10 +128,15 @@ impl RestoreRun<'_> {
             tally.fail(format!("claim {name} exists, and is not restored"), hint);
         }
         if !self.fill(&prepared.fills, tally).await
-            && let Some(name) = new_name.filter(|_| !self.overwrites)
+            && let Some(name) = new_name
         {
-            print_stderr!("note: backups are incomplete while claim {name} waits for its data");
-            print_stderr!("to give it up: minictl delete pvc {name} -n {target}");
+            let claim = operations::named(target, name);
+            if prepared.created.contains(name) && tally.count(self.delete_unfilled(&claim).await) == Some(true) {
+                print_stderr!("claim {name} is deleted again, because it has got no data");
+            } else if !self.overwrites {
+                print_stderr!("note: backups are incomplete while claim {name} waits for its data");
+                print_stderr!("to give it up: minictl delete pvc {name} -n {target}");
+            }
         }
         startup::check(self, &WatchedApps::Of { namespace: target, objects: &[], claims: prepared.filled() }, tally)
             .await?;

@@ -48,9 +48,8 @@ pub fn since_whole(all: &[BackupSummary]) -> &[BackupSummary] {
 
 /// The newest backup with all kinds of objects, if the author of `taken` had no right to some kinds.
 pub fn fuller<'a>(all: &'a [BackupSummary], taken: &BackupSummary) -> Option<&'a BackupSummary> {
-    let lacks_kinds = |backup: &BackupSummary| backup.left_out.iter().any(|line| line.contains(" may not list "));
-    let found = all.iter().rfind(|backup| !backup.is_partial && backup.damage.is_empty() && !lacks_kinds(backup));
-    found.filter(|_| lacks_kinds(taken))
+    let found = all.iter().rfind(|backup| !backup.is_partial && backup.damage.is_empty() && !backup.lacks_kinds);
+    found.filter(|_| taken.lacks_kinds)
 }
 
 /// Whether the backup's plan has asked for a claim's data.
@@ -140,7 +139,7 @@ mod tests {
         let mut all = backups("|||");
         all[2].damage = "a pack is missing".into();
         all[3].is_partial = true;
-        all[1].left_out = vec!["dev may not list roles in shop, so the backup lacks them".into()];
+        all[1].lacks_kinds = true;
         assert_eq!([fuller(&all, &all[1]), fuller(&all, &all[0])], [Some(&all[0]), None]);
         assert_eq!([since_whole(&all), since_whole(&all[2..]), since_whole(&[])], [&all[1..], &all[3..], &[]]);
     }
