@@ -1,12 +1,13 @@
 //! The benchmark `sidecar-release`: all pods of a node get a new helper in one step. Then the same pods are deleted and
-//! created again, which a new version of a plain sidecar needs.
+//! created again, which a new version of a plain sidecar needs. `release_s` ends when all new helpers are ready, and
+//! `watch_s` is the time for which the controller watches them after that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::time::Instant;
 
 use minipod_client::{ChangeKind, Client, DeleteOptions, Query};
-use minipod_proto::sidecars::{Phase, Sidecar};
+use minipod_proto::sidecars::{Phase, Sidecar, Status};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Kind, Resource, manifest};
 use minipod_tests::cluster::pod;
@@ -31,18 +32,20 @@ spec: {{selector: {{}}, rollout: {{steps: [100%]}}, container: {{name: helper, {
     client.create_object(manifest::parse(&sidecar).expect("a good manifest").remove(0), false).await?;
     let manifests: Vec<Pod> = (0..pods).map(app_pod).collect();
     start(client, &manifests).await?;
-    until_released(client, pods).await;
+    until_ready(client, pods, is_complete).await;
     let before = apps(client, &cgroup).await?;
 
     let began = Instant::now();
     let patch = serde_json::json!({"spec": {"container": {"args": [NEW_VERSION]}}});
     client.patch_object(Kind::Sidecar, "default", "helper", &patch.to_string()).await?;
-    until_released(client, pods).await;
+    until_ready(client, pods, |status| status.step_done_at.is_some() || is_complete(status)).await;
     let release_s = began.elapsed().as_secs_f64();
     let new_helpers = main_processes(&cgroup).filter(|process| process.command.contains(NEW_VERSION)).count();
     if new_helpers != pods {
-        return Err(format!("the release is complete, but {new_helpers} of {pods} new helpers run").into());
+        return Err(format!("the step is done, but {new_helpers} of {pods} new helpers run").into());
     }
+    until_ready(client, pods, is_complete).await;
+    let watch_s = began.elapsed().as_secs_f64() - release_s;
     let after = apps(client, &cgroup).await?;
     let unchanged = before.iter().filter(|(uid, app)| after.get(*uid) == Some(app)).count();
 
@@ -53,6 +56,7 @@ spec: {{selector: {{}}, rollout: {{steps: [100%]}}, container: {{name: helper, {
 
     figure("pods", pods as f64);
     figure("release_s", release_s);
+    figure("watch_s", watch_s);
     figure("app_restarts", (pods - unchanged) as f64);
     figure("recreate_s", recreate_s);
     Ok(cluster.local.stop()?)
@@ -116,13 +120,17 @@ async fn until_each_pod(
     both.await.map_err(|_| "the pods do not start or end in time")?.map(drop)
 }
 
-/// Waits for the phase Complete. This includes the second for which the controller watches the new helpers.
-async fn until_released(client: &Client, pods: usize) {
+fn is_complete(status: &Status) -> bool {
+    status.phase == Phase::Complete && status.stable_revision == status.revision
+}
+
+/// Waits until all pods have a ready helper of the newest revision, and the release has come far enough.
+async fn until_ready(client: &Client, pods: usize, is_far_enough: fn(&Status) -> bool) {
     wait::until("the release", || async {
         let object = client.get_object(Kind::Sidecar, "default", "helper").await.map_err(|error| error.to_string())?;
         let Sidecar { metadata, status, .. } = object.as_document().and_then(Sidecar::read).expect("a Sidecar");
-        let state = (status.observed_generation, status.phase, status.ready_pods);
-        if state == (metadata.generation, Phase::Complete, pods) { Ok(()) } else { Err(status.message) }
+        let state = (status.observed_generation, status.updated_pods, status.ready_pods);
+        if state == (metadata.generation, pods, pods) && is_far_enough(&status) { Ok(()) } else { Err(status.message) }
     })
     .await;
 }

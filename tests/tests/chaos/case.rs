@@ -20,20 +20,17 @@ pub fn number_in(variable: &str, default: u64) -> u64 {
 pub struct Failure {
     /// The violated invariant, or the expectation that did not come true.
     pub cause: String,
-    /// The cause with the seed, the timeline and the place of the logs.
+    /// The cause with the seed and the place of the logs.
     pub report: String,
 }
 
 /// Runs a test that must pass.
 pub fn passes(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) {
-    match attempt(name, setup, body) {
-        Ok(timeline) => println!("{timeline}"),
-        Err(failure) => panic!("{}", failure.report),
-    }
+    attempt(name, setup, body).unwrap_or_else(|failure| panic!("{}", failure.report));
 }
 
-/// Starts a cluster, lets `body` break it, and checks the invariants. Returns the timeline.
-pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> Result<String, Failure> {
+/// Starts a cluster, lets `body` break it, and checks the invariants.
+pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> Result<(), Failure> {
     let (seed, journal) = (number_in(SEED, 1), Arc::new(Journal::new()));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
@@ -66,14 +63,9 @@ pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> R
         }
     };
     runtime.shutdown_background();
-    let timeline = journal.timeline();
-    let Some(cause) = cause else { return Ok(timeline) };
+    let Some(cause) = cause else { return Ok(()) };
     let logs = cluster.as_mut().map(|run| save_logs(run, &format!("{name}-{seed}"))).unwrap_or_default();
-    let report = format!(
-        "{cause}\n\ntimeline of {name} with the seed {seed}:\n{timeline}\nlogs: {}\n\
-         replay: cargo xtask chaos {name} --seed {seed}",
-        logs.display()
-    );
+    let report = format!("{cause}\n\nlogs: {}\nreplay: cargo xtask chaos {name} --seed {seed}", logs.display());
     Err(Failure { cause, report })
 }
 

@@ -183,7 +183,7 @@ fn bounded(run: &mut Run) -> Vec<String> {
     // du fails if a file disappears meanwhile, but it still prints the sum.
     let du = std::process::Command::new("du").arg("-sk").arg(run.slot().data()).output().expect("du starts");
     let disk_kb = String::from_utf8_lossy(&du.stdout).split_whitespace().next().and_then(|kb| kb.parse::<u64>().ok());
-    if disk_kb.is_none_or(|kb| kb > MAX_DISK_KB) {
+    if disk_kb.is_none_or(|kb| kb > MAX_DISK_KB + run.reserved_kb) {
         broken.push(format!("B: the cluster's files have {disk_kb:?} kB"));
     }
     broken
@@ -222,7 +222,7 @@ fn in_order(run: &Run, pods: &[Pod]) -> Vec<String> {
         let must_start_once = !run.baseline.pods.is_empty() && is_new(pod) && !run.baseline.may_change(pod);
         !pods::is_in_order(&run.marks(pod)) || (must_start_once && init_marks(run, pod) != ONE_START)
     };
-    let running = pods.iter().filter(|pod| pod.condition_true("Ready"));
+    let running = pods.iter().filter(|pod| pod.condition_true("Ready") && pods::has_marks(pod));
     running
         .filter(is_wrong)
         .map(|pod| format!("I: the containers of {} ran as {:?}", pod.name(), run.marks(pod)))

@@ -1,6 +1,6 @@
 //! The journal of a test: what happened when, and the first violation of an invariant.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -13,18 +13,17 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 pub struct Journal {
     began: Instant,
-    timeline: Mutex<String>,
     violation: watch::Sender<Option<String>>,
 }
 
 impl Journal {
     pub fn new() -> Journal {
-        Journal { began: Instant::now(), timeline: Mutex::default(), violation: watch::Sender::new(None) }
+        Journal { began: Instant::now(), violation: watch::Sender::new(None) }
     }
 
-    /// Adds a line to the timeline.
+    /// Prints a line of the timeline at once, so that a run which hangs has one too.
     pub fn note(&self, what: impl Display) {
-        let _ = writeln!(lock(&self.timeline), "{:8.1} s  {what}", self.began.elapsed().as_secs_f64());
+        eprintln!("{:8.1} s  {what}", self.began.elapsed().as_secs_f64());
     }
 
     /// Records a violation, which ends the test. `what` begins with the invariant's letter and a colon.
@@ -38,9 +37,5 @@ impl Journal {
         let mut receiver = self.violation.subscribe();
         let first = receiver.wait_for(Option::is_some).await.expect("the journal has the sender");
         first.clone().unwrap_or_default()
-    }
-
-    pub fn timeline(&self) -> String {
-        lock(&self.timeline).clone()
     }
 }

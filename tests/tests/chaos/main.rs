@@ -10,6 +10,7 @@
 //! | `claims/` | the faults of moves, backups and promotions, with their own invariants |
 //! | `mix.rs` | random strikes that overlap |
 //! | `workloads.rs` | the same strikes, during updates of workloads |
+//! | `features/` | the same strikes, with all features at once |
 //! | `planted.rs` | deliberate bugs that these tests must find |
 //! | `load/` | clients that work all the time, and judge the answers that they get |
 //! | `invariants.rs` | the checks after each round, with `helpers.rs` |
@@ -17,6 +18,7 @@
 mod case;
 mod claims;
 mod faults;
+mod features;
 mod helpers;
 mod invariants;
 mod journal;

@@ -144,6 +144,11 @@ pub fn waiting_in_init(name: &str) -> Template {
     Template { second: "until [ -e /marks/go ]; do sleep 0.2; done".to_owned(), ..Template::new(name) }
 }
 
+/// Whether the pod is made from a [`Template`]. Only the apps of other namespaces are not.
+pub fn has_marks(pod: &Pod) -> bool {
+    pod.meta().namespace == "default"
+}
+
 pub fn gang_of(pod: &Pod) -> Option<&str> {
     pod.meta().annotations.get(GANG).map(String::as_str)
 }

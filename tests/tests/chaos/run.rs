@@ -81,6 +81,8 @@ pub struct Run {
     pub baseline: Baseline,
     /// The files that stop operations on claims at their steps.
     pub steps_dir: TempDir,
+    /// The disk space that the test's claims may reserve.
+    pub reserved_kb: u64,
     has_residents: bool,
     last_number: usize,
 }
@@ -131,6 +133,7 @@ impl Run {
             schedulers,
             baseline: Baseline::default(),
             steps_dir,
+            reserved_kb: 0,
             has_residents: !setup.is_for_claims,
             last_number: 0,
         };
@@ -167,7 +170,8 @@ impl Run {
     /// whether a pod was missing.
     async fn add_residents(&mut self, pods: &[Pod]) -> bool {
         let mut missing = Vec::new();
-        let (movers, others): (Vec<&Pod>, Vec<&Pod>) = pods.iter().partition(|pod| node_loss::wish(pod).is_some());
+        let (movers, others): (Vec<&Pod>, Vec<&Pod>) =
+            pods.iter().filter(|pod| pods::has_marks(pod)).partition(|pod| node_loss::wish(pod).is_some());
         let mut surplus: Vec<&Pod> = movers.clone();
         for node in &self.nodes.clone() {
             let keeper = others.iter().find(|pod| pod.name() == pods::keeper_of(node));

@@ -19,7 +19,7 @@ kind: Sidecar
 metadata: {{name: {HELPER}, namespace: default}}
 spec:
   selector: {{matchLabels: {{{RESIDENT}: 'true'}}}}
-  rollout: {{steps: [100%]}}
+  rollout: {{steps: [100%], pauseSeconds: 1}}
   container:
     name: {HELPER}
     image: minipod.local/busybox

@@ -1,4 +1,4 @@
-//! A site with a Sidecar behind an Ingress and an HTTPRoute, and two sleeping apps.
+//! A site with a Sidecar behind an Ingress and an HTTPRoute, two sleeping apps, and Sidecars that some pods lack.
 
 use std::fs;
 
@@ -14,12 +14,18 @@ use crate::support::temporary;
 
 /// The apps of the example, each with the state in which it sleeps.
 const SLEEPERS: [(&str, &str); 2] = [("notes", "Frozen"), ("wiki", "Stopped")];
+/// The spec has the steps. The other fields show each release that begins or goes on.
+const SIDECAR_FIELDS: &str = "{.metadata.generation} {.spec} {.status.phase} {.status.step} {.status.updatedPods} \
+    {.status.revision} {.status.revisions[*].number}";
+/// A wake would change the time of a condition, even if the app had stopped again since.
+const STOPPED_APP: &str = "get deployment wiki -o jsonpath={.status.readyReplicas}{.status.conditions[*].reason}\
+    {.status.conditions[*].lastTransitionTime}";
 const UNCHANGED: [(&str, &str); 6] = [
     ("pods", POD_FIELDS),
     ("deployments", "{.metadata.generation} {.spec}"),
     ("replicasets", "{.metadata.generation} {.spec}"),
     ("controllerrevisions", "{.revision}"),
-    ("sidecars", "{.metadata.generation} {.spec}"),
+    ("sidecars", SIDECAR_FIELDS),
     ("services", "{.spec}"),
 ];
 
@@ -40,6 +46,9 @@ impl Apps<'_> {
         }
         apps.await_sleep();
         user.await_output("get pods -l app=wiki -o name", str::is_empty);
+        user.apply("default", include_str!("late.yaml"));
+        user.old("rollout status sidecar/late");
+        user.await_output("get sidecar halfway -o jsonpath={.status.readyPods}", |ready| ready == "1");
         fs::write(apps.evidence.path().join("go"), "").expect("written");
         apps.assert_served("the start");
         apps
@@ -47,7 +56,7 @@ impl Apps<'_> {
 
     /// All that the upgrade must leave as it is.
     pub fn state(&self) -> Vec<String> {
-        self.user.state("default", &UNCHANGED)
+        [self.user.state("default", &UNCHANGED), vec![self.user.await_output(STOPPED_APP, |_| true)]].concat()
     }
 
     /// Waits for more visits, and checks all so far.
@@ -66,19 +75,27 @@ impl Apps<'_> {
         }
     }
 
-    /// A request wakes each sleeping app, and the pod of an old supervisor gets a new helper without a restart.
+    /// The stored release goes on, a request wakes each sleeping app, and the pod of an old supervisor gets a new
+    /// helper without a restart.
     pub fn wake_and_release(self) {
         let user = self.user;
+        user.old(r#"patch sidecar halfway -p {"spec":{"rollout":{"pauseSeconds":1}}}"#);
+        user.old("rollout status sidecar/halfway");
+        let helpers =
+            |app| user.old(&format!("get pods -l app={app} -o jsonpath={{.items[*].spec.initContainers[*].name}}"));
+        assert_eq!(helpers("visitor"), "halfway halfway");
         user.old("delete daemonset visitor");
         let fetch = |address: &str| format!("exec deployment/site -c main -- wget -qO- http://{address}/");
         self.await_sleep();
         for (app, _) in SLEEPERS {
             assert_eq!(user.old(&fetch(app)), app);
         }
+        assert_eq!(["wiki", "site"].map(helpers), ["late", "helper"]);
         let container = "get pods -l app=site -o jsonpath={.items[*].status.containerStatuses[0].state}";
         let before = user.old(container);
         user.old(r#"patch sidecar helper -p {"spec":{"files":{"/www/index.html":"released"}}}"#);
         user.await_output(&fetch("main-minipod"), |answer| answer == "released");
+        user.old("rollout status sidecar/helper");
         assert_eq!(user.old(container), before);
     }
 }

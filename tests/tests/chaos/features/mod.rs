@@ -1,0 +1,130 @@
+//! The random mix with all features at once. The *shop* is a namespace with apps that freeze and stop. They have a
+//! helper, claims, a standby copy, policies and routes. In each round a release, a backup, and a drain or a move run
+//! into the strikes.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `apps.rs` | the apps, with `app.yaml` and `shop.yaml` |
+//! | `user.rs`, `visitors.rs` | run minictl, and call the apps |
+//! | `shop.rs` | checks the invariants G and T |
+//! | `releases.rs`, `backups.rs`, `chores.rs` | begin the work of a round, and judge its end |
+
+mod apps;
+mod backups;
+mod chores;
+mod releases;
+mod shop;
+mod user;
+mod visitors;
+
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+
+use self::apps::STANDBY_CLAIM;
+use self::backups::Plan;
+use self::chores::Chore;
+use self::releases::Release;
+use self::shop::Shop;
+use self::user::User;
+use self::visitors::{Answer, now_ms};
+use crate::case;
+use crate::mix::Rounds;
+use crate::run::{Run, Setup};
+
+/// The strikes begin at most this long after the work of their round.
+const MAX_HEAD_START_MS: u64 = 5_000;
+
+#[test]
+fn mix_with_all_features() {
+    let setup = Setup { schedulers: 1, slowness: 8, ..Setup::USUAL };
+    case::passes("mix_with_all_features", &setup, async |run: &mut Run| {
+        if let Err(panic) = AssertUnwindSafe(Box::pin(all_rounds(run))).catch_unwind().await {
+            eprintln!("{}", User::of(run).state().await);
+            resume_unwind(panic);
+        }
+    });
+}
+
+async fn all_rounds(run: &mut Run) {
+    let shop = Shop::open(run).await;
+    backups::add_destination(run, &shop.user).await;
+    let mut version = releases::FIRST_VERSION.to_owned();
+    shop.until_served(run, &version).await;
+    releases::end(run).await;
+    shop::until_asleep(run).await;
+    let (mut rounds, mut seeds) = (Rounds::of(run), run.rng.fork());
+    while let Some(number) = rounds.next(run) {
+        // The number of choices in a round depends on its course, which must not change the next round.
+        run.rng = seeds.fork();
+        version = Box::pin(round(run, &shop, &mut rounds, number, version)).await;
+        shop::until_asleep(run).await;
+        run.settle().await;
+    }
+    shop.close(run).await;
+}
+
+/// Takes the proxy's version before the round, and returns the one after it.
+async fn round(run: &mut Run, shop: &Shop, rounds: &mut Rounds, number: u32, stable: String) -> String {
+    let user = &shop.user;
+    let is_wiki_broken = run.rng.u32(0..5) == 0;
+    if is_wiki_broken {
+        shop.break_wiki(run).await;
+    }
+    let mut strollers = shop.visitors.stroll(&mut run.rng);
+    let release = Release::begin(run, user, number).await;
+    // Hooks wake the apps, so only a round without a backup lets the other work meet stopped ones.
+    let plan = if number % 2 == 1 { Some(Plan::begin(run, user, format!("round-{number}")).await) } else { None };
+    let chores = [Chore::begin_with_claims(run, user), Chore::begin_with_app(run, user)];
+    tokio::time::sleep(Duration::from_millis(run.rng.u64(0..MAX_HEAD_START_MS))).await;
+    rounds.strike(run).await;
+
+    run.heal();
+    until_agents_answer(run).await;
+    if is_wiki_broken {
+        shop.mend_wiki(run).await;
+    }
+    let version = release.finish(run, user, stable).await;
+    for chore in chores {
+        chore.finish(run, user).await;
+    }
+    strollers.shutdown().await;
+    let backups = if let Some(plan) = plan { plan.finish(run, user).await } else { Vec::new() };
+    let complete_ms = now_ms();
+
+    let has_failed_over = chores::has_failed_over(run, user).await;
+    assert_notes_kept(shop, &shop.until_served(run, &version).await, has_failed_over);
+    shop.assert_shown_asleep(run).await;
+    for backup in &backups {
+        backups::restore(run, shop, backup, complete_ms, has_failed_over).await;
+    }
+    assert_notes_kept(shop, &shop.visit_once(run).await, false);
+    version
+}
+
+/// After a fault a node may still be stored as ready, so only an answer shows that its agent is back.
+async fn until_agents_answer(run: &Run) {
+    minipod_tests::wait::until("C: an answer of each agent at each API server", || async {
+        for server in &run.load.servers {
+            let nodes = server.list_images(Vec::new()).await.map_err(|error| error.to_string())?.nodes;
+            if let Some(silent) = nodes.iter().find(|node| !node.error.is_empty()) {
+                return Err(format!("{}: {}", silent.node, silent.error));
+            }
+        }
+        Ok(())
+    })
+    .await;
+    for node in &run.nodes {
+        run.cluster.until_heard(node).await;
+    }
+}
+
+/// D: only a failover may lose acknowledged notes.
+fn assert_notes_kept(shop: &Shop, answers: &[Answer], has_failed_over: bool) {
+    for answer in answers {
+        let mut lost = shop.visitors.take_lost(answer);
+        lost.retain(|note| !(has_failed_over && note.claim == STANDBY_CLAIM));
+        assert!(lost.is_empty(), "D: {answer:?} lacks {lost:?}");
+    }
+}

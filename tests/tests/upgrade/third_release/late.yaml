@@ -1,0 +1,25 @@
+# A Sidecar with the default steps. It is younger than the pod of the site, and the wiki is stopped, so no pod has it.
+apiVersion: minipod.dev/v1
+kind: Sidecar
+metadata: {name: late}
+spec:
+  selector: {matchExpressions: [{key: app, operator: In, values: [site, wiki]}]}
+  container:
+    name: late
+    image: minipod.local/busybox
+    imagePullPolicy: Never
+    command: [sh, -c, "trap exit TERM; sleep infinity & wait"]
+---
+# Its release reaches one of the two visitors before the upgrade, and the other one after it.
+apiVersion: minipod.dev/v1
+kind: Sidecar
+metadata: {name: halfway}
+spec:
+  selector: {matchLabels: {app: visitor}}
+  attach: Running
+  rollout: {steps: [1, 100%], pauseSeconds: 3600}
+  container:
+    name: halfway
+    image: minipod.local/busybox
+    imagePullPolicy: Never
+    command: [sh, -c, "trap exit TERM; sleep infinity & wait"]
