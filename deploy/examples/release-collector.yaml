@@ -15,6 +15,7 @@ apiVersion: minipod.dev/v1
 kind: Sidecar
 metadata: {name: logs}
 spec:
+  # Only pods that are created after the Sidecar get its helper, so the Sidecar comes first in this file.
   selector: {}
   rollout: {steps: [1, 100%], pauseSeconds: 1}
   container:

@@ -3,6 +3,7 @@
 #   minictl apply -f deploy/examples/sleep.yaml
 #   minictl get deployments -w     # after some seconds both are sleeping
 #   minictl get services           # a request to the node port of one wakes it
+#   minictl wake deployment/wiki   # so does this
 #   minictl why deployment/wiki
 apiVersion: apps/v1
 kind: Deployment

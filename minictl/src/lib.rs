@@ -8,7 +8,9 @@
 //! operations   starts and follows moves, backups and restores
 //! resources    finds custom resources, and sends requests to Kubernetes' HTTP API
 //! targets      finds the objects that a command line names, such as `pod/web`
+//! waking       wakes a workload for a command, and waits for its pods
 //! pod_choice   chooses a pod of a workload or a Service, for words such as `deploy/web`
+//! sleepers     finds the workloads that can sleep
 //! manifests    reads objects from files
 //! containers   chooses the container that a command uses, and connects the user to it
 //! waiting      waits until an object reaches a state
@@ -49,6 +51,8 @@ mod pod_choice;
 mod resources;
 mod services;
 mod sites;
+mod sleepers;
 mod targets;
 pub mod view;
 mod waiting;
+mod waking;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use minipod_client::Query;
 use minipod_kube_schema::rules::pod_selector;
-use minipod_proto::sleep::Sleeping;
 use minipod_proto::v1::{Object, ObjectMeta, Pod};
 use minipod_proto::{Kind, Phase, Resource};
 use tokio::time::{Instant, sleep};
@@ -15,10 +14,11 @@ use tokio::time::{Instant, sleep};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::objects;
+use crate::sleepers::{self, Sleeper};
 use crate::targets::{self, OneObjectArgs};
 
 /// The kinds whose objects select pods, and Pod itself for the hint about a wrong kind.
-const KINDS: [Kind; 8] = [
+pub const KINDS: [Kind; 8] = [
     Kind::Pod,
     Kind::Deployment,
     Kind::StatefulSet,
@@ -66,21 +66,11 @@ pub async fn select(
     purpose: Purpose,
     timeout: Option<Duration>,
 ) -> Result<Selection, CliError> {
-    let (kind, object) = OneObjectArgs { object: vec![word.to_owned()] }.get(connection, &KINDS).await?;
+    let object = selecting(connection, word).await?;
     let name = objects::name(&object);
-    let selector = pod_selector(kind, &object.to_json()["spec"]).ok().filter(|selector| !selector.is_everything());
-    let selector = selector.ok_or_else(|| CliError::usage(format!("{name} selects no pods"), "name a pod instead"))?;
-    let query = Query::namespace(&connection.namespace).with_labels(selector.to_string());
     let begun = Instant::now();
     loop {
-        let mut pods = connection.client.list::<Pod>(&query).await?.items;
-        let sets = match kind {
-            // A user may lack the right to list them. The pods of all ReplicaSets count then.
-            Kind::Deployment => connection.client.list_objects(Kind::ReplicaSet, &query).await.ok(),
-            _ => None,
-        };
-        let sets: Vec<&ObjectMeta> = sets.iter().flat_map(|list| &list.items).map(Object::meta).collect();
-        pods.retain(|pod| !is_of_another(pod.meta(), kind, &object.meta().uid, &sets));
+        let mut pods = pods_of(connection, &object).await?;
         pods.sort_by_cached_key(|pod| Rank::of(pod, purpose));
         let has_started = pods.first().is_some_and(|pod| pod.phase() != Phase::Pending && !pod.is_terminating());
         if !has_started && timeout.is_some_and(|timeout| begun.elapsed() < timeout) {
@@ -94,15 +84,34 @@ pub async fn select(
                 Err(CliError::Waited { what, seconds: timeout.as_secs(), last: "all are Pending".to_owned() })
             }
             (Some(first), _) => Ok(Selection { object, first, others: pods.collect() }),
-            (None, _) if Sleeping::of(&object.to_json()["status"]).is_some_and(|it| it.state.is_asleep()) => {
-                Err(CliError::failed(
-                    format!("{name} has no pod, because it sleeps"),
-                    "a connection to its Service wakes it",
-                ))
+            (None, _) => {
+                let asleep = sleepers::behind(connection, &object).await.iter().find_map(Sleeper::lack_of_pods);
+                Err(asleep.unwrap_or(CliError::NoPod { owner: name, namespace: connection.namespace.clone() }))
             }
-            (None, _) => Err(CliError::NoPod { owner: name, namespace: connection.namespace.clone() }),
         };
     }
+}
+
+/// Reads the workload or Service `KIND/NAME`.
+pub async fn selecting(connection: &Connection, word: &str) -> Result<Object, CliError> {
+    Ok(OneObjectArgs { object: vec![word.to_owned()] }.get(connection, &KINDS).await?.1)
+}
+
+/// The present pods of a workload or a Service.
+pub async fn pods_of(connection: &Connection, object: &Object) -> Result<Vec<Pod>, CliError> {
+    let (kind, name) = (object.kind_of().unwrap_or(Kind::Custom), objects::name(object));
+    let selector = pod_selector(kind, &object.to_json()["spec"]).ok().filter(|selector| !selector.is_everything());
+    let selector = selector.ok_or_else(|| CliError::usage(format!("{name} selects no pods"), "name a pod instead"))?;
+    let query = Query::namespace(&object.meta().namespace).with_labels(selector.to_string());
+    let mut pods = connection.client.list::<Pod>(&query).await?.items;
+    let sets = match kind {
+        // A user may lack the right to list them. The pods of all ReplicaSets count then.
+        Kind::Deployment => connection.client.list_objects(Kind::ReplicaSet, &query).await.ok(),
+        _ => None,
+    };
+    let sets: Vec<&ObjectMeta> = sets.iter().flat_map(|list| &list.items).map(Object::meta).collect();
+    pods.retain(|pod| !is_of_another(pod.meta(), kind, &object.meta().uid, &sets));
+    Ok(pods)
 }
 
 /// Whether a pod belongs to another workload than the one with this `kind` and `uid`. `sets` are the known ReplicaSets.

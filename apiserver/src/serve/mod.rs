@@ -12,6 +12,7 @@
 //! | `early.rs` | TLS handshakes while the store opens |
 //! | `grpc.rs` | puts the services together, and serves them |
 //! | `state_metrics.rs` | the metrics of the process and of the stored objects |
+//! | `workload_metrics.rs` | the metrics of sleep and of releases |
 //! | `upgrades.rs` | serves connections that may switch to WebSocket or SPDY |
 
 mod advertise;
@@ -26,6 +27,7 @@ mod ports;
 mod state_metrics;
 mod store;
 mod upgrades;
+mod workload_metrics;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 

@@ -28,6 +28,7 @@ pub(super) fn register(metrics: &Registry, cache: Arc<Cache>) {
         if cache.trouble().is_none() {
             objects(&page, &cache);
             api_services(&page, &cache);
+            super::workload_metrics::add(&page, &*cache);
             minipod_apiserver_claim_data::metrics::add(&page, &*cache, SystemTime::now().into());
         }
         page.render() + &cpu_time().unwrap_or_default()

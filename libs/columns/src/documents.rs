@@ -4,7 +4,7 @@ use minipod_proto::{
     Kind,
     data_kinds::{BackupDestination, CareRecord},
     selector::LabelSelector,
-    sleep::Sleeping,
+    sleep::{CannotWake, Sleeping},
     v1::{Document, Time},
 };
 use serde_json::{Value as Json, json};
@@ -261,8 +261,9 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
                 ("UP-TO-DATE", Count(".status.updatedPods")),
                 ("WAITING", Count(".status.waitingPods")),
                 ("SKIPPED", Count(".status.skippedPods")),
+                ("LEFT-OUT", Count(".status.leftOutPods")),
                 ("REVISION", Count(".status.revision")),
-                ("STATUS", Any(".status.phase")),
+                ("STATUS", With(release_status)),
                 AGE,
             ],
             &[
@@ -295,6 +296,15 @@ pub fn last_check(care: &CareRecord, now: Time) -> Option<String> {
 fn plan_status(plan: &Json) -> String {
     let is_suspended = plan["spec"]["suspend"] == true;
     or_none(if is_suspended { "Suspended" } else { plan["status"]["phase"].as_str().unwrap_or_default() })
+}
+
+/// The phase of a Sidecar. A release is also complete if no pod was there to prove its revision.
+fn release_status(sidecar: &Json) -> String {
+    let status = &sidecar["status"];
+    let is_proved =
+        elements(&status["revisions"]).any(|it| it["number"] == status["revision"] && it["released"] == true);
+    let is_untried = status["phase"] == "Complete" && !is_proved;
+    or_none(if is_untried { "Complete,Untried" } else { status["phase"].as_str().unwrap_or_default() })
 }
 
 fn health(component: &Json) -> String {
@@ -427,7 +437,10 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         Count(path) => count(path).to_string(),
         Share(part, all) => format!("{}/{}", count(part), count(all)),
         Cell::ReadyReplicas => {
-            let sleep = Sleeping::of(&object["status"]).and_then(|it| sleep::in_brief(&it, now));
+            let sleep = match CannotWake::while_down(&object["status"]) {
+                Some(obstacle) => Some(format!("cannot wake: {}", obstacle.cause.reason())),
+                None => Sleeping::of(&object["status"]).and_then(|it| sleep::in_brief(&it, now)),
+            };
             let sleep = sleep.map(|text| format!(" ({text})")).unwrap_or_default();
             format!("{}/{}{sleep}", count(".status.readyReplicas"), count(".spec.replicas"))
         }

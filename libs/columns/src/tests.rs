@@ -70,19 +70,23 @@ fn cells_are_those_of_kubectl() {
 
 #[test]
 fn a_sidecar_shows_its_release() {
-    for (kind, selector, shown) in
-        [("Sidecar", json!({"matchLabels": {"app": "shop"}}), "app=shop"), ("ClusterSidecar", json!({}), "<all>")]
-    {
+    for (kind, selector, shown, phase, status) in [
+        ("Sidecar", json!({"matchLabels": {"app": "shop"}}), "app=shop", "Paused", "Paused"),
+        ("ClusterSidecar", json!({}), "<all>", "Complete", "Complete,Untried"),
+    ] {
         let json = json!({
             "apiVersion": "minipod.dev/v1",
             "kind": kind,
             "metadata": {"name": "logs", "creationTimestamp": "1970-01-01T00:00:10Z"},
             "spec": {"selector": selector, "container": {"name": "collector", "image": "tail:2"}},
-            "status": {"phase": "Paused", "revision": 2, "pods": 9, "readyPods": 8, "updatedPods": 3, "skippedPods": 1},
+            "status": {
+                "phase": phase, "revision": 2, "revisions": [{"number": 1, "released": true}, {"number": 2}],
+                "pods": 9, "readyPods": 8, "updatedPods": 3, "skippedPods": 1, "leftOutPods": 4,
+            },
         });
         let object = Document::from_json(json).expect("a document").into();
         let cells = row(&object, Columns { wide: true, ..Columns::default() }, Time::from_unix(60, 0));
-        assert_eq!(cells.join(" "), format!("logs 8/9 3 0 1 2 Paused 50s collector tail:2 {shown}"));
+        assert_eq!(cells.join(" "), format!("logs 8/9 3 0 1 4 2 {status} 50s collector tail:2 {shown}"));
     }
 }
 

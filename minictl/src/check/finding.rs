@@ -20,6 +20,10 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::ClusterBackupPlan, &[]),
     (Kind::VolumeMove, &[]),
     (Kind::VolumeRestore, &[]),
+    (Kind::Deployment, &[]),
+    (Kind::StatefulSet, &[]),
+    (Kind::Sidecar, &[]),
+    (Kind::ClusterSidecar, &[]),
 ];
 
 /// A statement that holds in every healthy cluster.

@@ -71,6 +71,7 @@ use crate::commands::up::{self, UpArgs};
 use crate::commands::version::{self, VersionArgs};
 use crate::commands::volume::{self, VolumeCommand};
 use crate::commands::wait::{self, WaitArgs};
+use crate::commands::wake::{self, WakeArgs};
 use crate::commands::why::{self, WhyArgs};
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
@@ -129,6 +130,8 @@ enum Command {
     Autoscale(AutoscaleArgs),
     /// Make a Service for the pods of a workload, or for one pod. With --host, also give it a host name with HTTPS.
     Expose(ExposeArgs),
+    /// Wake a Deployment or a StatefulSet that sleeps, or those of a Service.
+    Wake(WakeArgs),
     /// Manage the gateway, which serves Ingresses and Gateways: its settings, its host names and its CA.
     #[command(subcommand)]
     Gateway(GatewayCommand),
@@ -302,6 +305,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Scale(options) => scale::run(&connect()?, options).await,
         Command::Autoscale(options) => autoscale::run(&connect()?, options).await,
         Command::Expose(options) => expose::run(&connect()?, options).await,
+        Command::Wake(options) => wake::run(&connect()?, options).await,
         Command::Gateway(command) => gateway::run(&connect()?, command).await,
         Command::Why(options) => why::run(&connect()?, options).await,
         Command::Timeline(options) => timeline::run(&connect()?, options).await,

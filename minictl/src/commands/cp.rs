@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use minipod_client::ClientError;
+use minipod_proto::Kind;
 use minipod_proto::v1::copy_frame::Frame;
 use minipod_proto::v1::{CopyLeft, CopyStart};
 use minipod_transfer::{PathRoot, Policy, TransferError, Unpacker, copy_name, pack};
@@ -16,7 +18,8 @@ use crate::console::print_stderr;
 use crate::containers::{self, ContainerChoice};
 use crate::error::CliError;
 use crate::view::text;
-use crate::{targets, waiting};
+use crate::waking::Visit;
+use crate::{pod_choice, waiting};
 
 /// Number of frames (pieces of the copy) in the queue between the connection and the thread that writes files. With a
 /// queue the thread can write one frame while the next arrives.
@@ -27,8 +30,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct CopyArgs {
-    /// [NAMESPACE/]POD:PATH, or a file or directory here. PATH begins at the container's working directory unless it
-    /// begins with a slash. A file here whose name has a colon is written ./FILE.
+    /// [NAMESPACE/]POD:PATH, KIND/NAME:PATH for the best pod of a workload or Service, or a file or directory here.
+    /// PATH begins at the container's working directory unless it begins with a slash. A file here whose name has a
+    /// colon is written ./FILE.
     #[arg(value_name = "FROM", value_parser = Side::parse)]
     pub from: Side,
     /// The target. A directory that exists gets the copy under its own name. If FROM ends in /. only the content of the
@@ -137,17 +141,31 @@ async fn start(
     (namespace, pod, path): (&str, &str, &str),
     container: &str,
 ) -> Result<CopyStart, CliError> {
-    let namespace = if namespace.is_empty() { &connection.namespace } else { namespace };
-    let pod = targets::pod_name(pod)?;
+    let visit = Visit { command: "cp", timeout: None, is_quiet: false };
+    let (namespace, pod) = if names_workload(connection, namespace, pod).await {
+        (connection.namespace.as_str(), visit.pod_name(connection, &format!("{namespace}/{pod}")).await?)
+    } else {
+        let namespace = if namespace.is_empty() { connection.namespace.as_str() } else { namespace };
+        visit.wake_pod(connection, namespace, pod).await?;
+        (namespace, pod.to_owned())
+    };
     let choice = ContainerChoice { name: container, ..ContainerChoice::default() };
-    let container = containers::choose(connection, (namespace, pod), &choice).await?;
+    let container = containers::choose(connection, (namespace, &pod), &choice).await?;
     Ok(CopyStart {
         namespace: namespace.to_owned(),
-        pod: pod.to_owned(),
+        pod,
         container,
         path: path.as_bytes().to_vec().into(),
         ..CopyStart::default()
     })
+}
+
+/// Whether `FIRST/NAME` means `KIND/NAME`. A namespace may be called `deploy`, and then its pod comes first.
+async fn names_workload(connection: &Connection, first: &str, name: &str) -> bool {
+    let Some(kind) = Kind::parse(first).filter(|kind| pod_choice::KINDS.contains(kind)) else { return false };
+    let as_pod = connection.client.get_object(Kind::Pod, first, name).await;
+    matches!(as_pod, Err(ClientError::NotFound { .. } | ClientError::Denied { .. } | ClientError::Invalid { .. }))
+        && connection.client.get_object(kind, &connection.namespace, name).await.is_ok()
 }
 
 async fn upload(connection: &Connection, from: PathBuf, start: CopyStart) -> Result<(), CliError> {

@@ -11,9 +11,9 @@ use super::events;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
-use crate::resources;
 use crate::targets::{self, TargetArgs};
 use crate::view::{describe, text};
+use crate::{resources, sleepers};
 
 /// Prints a page for each object.
 pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), CliError> {
@@ -52,7 +52,10 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
             Some(object::Kind::PersistentVolumeClaim(claim)) => {
                 let query = Query::namespace(claim.namespace());
                 let measured = super::why_claims::measure(connection, claim).await;
-                describe::claim(claim, measured.as_ref(), &readable_pods(connection, &query).await?, &events, now)
+                let mut pods = readable_pods(connection, &query).await?;
+                let stand_ins = sleepers::stand_ins(connection, claim.namespace(), &pods).await;
+                pods.extend(stand_ins);
+                describe::claim(claim, measured.as_ref(), &pods, &events, now)
             }
             _ => match object.as_document().and_then(Sidecar::read) {
                 Some(sidecar) => describe::sidecar(&sidecar, &events, now),

@@ -10,7 +10,8 @@ use crate::connection::Connection;
 use crate::console::print_stderr;
 use crate::containers::{self, ContainerArgs, streams, terminal};
 use crate::error::CliError;
-use crate::{manifests, pod_choice};
+use crate::manifests;
+use crate::waking::Visit;
 
 #[derive(Debug, Args)]
 pub struct ExecArgs {
@@ -45,11 +46,14 @@ pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliE
         let hint = "minictl exec --help has the options; a command that begins with a dash stands after --";
         return Err(CliError::usage(format!("unexpected argument {word:?}"), hint));
     }
+    let visit = Visit { command: "exec", timeout: options.choice.pod_running_timeout, is_quiet: options.choice.quiet };
     let (namespace, name) = match (&options.pod, &options.file) {
-        (Some(pod), _) => {
-            (connection.namespace.clone(), pod_choice::name(connection, pod, options.choice.pod_running_timeout).await?)
+        (Some(pod), _) => (connection.namespace.clone(), visit.pod_name(connection, pod).await?),
+        (None, file) => {
+            let (namespace, name) = pod_of_file(connection, file.as_slice())?;
+            visit.wake_pod(connection, &namespace, &name).await?;
+            (namespace, name)
         }
-        (None, file) => pod_of_file(connection, file.as_slice())?,
     };
     let tty = options.tty && options.stdin && std::io::stdin().is_terminal();
     if options.tty && !tty && !options.choice.quiet {

@@ -58,6 +58,7 @@ pub mod up;
 pub mod version;
 pub mod volume;
 pub mod wait;
+pub mod wake;
 pub mod why;
 mod why_claims;
 mod why_nodes;

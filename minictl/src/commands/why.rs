@@ -15,7 +15,8 @@ use crate::args::ExplanationFormat;
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
-use crate::view::{explanation, outlook, sidecar, text, why, why_held, why_workload};
+use crate::sleepers::{self, Sleeper};
+use crate::view::{claim_data, explanation, outlook, sidecar, text, why, why_held, why_workload};
 use crate::{objects, targets};
 
 /// Maximum number of nodes that are read for a workload or a Service.
@@ -40,10 +41,16 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         return match crate::sites::Served::parse(&options.pod) {
             Some(served) => super::why_route::object(connection, served).await,
             None if options.pod.contains("://") => super::why_route::url(connection, &options.pod).await,
-            None => explain_workload(connection, options).await,
+            None => explain_workload(connection, &options.pod).await,
         };
     };
-    let pod: Pod = connection.client.get(&connection.namespace, name).await?;
+    let pod = match connection.client.get::<Pod>(&connection.namespace, name).await {
+        Err(error) if error.is_not_found() && options.output != Some(ExplanationFormat::Json) => {
+            let set = sleepers::set_of(connection, &connection.namespace, name).await.filter(Sleeper::lacks_pods);
+            return explain_workload(connection, &set.ok_or(error)?.name()).await;
+        }
+        pod => pod?,
+    };
     let answer = match pod.node_name() {
         None => connection.client.explain(&connection.namespace, name).await,
         Some(node) => Ok(Explanation { state: format!("bound to {node}"), ..Explanation::default() }),
@@ -71,17 +78,21 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
     };
     let reasons = super::why_placement::with_lost_claims(connection, &pod, reasons).await;
     print(&why::why(&pod, reasons.as_deref(), &events, SystemTime::now().into()))?;
+    print_lines(&super::why_sleep::clients(connection, std::slice::from_ref(&pod)).await)?;
     print_lines(&super::why_claims::of_pod(connection, &pod).await)
 }
 
 /// Prints the state of a workload, an autoscaler, a Service or a Sidecar, and the problems of its pods.
-async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<(), CliError> {
+async fn explain_workload(connection: &Connection, word: &str) -> Result<(), CliError> {
     let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
-    let named = targets::OneObjectArgs { object: vec![options.pod.clone()] };
+    let named = targets::OneObjectArgs { object: vec![word.to_owned()] };
     let kinds = [&SCALABLE[..], &others, &sidecars::KINDS, &why_held::CONTAINERS, &[Kind::PersistentVolumeClaim]];
     let (kind, object) = named.get(connection, &kinds.concat()).await?;
     if let Some(claim) = object.as_claim() {
-        return print_lines(&super::why_claims::of_claim(connection, claim).await);
+        let mut lines = super::why_claims::of_claim(connection, claim).await;
+        let stopped = sleepers::stand_ins(connection, &connection.namespace, &[]).await;
+        lines.extend(claim_data::users(claim, &stopped).iter().map(|user| format!("  used by {user}")));
+        return print_lines(&lines);
     }
     if let Some(found) = objects::sidecar(&object)? {
         return print_lines(&sidecar::why::lines(&found));
@@ -103,7 +114,7 @@ async fn explain_workload(connection: &Connection, options: &WhyArgs) -> Result<
     let events = events::readable(connection, &object).await?;
     let mut lines = why_workload::lines(kind, &json, &pods, &events);
     why_held::add_to(&mut lines, kind, &json, &pods, &events);
-    super::why_sleep::add_to(&mut lines, connection, kind, &json, &pods).await;
+    super::why_sleep::add_to(&mut lines, connection, &object, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
     print_lines(&lines)

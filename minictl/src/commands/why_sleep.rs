@@ -1,51 +1,57 @@
 //! Adds the sleep of a workload, or of the workloads behind a Service, to the answer of `why`.
 
-use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use minipod_client::Query;
-use minipod_kube_schema::selection::selects;
-use minipod_proto::Kind;
-use minipod_proto::sleep::Sleeping;
-use minipod_proto::v1::Pod;
-use serde::Deserialize;
-use serde_json::Value as Json;
+use minipod_proto::sleep::{Depth, PodSleep};
+use minipod_proto::v1::{Object, Pod, PodUseRequest};
+use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
+use crate::sleepers;
 use crate::view::why_sleep;
+
+/// Maximum number of pods whose nodes are asked for their clients.
+const PODS: usize = 5;
+/// How long the user waits for the clients, which are only one part of the answer.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `lines` begins with the object and its state. That line counts ready pods, so it is replaced while there are none
 /// because of sleep.
-pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, kind: Kind, object: &Json, pods: &[Pod]) {
-    let found = match kind {
-        Kind::Service => behind(connection, object).await,
-        _ => Sleeping::of(&object["status"]).map(|sleeping| (String::new(), sleeping)).into_iter().collect(),
-    };
-    let now = SystemTime::now().into();
-    for (workload, sleeping) in found {
-        let state = format!("{workload}{}", why_sleep::state(&sleeping, now));
-        let is_the_answer = sleeping.state.is_asleep() && (kind != Kind::Service || pods.is_empty());
-        match lines.first().and_then(|first| first.split_once(": ")) {
-            Some((subject, _)) if is_the_answer => lines[0] = format!("{subject}: {state}"),
-            _ => lines.insert(lines.len().min(1), format!("  {state}")),
+pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, object: &Object, pods: &[Pod]) {
+    let mut may_replace = object.kind_of() != Some(Kind::Service) || pods.iter().all(Pod::is_terminating);
+    let (now, mut added) = (SystemTime::now().into(), Vec::new());
+    for sleeper in sleepers::behind(connection, object).await {
+        let is_itself = object.kind_of() == Some(sleeper.kind);
+        let workload = if is_itself { String::new() } else { format!("{}: ", sleeper.name()) };
+        let facts = why_sleep::of_workload(&sleeper.object.to_json()["status"], now);
+        let mut facts = facts.into_iter().map(|fact| format!("{workload}{fact}"));
+        if may_replace
+            && (sleeper.sleeping.state.is_asleep() || sleeper.cannot_wake.is_some())
+            && let Some((subject, _)) = lines.first().and_then(|first| first.split_once(": "))
+        {
+            lines[0] = format!("{subject}: {}", facts.next().unwrap_or_default());
+            may_replace = false;
         }
-        let failures = pods.iter().filter_map(why_sleep::failure);
-        lines.extend(failures.take(1).map(|failure| format!("  {failure}")));
+        added.extend(facts);
     }
+    added.extend(pods.iter().find_map(why_sleep::failure));
+    added.extend(clients(connection, pods).await);
+    let second = lines.len().min(1);
+    lines.splice(second..second, added.iter().map(|line| format!("  {line}")));
 }
 
-/// The workloads of a Service that can sleep, each with its name. Leaves out those that the user may not read.
-async fn behind(connection: &Connection, service: &Json) -> Vec<(String, Sleeping)> {
-    let Ok(selector) = BTreeMap::deserialize(&service["spec"]["selector"]) else { return Vec::new() };
-    let mut found = Vec::new();
-    for kind in [Kind::Deployment, Kind::StatefulSet] {
-        let listed = connection.client.list_objects(kind, &Query::namespace(&connection.namespace)).await;
-        for workload in listed.into_iter().flat_map(|list| list.items) {
-            let json = workload.to_json();
-            let is_selected = selects(&selector, kind, &workload.meta().name, &json["spec"]["template"]);
-            let name = format!("{}/{}: ", kind.name().to_ascii_lowercase(), workload.meta().name);
-            found.extend(Sleeping::of(&json["status"]).filter(|_| is_selected).map(|it| (name, it)));
-        }
+/// Asks the nodes which clients keep these pods awake. Leaves out the pods for which no answer comes.
+pub async fn clients(connection: &Connection, pods: &[Pod]) -> Vec<String> {
+    let rests = |pod: &Pod| Depth::Freeze.is_reached_by(pod) || Depth::Stop.is_reached_by(pod);
+    let is_awake = |pod: &&Pod| pod.condition_true("Ready") && !pod.is_terminating() && !rests(pod);
+    let mut questions = Vec::new();
+    for pod in pods.iter().filter(is_awake).filter(|pod| PodSleep::of(pod).is_some()).take(PODS) {
+        let request = PodUseRequest { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned() };
+        questions.push(async move {
+            let answer = tokio::time::timeout(NODE_TIMEOUT, connection.client.pod_use(request)).await;
+            Some((pod.name(), answer.ok()?.ok()?))
+        });
     }
-    found
+    let answers: Vec<_> = futures_util::future::join_all(questions).await.into_iter().flatten().collect();
+    why_sleep::of_use(&answers)
 }

@@ -30,7 +30,7 @@ pub struct ContainerArgs {
     /// Print only the container's output, and no messages of minictl.
     #[arg(short, long)]
     pub quiet: bool,
-    /// How long to wait until the container has started [default: not at all].
+    /// How long to wait until the container has started [default: only for a workload that wakes].
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub pod_running_timeout: Option<Duration>,
 }

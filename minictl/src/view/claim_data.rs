@@ -1,8 +1,8 @@
 //! Texts about the data of claims: its place, its size, its copies, and the ways out when its node is lost.
 
-use minipod_proto::Resource;
 use minipod_proto::claim_data::{Role, Spare, Standby};
-use minipod_proto::v1::{PersistentVolumeClaim, Time, measured_claims::Claim as Measured};
+use minipod_proto::v1::{PersistentVolumeClaim, Pod, Time, measured_claims::Claim as Measured};
+use minipod_proto::{Resource, claims, templates};
 
 use super::table::Table;
 use super::{age, columns, text, why_placement};
@@ -219,6 +219,19 @@ fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<S
         ));
     }
     lines
+}
+
+/// The names of the pods that use a claim. The stand-ins of a stopped workload have the workload's name.
+#[must_use]
+pub fn users(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
+    let users = pods.iter().filter(|pod| claims::all_of_pod(pod).contains(claim.name()));
+    let name = |pod: &Pod| match templates::workload_of(pod) {
+        Some((kind, name)) => format!("{}/{name} (sleeping)", kind.name().to_ascii_lowercase()),
+        None => pod.name().to_owned(),
+    };
+    let mut names: Vec<String> = users.map(name).collect();
+    names.dedup();
+    names
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
+use minipod_proto::sleep::CannotWake;
 use serde_json::Value as Json;
 
 /// The state of an update.
@@ -36,6 +37,8 @@ pub fn of(kind: Kind, workload: &Json) -> Progress {
         Progress::Going("the controller has not seen the last change yet".to_owned())
     } else if let Some(late) = late {
         Progress::Stuck(format!("is stuck: {}", text(&late["message"])))
+    } else if let Some(obstacle) = CannotWake::while_down(status) {
+        Progress::Going(format!("cannot wake: {}", obstacle.message))
     } else if updated < wanted - held_back && spec["updateStrategy"]["type"] == "OnDelete" {
         Progress::Stuck("updates a pod only when you delete it (updateStrategy: OnDelete)".to_owned())
     } else if updated < wanted - held_back {

@@ -1,14 +1,35 @@
 //! `minictl why` for a workload that can sleep, for its Services and for its pods.
 
 use minipod_columns::sleep::in_brief;
-use minipod_proto::sleep::{Depth, FAILED, POD_CONDITION, Sleeping, State};
-use minipod_proto::v1::{Pod, Time};
+use minipod_proto::sleep::{CannotWake, DeniedWake, Depth, FAILED, Hold, Obstacle, POD_CONDITION, Sleeping, State};
+use minipod_proto::sleep_ignore::{CLIENTS, PATHS, PORTS};
+use minipod_proto::v1::{Pod, PodClient, PodUse, Time};
+use serde_json::Value as Json;
 
 use super::age;
 
-/// The state of a workload, as the end of a sentence about it.
+/// The facts in the status of a workload. The first is its state, as the end of a sentence about it.
 #[must_use]
-pub fn state(sleeping: &Sleeping, now: Time) -> String {
+pub fn of_workload(status: &Json, now: Time) -> Vec<String> {
+    let Some(sleeping) = Sleeping::of(status) else { return Vec::new() };
+    let mut facts = match CannotWake::of(status) {
+        None => vec![state(&sleeping, now)],
+        Some(it) if !sleeping.state.is_down() => {
+            vec![format!("it stays awake, because it could not wake again: {}", it.message)]
+        }
+        Some(it) if it.cause == Obstacle::NoReadyPod => vec![format!("cannot wake: {}", sleeping.message)],
+        Some(it) => {
+            let attempt = format!("since {}: {}", sleeping.since, sleeping.message);
+            vec![format!("cannot wake: {}", it.message), attempt]
+        }
+    };
+    facts.extend(Hold::of(status).map(|hold| format!("{} until {}", hold.message(), hold.until())));
+    let denial = |it: DeniedWake| format!("a wake was denied {} ago: {}", age::since(Some(it.since), now), it.message);
+    facts.extend(DeniedWake::of(status).map(denial));
+    facts
+}
+
+fn state(sleeping: &Sleeping, now: Time) -> String {
     let Sleeping { state, message, .. } = sleeping;
     let brief = in_brief(sleeping, now).unwrap_or_default();
     match state {
@@ -19,6 +40,50 @@ pub fn state(sleeping: &Sleeping, now: Time) -> String {
         State::Woken => brief,
         State::Refused | State::RollingOut | State::Awake | State::WakeFailed => message.clone(),
     }
+}
+
+/// Says which clients keep some pods awake. `answers` has each pod's name with the answer of its node.
+#[must_use]
+pub fn of_use(answers: &[(&str, PodUse)]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (pod, answer) in answers {
+        let visits = answer.visits.iter().map(|visit| format!("{visit}, which still runs"));
+        let mut users: Vec<String> = visits.chain(answer.clients.iter().map(client)).collect();
+        users.extend((answer.more_clients > 0).then(|| format!("and {} more", answer.more_clients)));
+        if !answer.node_problem.is_empty() {
+            lines.push(format!("the clients of pod {pod} are unknown: {}", answer.node_problem));
+        } else if !users.is_empty() {
+            lines.push(format!("pod {pod} is kept awake by:"));
+            lines.extend(users.iter().map(|user| format!("  {user}")));
+        } else if let Some(unused_ms) = answer.unused_ms.filter(|_| answer.is_watched) {
+            lines.push(format!("pod {pod} has had no use for {}", span(unused_ms)));
+        }
+    }
+    let clients = || answers.iter().flat_map(|(_, answer)| &answer.clients);
+    if clients().any(|client| client.is_gateway) {
+        lines.push(format!("minictl logs ingress/NAME has the gateway's visitors; {PATHS} leaves a path out"));
+    }
+    if clients().any(|client| !client.is_gateway) {
+        lines.push(format!("the annotations {PORTS} and {CLIENTS} leave a port or a client out"));
+    }
+    lines
+}
+
+/// Such as `the pod web at port 5432, 2 open connections, last packet 3s ago`.
+fn client(client: &PodClient) -> String {
+    let mut text = client.name.clone();
+    text.extend((client.port != 0).then(|| format!(" at port {}", client.port)));
+    text.extend(match client.open_connections {
+        0 => None,
+        1 => Some(", 1 open connection".to_owned()),
+        count => Some(format!(", {count} open connections")),
+    });
+    text.extend(client.last_seen_ms.map(|ago_ms| format!(", last packet {} ago", span(ago_ms))));
+    text
+}
+
+fn span(ms: u64) -> String {
+    age::human((ms / 1_000).try_into().unwrap_or(i64::MAX))
 }
 
 /// The line for a pod that rests, or has rested.
@@ -41,4 +106,51 @@ pub fn of_pod(pod: &Pod, now: Time) -> Option<String> {
 pub fn failure(pod: &Pod) -> Option<String> {
     let condition = pod.condition(POD_CONDITION).filter(|it| it.reason == FAILED)?;
     Some(format!("the node {} cannot let pods sleep: {}", pod.node_name()?, condition.message))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_condition_has_its_line() {
+        let condition = |kind: &str, reason: &str, message: &str| {
+            let since = "1970-01-01T00:00:10Z";
+            json!({"type": kind, "reason": reason, "message": message, "lastTransitionTime": since})
+        };
+        for (state, kind, reason, expected) in [
+            ("Stopped", "CannotWake", "NoNode", "cannot wake: X|since 1970-01-01T00:00:10Z: state"),
+            ("WakeFailed", "CannotWake", "NoReadyPod", "cannot wake: state"),
+            ("Awake", "CannotWake", "NoNode", "it stays awake, because it could not wake again: X"),
+            ("Awake", "KeptAwake", "For60Seconds", "state|kept awake by X until 1970-01-01T00:01:11Z"),
+            ("Stopped", "WakeDenied", "Policy", "wakes it|a wake was denied 50s ago: X"),
+        ] {
+            let status = json!({"conditions": [condition("Sleeping", state, "state"), condition(kind, reason, "X")]});
+            let text = of_workload(&status, Time::from_unix(60, 0)).join("|");
+            assert!(text.ends_with(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_clients_of_each_pod_are_named() {
+        let name = "the pod web".to_owned();
+        let pool =
+            PodClient { name, port: 5432, open_connections: 2, last_seen_ms: Some(3_500), ..PodClient::default() };
+        let answers = [
+            ("a", PodUse { clients: vec![pool], more_clients: 4, visits: vec!["exec".into()], ..PodUse::default() }),
+            ("b", PodUse { is_watched: true, unused_ms: Some(7_000), ..PodUse::default() }),
+            ("c", PodUse { node_problem: "its node is silent".into(), ..PodUse::default() }),
+        ];
+        let expected = "\
+pod a is kept awake by:
+  exec, which still runs
+  the pod web at port 5432, 2 open connections, last packet 3s ago
+  and 4 more
+pod b has had no use for 7s
+the clients of pod c are unknown: its node is silent
+the annotations minipod.dev/sleep-ignore-ports and minipod.dev/sleep-ignore-clients leave a port or a client out";
+        assert_eq!(of_use(&answers).join("\n"), expected);
+    }
 }

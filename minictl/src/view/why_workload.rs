@@ -48,8 +48,7 @@ pub fn lines(kind: Kind, object: &Json, pods: &[Pod], events: &[Event]) -> Vec<S
     let name = format!("{}/{}", text(&object["metadata"]["namespace"]), text(&object["metadata"]["name"]));
     let mut lines = vec![format!("{} {name}: {state}", kind.name().to_ascii_lowercase())];
     // The pods of a wake are no update.
-    let wakes =
-        Sleeping::of(status).is_some_and(|it| matches!(it.state, State::Waking | State::WakeFailed | State::Woken));
+    let wakes = Sleeping::of(status).is_some_and(|it| it.state.is_down() || it.state == State::Woken);
     if matches!(kind, Kind::Deployment | Kind::StatefulSet | Kind::DaemonSet) && !wakes {
         lines.extend(match progress::of(kind, object) {
             Progress::Done => None,

@@ -111,3 +111,14 @@ helpers_of_web() {
 keeps_helpers() {
     "$@" && helpers_of_web | diff helpers -
 }
+
+# sleeper KIND NAME [FIELDS [POD_FIELDS]]: applies a workload with a Service, and lets it stop after a second.
+sleeper() {
+    object v1 Service "$2" "spec: {selector: {app: $2}, ports: [{port: 80, targetPort: http}]}" && workload "$@" &&
+        minictl annotate "$1" "$2" minipod.dev/sleep-after=1s minipod.dev/sleep-depth=Stop
+}
+
+# stopped KIND NAME: waits until the workload sleeps, and its pods are gone.
+stopped() {
+    minictl wait "$1/$2" --for=condition=Sleeping --timeout=100s && eventually count 0 pods -l "app=$2"
+}

@@ -212,6 +212,11 @@ async fn no_write_of_a_pod_changes_the_helper_of_a_sidecar() {
 }
 
 #[tokio::test]
+async fn commands_wake_the_stopped_apps_that_they_need() {
+    Shell::start().await.play(include_str!("sleep.txt"));
+}
+
+#[tokio::test]
 #[ignore = "needs the programs that `cargo xtask judge` installs"]
 async fn helm_releases_a_sidecar() {
     Shell::start().await.play(include_str!("sidecar-chart.txt"));

@@ -10,4 +10,4 @@ spec:
     imagePullPolicy: Never
     command: [sh, -c, 'trap exit TERM; echo $0; sleep infinity & wait', release-1]
     volumeMounts: [{name: scratch, mountPath: /scratch}]
-  rollout: {steps: [100%]}
+  rollout: {steps: [100%], pauseSeconds: 1}

@@ -17,6 +17,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod twice;
+mod workloads;
 
 use std::collections::HashMap;
 
@@ -59,6 +60,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     kernel::judge(facts, &pods, &mut out.findings);
     twice::judge(facts, &pods, &mut out.findings);
     placement::judge(facts, &mut out);
+    workloads::judge(facts, &mut out);
     for (node, answer) in &facts.kernels {
         if let Err(why) = answer {
             let (source, text) = (Source::Node(node.clone()), format!("node {node}: {}", why.reason));

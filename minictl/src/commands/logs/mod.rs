@@ -17,6 +17,7 @@ use crate::connection::Connection;
 use crate::console::{print_bytes, print_stderr};
 use crate::error::CliError;
 use crate::view::text::{self, LogFilter};
+use crate::{sleepers, targets};
 use lines::Lines;
 
 /// Maximum number of log chunks in the queue between the connections and standard output. With this many, neither side
@@ -29,6 +30,14 @@ pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliE
     if let Some(served) = options.pod.as_deref().and_then(crate::sites::Served::parse) {
         return ingress::run(connection, options, served).await;
     }
+    let printed = of_containers(connection, options).await;
+    match (printed, options.pod.as_deref().map(targets::pod_name)) {
+        (Err(error), Some(Ok(pod))) => Err(sleepers::explain_missing(connection, pod, error).await),
+        (printed, _) => printed,
+    }
+}
+
+async fn of_containers(connection: &Connection, options: &LogsArgs) -> Result<(), CliError> {
     let requests = requests::all(connection, options).await?;
     let prefix = |request: &LogsRequest| {
         let name = format!("[pod/{}/{}] ", request.pod, request.container);

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use minipod_client::Query;
+use minipod_proto::selector::LabelSelector;
 use minipod_proto::v1::{LogsRequest, Pod, Time};
-use minipod_proto::{Phase, Resource};
+use minipod_proto::{Phase, Resource, templates};
 use tokio::time::{Instant, sleep};
 
 use crate::args::{duration, seconds};
@@ -15,7 +16,7 @@ use crate::containers::{self, ContainerChoice};
 use crate::error::CliError;
 use crate::pod_choice::{self, Purpose, Selection};
 use crate::view::text;
-use crate::{targets, waiting};
+use crate::{sleepers, targets, waiting};
 
 /// With a selector and without `--tail`, `logs` prints this many lines from the end of each log, as kubectl does.
 const SELECTED_TAIL: i64 = 10;
@@ -119,8 +120,21 @@ pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<Logs
     }
     if requests.is_empty() {
         print_stderr!("no pods match {:?} in namespace {:?}", options.selector, connection.namespace);
+        name_stopped_workloads(connection, &options.selector).await;
     }
     Ok(requests)
+}
+
+/// Prints a note for each stopped workload whose pods would match the selector.
+async fn name_stopped_workloads(connection: &Connection, selector: &str) {
+    let Ok(selector) = LabelSelector::parse(selector) else { return };
+    for sleeper in sleepers::all(connection, &connection.namespace).await {
+        if let Some(lack) = sleeper.lack_of_pods()
+            && templates::pods_of(&sleeper.object).iter().any(|pod| selector.matches(&pod.meta().labels))
+        {
+            print_stderr!("note: {}", text::line(&lack.sentence()));
+        }
+    }
 }
 
 /// The names of a pod's containers, in the order in which they start.

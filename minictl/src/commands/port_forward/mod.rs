@@ -2,17 +2,17 @@
 
 mod ports;
 mod service;
+mod target;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
 use minipod_client::{Client, ClientError, PortEvent, PortReader, PortWriter};
+use minipod_proto::Resource;
 use minipod_proto::v1::PortStart;
-use minipod_proto::{Kind, Phase, Resource};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -23,14 +23,16 @@ use crate::args::duration;
 use crate::connection::Connection;
 use crate::console::{print_progress, print_stderr};
 use crate::error::CliError;
-use crate::pod_choice::{self, Purpose};
-use crate::view::pod_status::summary;
 use crate::view::text;
-use crate::{targets, waiting};
+use crate::waking::Visit;
 use ports::{ListenAddress, Ports, listen_address};
+use target::Target;
 
 /// Bytes read from a local connection at a time.
 const READ_BYTES: usize = 32 << 10;
+
+/// Maximum number of accepted connections that wait for a pod. Further ones wait in the kernel.
+const WAITING: usize = 128;
 
 /// How long minictl waits for open connections to close after the pod is gone.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,53 +50,47 @@ pub struct ForwardArgs {
     #[arg(long = "address", value_name = "ADDRESS", default_value = "localhost", value_delimiter = ',',
         value_parser = listen_address)]
     pub addresses: Vec<ListenAddress>,
-    /// How long to wait until the pod runs [default: not at all].
+    /// How long to wait until the pod runs [default: only for a workload that wakes].
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub pod_running_timeout: Option<Duration>,
 }
 
-/// Listens on this machine and forwards every connection to the pod, until minictl ends or the pod is gone.
+/// A local connection, and the position of its pair of ports on the command line.
+type Accepted = (TcpStream, usize);
+
+/// Listens on this machine and forwards every connection to the pod, until minictl ends or the pod is gone. A workload
+/// may stop between two connections, and the next one wakes it.
 pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), CliError> {
-    let selection;
-    let (name, service) = match targets::pod_name(&options.pod) {
-        Ok(name) => (name, None),
-        Err(_) => {
-            selection =
-                pod_choice::select(connection, &options.pod, Purpose::Connect, options.pod_running_timeout).await?;
-            let service = selection.object.as_document().filter(|object| object.kind_of() == Some(Kind::Service));
-            (selection.first.name(), service)
-        }
-    };
     // If the pod does not exist or does not run, the command fails before it listens.
-    let pod = waiting::for_start(connection, (&connection.namespace, name), "", options.pod_running_timeout).await?;
-    if pod.phase() != Phase::Running {
-        let message = format!("pod {name:?} is not running: {}", summary(&pod).status);
-        return Err(CliError::usage(message, "wait for it: --pod-running-timeout=1m"));
-    }
-    // Nothing is sent on this channel. Each connection holds a copy of `open`, so `closed.recv()` returns when the last
-    // connection has ended.
-    let (open, mut closed) = mpsc::channel::<()>(1);
+    let target = find_target(connection, options).await?;
+    let (sender, accepted) = mpsc::channel(WAITING);
     let mut listeners = JoinSet::new();
-    for ports in &options.ports {
-        let of_service = service.map(|service| service::port(service, &ports.remote)).transpose()?;
-        let remote = of_service.as_ref().map_or(&ports.remote, |port| &port.target).number(&pod)?;
-        let local = ports.local.or(of_service.map(|port| port.number)).unwrap_or(remote);
+    for (index, &(local, remote)) in target.ports.iter().enumerate() {
         for listener in listen(&options.addresses, local).await? {
             if let Ok(bound) = listener.local_addr() {
                 print_progress!("Forwarding from {bound} -> {remote}");
             }
-            let start =
-                PortStart { namespace: connection.namespace.clone(), pod: name.to_owned(), port: remote.into() };
-            listeners.spawn(serve(connection.client.clone(), listener, start, open.clone()));
+            listeners.spawn(accept(listener, index, sender.clone()));
         }
     }
-    let reason = waiting::for_end(connection, &pod).await?;
+    // Nothing is sent on this channel. Each connection holds a copy of `open`, so `closed.recv()` returns when the last
+    // connection has ended.
+    let (open, mut closed) = mpsc::channel::<()>(1);
+    let lost = tokio::select! {
+        // The end of `serve` only closes the connections that have no pod yet.
+        lost = target.until_lost(connection) => lost,
+        never = serve(connection, options, &target, accepted, open) => match never {},
+    };
     // Stops accepting new connections. The open ones get some time, because the last data of the pod may still be in
     // transit.
     listeners.shutdown().await;
-    drop(open);
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, closed.recv()).await;
-    Err(CliError::Lost { what: format!("connection to pod {}", text::line(name)), why: reason })
+    Err(lost)
+}
+
+async fn find_target(connection: &Connection, options: &ForwardArgs) -> Result<Target, CliError> {
+    let visit = Visit { command: "port-forward", timeout: options.pod_running_timeout, is_quiet: false };
+    Box::pin(Target::find(connection, &options.pod, &options.ports, visit)).await
 }
 
 /// Listens on all addresses with the same port. For port 0 the first address gets a free port, and the others use that
@@ -134,19 +130,47 @@ fn cannot_listen(address: SocketAddr, error: &io::Error) -> CliError {
     )
 }
 
-/// Accepts connections and forwards each in a task of its own.
-async fn serve(client: Client, listener: TcpListener, start: PortStart, open: mpsc::Sender<()>) {
-    let start = Arc::new(start);
+/// Forwards each connection in a task of its own. Connections that come together share one search for the pod.
+async fn serve(
+    connection: &Connection,
+    options: &ForwardArgs,
+    first: &Target,
+    mut accepted: mpsc::Receiver<Accepted>,
+    open: mpsc::Sender<()>,
+) -> std::convert::Infallible {
+    let mut waiting = Vec::new();
+    while accepted.recv_many(&mut waiting, WAITING).await > 0 {
+        let present = if first.sleeper.is_some() { Some(find_target(connection, options).await) } else { None };
+        let Target { pod, ports, .. } = match &present {
+            None => first,
+            Some(Ok(target)) => target,
+            Some(Err(error)) => {
+                print_stderr!("error: {}", text::line(&error.sentence()));
+                waiting.clear();
+                continue;
+            }
+        };
+        for (stream, index) in waiting.drain(..) {
+            let (client, open, port) = (connection.client.clone(), open.clone(), ports[index].1.into());
+            let start = PortStart { namespace: connection.namespace.clone(), pod: pod.name().to_owned(), port };
+            tokio::spawn(async move {
+                let _open = open;
+                if let Err(error) = forward(&client, stream, &start).await {
+                    print_stderr!("error: a connection to port {port}: {}", text::line(&error.to_string()));
+                }
+            });
+        }
+    }
+    std::future::pending().await
+}
+
+async fn accept(listener: TcpListener, index: usize, accepted: mpsc::Sender<Accepted>) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let (client, start, open) = (client.clone(), Arc::clone(&start), open.clone());
-                tokio::spawn(async move {
-                    let _open = open;
-                    if let Err(error) = forward(&client, stream, &start).await {
-                        print_stderr!("error: a connection to port {}: {}", start.port, text::line(&error.to_string()));
-                    }
-                });
+                if accepted.send((stream, index)).await.is_err() {
+                    return;
+                }
             }
             Err(error) => {
                 print_stderr!("error: accept a connection: {error}");

@@ -55,7 +55,7 @@ impl RemotePort {
             Self::Number(number) => return Ok(*number),
             Self::Name(name) => name,
         };
-        let ports = || pod.spec().all_containers().flat_map(|container| &container.ports);
+        let ports = || pod.serving_ports();
         let found = ports().find(|port| port.name == *name).and_then(|port| u16::try_from(port.container_port).ok());
         found.ok_or_else(|| {
             let names: Vec<&str> = ports().map(|port| port.name.as_str()).filter(|name| !name.is_empty()).collect();

@@ -80,7 +80,7 @@ async fn workload_target(
 /// The revision of a Sidecar to which `undo` goes back. The Sidecar may be paused: a `resume` before the `undo` would
 /// give the unwanted revision to more pods.
 fn sidecar_target(Sidecar { status, .. }: &Sidecar, wanted: Option<i64>) -> Option<Revision> {
-    let found = wanted.map_or_else(|| sidecar_undo::default_target(status), |number| status.find(number))?;
+    let found = wanted.map_or_else(|| view::sidecar::undo_target(status), |number| status.find(number))?;
     let cause = Some(found.change_cause.clone()).filter(|cause| !cause.is_empty());
     Some(Revision { number: found.number, template: json!(found.template), cause })
 }
@@ -94,7 +94,8 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
         None => workload_target(connection, kind, &object, wanted).await?,
     };
     let found = found.ok_or_else(|| {
-        let what = wanted.map_or("earlier revision".to_owned(), |number| format!("revision {number}"));
+        let earlier = if sidecar.is_some() { "earlier revision that pods have proved" } else { "earlier revision" };
+        let what = wanted.map_or(earlier.to_owned(), |number| format!("revision {number}"));
         let argument = view::sidecar::in_namespace(&name, &object.meta().namespace);
         CliError::usage(format!("{name} has no {what}"), format!("see: minictl rollout history {argument}"))
     })?;
@@ -115,6 +116,9 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
                 break;
             }
         }
+    }
+    if sidecar.as_ref().and_then(|it| it.status.find(found.number)).is_some_and(|revision| !revision.released) {
+        print_stderr!("note: no pod has proved revision {}", found.number);
     }
     if let Some(paused) = sidecar.filter(|sidecar| sidecar.spec.paused) {
         print_stderr!("note: {name} stays paused until: minictl rollout resume {}", view::sidecar::argument(&paused));

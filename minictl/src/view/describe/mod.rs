@@ -9,12 +9,12 @@ pub use sidecars::sidecar;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use minipod_proto::Resource;
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{
     Condition, Container, ContainerState, ContainerStatus, Event, Node, Object, ObjectMeta, PersistentVolumeClaim, Pod,
     PodDisruptionBudget, ResourceRequirements, Time, measured_claims, object,
 };
-use minipod_proto::{Resource, claims};
 
 use super::pod_status::summary;
 use super::table::Table;
@@ -430,8 +430,7 @@ pub fn claim(
     page.field("Size", &claim.capacity().unwrap_or_default());
     super::claim_data::facts(claim, measured, now).iter().for_each(|(title, fact)| page.field(title, fact));
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
-    let users = pods.iter().filter(|pod| claims::all_of_pod(pod).contains(claim.name()));
-    let users: Vec<&str> = users.map(Resource::name).collect();
+    let users = super::claim_data::users(claim, pods);
     page.field("Used by", &if users.is_empty() { "<none>".to_owned() } else { users.join(", ") });
     page.events(events, now);
     page.out

@@ -20,9 +20,12 @@ pub fn sidecar(sidecar: &Sidecar, events: &[Event], now: Time) -> String {
     page.field("Attach", &format!("{:?}", spec.attach));
     page.field("Hand-over", &format!("{:?}", spec.handover));
     page.within("Rollout", |page| {
-        let Rollout { steps, pause_seconds, deadline_seconds, auto_rollback } = &spec.rollout;
+        let Rollout { steps, pause_seconds, deadline_seconds, auto_rollback, max_unavailable, first } = &spec.rollout;
         page.field("Steps", &steps.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "));
-        page.field("Pause", &format!("{pause_seconds} s between steps"));
+        page.field("First pods", labels(first.as_ref()).as_deref().unwrap_or("<the oldest>"));
+        let limit = max_unavailable.as_ref().map_or("25%".to_owned(), ToString::to_string);
+        page.field("At a time", &format!("{limit} of a workload's pods, if they can become unready"));
+        page.field("Pause", &format!("at least {pause_seconds} s after each step"));
         page.field("Deadline", &format!("{deadline_seconds} s for a step"));
         page.field("Auto rollback", &auto_rollback.to_string());
         page.field("Paused", &spec.paused.to_string());
@@ -62,6 +65,9 @@ fn release(page: &mut Page, status: &Status, now: Time) {
     }
     page.field("Selected pods", &status.selected_pods.to_string());
     page.field("Progress", &counts(status));
+    if let Some(end) = status.watch_until {
+        page.field("Watched until", &end.to_string());
+    }
     if !status.problems.is_empty() {
         let mut table = Table::new(&["Pod", "Reason", "Message"]);
         for problem in &status.problems {

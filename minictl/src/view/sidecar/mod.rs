@@ -1,5 +1,6 @@
 //! The release of a Sidecar or a ClusterSidecar: its progress, its history, and the reasons why it stands still.
 
+mod reasons;
 #[cfg(test)]
 mod tests;
 pub mod why;
@@ -8,6 +9,7 @@ use minipod_proto::selector::LabelSelector;
 use minipod_proto::sidecars::{Phase, Revision, Sidecar, Status};
 use minipod_proto::v1::{self, Time};
 
+use self::reasons::Effect;
 use super::age;
 use super::progress::Progress;
 use super::table::Table;
@@ -43,38 +45,62 @@ fn is_observed(sidecar: &Sidecar) -> bool {
 #[must_use]
 pub fn progress(sidecar: &Sidecar) -> Progress {
     let Status { phase, message, ready_pods, .. } = &sidecar.status;
+    let delay = hold_up(&sidecar.status).map(|text| format!("; {text}")).unwrap_or_default();
     match phase {
         _ if !is_observed(sidecar) => Progress::Going("the controller has not seen the last change yet".to_owned()),
         Phase::Complete => Progress::Done,
-        Phase::Progressing | Phase::Paused => Progress::Going(format!("{message}; {ready_pods} ready")),
-        Phase::RollingBack => Progress::Going(message.clone()),
+        Phase::Progressing | Phase::Paused => Progress::Going(format!("{message}; {ready_pods} ready{delay}")),
+        Phase::RollingBack => Progress::Going(format!("{message}{delay}")),
         Phase::RolledBack | Phase::Failed => Progress::Stuck(format!("is not rolled out: {message}")),
     }
+}
+
+/// The first pod whose change waits, with the reason.
+#[must_use]
+pub fn hold_up(status: &Status) -> Option<String> {
+    let problem =
+        status.problems.iter().find(|it| reasons::find(&it.reason).is_some_and(|(it, _)| it == Effect::Waits))?;
+    Some(format!("pod {} waits: {}", problem.pod, problem.message))
 }
 
 /// The numbers of pods, such as `3 of 9 pods updated, 8 ready, 1 skipped`.
 #[must_use]
 pub fn counts(status: &Status) -> String {
     let mut text = format!("{} of {} pods updated, {} ready", status.updated_pods, status.pods, status.ready_pods);
-    for (count, word) in [(status.waiting_pods, "waiting"), (status.skipped_pods, "skipped")] {
+    for (count, word) in
+        [(status.waiting_pods, "waiting"), (status.skipped_pods, "skipped"), (status.left_out_pods, "left out")]
+    {
         text.extend((count > 0).then(|| format!(", {count} {word}")));
     }
     text
 }
 
-/// A note for a complete release that has reached no pod, has left pods out, or has unready helpers.
+/// A note for a complete release that has reached no pod, has left pods out, has unready helpers, or lacks proof.
 #[must_use]
 pub fn shortfall(sidecar: &Sidecar) -> Option<String> {
-    let Status { selected_pods, updated_pods, ready_pods, .. } = sidecar.status;
+    let Status { selected_pods, updated_pods, ready_pods, revision, stable_revision, .. } = sidecar.status;
     let fact = match selected_pods {
         0 => "no pod is selected".to_owned(),
         _ if updated_pods < selected_pods => {
             format!("{updated_pods} of {selected_pods} selected pods have this revision")
         }
         _ if ready_pods < updated_pods => format!("{ready_pods} of {updated_pods} helpers are ready"),
+        _ if revision != stable_revision => "no pod has proved this revision yet".to_owned(),
         _ => return None,
     };
+    let is_untried = updated_pods == 0 && sidecar.status.find(revision).is_some_and(|it| !it.released);
+    let fact = if is_untried { format!("{fact}, so the release is untried") } else { fact };
     Some(format!("{fact}; see: minictl why {}", argument(sidecar)))
+}
+
+/// The revision to which `rollout undo` goes back if the user names none: the last earlier one that pods have proved.
+#[must_use]
+pub fn undo_target(status: &Status) -> Option<&Revision> {
+    let is_proved = |revision: &&Revision| revision.released && revision.number != status.revision;
+    status
+        .find(status.stable_revision)
+        .filter(is_proved)
+        .or_else(|| status.revisions.iter().rfind(|it| is_proved(it) && it.number < status.revision))
 }
 
 /// The table of the revisions, oldest first.
@@ -95,13 +121,14 @@ pub fn history(status: &Status, now: Time) -> Table {
 
 fn outcome(status: &Status, revision: &Revision) -> &'static str {
     match revision.number {
-        number if number == status.stable_revision => "Stable",
+        number if number == status.stable_revision && revision.released => "Stable",
         _ if !revision.failure.is_empty() => "Failed",
         number if number == status.revision && status.phase == Phase::Paused => "Paused",
         // No pod has run it yet.
         number if number == status.revision && status.phase == Phase::Complete => "Untried",
         number if number == status.revision => "Progressing",
         _ if revision.released => "Released",
+        number if number == status.stable_revision => "Untried",
         _ => "Unfinished",
     }
 }

@@ -37,12 +37,20 @@ fn sidecar(change: Change) -> Sidecar {
     sidecar
 }
 
+fn problem(reason: &str) -> PodProblem {
+    PodProblem { pod: "shop/p".into(), reason: reason.into(), message: format!("because of {reason}") }
+}
+
 #[test]
 fn only_the_end_of_the_newest_release_ends_the_wait() {
     let going = |text: &str| Progress::Going(text.to_owned());
     let stuck = || Progress::Stuck("is not rolled out: the state".to_owned());
     let unseen = "the controller has not seen the last change yet";
-    let cases: [(Change, Progress); 8] = [
+    let cases: [(Change, Progress); 9] = [
+        (
+            |s| s.status.problems = vec![problem("LeftOut"), problem("DisruptionBudget")],
+            going("the state; 8 ready; pod shop/p waits: because of DisruptionBudget"),
+        ),
         (|_| {}, going("the state; 8 ready")),
         (|s| s.status.phase = Phase::Paused, going("the state; 8 ready")),
         (|s| s.status.phase = Phase::Complete, Progress::Done),
@@ -59,7 +67,10 @@ fn only_the_end_of_the_newest_release_ends_the_wait() {
 
 #[test]
 fn a_release_that_leaves_pods_out_has_a_note() {
-    assert_eq!(shortfall(&sidecar(|s| (s.status.updated_pods, s.status.ready_pods) = (9, 9))), None);
+    let mut complete = sidecar(|s| (s.status.updated_pods, s.status.ready_pods) = (9, 9));
+    assert!(shortfall(&complete).is_some_and(|note| note.starts_with("no pod has proved this revision yet")));
+    complete.status.stable_revision = 5;
+    assert_eq!(shortfall(&complete), None);
     let unready = shortfall(&sidecar(|s| (s.status.updated_pods, s.status.ready_pods) = (9, 1)));
     assert!(unready.is_some_and(|note| note.starts_with("1 of 9 helpers are ready")));
     let note = "3 of 9 selected pods have this revision; see: minictl why sidecar/logs -n shop";
@@ -70,22 +81,47 @@ fn a_release_that_leaves_pods_out_has_a_note() {
 fn a_complete_release_that_is_not_stable_is_untried() {
     let status = sidecar(|s| s.status.phase = Phase::Complete).status;
     assert_eq!(outcome(&status, &status.revisions[4]), "Untried");
+    let first = sidecar(|s| {
+        s.status = Status {
+            phase: Phase::Complete,
+            revision: 5,
+            stable_revision: 5,
+            revisions: s.status.revisions.split_off(4),
+            ..Status::default()
+        }
+    });
+    assert_eq!(outcome(&first.status, &first.status.revisions[0]), "Untried");
+    assert!(shortfall(&first).is_some_and(|note| note.starts_with("no pod is selected, so the release is untried")));
+}
+
+#[test]
+fn undo_goes_to_a_revision_that_has_worked() {
+    let revisions = (1..=5).map(|number| Revision { number, released: number % 2 == 0, ..Revision::default() });
+    for (revision, stable_revision, expected) in
+        [(5, 4, Some(4)), (4, 4, Some(2)), (2, 2, None), (2, 1, None), (2, 0, None)]
+    {
+        let status = Status { revision, stable_revision, revisions: revisions.clone().collect(), ..Status::default() };
+        assert_eq!(undo_target(&status).map(|found| found.number), expected, "{revision} {stable_revision}");
+    }
 }
 
 #[test]
 fn why_names_the_cause_and_the_next_step() {
-    let cases: [(Change, &str); 7] = [
+    let cases: [(Change, &str); 10] = [
         (|s| s.status.selected_pods = 0, "no pod with the labels app=web runs in the namespace shop"),
         (
             |s| (s.status.selected_pods, s.spec.selector, s.metadata.namespace) = (0, None, String::new()),
             "no pod runs outside of kube-system",
         ),
-        (|s| s.status.selected_pods = 11, "2 of 11 selected pods are older than the Sidecar"),
+        (|s| s.status.problems = vec![problem("LeftOut")], "next: replace these pods, or set attach: Running"),
+        (|s| s.status.problems = vec![problem("DisruptionBudget")], "waiting (DisruptionBudget):"),
+        (|s| s.status.watch_until = Some(Time::from_unix(70, 0)), "watched at least until 1970-01-01T00:01:10Z"),
+        (|s| s.status.problems = vec![problem("LeftOut")], "left out (LeftOut):\n    pod shop/p"),
         (|s| s.status.phase = Phase::Paused, "next: minictl rollout resume sidecar/logs -n shop"),
         (|s| s.metadata.generation = 6, "has not seen the last change"),
         (|s| s.status.phase = Phase::Failed, "write revision 4 into the spec: minictl rollout undo"),
         (
-            |s| (s.status.phase, s.status.stable_revision) = (Phase::RolledBack, 0),
+            |s| (s.status.phase, s.status.revision, s.status.stable_revision) = (Phase::RolledBack, 1, 0),
             "minictl delete sidecar/logs -n shop",
         ),
     ];
@@ -134,7 +170,9 @@ Attach:            NewPods
 Hand-over:         Restart
 Rollout:
   Steps:           1, 100%
-  Pause:           10 s between steps
+  First pods:      <the oldest>
+  At a time:       25% of a workload's pods, if they can become unready
+  Pause:           at least 10 s after each step
   Deadline:        120 s for a step
   Auto rollback:   true
   Paused:          false

@@ -2,27 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use minipod_proto::sidecars::{Attach, Phase, PodProblem, Sidecar, Status};
+use minipod_proto::sidecars::{Phase, PodProblem, Sidecar, Status};
 
-use super::{argument, in_namespace, is_observed, labels};
+use super::reasons::{self, Effect};
+use super::{argument, in_namespace, is_observed, labels, undo_target};
 
 /// Maximum number of pods that are shown for one reason.
 const PODS: usize = 3;
-
-const WAITING: &str = "waiting";
-const SKIPPED: &str = "skipped";
-
-/// The controller's reasons, each with its effect on a pod and with advice. All other reasons come from the nodes.
-const REASONS: [(&str, &str, &str); 8] = [
-    ("NoRoom", WAITING, "make room on the node or in the quota, or lower the helper's requests"),
-    ("Delayed", WAITING, "remove the cause; the controller tries again by itself"),
-    ("NodeNotReady", WAITING, "bring the node back: minictl get nodes"),
-    ("NodeTooOld", WAITING, "upgrade the node's agent: minictl version"),
-    ("MissingVolume", SKIPPED, "add the volume to these pods, or leave them out of spec.selector"),
-    ("NameConflict", SKIPPED, "give the helper's container or volume another name"),
-    ("Invalid", SKIPPED, "change the helper, or leave these pods out of spec.selector"),
-    ("Refused", SKIPPED, "change the helper, or the rule that refuses it"),
-];
 
 /// The lines of the explanation.
 #[must_use]
@@ -35,6 +21,7 @@ pub fn lines(sidecar: &Sidecar) -> Vec<String> {
         format!("{name}: {:?}, {} of {} helpers are ready", status.phase, status.ready_pods, status.pods),
         format!("  {}", status.message),
     ];
+    lines.extend(status.watch_until.map(|end| format!("  this step is watched at least until {end}")));
     lines.extend(unreached(sidecar).map(|text| format!("  {text}")));
     lines.extend(log_hint(status));
     lines.extend(problems(status));
@@ -49,25 +36,16 @@ fn log_hint(status: &Status) -> Option<String> {
     Some(format!("  its output, if it has run: minictl logs POD -c {} --previous", stable.template.container.name))
 }
 
-/// Explains why pods have no helper although nothing has failed.
+/// Says where the pods of a Sidecar would have to be, if it selects none.
 fn unreached(sidecar: &Sidecar) -> Option<String> {
     let Sidecar { metadata, spec, status, .. } = sidecar;
-    if status.selected_pods == 0 {
-        let place = match (metadata.namespace.as_str(), labels(spec.namespace_selector.as_ref())) {
-            ("", None) => "outside of kube-system".to_owned(),
-            ("", Some(labels)) => format!("in a namespace with the labels {labels}"),
-            (namespace, _) => format!("in the namespace {namespace}"),
-        };
-        let with = labels(spec.selector.as_ref()).map(|labels| format!(" with the labels {labels}"));
-        return Some(format!("no pod{} runs {place}", with.unwrap_or_default()));
-    }
-    let without = status.selected_pods.saturating_sub(status.pods + status.skipped_pods);
-    (without > 0 && spec.attach == Attach::NewPods).then(|| {
-        format!(
-            "{without} of {} selected pods are older than the Sidecar: replace them, or set attach: Running",
-            status.selected_pods
-        )
-    })
+    let place = match (metadata.namespace.as_str(), labels(spec.namespace_selector.as_ref())) {
+        ("", None) => "outside of kube-system".to_owned(),
+        ("", Some(labels)) => format!("in a namespace with the labels {labels}"),
+        (namespace, _) => format!("in the namespace {namespace}"),
+    };
+    let with = labels(spec.selector.as_ref()).map(|labels| format!(" with the labels {labels}"));
+    (status.selected_pods == 0).then(|| format!("no pod{} runs {place}", with.unwrap_or_default()))
 }
 
 /// The pods of the status, grouped by their reasons.
@@ -78,10 +56,11 @@ fn problems(status: &Status) -> Vec<String> {
     }
     let (mut lines, mut unlisted) = (Vec::new(), status.waiting_pods + status.skipped_pods);
     for (reason, pods) in groups {
-        let (effect, advice) = match REASONS.iter().find(|(known, ..)| *known == reason) {
-            Some(&(_, effect, advice)) => {
+        let (effect, advice) = match reasons::find(reason) {
+            Some((Effect::LeftOut, advice)) => ("left out", advice.to_owned()),
+            Some((effect, advice)) => {
                 unlisted = unlisted.saturating_sub(pods.len());
-                (effect, advice.to_owned())
+                (if effect == Effect::Waits { "waiting" } else { "skipped" }, advice.to_owned())
             }
             None => {
                 let (namespace, name) = pods[0].pod.split_once('/').unwrap_or_default();
@@ -109,9 +88,9 @@ fn next_steps(sidecar: &Sidecar) -> Vec<String> {
         Phase::RolledBack | Phase::Failed => vec![
             "next: correct the spec and apply it".to_owned(),
             format!("  or try the same spec again: minictl rollout restart {name}"),
-            match sidecar.status.stable_revision {
-                0 => format!("  or remove the helper: minictl delete {name}"),
-                stable => format!("  or write revision {stable} into the spec: minictl rollout undo {name}"),
+            match undo_target(&sidecar.status).map(|revision| revision.number) {
+                None => format!("  or remove the helper: minictl delete {name}"),
+                Some(stable) => format!("  or write revision {stable} into the spec: minictl rollout undo {name}"),
             },
         ],
     }

@@ -1,0 +1,52 @@
+//! The metrics of sleep and of the releases of Sidecars. They follow from the stored objects, so every API server has
+//! them.
+
+use minipod_component_base::metrics::Registry;
+use minipod_controllers::View;
+use minipod_proto::{
+    sidecars::{self, Phase, Sidecar},
+    sleep::{AFTER, CannotWake, Sleeping},
+    templates::SLEEPING_KINDS,
+    v1::Object,
+};
+
+/// The name, the help text and the value of a gauge.
+type Gauge = (&'static str, &'static str, usize);
+
+/// Adds the metrics to a new page.
+pub(super) fn add(page: &Registry, view: &dyn View) {
+    for kind in SLEEPING_KINDS.into_iter().chain(sidecars::KINDS) {
+        for object in view.list(kind, "") {
+            let meta = object.meta();
+            let labels = [("kind", kind.name()), ("namespace", &meta.namespace), ("name", &meta.name)];
+            let gauges = if SLEEPING_KINDS.contains(&kind) { of_sleep(&object) } else { of_release(&object) };
+            for (name, help, value) in gauges {
+                page.gauge(name, &labels, help).set(value.try_into().unwrap_or(i64::MAX));
+            }
+        }
+    }
+}
+
+fn of_sleep(workload: &Object) -> Vec<Gauge> {
+    if !workload.meta().annotations.contains_key(AFTER) {
+        return Vec::new();
+    }
+    let status = &workload.to_json()["status"];
+    let sleeps = Sleeping::of(status).is_some_and(|it| it.state.is_asleep());
+    let is_down = CannotWake::while_down(status).is_some();
+    vec![
+        ("minipod_workload_sleeping", "1 while the workload is frozen or stopped.", sleeps.into()),
+        ("minipod_workload_cannot_wake", "1 if the workload has stopped, and can get no ready pod.", is_down.into()),
+    ]
+}
+
+fn of_release(object: &Object) -> Vec<Gauge> {
+    let Some(Sidecar { status, .. }) = object.as_document().and_then(Sidecar::read) else { return Vec::new() };
+    let has_failed = matches!(status.phase, Phase::RollingBack | Phase::RolledBack | Phase::Failed);
+    vec![
+        ("minipod_sidecar_release_failed", "1 if the release of the newest revision has failed.", has_failed.into()),
+        ("minipod_sidecar_waiting_pods", "Pods whose change waits, for example for a budget.", status.waiting_pods),
+        ("minipod_sidecar_skipped_pods", "Selected pods that cannot get the helper.", status.skipped_pods),
+        ("minipod_sidecar_left_out_pods", "Selected pods that are too old for attach: NewPods.", status.left_out_pods),
+    ]
+}

@@ -1,0 +1,69 @@
+//! Finds the pod to which the connections go.
+
+use minipod_proto::v1::{Object, Pod};
+use minipod_proto::{Kind, Phase, Resource};
+
+use super::ports::Ports;
+use super::service;
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::pod_choice::{self, Purpose};
+use crate::view::pod_status::summary;
+use crate::view::text;
+use crate::waking::Visit;
+use crate::{objects, targets, waiting};
+
+/// A running pod with its ports.
+pub struct Target {
+    pub pod: Pod,
+    /// The local port and the pod's port, in the order of the command line.
+    pub ports: Vec<(u16, u16)>,
+    /// The workload or Service, if sleep can delete the pod and bring another.
+    pub sleeper: Option<Object>,
+}
+
+impl Target {
+    /// Finds the pod of `NAME` or `KIND/NAME`, and wakes its workload if that is stopped.
+    pub async fn find(connection: &Connection, word: &str, ports: &[Ports], visit: Visit) -> Result<Target, CliError> {
+        let sleeper = visit.wake(connection, word).await?;
+        let selection;
+        let (name, service) = match targets::pod_name(word) {
+            Ok(name) => (name, None),
+            Err(_) => {
+                selection = pod_choice::select(connection, word, Purpose::Connect, visit.timeout).await?;
+                let service = selection.object.as_document().filter(|object| object.kind_of() == Some(Kind::Service));
+                (selection.first.name(), service)
+            }
+        };
+        let pod = waiting::for_start(connection, (&connection.namespace, name), "", visit.timeout).await?;
+        if pod.phase() != Phase::Running {
+            let message = format!("pod {name:?} is not running: {}", summary(&pod).status);
+            return Err(CliError::usage(message, "wait for it: --pod-running-timeout=1m"));
+        }
+        let numbers = ports.iter().map(|ports| {
+            let of_service = service.map(|service| service::port(service, &ports.remote)).transpose()?;
+            let remote = of_service.as_ref().map_or(&ports.remote, |port| &port.target).number(&pod)?;
+            Ok((ports.local.or(of_service.map(|port| port.number)).unwrap_or(remote), remote))
+        });
+        let ports = numbers.collect::<Result<_, CliError>>()?;
+        Ok(Target { pod, ports, sleeper })
+    }
+
+    /// Waits until no later connection can be served, and returns the reason.
+    pub async fn until_lost(&self, connection: &Connection) -> CliError {
+        let (what, why) = match self.sleeper.as_ref().and_then(|object| Some((object.kind_of()?, object))) {
+            Some((kind, object)) => {
+                let meta = object.meta();
+                let deleted = waiting::until(connection, kind, (&meta.namespace, &meta.name), |now| {
+                    now.is_none_or(|now| now.meta().uid != meta.uid).then(|| "it was deleted".to_owned())
+                });
+                (objects::name(object), deleted.await)
+            }
+            None => (format!("pod {}", text::line(self.pod.name())), waiting::for_end(connection, &self.pod).await),
+        };
+        match why {
+            Ok(why) => CliError::Lost { what: format!("connection to {what}"), why },
+            Err(error) => error,
+        }
+    }
+}

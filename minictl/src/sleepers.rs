@@ -1,0 +1,141 @@
+//! Finds the workloads that can sleep, and the pods that they lack while they are stopped. A workload that the user may
+//! not read is left out, so that no command needs a further right because of sleep.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use minipod_client::Query;
+use minipod_kube_schema::selection::selects;
+use minipod_proto::sleep::{CannotWake, Depth, Settings, Sleeping};
+use minipod_proto::v1::{Object, Pod};
+use minipod_proto::{Kind, Resource, templates};
+use serde::Deserialize;
+
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::objects;
+use crate::view::sidecar::in_namespace;
+
+/// The API server declares a wake failed within this time after its timeout.
+const VERDICT: Duration = Duration::from_secs(3);
+
+/// A Deployment or a StatefulSet that has the condition `Sleeping`.
+#[derive(Debug)]
+pub struct Sleeper {
+    pub kind: Kind,
+    pub object: Object,
+    pub sleeping: Sleeping,
+    /// The reason for which it has no ready pod, if that is not only its sleep.
+    pub cannot_wake: Option<CannotWake>,
+    pub replicas: u32,
+}
+
+impl Sleeper {
+    /// `None` for any other object.
+    pub fn of(object: Object) -> Option<Sleeper> {
+        let kind = object.kind_of().filter(|kind| templates::SLEEPING_KINDS.contains(kind))?;
+        let json = object.to_json();
+        let (sleeping, cannot_wake) = (Sleeping::of(&json["status"])?, CannotWake::while_down(&json["status"]));
+        let replicas = u32::deserialize(&json["spec"]["replicas"]).unwrap_or(1);
+        Some(Sleeper { kind, object, sleeping, cannot_wake, replicas })
+    }
+
+    /// Such as `deployment/web`.
+    pub fn name(&self) -> String {
+        objects::name(&self.object)
+    }
+
+    /// The words that name it in a command, such as `deployment/web -n shop`.
+    pub fn argument(&self) -> String {
+        in_namespace(&self.name(), &self.object.meta().namespace)
+    }
+
+    fn settings(&self) -> Option<Settings> {
+        Settings::read(&self.object.meta().annotations).ok()?
+    }
+
+    /// Whether its sleep deletes its pods.
+    pub fn can_stop(&self) -> bool {
+        self.settings().is_some_and(|settings| settings.depth == Depth::Stop)
+    }
+
+    /// Whether its pods are about to be deleted, are deleted, or are not ready again yet.
+    pub fn lacks_pods(&self) -> bool {
+        templates::stopped_state(&self.object).is_some()
+    }
+
+    /// The time in which a wake should make all pods ready. A StatefulSet starts them one after the other.
+    pub fn time_to_wake(&self) -> Duration {
+        let each = Duration::from_secs(self.settings().map_or(0, |settings| settings.wake_timeout_s.into()));
+        VERDICT + each * if self.kind == Kind::StatefulSet { self.replicas } else { 1 }
+    }
+
+    /// The error of a command that finds no pod, and wakes nothing. `None` if sleep is not the cause.
+    pub fn lack_of_pods(&self) -> Option<CliError> {
+        let (name, argument) = (self.name(), self.argument());
+        match &self.cannot_wake {
+            Some(CannotWake { message, .. }) => {
+                Some(CliError::failed(format!("{name} cannot wake: {message}"), format!("see: minictl why {argument}")))
+            }
+            None => self.sleeping.state.is_stopping().then(|| {
+                CliError::failed(
+                    format!("{name} has no pod, because it sleeps. The logs were deleted with its pods"),
+                    format!("start new pods: minictl wake {argument}"),
+                )
+            }),
+        }
+    }
+}
+
+/// The sleepers of a namespace, or of all namespaces for an empty name.
+pub async fn all(connection: &Connection, namespace: &str) -> Vec<Sleeper> {
+    let mut found = Vec::new();
+    for kind in templates::SLEEPING_KINDS {
+        let listed = connection.client.list_objects(kind, &Query::namespace(namespace)).await;
+        found.extend(listed.into_iter().flat_map(|list| list.items).filter_map(Sleeper::of));
+    }
+    found
+}
+
+/// The object itself, the Deployment of a ReplicaSet, or the workloads of a Service.
+pub async fn behind(connection: &Connection, object: &Object) -> Vec<Sleeper> {
+    let meta = object.meta();
+    match (object.kind_of(), meta.controller()) {
+        (Some(Kind::Service), _) => {
+            let Ok(selector) = BTreeMap::deserialize(&object.to_json()["spec"]["selector"]) else { return Vec::new() };
+            let mut found = all(connection, &meta.namespace).await;
+            found.retain(|Sleeper { kind, object, .. }| {
+                selects(&selector, *kind, &object.meta().name, &object.to_json()["spec"]["template"])
+            });
+            found
+        }
+        // The ReplicaSet of an earlier template gets no pod from a wake.
+        (Some(Kind::ReplicaSet), Some(owner)) if object.to_json()["spec"]["replicas"] != 0 => {
+            let found = connection.client.get_object(Kind::Deployment, &meta.namespace, &owner.name).await.ok();
+            found.filter(|it| it.meta().uid == owner.uid).and_then(Sleeper::of).into_iter().collect()
+        }
+        _ => Sleeper::of(object.clone()).into_iter().collect(),
+    }
+}
+
+/// The StatefulSet that has a pod of this name while it is awake.
+pub async fn set_of(connection: &Connection, namespace: &str, pod: &str) -> Option<Sleeper> {
+    let (name, _) = pod.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok())?;
+    let set = Sleeper::of(connection.client.get_object(Kind::StatefulSet, namespace, name).await.ok()?)?;
+    (set.replicas > 0 && templates::pods_of(&set.object).iter().any(|it| it.name() == pod)).then_some(set)
+}
+
+/// Replaces the error for a pod that is missing because its StatefulSet is stopped.
+pub async fn explain_missing(connection: &Connection, pod: &str, error: CliError) -> CliError {
+    if !matches!(&error, CliError::Client(error) if error.is_not_found()) {
+        return error;
+    }
+    let set = set_of(connection, &connection.namespace, pod).await;
+    set.filter(|set| set.sleeping.state.is_asleep()).and_then(|set| set.lack_of_pods()).unwrap_or(error)
+}
+
+/// The pods that the stopped workloads of a namespace would have beside these real ones.
+pub async fn stand_ins(connection: &Connection, namespace: &str, pods: &[Pod]) -> Vec<Pod> {
+    let sleepers = all(connection, namespace).await;
+    templates::stand_ins(sleepers.iter().map(|it| &it.object), &Vec::from_iter(pods))
+}

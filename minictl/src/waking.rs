@@ -1,0 +1,267 @@
+//! Wakes a workload for a command, and waits for its pods. A frozen pod needs none of this: its node thaws it for each
+//! stream.
+
+use std::io::IsTerminal;
+use std::time::{Duration, SystemTime};
+
+use minipod_client::ClientError;
+use minipod_proto::sleep::{Depth, Obstacle, State};
+use minipod_proto::v1::{Object, Pod, Time};
+use minipod_proto::{Kind, Resource};
+use tokio::time::{Instant, sleep};
+
+use crate::connection::Connection;
+use crate::console::print_stderr;
+use crate::error::CliError;
+use crate::sleepers::{self, Sleeper};
+use crate::view::{text, why};
+use crate::{pod_choice, targets, waiting};
+
+/// The time from the ready pod until the command has opened its stream, which then counts as use.
+const HOLD: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The pods for which a command waits.
+#[derive(Debug, Clone, Copy)]
+pub enum Want<'a> {
+    /// All replicas.
+    All,
+    /// The pod of a StatefulSet with this name.
+    Named(&'a str),
+    /// Any pod that this workload or Service selects.
+    OneOf(&'a Object),
+}
+
+/// A command that needs a running pod.
+#[derive(Debug, Clone, Copy)]
+pub struct Visit {
+    /// Such as `exec`. The workload's condition names it.
+    pub command: &'static str,
+    /// The longest wait. `None`: as long as a connection would wait.
+    pub timeout: Option<Duration>,
+    /// Whether to leave out the note about the wait.
+    pub is_quiet: bool,
+}
+
+impl Visit {
+    /// As [`pod_choice::name`], after a wake if one is needed.
+    pub async fn pod_name(self, connection: &Connection, word: &str) -> Result<String, CliError> {
+        self.wake(connection, word).await?;
+        pod_choice::name(connection, word, self.timeout).await
+    }
+
+    /// Wakes the workload of `NAME` or `KIND/NAME` if it is stopped. If the word outlasts the next stop too, returns
+    /// the object that gives it its meaning.
+    pub async fn wake(self, connection: &Connection, word: &str) -> Result<Option<Object>, CliError> {
+        if let Ok(name) = targets::pod_name(word) {
+            return self.wake_pod(connection, &connection.namespace, name).await;
+        }
+        let object = pod_choice::selecting(connection, word).await?;
+        let found = sleepers::behind(connection, &object).await;
+        if let Some(sleeper) = found.iter().filter(|it| it.lacks_pods()).min_by_key(|it| it.cannot_wake.is_some()) {
+            let stays = |pod: &Pod| is_ready(pod) && !Depth::Stop.is_reached_by(pod);
+            let is_served_by_another = object.kind_of() == Some(Kind::Service)
+                && pod_choice::pods_of(connection, &object).await?.iter().any(stays);
+            if !is_served_by_another {
+                self.wake_and_wait(connection, sleeper, Want::OneOf(&object)).await?;
+            }
+        }
+        Ok(found.iter().any(Sleeper::can_stop).then_some(object))
+    }
+
+    /// As [`Visit::wake`] for the name of a pod. Only the pods of a StatefulSet get their names again.
+    pub async fn wake_pod(
+        self,
+        connection: &Connection,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Object>, CliError> {
+        let Some(set) = sleepers::set_of(connection, namespace, name).await.filter(Sleeper::can_stop) else {
+            return Ok(None);
+        };
+        // The set counts as woken with its first pod, while the others still start.
+        let age_s = Time::from(SystemTime::now()).seconds.abs_diff(set.sleeping.since.seconds);
+        let still_starts = set.sleeping.state == State::Woken && age_s < set.time_to_wake().as_secs();
+        if set.lacks_pods() || still_starts {
+            self.wake_and_wait(connection, &set, Want::Named(name)).await?;
+        }
+        Ok(Some(set.object))
+    }
+
+    async fn wake_and_wait(self, connection: &Connection, sleeper: &Sleeper, want: Want<'_>) -> Result<(), CliError> {
+        if sleeper.sleeping.state.is_stopping() {
+            match request(connection, sleeper, HOLD, self.command).await {
+                // The pods still run, and the command's stream keeps them.
+                Err(_) if sleeper.sleeping.state == State::FallingAsleep => return Ok(()),
+                Err(error @ (ClientError::Denied { .. } | ClientError::Unsupported { .. })) => {
+                    let message = format!("{} has no pod, because it sleeps: {error}", sleeper.name());
+                    return Err(CliError::failed(message, "a connection to its Service wakes it too"));
+                }
+                result => result?,
+            }
+        }
+        if sleeper.lacks_pods() && !self.is_quiet && std::io::stderr().is_terminal() {
+            print_stderr!("{} wakes", sleeper.name());
+        }
+        until_awake(connection, sleeper, want, self.timeout.unwrap_or_else(|| sleeper.time_to_wake())).await
+    }
+}
+
+/// Asks the API server to wake the workload, and to keep it awake for `hold`.
+pub async fn request(
+    connection: &Connection,
+    sleeper: &Sleeper,
+    hold: Duration,
+    purpose: &str,
+) -> Result<(), ClientError> {
+    let meta = sleeper.object.meta();
+    connection.client.wake(sleeper.kind, &meta.namespace, &meta.name, hold, purpose).await.map(drop)
+}
+
+/// Waits for the pods themselves, because a stopped workload counts its replicas as ready.
+pub async fn until_awake(
+    connection: &Connection,
+    sleeper: &Sleeper,
+    want: Want<'_>,
+    timeout: Duration,
+) -> Result<(), CliError> {
+    let (meta, begun) = (sleeper.object.meta(), Instant::now());
+    let selecting = if let Want::OneOf(object) = want { object } else { &sleeper.object };
+    let mut obstacle = sleeper.cannot_wake.as_ref();
+    loop {
+        let look = async {
+            let now = Sleeper::of(connection.client.get_object(sleeper.kind, &meta.namespace, &meta.name).await?);
+            let pods = pod_choice::pods_of(connection, selecting).await?;
+            let facts = Facts { sleeper: now.as_ref(), replicas: now.as_ref().unwrap_or(sleeper).replicas, pods };
+            Ok::<Next, CliError>(facts.decide(want, begun.elapsed(), timeout))
+        };
+        match look.await {
+            Ok(Next::Go) => return Ok(()),
+            Ok(Next::Fail(why)) => {
+                let hint = format!("see: minictl why {}", sleeper.argument());
+                return Err(CliError::failed(format!("{} {why}", sleeper.name()), hint));
+            }
+            Ok(Next::Wait) => {
+                if let Some(obstacle) = obstacle.take() {
+                    let (name, why) = (sleeper.name(), text::line(&obstacle.message));
+                    print_stderr!("{name} may not wake: {why}; trying for {} s", timeout.as_secs());
+                }
+            }
+            Err(CliError::Client(error)) if waiting::is_temporary(&error) && begun.elapsed() < timeout => {}
+            Err(error) => return Err(error),
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Next {
+    Go,
+    Wait,
+    /// With the end of a sentence about the workload.
+    Fail(String),
+}
+
+struct Facts<'a> {
+    /// `None` if somebody has turned its sleep off during the wait.
+    sleeper: Option<&'a Sleeper>,
+    replicas: u32,
+    pods: Vec<Pod>,
+}
+
+impl Facts<'_> {
+    fn decide(mut self, want: Want<'_>, waited: Duration, timeout: Duration) -> Next {
+        self.pods.retain(|pod| !pod.is_terminating() && !matches!(want, Want::Named(name) if name != pod.name()));
+        let wants_all = matches!(want, Want::All);
+        let wanted = if wants_all { self.replicas as usize } else { 1 };
+        let serves = |pod: &&Pod| is_ready(pod) && !(wants_all && Depth::Freeze.is_reached_by(pod));
+        let ready = self.pods.iter().filter(serves).count();
+        let state = self.sleeper.map_or(State::Awake, |it| it.sleeping.state);
+        // Until the controller has seen the wake, it may still delete a ready pod.
+        if ready >= wanted && !(state.is_down() || state.is_stopping() || state.is_asleep()) {
+            return Next::Go;
+        }
+        let is_late = waited >= timeout;
+        // The user may want to look into the pod because it does not become ready.
+        if !wants_all && (is_late || state == State::WakeFailed) && self.pods.iter().any(has_process) {
+            return Next::Go;
+        }
+        let obstacle = self.sleeper.and_then(|it| it.cannot_wake.as_ref());
+        match obstacle.filter(|it| it.cause != Obstacle::NoReadyPod) {
+            // The condition may still name an obstacle that the user has removed a moment ago.
+            _ if !is_late => Next::Wait,
+            Some(it) => Next::Fail(format!("cannot wake: {}", it.message)),
+            None => {
+                let trouble = self.pods.iter().find_map(|it| Some(format!("pod {} {}", it.name(), why::trouble(it)?)));
+                let trouble = trouble.unwrap_or_else(|| format!("{ready} of {wanted} pods are ready"));
+                Next::Fail(format!("is not awake after {} s: {trouble}", timeout.as_secs()))
+            }
+        }
+    }
+}
+
+fn is_ready(pod: &Pod) -> bool {
+    pod.condition_true("Ready") && !pod.is_terminating()
+}
+
+fn has_process(pod: &Pod) -> bool {
+    let mut all = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
+    all.any(|status| status.state.as_ref().is_some_and(|state| state.running.is_some()))
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::sleep::{CannotWake, POD_CONDITION, Sleeping};
+    use serde_json::json;
+
+    use super::*;
+
+    fn pod((ordinal, word): (usize, &str)) -> Pod {
+        let status = json!({"phase": "Running", "containerStatuses": [{"name": "c", "state": {"running": {}}}]});
+        let json = json!({"metadata": {"name": format!("db-{ordinal}")}, "status": status});
+        let (mut pod, time): (Pod, _) = (serde_json::from_value(json).expect("a pod"), Time::default());
+        pod.status_mut().set_condition("Ready", if word == "unready" { "False" } else { "True" }, "", "", time);
+        pod.meta_mut().deletion_timestamp = (word == "ending").then_some(time);
+        if word == "frozen" {
+            pod.status_mut().set_condition(POD_CONDITION, "True", "Frozen", "", time);
+        }
+        pod
+    }
+
+    #[test]
+    fn the_table_of_waits() {
+        use State::{Stopped, WakeFailed, Waking, Woken};
+        let object = Object::empty(Kind::StatefulSet);
+        let (one, all, second) = (Want::OneOf(&object), Want::All, Want::Named("db-1"));
+        for (state, cause, pods, want, waited_s, expected) in [
+            (Stopped, None, "ready ready", one, 0, "Wait"),
+            (Waking, None, "unready", one, 0, "Wait"),
+            (Woken, None, "ending", one, 0, "Wait"),
+            (Woken, None, "ready", one, 0, "Go"),
+            (Woken, None, "ready", second, 0, "Wait"),
+            (Woken, None, "unready ready", second, 0, "Go"),
+            (Woken, None, "ready unready", second, 60, "Go"),
+            (Woken, None, "ready frozen", all, 0, "Wait"),
+            (Woken, None, "ready ready", all, 0, "Go"),
+            (Woken, None, "ready", all, 60, "is not awake after 60 s: 1 of 2 pods are ready"),
+            (Waking, Some(Obstacle::Config), "", one, 59, "Wait"),
+            (Waking, Some(Obstacle::Config), "", one, 60, "cannot wake: the cause"),
+            (WakeFailed, Some(Obstacle::NoReadyPod), "unready", one, 0, "Go"),
+            (WakeFailed, Some(Obstacle::NoReadyPod), "unready", all, 59, "Wait"),
+            (WakeFailed, Some(Obstacle::NoReadyPod), "unready", all, 60, "after 60 s: pod db-0 "),
+        ] {
+            let since = Time::default();
+            let sleeper = Sleeper {
+                kind: Kind::StatefulSet,
+                object: object.clone(),
+                sleeping: Sleeping { state, since, message: String::new() },
+                cannot_wake: cause.map(|cause| CannotWake { cause, since, message: "the cause".into() }),
+                replicas: 2,
+            };
+            let made = pods.split_whitespace().enumerate().map(pod).collect();
+            let facts = Facts { sleeper: Some(&sleeper), replicas: 2, pods: made };
+            let next = facts.decide(want, Duration::from_secs(waited_s), Duration::from_secs(60));
+            assert!(format!("{next:?}").contains(expected), "{state:?} {pods:?} {waited_s}: {next:?}");
+        }
+    }
+}
