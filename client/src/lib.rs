@@ -44,6 +44,7 @@ mod store;
 mod tests;
 mod transport;
 mod watch;
+mod workloads;
 
 pub use access::{
     Copy, CopySender, Exec, ExecOutput, ExecStdin, ExecTerminal, ImageArchive, ImagePull, Logs, PortEvent, PortReader,

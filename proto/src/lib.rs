@@ -21,6 +21,7 @@
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 //! - [`sleep`] has the annotations and conditions of workloads that sleep.
+//! - [`sleep_ignore`] has the annotations for the traffic that does not keep them awake.
 #![forbid(unsafe_code)]
 
 pub mod accounts;
@@ -66,10 +67,12 @@ pub mod schema;
 pub mod selector;
 pub mod sidecars;
 pub mod sleep;
+pub mod sleep_ignore;
 pub mod templates;
 pub mod token_volume;
 pub mod unsupported;
 pub mod validate;
+mod wake;
 
 #[cfg(test)]
 mod examples_tests;

@@ -8,9 +8,11 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::wake::{CannotWake, DEFAULT_HOLD_S, DeniedWake, Hold, MAX_HOLD_S, Obstacle};
 use crate::{
     duration,
     problem::Problem,
+    sleep_ignore::Ignored,
     v1::{ObjectMeta, Pod, Time},
 };
 
@@ -131,6 +133,9 @@ pub struct PodSleep {
     /// A new pod is ready only when it accepts connections at these ports, because clients may already wait for it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,
+    /// The traffic that is no use of the pod.
+    #[serde(skip_serializing_if = "Ignored::is_empty")]
+    pub ignored: Ignored,
 }
 
 impl PodSleep {
@@ -207,6 +212,12 @@ impl State {
     pub fn is_stopping(self) -> bool {
         matches!(self, State::FallingAsleep | State::Stopped)
     }
+
+    /// Whether the workload has stopped, and has had no ready pod since then.
+    #[must_use]
+    pub fn is_down(self) -> bool {
+        matches!(self, State::Stopped | State::Waking | State::WakeFailed)
+    }
 }
 
 /// The [`CONDITION`] of a workload.
@@ -224,12 +235,8 @@ impl Sleeping {
     /// Finds the condition in the status of a workload.
     #[must_use]
     pub fn of(status: &serde_json::Value) -> Option<Sleeping> {
-        let condition = status["conditions"].as_array()?.iter().find(|it| it["type"] == CONDITION)?;
-        Some(Sleeping {
-            state: State::parse(condition["reason"].as_str()?)?,
-            since: condition["lastTransitionTime"].as_str()?.parse().ok()?,
-            message: condition["message"].as_str().unwrap_or_default().to_owned(),
-        })
+        let (reason, since, message) = crate::wake::find(status, CONDITION)?;
+        Some(Sleeping { state: State::parse(reason)?, since, message: message.to_owned() })
     }
 
     /// The conditions of a workload's status after a wake. `None` unless its pods are stopped or about to stop.
@@ -245,6 +252,14 @@ impl Sleeping {
             "lastTransitionTime": now,
         });
         Some(conditions)
+    }
+}
+
+impl CannotWake {
+    /// As [`CannotWake::of`], but `None` for a workload that still has its pods.
+    #[must_use]
+    pub fn while_down(status: &serde_json::Value) -> Option<CannotWake> {
+        CannotWake::of(status).filter(|_| Sleeping::of(status).is_some_and(|it| it.state.is_down()))
     }
 }
 

@@ -45,9 +45,9 @@ pub(crate) fn plan(set: &ReplicaSet, context: &Context, plan: &mut Plan) {
         status["terminatingReplicas"] = count(pods::pods(&owned).filter(|(_, pod)| pods::is_stopping(pod))).into();
     }
     if order.is_stopped {
-        for field in ["replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas"] {
-            status[field] = set.spec.replicas.into();
-        }
+        let (all, ready) = (set.spec.replicas, if order.cannot_wake { 0 } else { set.spec.replicas });
+        (status["replicas"], status["fullyLabeledReplicas"]) = (all.into(), all.into());
+        (status["readyReplicas"], status["availableReplicas"]) = (ready.into(), ready.into());
     }
     set.set_status(status, plan);
 

@@ -49,24 +49,16 @@ pub(crate) fn plan(owner: &StatefulSet, context: &Context, plan: &mut Plan) {
     };
     let Some(owned) = owner.claim((context.view, Kind::Pod), |pod| number(pod).is_some(), plan) else { return };
     let Some(revisions) = Revisions::of(owner, context, plan) else { return };
-    let spec = &owner.spec;
-    let current = owner.status.current_revision.as_str();
-    let start = spec.ordinals.start;
     let set = Set {
-        owner,
-        context,
-        wanted: start..start + spec.replicas,
         pods: pods::pods(&owned).filter_map(|pod| Some((number(pod.0)?, pod))).collect(),
-        revisions: &revisions,
-        current: if revisions.template(current).is_some() { current } else { revisions.newest() },
-        partition: start + spec.update_strategy.rolling_update.partition,
         order: Order::of(owner, context.view),
+        ..Set::without_pods(owner, &revisions, context)
     };
     set.write_status(&owned, plan);
     if owner.is_deleted() {
         return;
     }
-    revisions.trim(spec.revision_history_limit, &owned, set.current, plan);
+    revisions.trim(owner.spec.revision_history_limit, &owned, set.current, plan);
     // A claim must have the right owner before its pod is deleted.
     if set.own_claims(plan) {
         pods::delete_ended(&owned, context, plan);
@@ -80,7 +72,30 @@ pub(crate) fn plan(owner: &StatefulSet, context: &Context, plan: &mut Plan) {
     }
 }
 
-impl Set<'_> {
+/// The pods with the lowest numbers, as the controller would create them.
+pub(crate) fn first_pods(owner: &StatefulSet, limit: usize, context: &Context) -> Vec<Pod> {
+    let unused = &mut Plan::default();
+    let Some(revisions) = Revisions::of(owner, context, unused) else { return Vec::new() };
+    let set = Set::without_pods(owner, &revisions, context);
+    set.wanted.clone().take(limit).filter_map(|number| Pod::try_from(set.new_pod(number, unused)?).ok()).collect()
+}
+
+impl<'a> Set<'a> {
+    fn without_pods(owner: &'a StatefulSet, revisions: &'a Revisions, context: &'a Context<'a>) -> Set<'a> {
+        let (spec, current) = (&owner.spec, owner.status.current_revision.as_str());
+        let start = spec.ordinals.start;
+        Set {
+            owner,
+            context,
+            wanted: start..start + spec.replicas,
+            pods: BTreeMap::new(),
+            revisions,
+            current: if revisions.template(current).is_some() { current } else { revisions.newest() },
+            partition: start + spec.update_strategy.rolling_update.partition,
+            order: Order::default(),
+        }
+    }
+
     fn is_ordered(&self) -> bool {
         self.owner.spec.pod_management_policy == PodManagementPolicy::OrderedReady
     }
@@ -118,19 +133,19 @@ impl Set<'_> {
             is_outdated: self.owner.status.update_revision != newest || self.pods.range(self.partition..).any(is_old),
             is_complete: count(all()) == replicas && status["availableReplicas"] == replicas,
         };
-        let sleeping = sleep::next_condition(self.owner, rollout, || owned.to_vec(), self.context, plan);
-        if sleeping.as_ref().is_some_and(|it| it.state == State::Stopped) {
+        let of_sleep = sleep::next_status(self.owner, rollout, || owned.to_vec(), self.context, plan);
+        if of_sleep.state() == Some(State::Stopped) {
             let updated = (self.wanted.end - self.partition).clamp(0, replicas);
             let kept = if current == newest { replicas } else { replicas - updated };
-            for field in ["replicas", "readyReplicas", "availableReplicas"] {
-                status[field] = replicas.into();
-            }
+            let ready = if of_sleep.cannot_wake.is_some() { 0 } else { replicas };
+            status["replicas"] = replicas.into();
+            (status["readyReplicas"], status["availableReplicas"]) = (ready.into(), ready.into());
             status["updatedReplicas"] = if current == newest { replicas } else { updated }.into();
             status["currentReplicas"] = kept.into();
         }
-        if sleeping.is_some() {
+        if of_sleep.sleeping.is_some() {
             let mut conditions = Conditions::of(self.owner.status(), self.context.now, None);
-            sleep::set_condition(&mut conditions, sleeping.as_ref());
+            of_sleep.write(&mut conditions);
             status["conditions"] = conditions.into_json();
         }
         self.owner.set_status(status, plan);
@@ -150,13 +165,16 @@ impl Set<'_> {
     /// none. Returns true if no claim needs a change.
     fn own_claims(&self, plan: &mut Plan) -> bool {
         let planned = plan.writes.len();
-        for (number, (pod, _)) in &self.pods {
-            let goes_with_pod = !self.wanted.contains(number) && self.retention().when_scaled == Retention::Delete;
-            let owners = [
-                (*pod, goes_with_pod),
-                (&*self.owner.object, !goes_with_pod && self.retention().when_deleted == Retention::Delete),
-            ];
-            for (name, _) in self.claims(*number) {
+        // A set that sleeps or wakes lacks pods, but its policy may change.
+        let can_sleep = sleep::settings_of(self.owner.meta()).is_some();
+        let absent =
+            self.wanted.clone().take(if can_sleep { BURST } else { 0 }).filter(|it| !self.pods.contains_key(it));
+        let present = self.pods.iter().map(|(number, (pod, _))| (*number, Some(*pod)));
+        for (number, pod) in present.chain(absent.map(|number| (number, None))) {
+            let goes_with_pod = !self.wanted.contains(&number) && self.retention().when_scaled == Retention::Delete;
+            let of_set = (&*self.owner.object, !goes_with_pod && self.retention().when_deleted == Retention::Delete);
+            let owners: Vec<_> = pod.map(|pod| (pod, goes_with_pod)).into_iter().chain([of_set]).collect();
+            for (name, _) in self.claims(number) {
                 let Some(claim) = self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
                     continue;
                 };

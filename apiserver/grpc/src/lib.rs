@@ -22,5 +22,6 @@ pub mod timelines;
 pub mod usage;
 pub mod versions;
 pub mod withheld;
+pub mod workloads;
 
 pub use minipod_apiserver_cache::wire::REQUEST_LIMIT_BYTES;

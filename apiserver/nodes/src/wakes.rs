@@ -3,7 +3,8 @@
 
 use minipod_apiserver_write::registry::{Registry, Verdict};
 use minipod_controllers::sleep::{self, Wake};
-use minipod_proto::v1::{ServerMessage, WakeRequest, server_message::Message};
+use minipod_proto::Kind;
+use minipod_proto::v1::{Object, ServerMessage, Time, WakeRequest, server_message::Message};
 use tokio::sync::mpsc;
 use tonic::Status;
 
@@ -26,21 +27,36 @@ pub(super) async fn run(
         let request = requests.recv().await?;
         match sleep::decide_wake(&request, node, &*registry.cache) {
             Wake::Nothing => {}
-            Wake::Denied => {
+            Wake::Ignored => {
+                let refusal = Message::WakeDenied(WakeRequest { is_ignored: true, ..request });
+                to_agent.send(Box::new(ServerMessage { message: Some(refusal) })).await.ok()?;
+            }
+            Wake::Denied { keys, message } => {
                 let denial = ServerMessage { message: Some(Message::WakeDenied(request)) };
                 to_agent.send(Box::new(denial)).await.ok()?;
+                write(registry, keys, &message, sleep::with_denial).await;
             }
-            Wake::Workloads { keys, message } => {
-                for (kind, key) in keys {
-                    let written = registry.modify(kind, &key, |workload| {
-                        Ok(sleep::woken(workload, &message, registry.now()).map_or(Verdict::Keep, Verdict::put))
-                    });
-                    // Boxed, so that no session keeps memory for this rare write.
-                    if let Err(error) = Box::pin(written).await {
-                        tracing::debug!(node, key, %error, "a workload is not woken yet");
-                    }
-                }
-            }
+            Wake::Workloads { keys, message } => write(registry, keys, &message, sleep::woken).await,
+        }
+    }
+}
+
+async fn write(
+    registry: &Registry,
+    keys: Vec<(Kind, String)>,
+    message: &str,
+    change: fn(&Object, &str, Time) -> Option<Object>,
+) {
+    let changed = |workload: &Object| change(workload, message, registry.now());
+    for (kind, key) in keys {
+        // A client that is denied again and again must not cause reads of the store.
+        if registry.cache.get(kind, &key).is_none_or(|cached| changed(&cached.object).is_none()) {
+            continue;
+        }
+        let written = registry.modify(kind, &key, |workload| Ok(changed(workload).map_or(Verdict::Keep, Verdict::put)));
+        // Boxed, so that no session keeps memory for this rare write.
+        if let Err(error) = Box::pin(written).await {
+            tracing::debug!(key, %error, "the status of a stopped workload is not written yet");
         }
     }
 }

@@ -24,6 +24,7 @@ use minipod_apiserver_grpc::{
     timelines::TimelinesApi,
     usage::UsageApi,
     versions::VersionsApi,
+    workloads::WorkloadsApi,
 };
 use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer, NodeLeases};
 use minipod_apiserver_nodes::{register::Registrar, session};
@@ -39,7 +40,7 @@ use minipod_proto::{
         node_pages_server::NodePagesServer, node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer,
         relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
         stores_server::StoresServer, timelines_server::TimelinesServer, usage_server::UsageServer,
-        versions_server::VersionsServer,
+        versions_server::VersionsServer, workloads_server::WorkloadsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -133,6 +134,7 @@ pub fn services(
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&parts.chain.access))));
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
+    services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
     services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));

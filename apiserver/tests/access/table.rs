@@ -42,6 +42,7 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "Delete" => with!(DeleteRequest { kind, namespace, name }).encode_to_vec(),
         "Resize" => with!(ResizeRequest { namespace }).encode_to_vec(),
         "Evict" => with!(EvictRequest { namespace }).encode_to_vec(),
+        "Workloads/Wake" => with!(WakeWorkloadRequest { kind, namespace, name }).encode_to_vec(),
         "PodAccess/Logs" => with!(LogsRequest { namespace }).encode_to_vec(),
         "PodAccess/Exec" => {
             ExecFrame { frame: Some(exec_frame::Frame::Start(with!(ExecStart { namespace }))) }.encode_to_vec()
@@ -80,6 +81,7 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
             with!(VerifyBackupsRequest { repository: Some(with!(BackupName { namespace })) }).encode_to_vec()
         }
         "Timelines/Get" => with!(TimelineRequest { namespace }).encode_to_vec(),
+        "Timelines/GetUse" => with!(PodUseRequest { namespace }).encode_to_vec(),
         "Gateway/Explain" => with!(ExplainRouteRequest { namespace }).encode_to_vec(),
         "Gateway/AccessLog" => with!(AccessLogRequest { namespace }).encode_to_vec(),
         "Explaining/Explain" => with!(ExplainRequest { namespace }).encode_to_vec(),

@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use minipod_proto::sleep::{Depth, State};
+use minipod_proto::sleep::{CannotWake, Depth, Obstacle, State};
 use minipod_proto::{Kind, Resource};
-use minipod_tests::cluster::Cluster;
+use minipod_tests::cluster::{Cluster, pod};
 use minipod_tests::sleeper::{NGINX, Sleeper, ask, get};
 use minipod_tests::web::{client::Client, ingress, node_ip};
 use minipod_tests::{kernel, wait};
@@ -27,6 +27,8 @@ async fn a_stopped_workload_serves_each_connection_that_may_wake_it() {
             scope.spawn(|| runtime.block_on(a_crowd_at_a_slow_app(&cluster)));
             scope.spawn(|| runtime.block_on(connections_around_the_end(&cluster)));
             scope.spawn(|| runtime.block_on(a_workload_that_cannot_wake(&cluster, &shell)));
+            scope.spawn(|| runtime.block_on(a_workload_whose_pod_is_refused(&cluster, &shell)));
+            scope.spawn(|| runtime.block_on(a_workload_whose_room_is_taken(&cluster, &shell)));
         });
     });
 
@@ -98,6 +100,7 @@ async fn a_workload_that_cannot_wake(cluster: &Cluster, shell: &Shell) {
     cluster.create_all(&stuck.manifest()).await;
     stuck.until_asleep(cluster).await;
     shell.output_of("minictl label node a has-");
+    until_obstacle(cluster, &stuck, Some(Obstacle::Node), 0).await;
     let began = Instant::now();
     let refusal = get(stuck.address(cluster, 0)).await.expect_err("no pod fits");
     assert_eq!(refusal.kind(), ErrorKind::ConnectionRefused);
@@ -107,6 +110,65 @@ async fn a_workload_that_cannot_wake(cluster: &Cluster, shell: &Shell) {
         let said = shell.output_of(&format!("minictl why {object}"));
         assert!(said.contains("no pod was ready within 2 s") && said.contains("has no node"), "{said}");
     }
+}
+
+/// Its Service leads to a port that only its helper declares.
+async fn a_workload_whose_pod_is_refused(cluster: &Cluster, shell: &Shell) {
+    let sidecar = "{apiVersion: minipod.dev/v1, kind: Sidecar, metadata: {name: front}, spec: {attach: Running,
+        selector: {matchLabels: {app: shy}}, container: {name: front, image: minipod.local/busybox,
+        imagePullPolicy: Never, ports: [{name: front, containerPort: 9000}],
+        command: [sh, -c, 'trap exit TERM; echo front >/tmp/index.html; httpd -f -p 9000 -h /tmp & wait']}}}";
+    let of_pod = "serviceAccountName: shy, automountServiceAccountToken: false,".to_owned();
+    let shy = Sleeper { of_pod, after: "1h", ..Sleeper::new("shy", Depth::Stop, 30_085) };
+    shell.output_of("minictl create serviceaccount shy");
+    cluster.create_all(sidecar).await;
+    cluster.create_all(&shy.manifest().replace("targetPort: http", "targetPort: front")).await;
+    shy.until(cluster, State::Awake).await;
+    shell.output_of("minictl delete serviceaccount shy");
+    shell.output_of("minictl annotate deployment shy --overwrite minipod.dev/sleep-after=1s");
+    until_obstacle(cluster, &shy, Some(Obstacle::Admission), 1).await;
+    assert_stays(cluster, &shy, State::Awake).await;
+    shell.output_of("minictl create serviceaccount shy");
+    shy.until_asleep(cluster).await;
+    assert_eq!(get(shy.address(cluster, 0)).await.expect("an answer"), "front");
+
+    for (kind, hold_s, purpose, want) in [
+        (Kind::Job, 1, "", "want Deployment or StatefulSet"),
+        (Kind::Deployment, 86_401, "", "86401, want 1 to 86400"),
+        (Kind::Deployment, 1, "two\nlines", "want one line"),
+    ] {
+        let answer = cluster.client().wake(kind, "default", "shy", Duration::from_secs(hold_s), purpose).await;
+        let refusal = answer.expect_err(want).to_string();
+        assert!(refusal.contains(want), "{refusal}");
+    }
+}
+
+/// The node has room for only one such pod, so the workload stops only if its own pod's room counts as free.
+async fn a_workload_whose_room_is_taken(cluster: &Cluster, shell: &Shell) {
+    let requests = "resources: {requests: {memory: 600Mi}},";
+    let (of_pod, of_container) = ("nodeName: a,".to_owned(), requests.to_owned());
+    let large = Sleeper { of_pod, of_container, ..Sleeper::new("large", Depth::Stop, 30_086) };
+    cluster.create_all(&large.manifest()).await;
+    large.until_asleep(cluster).await;
+    let rival = format!(
+        "{{apiVersion: v1, kind: Pod, metadata: {{name: rival}}, spec: {{nodeName: a, containers: [{{{requests} name: c,
+          image: minipod.local/busybox, imagePullPolicy: Never, command: [sleep, infinity]}}]}}}}"
+    );
+    cluster.create(pod(&rival)).await;
+    until_obstacle(cluster, &large, Some(Obstacle::Node), 0).await;
+    shell.output_of("minictl delete pod rival --grace-period=1");
+    until_obstacle(cluster, &large, None, 1).await;
+    large.is(cluster, State::Stopped).await.expect("the check wakes nothing");
+}
+
+async fn until_obstacle(cluster: &Cluster, app: &Sleeper, cause: Option<Obstacle>, ready: i64) {
+    wait::until(&format!("{} to have the obstacle {cause:?} and {ready} ready pods", app.name), async || {
+        let stored = cluster.client().get_object(app.kind, "default", &app.name).await.map_err(|it| it.to_string())?;
+        let status = &stored.to_json()["status"];
+        let found = (CannotWake::of(status).map(|it| it.cause), status["readyReplicas"].as_i64().unwrap_or(0));
+        if found == (cause, ready) { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
 }
 
 async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
@@ -129,20 +191,22 @@ async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
     assert!(get(keeper.address(cluster, 0)).await.expect("an answer").starts_with("keeper-"));
 }
 
-/// The user may drain nodes and patch Deployments, but neither update them nor write their status.
+/// The user may drain nodes and patch the Deployment `web`, but not `keeper`.
 async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, keeper: &Sleeper) {
     let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: few}, rules: [
         {apiGroups: ['*'], resources: ['*'], verbs: [get, list, watch]},
-        {apiGroups: ['', apps], resources: [nodes, deployments], verbs: [patch]}]}";
+        {apiGroups: ['', apps], resources: [nodes, deployments], resourceNames: [b, web], verbs: [patch]}]}";
     cluster.create_all(role).await;
     shell.output_of("minictl create clusterrolebinding few --clusterrole=few --user=bob");
     let as_bob = "env -u MINIPOD_SERVER minictl --kubeconfig admin.conf --as bob";
-    let annotate = format!("{as_bob} annotate deployment keeper --overwrite --dry-run minipod.dev/sleep-after");
+    let annotate = format!("{as_bob} annotate deployment web --overwrite --dry-run minipod.dev/sleep-after");
     wait::until("the role counts", || async { shell.run(&format!("{annotate}=1h")) }).await;
     let refused = shell.run(&format!("{annotate}=soon")).expect_err("the server checks the value");
     assert!(refused.contains("want a duration"), "{refused}");
+    // Otherwise the claim would leave the cordoned node by itself.
+    shell.output_of("minictl cordon a");
     let said = shell.output_of(&format!("{as_bob} drain b 2>&1"));
     assert!(said.contains("keeper sleeps on") && said.contains("node/b drained"), "{said}");
-    keeper.is(cluster, State::Stopped).await.expect("neither the dry run nor the drain has changed it");
-    shell.output_of("minictl uncordon b");
+    keeper.is(cluster, State::Stopped).await.expect("the drain has not woken it");
+    shell.output_of("minictl uncordon b && minictl uncordon a");
 }

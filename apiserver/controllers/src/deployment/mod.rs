@@ -23,6 +23,7 @@ use crate::{
         template::{self, Template},
     },
     owner::{at_most, created_ms, document, letters, name_with},
+    sleep,
 };
 
 /// The label that tells the pods of different ReplicaSets apart.
@@ -183,6 +184,14 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Deploy
     }
 }
 
+/// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. Sleep is no part of a
+/// revision, so every ReplicaSet has the present settings.
+fn note_sleep(annotations: &mut BTreeMap<String, String>, deployment: &Deployment) {
+    annotations.retain(|name, _| !sleep::is_setting(name));
+    let present = deployment.meta().annotations.iter().filter(|(name, _)| sleep::is_setting(name));
+    annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
+}
+
 fn create(deployment: &Deployment, hash: &str, revision: i64, replicas: i64, limits: &Limits, plan: &mut Plan) {
     let spec = deployment.spec();
     let mut template = deployment.template().clone();
@@ -223,6 +232,7 @@ fn update(
         note_size(&mut meta.annotations, limits);
     }
     revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
+    note_sleep(&mut meta.annotations, deployment);
     let min_ready_s = if revision.is_some() { deployment.spec.min_ready_seconds } else { set.spec.min_ready_seconds };
     if replicas == before && meta == *set.meta() && min_ready_s == set.spec.min_ready_seconds {
         return;

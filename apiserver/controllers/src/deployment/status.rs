@@ -1,6 +1,6 @@
 //! Computes the status of a Deployment from the statuses of its ReplicaSets.
 
-use minipod_proto::Kind;
+use minipod_proto::{Kind, sleep::State};
 use serde_json::json;
 
 use super::{REVISION, scaling::Limits};
@@ -63,9 +63,16 @@ pub(super) fn write(
     let is_outdated = new.is_none() || old.any(|(_, set)| set.spec.replicas > 0 || set.status.replicas > 0);
     let rollout = Rollout { replicas: limits.replicas, is_outdated, is_complete };
     let pods = || sets.iter().flat_map(|set| set.children(context.view, Kind::Pod)).collect();
-    let sleeping = sleep::next_condition(deployment, rollout, pods, context, plan);
-    let mut is_waking = || sleeping.as_ref().is_some_and(|it| sleep::is_waking(deployment, it, context, plan));
-    if available >= limits.min_available() || (conditions.is_true("Available") && is_waking()) {
+    let of_sleep = sleep::next_status(deployment, rollout, pods, context, plan);
+    let mut is_waking = || of_sleep.sleeping.as_ref().is_some_and(|it| sleep::is_waking(deployment, it, context, plan));
+    if let Some(found) = of_sleep.cannot_wake.as_ref().filter(|_| of_sleep.state().is_some_and(State::is_down)) {
+        conditions.set(
+            "Available",
+            "False",
+            "MinimumReplicasUnavailable",
+            &format!("it cannot wake: {}", found.message),
+        );
+    } else if available >= limits.min_available() || (conditions.is_true("Available") && is_waking()) {
         conditions.set("Available", "True", "MinimumReplicasAvailable", "enough pods are available");
     } else {
         conditions.set("Available", "False", "MinimumReplicasUnavailable", "too few pods are available");
@@ -95,7 +102,7 @@ pub(super) fn write(
         Some(message) => conditions.set(TEMPLATE_CHANGED, "True", TEMPLATE_CHANGED, message),
         None => conditions.remove(TEMPLATE_CHANGED),
     }
-    sleep::set_condition(&mut conditions, sleeping.as_ref());
+    of_sleep.write(&mut conditions);
     status["conditions"] = conditions.into_json();
     if has_new_revision || !is_same(deployment.status(), &status) {
         let content = json!({"spec": deployment.spec(), "status": status});

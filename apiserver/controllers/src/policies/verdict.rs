@@ -107,6 +107,17 @@ impl NamespacePolicies {
         isolating.into_iter().map(|policy| policy.key.as_str()).collect()
     }
 
+    /// The key of a policy that lets clients reach a pod with the labels `with`, and not one with `without`.
+    pub(crate) fn admitting_only(
+        &self,
+        with: &BTreeMap<String, String>,
+        without: &BTreeMap<String, String>,
+    ) -> Option<&str> {
+        let mut admitting = self.policies.iter().filter(|(policy, _)| !policy.ingress.is_empty());
+        let (policy, _) = admitting.find(|(_, selector)| selector.matches(with) && !selector.matches(without))?;
+        Some(&policy.key)
+    }
+
     fn selecting<'a>(&'a self, pod: &End) -> impl Iterator<Item = &'a SelectingPolicy> {
         self.policies.iter().filter(|(_, selector)| selector.matches(&pod.labels)).map(|(policy, _)| policy)
     }

@@ -4,58 +4,64 @@
 //! | file | what it does |
 //! |---|---|
 //! | `state.rs` | decides the next state of a workload |
+//! | `status.rs` | writes the conditions of a workload |
+//! | `requests.rs` | changes the status for a wake, a hold or a denied connection |
 //! | `services.rs` | finds the Services of a workload, and the workloads of a Service |
 //! | `refusal.rs` | decides whether a workload may sleep |
 //! | `wake.rs` | decides whether a waiting connection wakes a workload |
+//! | `ignored.rs` | decides which connections and requests are no use |
+//! | `client_names.rs` | names the clients of a pod |
 //! | `triggers.rs` | says which objects need a new plan |
 
+mod client_names;
+pub(crate) mod ignored;
 mod refusal;
+mod requests;
 mod services;
 mod state;
+mod status;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod triggers;
 mod wake;
+#[cfg(test)]
+mod wake_tests;
 
+pub use client_names::name_client;
 use minipod_kube_schema::dormant::is_enforced;
 use minipod_proto::{
     Kind, Resource, claims,
-    sleep::{CONDITION, Depth, OF_POD, PodSleep, Settings, Sleeping, State},
+    sleep::{CannotWake, Depth, Hold, OF_POD, PodSleep, Settings, Sleeping, State, WAKE_TIMEOUT},
+    sleep_ignore::Ignored,
+    templates::{self, SLEEPING_KINDS as KINDS},
     v1::{Object, ObjectMeta, Pod},
 };
-pub(crate) use services::Stopping;
-pub(crate) use state::{Rollout, is_waking, next_condition};
-pub use wake::{Wake, decide as decide_wake, woken};
+pub(crate) use requests::with_conditions;
+pub use requests::{kept_awake, with_denial, woken};
+pub(crate) use services::{Stopping, workloads_of};
+pub(crate) use state::{Rollout, is_waking, next_status};
+pub(crate) use status::set_cannot_wake;
+pub use wake::{Wake, decide as decide_wake};
 
 use crate::{
     Change, Plan, SharedObject, View,
-    conditions::Conditions,
     kinds::deployment::{Strategy, StrategyType},
     lenient,
     owner::Owner,
     pods,
 };
 
-/// The kinds that can sleep.
-const KINDS: [Kind; 2] = [Kind::Deployment, Kind::StatefulSet];
-
 /// The annotation of a pod that sleep has deleted, and that must be gone before its successor starts.
 const SUCCESSOR_WAITS: &str = "minipod.dev/successor-waits";
 
 /// `None` if the workload does not ask for sleep.
-fn settings_of(meta: &ObjectMeta) -> Option<Settings> {
+pub(crate) fn settings_of(meta: &ObjectMeta) -> Option<Settings> {
     Settings::read(&meta.annotations).ok()?.filter(|_| is_enforced(meta))
 }
 
-/// Writes the condition `Sleeping`, or removes it.
-pub(crate) fn set_condition(conditions: &mut Conditions, sleeping: Option<&Sleeping>) {
-    match sleeping {
-        Some(Sleeping { state, since, message }) => {
-            let status = if state.is_asleep() { "True" } else { "False" };
-            conditions.set_since(CONDITION, status, state.reason(), message, *since);
-        }
-        None => conditions.remove(CONDITION),
-    }
+/// Whether an annotation of a workload is about its sleep.
+pub(crate) fn is_setting(annotation: &str) -> bool {
+    annotation.starts_with("minipod.dev/sleep-") || annotation == WAKE_TIMEOUT
 }
 
 /// Whether a workload lacks running pods only because of its sleep.
@@ -83,6 +89,8 @@ pub fn explains_lack_of_pods(service: &str, view: &dyn View) -> bool {
 pub(crate) struct Order {
     /// Whether the workload must have no pods.
     pub is_stopped: bool,
+    /// Whether the next pods could not run, so that a stopped workload must not count as ready.
+    pub cannot_wake: bool,
     /// The value of [`OF_POD`].
     annotation: Option<String>,
     /// Whether old and new pods must not run together: they share a claim, or the strategy is Recreate.
@@ -97,12 +105,16 @@ impl Order {
             return Order::default();
         }
         let ports = services::target_ports(workload, view);
-        let sleep = PodSleep { after_seconds: (state != State::RollingOut).then_some(after_s), depth, ports };
+        // With `Stop` the controller keeps a hold, and the node hurries only the start of a pod that has the time.
+        let may_rest = state != State::RollingOut && (depth == Depth::Stop || Hold::of(workload.status()).is_none());
+        let ignored = Ignored::of(workload.meta());
+        let sleep = PodSleep { after_seconds: may_rest.then_some(after_s), depth, ports, ignored };
         let is_stopped = depth == Depth::Stop && state == State::Stopped;
-        let has_claims = || services::template_pod(workload).is_some_and(|pod| !claims::of_pod(&pod).is_empty());
+        let has_claims = || templates::pod_of(&workload.object).is_some_and(|pod| !claims::of_pod(&pod).is_empty());
         let recreates = || lenient::read::<Strategy>(&workload.spec()["strategy"]).r#type == StrategyType::Recreate;
         Order {
             is_stopped,
+            cannot_wake: CannotWake::of(workload.status()).is_some(),
             annotation: Some(sleep.to_annotation()),
             is_exclusive: is_stopped && workload.kind == Kind::Deployment && (recreates() || has_claims()),
         }

@@ -1,27 +1,36 @@
 //! Decides whether a workload may sleep. It may not if some of its clients could not wake it.
 
-use minipod_proto::{Kind, sleep::Depth, v1::Object};
+use minipod_kube_schema::selection::{POD_INDEX, POD_NAME};
+use minipod_proto::{
+    Kind, Resource,
+    sleep::Depth,
+    v1::{Object, Pod},
+};
 use minipod_routing::{
     CONTROLLER,
     class::{Classes, class_of},
     gateway_api::{ApiKind, GROUP},
 };
 
-use super::services::{mentions, services_of, template_pod};
+use super::services::{has_labels, mentions, selector_of, selects, services_of};
 use crate::{
-    View,
+    View, endpoints,
     kinds::{
         route::{Ingress, Route},
         service::{Service, TrafficPolicy},
     },
     lenient,
     owner::Owner,
+    policies::NamespacePolicies,
+    users,
 };
 
-/// The message for a workload that stays awake.
-pub(super) fn refusal(workload: &Owner, depth: Depth, view: &dyn View) -> Option<String> {
-    let pod = template_pod(workload)?;
-    if pod.spec().host_network {
+/// The message for a workload that stays awake. `present` has its pods, which a webhook or an operator may have
+/// changed.
+pub(super) fn refusal(workload: &Owner, depth: Depth, present: &[&Pod], view: &dyn View) -> Option<String> {
+    let pod = users::first_pod_of(&workload.object, view)?;
+    let all = || present.iter().copied().chain([&pod]);
+    if all().any(|pod| pod.spec().host_network) {
         return Some(
             "it cannot sleep, because pods with hostNetwork have no address whose use the node can see".into(),
         );
@@ -30,18 +39,60 @@ pub(super) fn refusal(workload: &Owner, depth: Depth, view: &dyn View) -> Option
         return None;
     }
     let services = services_of(workload, view);
-    let mut ports = pod.spec().all_containers().flat_map(|container| &container.ports);
+    let mut ports = all().flat_map(|pod| pod.spec().all_containers()).flat_map(|container| &container.ports);
     let of_pod = ports.find_map(|port| match port.protocol.as_str() {
         "" | "TCP" => (port.host_port != 0).then(|| format!("its pods have the hostPort {}", port.host_port)),
         other => Some(format!("its pods have the {other} port {}", port.container_port)),
     });
     let cause = of_pod
+        .or_else(|| of_added_labels(workload, &pod, present, view))
+        .or_else(|| of_added_ports(&services, &pod, present, view))
         .or_else(|| services.is_empty().then(|| "no Service selects its pods".to_owned()))
         .or_else(|| services.iter().find_map(of_service))
         .or_else(|| {
             services.iter().find_map(|service| of_ingresses(service, view).or_else(|| of_routes(service, view)))
         })?;
     Some(format!("it cannot sleep with the depth Stop, because {cause}. Change that, or use the depth Freeze"))
+}
+
+/// A stopped workload has only the labels of its `next` pod, so nothing may depend on others.
+fn of_added_labels(workload: &Owner, next: &Pod, present: &[&Pod], view: &dyn View) -> Option<String> {
+    let labels = present.iter().flat_map(|pod| &pod.meta().labels);
+    let mut added: Vec<&str> = labels
+        .filter(|(key, value)| next.meta().labels.get(*key) != Some(value))
+        .map(|(key, _)| key.as_str())
+        .filter(|key| ![POD_NAME, POD_INDEX].contains(key))
+        .collect();
+    added.sort_unstable();
+    added.dedup();
+    if added.is_empty() {
+        return None;
+    }
+    let namespace = &workload.meta().namespace;
+    let likely = |kind| view.list(kind, namespace).into_iter().filter(|it| added.iter().any(|key| mentions(it, key)));
+    let service = likely(Kind::Service).filter_map(Owner::of).find(|service| {
+        let selector = selector_of(service);
+        !selects(&selector, workload) && present.iter().any(|pod| has_labels(pod, &selector))
+    });
+    let selecting = service.map(|it| format!("the Service {}", it.name())).or_else(|| {
+        likely(Kind::NetworkPolicy).next()?;
+        let policies = NamespacePolicies::read(view, namespace);
+        let key = present.iter().find_map(|pod| policies.admitting_only(&pod.meta().labels, &next.meta().labels))?;
+        Some(format!("the NetworkPolicy {key}"))
+    })?;
+    Some(format!("{selecting} selects its pods by a label that the template lacks"))
+}
+
+/// NetworkPolicies need the number of a port to judge a connection.
+fn of_added_ports(services: &[Owner], next: &Pod, present: &[&Pod], view: &dyn View) -> Option<String> {
+    let pod = present.first()?;
+    let service = services.iter().find(|service| {
+        let ports = Service::from_json(&service.json).spec.ports;
+        ports.iter().any(|port| endpoints::resolve(port, next).is_none() && endpoints::resolve(port, pod).is_some())
+    })?;
+    let has_policies = !view.list(Kind::NetworkPolicy, pod.namespace()).is_empty();
+    has_policies
+        .then(|| format!("the Service {} names a port that neither the template nor a Sidecar has", service.name()))
 }
 
 fn of_service(service: &Owner) -> Option<String> {

@@ -1,5 +1,5 @@
-//! Finds the Services of a workload, and the stopping workloads of a Service. A stopped workload has no pods, so its
-//! template stands for them.
+//! Finds the Services of a workload, and the stopping workloads of a Service. A stopped workload has no pods, so the
+//! pods that it would get stand for them.
 //!
 //! A namespace may have hundreds of both. So a search in the stored text of an object comes before its parsing.
 
@@ -18,14 +18,14 @@ use serde::Deserialize;
 
 use super::{KINDS, settings_of};
 use crate::{
-    Plan, View, endpoints,
+    View, endpoints,
     kinds::{
         service::{Service, ServiceType},
         template::Template,
     },
     lenient,
     owner::Owner,
-    pods,
+    users,
 };
 
 type Labels = BTreeMap<String, String>;
@@ -52,6 +52,11 @@ pub(crate) struct Stopping {
 impl Stopping {
     /// The workloads behind a Service.
     pub fn behind(service: &Owner, view: &dyn View) -> Vec<Stopping> {
+        Stopping::among(workloads_of(service, view))
+    }
+
+    /// Those of these workloads.
+    pub fn among(workloads: Vec<Owner>) -> Vec<Stopping> {
         let read = |workload: Owner| {
             let settings = settings_of(workload.meta()).filter(|settings| settings.depth == Depth::Stop)?;
             let state = Sleeping::of(workload.status())?.state;
@@ -62,7 +67,7 @@ impl Stopping {
                 state,
             })
         };
-        workloads_of(service, view).into_iter().filter_map(read).collect()
+        workloads.into_iter().filter_map(read).collect()
     }
 
     /// Whether this is a pod of the workload that must get no new connection.
@@ -73,7 +78,7 @@ impl Stopping {
 }
 
 /// The workloads that ask for sleep, and whose pods a Service selects.
-pub(super) fn workloads_of(service: &Owner, view: &dyn View) -> Vec<Owner> {
+pub(crate) fn workloads_of(service: &Owner, view: &dyn View) -> Vec<Owner> {
     let selector = selector_of(service);
     if selector.is_empty() {
         return Vec::new();
@@ -99,7 +104,7 @@ pub(super) fn services_of(workload: &Owner, view: &dyn View) -> Vec<Owner> {
 
 /// The TCP ports of a workload's pods that its Services lead to.
 pub(super) fn target_ports(workload: &Owner, view: &dyn View) -> Vec<u16> {
-    let Some(pod) = template_pod(workload) else { return Vec::new() };
+    let Some(pod) = users::first_pod_of(&workload.object, view) else { return Vec::new() };
     let services = services_of(workload, view);
     let ports = services.iter().flat_map(|service| Service::from_json(&service.json).spec.ports);
     let numbers = ports
@@ -108,9 +113,9 @@ pub(super) fn target_ports(workload: &Owner, view: &dyn View) -> Vec<u16> {
     numbers.collect::<BTreeSet<u16>>().into_iter().collect()
 }
 
-/// The template as a pod. The workload's own controller reports a template that cannot be read.
-pub(super) fn template_pod(workload: &Owner) -> Option<Pod> {
-    pods::from_template(workload, workload.template(), &mut Plan::default())
+/// Whether a pod has all labels of a Service's selector.
+pub(super) fn has_labels(pod: &Pod, selector: &Labels) -> bool {
+    !selector.is_empty() && selector.iter().all(|(key, value)| pod.meta().labels.get(key) == Some(value))
 }
 
 /// Whether the stored JSON of an object has this string. Labels and names have no character that JSON escapes.
@@ -118,11 +123,11 @@ pub(super) fn mentions(object: &Object, string: &str) -> bool {
     object.as_document().is_some_and(|document| document.content.contains(&format!("\"{string}\"")))
 }
 
-fn selector_of(service: &Owner) -> Labels {
+pub(super) fn selector_of(service: &Owner) -> Labels {
     let is_alias = Service::from_json(&service.json).spec.r#type == ServiceType::ExternalName;
     if is_alias { Labels::new() } else { lenient::read::<Selecting>(service.spec()).selector }
 }
 
-fn selects(selector: &Labels, workload: &Owner) -> bool {
+pub(super) fn selects(selector: &Labels, workload: &Owner) -> bool {
     selection::selects(selector, workload.kind, workload.name(), workload.template())
 }

@@ -1,21 +1,20 @@
 //! Decides the next state of a workload from the reports of its pods.
 
-use std::net::Ipv4Addr;
-
 use minipod_proto::{
-    Kind, Resource,
-    sleep::{AFTER, Depth, POD_CONDITION, Settings, Sleeping, State, WOKEN_BY},
+    sleep::{AFTER, CannotWake, Depth, Hold, Obstacle, POD_CONDITION, Settings, Sleeping, State, WOKEN_BY},
     v1::{Pod, Time},
 };
 
-use super::{refusal::refusal, settings_of};
-use crate::{Context, Plan, SharedObject, View, owner::Owner, owner::count, pods, policies};
+use super::{client_names::name_of, refusal::refusal, settings_of, status::SleepStatus};
+use crate::{Context, Plan, SharedObject, owner::Owner, owner::count, pods};
 
 /// The time from the removal of the endpoints to the deletion of the pods. All nodes hold new connections by then, and
 /// a pod that has still got one has reported it. The stored time is rounded down, so at least 2 s remain.
 const FALLING_ASLEEP_S: i64 = 3;
 /// The other objects of a new workload's manifest, such as its Service, come within this time. No refusal comes before.
 const MANIFEST_S: i64 = 5;
+/// The time between two plans for a refused workload. Its pods and their policies trigger none.
+const REFUSED_S: i64 = 60;
 const ROLLING_OUT: &str = "it stays awake until its rollout is done";
 /// Follows the name of the client in the message of [`State::WakeFailed`].
 const BUT: &str = ", but ";
@@ -30,19 +29,23 @@ pub(crate) struct Rollout {
     pub is_complete: bool,
 }
 
-/// The condition `Sleeping` that a workload should have. `owned` gives its pods.
-pub(crate) fn next_condition(
+/// The conditions that a workload should have. `owned` gives its pods.
+pub(crate) fn next_status(
     workload: &Owner,
     rollout: Rollout,
     owned: impl FnOnce() -> Vec<SharedObject>,
     context: &Context,
     plan: &mut Plan,
-) -> Option<Sleeping> {
-    let settings = settings_of(workload.meta())?;
+) -> SleepStatus {
+    let Some(settings) = settings_of(workload.meta()) else { return SleepStatus::default() };
     let owned = owned();
     let pods = pods::pods(&owned).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect();
     let stored = Sleeping::of(workload.status()).map(|old| Sleeping { since: context.corrected(old.since), ..old });
-    let facts = Facts { workload, settings, rollout, pods, stored: stored.as_ref(), context };
+    let was_down = stored.as_ref().is_some_and(|stored| stored.state.is_down());
+    let hold = Hold::of(workload.status()).map(|old| Hold { since: context.corrected(old.since), ..old });
+    let hold = hold.filter(|hold| was_down || !has_come(hold.until(), context, plan));
+    let cannot_wake = CannotWake::of(workload.status()).filter(|_| settings.depth == Depth::Stop);
+    let facts = Facts { workload, settings, rollout, pods, stored: stored.as_ref(), hold, cannot_wake, context };
     let (state, message) = facts.next(plan);
     let same = stored.as_ref().filter(|stored| stored.state == state);
     if same.is_none_or(|stored| stored.message != message) {
@@ -54,7 +57,13 @@ pub(crate) fn next_condition(
             _ => {}
         }
     }
-    Some(Sleeping { state, since: same.map_or(context.now, |stored| stored.since), message })
+    let has_come_up = was_down && !state.is_down();
+    SleepStatus {
+        sleeping: Some(Sleeping { state, since: same.map_or(context.now, |stored| stored.since), message }),
+        cannot_wake: facts.next_obstacle(state).filter(|_| !has_come_up),
+        // The start of the pods does not use up a hold.
+        hold: facts.hold.map(|old| if has_come_up { Hold { since: context.now, ..old } } else { old }),
+    }
 }
 
 /// Whether the pods of a stopped workload may still be starting. They have the time of a wake for that.
@@ -79,6 +88,9 @@ struct Facts<'a> {
     /// The pods that are neither deleted nor ended.
     pods: Vec<&'a Pod>,
     stored: Option<&'a Sleeping>,
+    /// `None` also if the stored one is over.
+    hold: Option<Hold>,
+    cannot_wake: Option<CannotWake>,
     context: &'a Context<'a>,
 }
 
@@ -87,7 +99,10 @@ impl Facts<'_> {
     fn next(&self, plan: &mut Plan) -> (State, String) {
         let state = self.stored.map(|stored| stored.state);
         let has_settled = !matches!(state, None | Some(State::RollingOut | State::Refused));
-        if let Some(reason) = refusal(self.workload, self.settings.depth, self.context.view) {
+        // The pods matter only for the next stop, and a wake must be quick.
+        let present = if state.is_some_and(State::is_down) { &[][..] } else { &self.pods[..] };
+        if let Some(reason) = refusal(self.workload, self.settings.depth, present, self.context.view) {
+            plan.wake_at(self.context.now.plus_seconds(REFUSED_S));
             let created = self.workload.meta().creation_timestamp.unwrap_or_default();
             let is_final =
                 self.context.is_ahead(created) || has_come(created.plus_seconds(MANIFEST_S), self.context, plan);
@@ -98,7 +113,9 @@ impl Facts<'_> {
         }
         match self.stored.filter(|_| has_settled && !self.rollout.is_outdated) {
             Some(stored) if self.settings.depth == Depth::Stop => self.next_with_stop(stored, plan),
-            Some(_) if self.is_unused() => (State::Frozen, format!("{}, so its pods are frozen", self.unused_for())),
+            Some(stored) if self.is_unused() && (self.hold.is_none() || stored.state == State::Frozen) => {
+                (State::Frozen, format!("{}, so its pods are frozen", self.unused_for()))
+            }
             Some(stored) => self.awake(stored),
             None if self.rollout.is_complete && !self.rollout.is_outdated => self.not_yet_asleep(),
             None => (State::RollingOut, ROLLING_OUT.to_owned()),
@@ -113,13 +130,12 @@ impl Facts<'_> {
         match stored.state {
             State::Stopped => kept(),
             State::Waking if !has_ready_pod && has_lasted(i64::from(timeout_s) + 1) => {
-                let failure =
-                    format!("no pod was ready within {timeout_s} s, so connections are refused after that time");
+                let failure = format!("{}, so connections are refused after that time", self.no_ready_pod());
                 (State::WakeFailed, format!("{}{BUT}{failure}", stored.message))
             }
             State::Waking | State::WakeFailed if !has_ready_pod => kept(),
             State::Waking | State::WakeFailed => self.awake(stored),
-            _ if !self.is_unused() => self.awake(stored),
+            _ if !self.is_unused() || self.hold.is_some() || self.cannot_wake.is_some() => self.awake(stored),
             State::FallingAsleep if has_lasted(FALLING_ASLEEP_S) => {
                 (State::Stopped, format!("{}, so its pods are stopped", self.unused_for()))
             }
@@ -129,6 +145,21 @@ impl Facts<'_> {
         }
     }
 
+    /// `wake_check` writes and removes all other causes than a failed wake.
+    fn next_obstacle(&self, state: State) -> Option<CannotWake> {
+        let failed =
+            || CannotWake { cause: Obstacle::NoReadyPod, since: self.context.now, message: self.no_ready_pod() };
+        match state {
+            State::Refused | State::RollingOut => None,
+            State::WakeFailed => Some(self.cannot_wake.clone().unwrap_or_else(failed)),
+            _ => self.cannot_wake.clone().filter(|it| self.rollout.replicas > 0 && it.cause != Obstacle::NoReadyPod),
+        }
+    }
+
+    fn no_ready_pod(&self) -> String {
+        format!("no pod was ready within {} s", self.settings.wake_timeout_s)
+    }
+
     fn is_unused(&self) -> bool {
         let rests = |pod: &&Pod| pods::is_ready(pod) && self.settings.depth.is_reached_by(pod);
         count(&self.pods) == self.rollout.replicas && self.pods.iter().all(rests)
@@ -136,8 +167,11 @@ impl Facts<'_> {
 
     fn awake(&self, stored: &Sleeping) -> (State, String) {
         let woken_by = match stored.state {
-            State::Frozen | State::FallingAsleep => self.last_waker(),
-            State::Waking | State::WakeFailed | State::Woken => stored.message.split(BUT).next().map(str::to_owned),
+            State::Frozen | State::FallingAsleep => {
+                self.hold.as_ref().map(|hold| format!("{WOKEN_BY}{}", hold.by)).or_else(|| self.last_waker())
+            }
+            State::Waking | State::Woken => Some(stored.message.clone()),
+            State::WakeFailed => stored.message.rsplit_once(BUT).map(|(waker, _)| waker.to_owned()),
             _ => None,
         };
         woken_by.map_or_else(|| self.not_yet_asleep(), |message| (State::Woken, message))
@@ -165,16 +199,4 @@ impl Facts<'_> {
     fn after(&self) -> &str {
         self.workload.meta().annotations.get(AFTER).map_or("", String::as_str)
     }
-}
-
-/// The gateway or the pod with this address. The readers of a workload must not learn the pods of other namespaces.
-fn name_of(address: Ipv4Addr, namespace: &str, view: &dyn View) -> Option<String> {
-    let neighbours = view.list(Kind::Pod, namespace);
-    if let Some((_, pod)) = pods::pods(&neighbours).find(|(_, pod)| policies::address_of(pod) == Some(address)) {
-        return Some(format!("the pod {}", pod.name()));
-    }
-    let nodes = view.list(Kind::Node, "");
-    let node =
-        nodes.iter().filter_map(|it| it.as_node()).find(|it| policies::address_of_gateway(it) == Some(address))?;
-    Some(format!("the gateway of {}", node.name()))
 }

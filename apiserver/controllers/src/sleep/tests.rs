@@ -13,12 +13,14 @@ use crate::{
     fake::{Cluster, TEMPLATE},
 };
 
-const SERVICE: &str =
+pub(crate) const SERVICE: &str =
     "kind: Service\nmetadata: {name: s}\nspec: {selector: {app: a}, ports: [{port: 80, targetPort: 8080}]}";
-const OF_PODS: &str = "/metadata/annotations/minipod.dev~1sleep";
+pub(crate) const OF_PODS: &str = "/metadata/annotations/minipod.dev~1sleep";
+pub(crate) const CLAIMS: &str = "volumeClaimTemplates: [{metadata: {name: data}, \
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}],";
 const OF_SLICES: &str = "/metadata/annotations/minipod.dev~1wake-timeout";
 
-fn workload(kind: &str, depth: &str, fields: &str) -> String {
+pub(crate) fn workload(kind: &str, depth: &str, fields: &str) -> String {
     let annotations =
         format!("minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: {depth}, minipod.dev/enforced: 'true'");
     format!(
@@ -27,58 +29,68 @@ fn workload(kind: &str, depth: &str, fields: &str) -> String {
 }
 
 /// A cluster whose pods are ready.
-fn running(documents: &[&str]) -> Cluster {
+pub(crate) fn running(documents: &[&str]) -> Cluster {
     let mut cluster = Cluster::with(&documents.join("\n---\n"));
     cluster.set_phase("", "Ready").set_phase("", "Ready");
     cluster
 }
 
-fn stopped(kind: &str, fields: &str, others: &[&str]) -> Cluster {
+pub(crate) fn stopped(kind: &str, fields: &str, others: &[&str]) -> Cluster {
     let mut cluster = running(&[&[&*workload(kind, "Stop", fields), SERVICE], others].concat());
     rest(&mut cluster, Depth::Stop).pass(3);
     assert_eq!(state(&cluster), "Stopped");
     cluster
 }
 
-fn report(cluster: &mut Cluster, pod: &str, fields: &str) {
+pub(crate) fn report(cluster: &mut Cluster, pod: &str, fields: &str) {
     let since = "lastTransitionTime: '2027-01-15T08:00:00Z'";
     let conditions = format!("[{{type: Ready, status: 'True'}}, {{type: {POD_CONDITION}, {since}, {fields}}}]");
     cluster.patch(&format!("Pod {pod}"), &format!("status: {{conditions: {conditions}}}"));
 }
 
-fn pod_names(cluster: &Cluster) -> Vec<String> {
+pub(crate) fn pod_names(cluster: &Cluster) -> Vec<String> {
     cluster.names("Pod").split_whitespace().map(str::to_owned).collect()
 }
 
-fn rest(cluster: &mut Cluster, depth: Depth) -> &mut Cluster {
+pub(crate) fn rest(cluster: &mut Cluster, depth: Depth) -> &mut Cluster {
     for pod in pod_names(cluster) {
         report(cluster, &pod, &format!("status: 'True', reason: {}", depth.pod_reason()));
     }
     cluster
 }
 
-fn condition(cluster: &Cluster) -> Option<Sleeping> {
-    Sleeping::of(&[cluster.all("Deployment"), cluster.all("StatefulSet")].concat()[0]["status"])
+pub(crate) fn condition(cluster: &Cluster) -> Option<Sleeping> {
+    Sleeping::of(&status(cluster))
 }
 
-fn state(cluster: &Cluster) -> &'static str {
+pub(crate) fn status(cluster: &Cluster) -> serde_json::Value {
+    [cluster.all("Deployment"), cluster.all("StatefulSet")].concat()[0]["status"].clone()
+}
+
+pub(crate) fn create<'a>(cluster: &'a mut Cluster, document: &str) -> &'a mut Cluster {
+    let json = minipod_proto::manifest::parse_value(document).expect("YAML");
+    let object = minipod_proto::v1::Object::from_json(Kind::from_name(text(&json["kind"])).expect("a kind"), json);
+    cluster.perform(Plan { writes: vec![Write::Create(object.expect("an object"))], ..Plan::default() })
+}
+
+pub(crate) fn state(cluster: &Cluster) -> &'static str {
     condition(cluster).map_or("none", |it| it.state.reason())
 }
 
-fn is_available(cluster: &Cluster) -> bool {
+pub(crate) fn is_available(cluster: &Cluster) -> bool {
     let conditions = &cluster.all("Deployment")[0]["status"]["conditions"];
     minipod_kube_schema::elements(conditions)
         .iter()
         .any(|it| it["type"] == "Available" && text(&it["status"]) == "True")
 }
 
-fn request(client: &str) -> WakeRequest {
+pub(crate) fn request(client: &str) -> WakeRequest {
     let bridge_address = "10.42.0.1".into();
     WakeRequest { service: "default/s".into(), port: 80, client: client.into(), bridge_address, ..Default::default() }
 }
 
 /// Does what the session of a node does for a client from outside.
-fn wake(cluster: &mut Cluster) -> &mut Cluster {
+pub(crate) fn wake(cluster: &mut Cluster) -> &mut Cluster {
     let context = cluster.context();
     let Wake::Workloads { keys, message } = decide_wake(&request("192.0.2.7"), "n", context.view) else {
         panic!("no wake")
@@ -107,6 +119,47 @@ fn a_workload_is_frozen_while_all_its_pods_are() {
         cluster.patch(&format!("{kind} a"), "metadata: {annotations: {minipod.dev/sleep-after: null}}");
         assert_eq!((state(&cluster), cluster.column("Pod", OF_PODS).as_str()), ("none", ""));
     }
+}
+
+fn ignore(cluster: &mut Cluster, kind: &str, entries: &str) {
+    let annotations =
+        format!("minipod.dev/sleep-ignore-enforced: 'true', minipod.dev/sleep-ignore-{kind}: '{entries}'");
+    cluster.patch("Deployment a", &format!("metadata: {{annotations: {{{annotations}}}}}"));
+}
+
+#[test]
+fn ignored_ports_and_clients_wake_nothing_but_the_gateway_is_no_such_client() {
+    let mut cluster = stopped("Deployment", "", &[]);
+    let of_gateway = WakeRequest { is_gateway: true, ..request("10.42.0.2") };
+    let requests = [request("10.1.2.3"), request("192.0.2.7"), of_gateway];
+    for (kind, entries, want) in [
+        ("ports", "80", [false; 3]),
+        ("clients", "10.0.0.0/8,default/*", [true, false, false]),
+        ("ports", "8080", [true; 3]),
+    ] {
+        ignore(&mut cluster, kind, entries);
+        let found = requests.each_ref().map(|it| decide_wake(it, "n", cluster.context().view) == Wake::Ignored);
+        assert_eq!((found, state(&cluster)), (want, "Stopped"), "{entries}");
+    }
+}
+
+#[test]
+fn the_gateway_may_answer_for_a_workload_only_while_that_sleeps_and_can_wake() {
+    let noted = |cluster: &Cluster| cluster.column("EndpointSlice", "/metadata/annotations/minipod.dev~1sleep-ignored");
+    let is_asleep = |cluster: &Cluster| noted(cluster).contains("true");
+    let mut cluster = running(&[&workload("Deployment", "Freeze", ""), SERVICE]);
+    ignore(&mut cluster, "ports", "9100");
+    assert_eq!(noted(&cluster), "", "no port of the Service leads there");
+    ignore(&mut cluster, "paths", "/healthz");
+    let first = pod_names(&cluster).remove(0);
+    report(&mut cluster, &first, "status: 'True', reason: Frozen");
+    assert!(!is_asleep(&cluster));
+    assert!(is_asleep(rest(&mut cluster, Depth::Freeze)));
+
+    let mut cluster = stopped("Deployment", "", &[]);
+    ignore(&mut cluster, "paths", "/healthz");
+    assert!(is_asleep(&cluster) && is_asleep(wake(&mut cluster)));
+    assert_eq!((is_asleep(cluster.pass(62)), state(&cluster)), (false, "WakeFailed"));
 }
 
 #[test]
@@ -205,9 +258,8 @@ fn a_woken_pod_waits_for_the_end_of_one_with_its_data() {
 
 #[test]
 fn sleep_deletes_no_claim() {
-    let claims = "volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: \
-        {requests: {storage: 1Gi}}}}], persistentVolumeClaimRetentionPolicy: {whenScaled: Delete},";
-    let cluster = stopped("StatefulSet", claims, &[]);
+    let claims = format!("{CLAIMS} persistentVolumeClaimRetentionPolicy: {{whenScaled: Delete}},");
+    let cluster = stopped("StatefulSet", &claims, &[]);
     assert_eq!(
         (cluster.names("Pod").as_str(), cluster.names("PersistentVolumeClaim").as_str()),
         ("", "data-a-0 data-a-1")
@@ -279,6 +331,7 @@ fn policies_judge_a_connection_by_the_labels_of_the_template() {
     ] {
         let found = match decide_wake(&request, node, cluster.context().view) {
             Wake::Workloads { message, .. } => message,
+            Wake::Denied { .. } => "Denied".to_owned(),
             other => format!("{other:?}"),
         };
         assert_eq!(found, want, "{request:?}");
@@ -307,4 +360,32 @@ fn a_workload_sleeps_or_is_refused_after_the_clock_was_ahead() {
 
     let mut without_service = running(&[&workload("Deployment", "Stop", "")]);
     assert_eq!(state(without_service.set_clock_back(86_400).pass(5)), "Refused");
+}
+
+#[test]
+fn no_replica_set_has_settings_that_an_undo_could_bring_back() {
+    let mut cluster = running(&[&workload("Deployment", "Freeze", "")]);
+    let old = format!("ReplicaSet {}", cluster.names("ReplicaSet"));
+    cluster.patch("Deployment a", "spec: {template: {spec: {containers: [{name: c, image: new}]}}}");
+    cluster.set_phase("", "Ready").set_phase("", "Ready");
+    let pods = pod_names(&cluster);
+    for name in ["sleep-after", "wake-timeout", "sleep-ignore-ports"] {
+        let set = |value: &str| format!("metadata: {{annotations: {{minipod.dev/{name}: {value}}}}}");
+        let copies = format!("/metadata/annotations/minipod.dev~1{name}");
+        assert_eq!(cluster.patch("Deployment a", &set("'90'")).column("ReplicaSet", &copies), "90 90");
+        assert_eq!(cluster.patch("Deployment a", &set("null")).column("ReplicaSet", &copies), "");
+        // Earlier releases have left such copies.
+        assert_eq!(cluster.patch(&old, &set("'5'")).column("ReplicaSet", &copies), "");
+    }
+    assert_eq!(pod_names(&cluster), pods);
+}
+
+#[test]
+fn the_claims_of_a_stopped_set_follow_its_retention_policy() {
+    for (before, after, left) in [("Delete", "Retain", "data-a-0 data-a-1"), ("Retain", "Delete", "")] {
+        let policy = |value: &str| format!("persistentVolumeClaimRetentionPolicy: {{whenDeleted: {value}}}");
+        let mut cluster = stopped("StatefulSet", &format!("{CLAIMS} {},", policy(before)), &[]);
+        cluster.patch("StatefulSet a", &format!("spec: {{{}}}", policy(after))).delete("StatefulSet a");
+        assert_eq!(cluster.names("PersistentVolumeClaim"), left);
+    }
 }

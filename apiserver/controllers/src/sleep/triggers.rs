@@ -1,6 +1,6 @@
 //! Says which objects need a new plan because of a workload that sleeps.
 
-use minipod_proto::{Kind, sleep::AFTER, v1::Object};
+use minipod_proto::{Kind, sidecars::Sidecar, sleep::AFTER, v1::Object};
 use minipod_routing::gateway_api::GROUP;
 
 use super::{
@@ -37,6 +37,19 @@ pub(crate) fn after(
                 tasks.extend(replica_sets(&workload, view));
             }
         }
+        Kind::Sidecar | Kind::ClusterSidecar => {
+            // The counts in the status change often, and do not decide about the helper of a new pod.
+            let release = |state: Option<&Object>| {
+                let Sidecar { status, .. } = Sidecar::read(state?.as_document()?)?;
+                Some((status.revision, status.stable_revision, status.phase, status.step, status.revisions))
+            };
+            let sleepers = all_in(&object.meta().namespace, view);
+            if !sleepers.is_empty() && (has_new_spec || release(before) != release(after)) {
+                tasks = with_replica_sets(sleepers, view);
+            }
+        }
+        // A ClusterSidecar selects namespaces by their labels.
+        Kind::Namespace => tasks = with_replica_sets(all_in(&object.meta().name, view), view),
         Kind::Ingress | Kind::IngressClass => tasks = all_in(&object.meta().namespace, view),
         Kind::Custom if object.key().starts_with(GROUP) => tasks = all_in(&object.meta().namespace, view),
         _ => {}
@@ -55,6 +68,18 @@ fn copied(object: &Object) -> Option<Owner> {
 
 fn replica_sets(workload: &Owner, view: &dyn View) -> impl Iterator<Item = Task> {
     workload.children(view, Kind::ReplicaSet).into_iter().map(|set| Task::Control(Kind::ReplicaSet, set.key()))
+}
+
+/// ReplicaSets tell their pods the ports of the Services, which may be those of a helper.
+fn with_replica_sets(mut workloads: Vec<Task>, view: &dyn View) -> Vec<Task> {
+    let mut sets = Vec::new();
+    for Task::Control(kind, key) | Task::Collect(kind, key) in &workloads {
+        if let Some(workload) = view.get(*kind, key).and_then(Owner::of) {
+            sets.extend(replica_sets(&workload, view));
+        }
+    }
+    workloads.append(&mut sets);
+    workloads
 }
 
 fn all_in(namespace: &str, view: &dyn View) -> Vec<Task> {

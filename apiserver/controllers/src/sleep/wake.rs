@@ -1,22 +1,26 @@
-//! Decides whether a connection that a node holds wakes a stopped workload. The workload has no pods, so its template
-//! stands for them in the NetworkPolicies. The nodes judge the connection again when it goes to a real pod.
+//! Decides whether a connection that a node holds wakes a stopped workload. The workload has no pods, so the
+//! NetworkPolicies judge the pods that it would get. The nodes judge the connection again when it goes to a real pod.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use minipod_proto::{
     Kind, Resource,
     policies::NamedPort,
-    sleep::{Sleeping, WOKEN_BY},
-    v1::{Object, Time, WakeRequest},
+    sleep::WOKEN_BY,
+    v1::{Pod, WakeRequest},
 };
-use serde_json::json;
 
-use super::{Stopping, services::template_pod};
+use super::{
+    Stopping,
+    ignored::is_ignored,
+    services::{has_labels, selector_of},
+};
 use crate::{
     View, endpoints,
     kinds::service::Service,
-    owner::{Owner, document},
+    owner::Owner,
     policies::{Connection, End, NamespacePolicies},
+    users,
 };
 
 /// The effect of a [`WakeRequest`].
@@ -24,9 +28,16 @@ use crate::{
 pub enum Wake {
     /// No workload of the Service sleeps, or the request is about things that do not exist.
     Nothing,
-    /// NetworkPolicies do not allow the connection.
-    Denied,
-    /// The API server writes [`woken`] for these workloads.
+    /// The connection is no use of the workloads, so the node refuses it.
+    Ignored,
+    /// NetworkPolicies do not allow the connection. The API server writes [`super::with_denial`].
+    Denied {
+        /// The kind and the key of each workload.
+        keys: Vec<(Kind, String)>,
+        /// The message that names the client.
+        message: String,
+    },
+    /// The API server writes [`super::woken`] for these workloads.
     Workloads {
         /// The kind and the key of each.
         keys: Vec<(Kind, String)>,
@@ -47,6 +58,10 @@ struct Client {
 pub fn decide(request: &WakeRequest, node: &str, view: &dyn View) -> Wake {
     let Some(service) = view.get(Kind::Service, &request.service).and_then(Owner::of) else { return Wake::Nothing };
     let mut asleep = Stopping::behind(&service, view);
+    let ignoring = asleep.extract_if(.., |it| is_ignored(request, &it.workload, &service, view)).count();
+    if ignoring > 0 && asleep.is_empty() {
+        return Wake::Ignored;
+    }
     asleep.retain(|it| it.state.is_stopping());
     let Ok(bridge) = request.bridge_address.parse() else { return Wake::Nothing };
     let Some(client) = client_of(request, node, bridge, view).filter(|_| !asleep.is_empty()) else {
@@ -56,9 +71,9 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn View) -> Wake {
     let ports = Service::from_json(&service.json).spec.ports;
     let Some(port) = ports.iter().find(|port| port.port == i64::from(request.port)) else { return Wake::Nothing };
     let of_receiver = NamespacePolicies::read(view, namespace);
-    let is_allowed = |workload: &Owner| {
-        let pod = template_pod(workload)?;
-        let port = u16::try_from(endpoints::resolve(port, &pod)?.port).ok()?;
+    let is_allowed = |pod: &Pod| {
+        // A webhook may add a port with this name. With the number 0, only the rules for all ports match.
+        let port = endpoints::resolve(port, pod).and_then(|it| u16::try_from(it.port).ok()).unwrap_or(0);
         // The pod has no address yet. That of the bridge lies in the same range.
         let to = End {
             named_ports: NamedPort::all_of(pod.spec()),
@@ -69,22 +84,22 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn View) -> Wake {
             let may_leave = || NamespacePolicies::read(view, &from.namespace).keep_in(connection).is_empty();
             of_receiver.keep_out(connection).is_empty() && (from.namespace.is_empty() || may_leave())
         };
-        Some(client.ends.is_empty() || client.ends.iter().any(passes))
+        client.ends.is_empty() || client.ends.iter().any(passes)
     };
-    asleep.retain(|it| is_allowed(&it.workload) == Some(true));
-    if asleep.is_empty() {
-        return Wake::Denied;
+    let selector = selector_of(&service);
+    let (mut allowed, mut denied) = (Vec::new(), Vec::new());
+    for Stopping { workload, .. } in &asleep {
+        let mut pods = users::pods_of(&workload.object, view);
+        pods.retain(|pod| has_labels(pod, &selector));
+        let keys = if pods.iter().any(is_allowed) { &mut allowed } else { &mut denied };
+        keys.extend(pods.first().map(|_| (workload.kind, workload.object.key())));
     }
-    let keys = asleep.iter().map(|it| (it.workload.kind, it.workload.object.key())).collect();
-    Wake::Workloads { keys, message: format!("{WOKEN_BY}{}", client.name) }
-}
-
-/// A workload in the state `Waking`. `None` if it is awake already.
-#[must_use]
-pub fn woken(workload: &Object, message: &str, now: Time) -> Option<Object> {
-    let mut json = json!(workload.as_document()?.fields().ok()?);
-    json["status"]["conditions"] = Sleeping::conditions_after_wake(&json["status"], message, now)?;
-    Some(document(workload.kind_of()?, workload.meta().clone(), json))
+    if !allowed.is_empty() {
+        return Wake::Workloads { keys: allowed, message: format!("{WOKEN_BY}{}", client.name) };
+    }
+    let target = format!("the port {} of the Service {}", request.port, service.name());
+    let message = format!("a NetworkPolicy keeps {} from {target}, so its connection has woken nothing", client.name);
+    if denied.is_empty() { Wake::Nothing } else { Wake::Denied { keys: denied, message } }
 }
 
 fn client_of(request: &WakeRequest, node: &str, bridge: Ipv4Addr, view: &dyn View) -> Option<Client> {

@@ -75,6 +75,21 @@ impl WriteChain {
         })
     }
 
+    /// A controller's new object as all steps but the quotas would leave it. Its predecessor may still have the name
+    /// and the quota.
+    ///
+    /// # Errors
+    /// When a step refuses the object.
+    pub fn rehearse(&self, mut object: Object) -> BoxFuture<'_, Result<Object, ApiError>> {
+        Box::pin(async move {
+            let request = WriteRequest::by_controller(Operation::Create, kind_of(&object)?).with_dry_run(true);
+            let mut admission = Admission::begin(self, &request).await?;
+            admission.skips_quotas = true;
+            admission.run_steps(None, &mut object).await?;
+            Ok(object)
+        })
+    }
+
     /// Begins again if the server's own choice of a name or an address turns out to be taken.
     async fn create_with_retries(
         &self,

@@ -1,0 +1,152 @@
+//! Decides whether the pods of a workload with the depth `Stop` could run again, without starting them.
+//!
+//! The API server takes [`Subject::next_pods`] through admission, gives the result to [`Subject::find`], and writes
+//! [`Subject::plan`]. The workload's controller then acts on the condition `CannotWake`. In doubt there is no finding:
+//! a wake that fails shows the rest.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `config.rs` | finds a missing ConfigMap, Secret or key |
+//! | `place.rs` | checks the claims, and looks for a node |
+
+mod config;
+mod place;
+#[cfg(test)]
+mod tests;
+
+use minipod_proto::{
+    Kind, Resource, claims, helpers,
+    sleep::{CannotWake, Depth, Obstacle, Sleeping, State},
+    v1::{Object, Pod, Time},
+};
+pub use place::HasRoom;
+
+use crate::{
+    Context, Plan, SharedObject, View, Write,
+    kinds::{replica_set::ReplicaSet, stateful_set::StatefulSet},
+    owner::{Owner, name_with},
+    pods, quota, sleep, stateful_set,
+};
+
+/// The pods of a StatefulSet that are checked. Each of them passes the webhooks.
+const MAX_PODS: usize = 16;
+
+/// An obstacle with its message.
+pub type Finding = (Obstacle, String);
+
+/// A workload that needs the check: it is stopped, is about to stop, or has a finding that may have gone.
+pub struct Subject {
+    workload: Owner,
+    state: State,
+    stored: Option<CannotWake>,
+}
+
+impl Subject {
+    /// `None` for any other object.
+    #[must_use]
+    pub fn of(object: SharedObject) -> Option<Subject> {
+        sleep::settings_of(object.meta()).filter(|settings| settings.depth == Depth::Stop)?;
+        let workload = Owner::of(object).filter(|workload| !workload.is_deleted())?;
+        let (state, stored) = (Sleeping::of(workload.status())?.state, CannotWake::of(workload.status()));
+        (state.is_stopping() || stored.is_some()).then_some(Subject { workload, state, stored })
+    }
+
+    /// The Deployment or the StatefulSet.
+    #[must_use]
+    pub fn object(&self) -> &Object {
+        &self.workload.object
+    }
+
+    /// Whether the controller may delete the pods with its next plan.
+    #[must_use]
+    pub fn is_about_to_stop(&self) -> bool {
+        self.state == State::FallingAsleep && self.stored.is_none()
+    }
+
+    /// The pods as their controller would send them. One pod stands for all of a Deployment.
+    #[must_use]
+    pub fn next_pods(&self, context: &Context) -> Vec<Pod> {
+        let unused = &mut Plan::default();
+        if self.workload.kind == Kind::StatefulSet {
+            let set = Owner::of(self.workload.object.clone()).and_then(|set| StatefulSet::read(set, unused));
+            return set.map(|set| stateful_set::first_pods(&set, MAX_PODS, context)).unwrap_or_default();
+        }
+        let sets = ReplicaSet::read_all(self.workload.children(context.view, Kind::ReplicaSet), unused);
+        let of_set = |set: &ReplicaSet| {
+            let mut pod = pods::from_template(set, set.template(), unused)?;
+            // Refusals name the pod, and a random name would change them each time.
+            pod.meta_mut().name = name_with(set.name(), "xxxxx", 63);
+            Some(pod)
+        };
+        sets.iter().flatten().filter(|set| set.spec.replicas > 0).filter_map(of_set).collect()
+    }
+
+    /// The first obstacle for the pods that admission has made of [`Subject::next_pods`].
+    #[must_use]
+    pub fn find(&self, admitted: &[Pod], view: &dyn View, has_room: HasRoom<'_>) -> Option<Finding> {
+        let present = self.present_pods(view);
+        let quotas = view.list(Kind::ResourceQuota, &self.workload.meta().namespace);
+        let first = admitted.first()?;
+        let refusal = quotas.iter().find_map(|it| quota::refusal_of_successor(it, &present, first, view));
+        refusal.map(|why| refused(&why)).or_else(|| {
+            admitted.iter().find_map(|pod| {
+                let essential = essential_part(pod);
+                let search = place::Search { pod, essential: &essential, present: &present, view, has_room };
+                let missing = config::missing(&essential, view).map(|message| (Obstacle::Config, message));
+                missing.or_else(|| self.missing_claim(pod, view)).or_else(|| search.obstacle())
+            })
+        })
+    }
+
+    /// The write and the event for a finding. The plan is empty if the status has the finding already.
+    #[must_use]
+    pub fn plan(&self, finding: Option<Finding>, now: Time) -> Plan {
+        let mut plan = Plan::default();
+        // Only a ready pod ends that cause, which is the controller's.
+        let stored = self.stored.as_ref().filter(|it| it.cause != Obstacle::NoReadyPod);
+        if stored.map(|it| (it.cause, it.message.clone())) == finding {
+            return plan;
+        }
+        let found = finding.map(|(cause, message)| CannotWake { cause, since: now, message });
+        let effect = if self.state.is_down() { "it cannot wake" } else { "it stays awake, because it could not wake" };
+        plan.warning = found.as_ref().map(|it| (CannotWake::CONDITION, format!("{effect}: {}", it.message)));
+        let changed = sleep::with_conditions(&self.workload, now, |all| sleep::set_cannot_wake(all, found.as_ref()));
+        plan.writes.push(Write::Status(changed));
+        plan
+    }
+
+    /// The pods whose room and quota the next ones get.
+    fn present_pods(&self, view: &dyn View) -> Vec<SharedObject> {
+        let mut all = view.dependents(&self.workload.meta().uid);
+        let of_sets: Vec<SharedObject> = all.iter().flat_map(|set| view.dependents(&set.meta().uid)).collect();
+        all.extend(of_sets);
+        all.retain(|it| it.as_pod().is_some_and(|pod| pod.namespace() == self.workload.meta().namespace));
+        all
+    }
+
+    fn missing_claim(&self, pod: &Pod, view: &dyn View) -> Option<Finding> {
+        // A StatefulSet makes the claims `TEMPLATE-POD` again.
+        let is_made = |name: &str| name.strip_suffix(pod.name()).is_some_and(|stem| stem.ends_with('-'));
+        let exists = |name: &str| view.get(Kind::PersistentVolumeClaim, &self.workload.key_of(name)).is_some();
+        let name = claims::of_pod(pod).into_iter().find(|name| !exists(name) && !is_made(name))?;
+        Some((Obstacle::Claim, format!("the claim {name} does not exist")))
+    }
+}
+
+/// The finding for a pod that admission refuses.
+#[must_use]
+pub fn refused(why: &str) -> Finding {
+    /// The text of a webhook may be of any length.
+    const MAX_CHARS: usize = 1_024;
+    let why: String = why.chars().take(MAX_CHARS).collect();
+    (Obstacle::Admission, format!("the API server refuses its pod: {why}"))
+}
+
+/// A pod starts without the helpers that are not required.
+fn essential_part(pod: &Pod) -> Pod {
+    let mut pod = pod.clone();
+    helpers::hide(&mut pod);
+    pod.spec_mut().helpers.retain(|helper| helper.required);
+    helpers::show(&mut pod);
+    pod
+}

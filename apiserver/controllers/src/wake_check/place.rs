@@ -1,0 +1,145 @@
+//! Looks for a node on which a pod can run with its claims. It leaves out the rules between pods.
+
+use minipod_proto::{
+    Kind, Resource, claims, images, scheduling,
+    sleep::Obstacle,
+    v1::{Node, PersistentVolumeClaim as Claim, Pod},
+};
+use minipod_volume_binding::volume::Volume;
+
+use super::Finding;
+use crate::{SharedObject, View, pods};
+
+/// A node lists at most so many images, so a full list proves no lack.
+const MAX_LISTED_IMAGES: usize = 50;
+/// No registry has this name.
+const ONLY_LOADED: &str = "minipod.local/";
+
+/// Tells whether the node of this name has the resources for a pod, after the given pods have left.
+pub type HasRoom<'a> = &'a dyn Fn(&str, &Pod, &[SharedObject]) -> bool;
+
+pub(super) struct Search<'a> {
+    pub pod: &'a Pod,
+    /// The pod without the helpers that it can lack.
+    pub essential: &'a Pod,
+    /// The pods that the workload still has.
+    pub present: &'a [SharedObject],
+    pub view: &'a dyn View,
+    pub has_room: HasRoom<'a>,
+}
+
+/// The reason against a node. With a later one, the node comes closer to fitting. None has an amount, because each new
+/// message costs a write.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Misfit {
+    Labels,
+    Volume(String),
+    Taint(String),
+    Cordoned,
+    NotReady,
+    Full,
+    Image(String),
+}
+
+impl Misfit {
+    fn in_words(&self) -> String {
+        match self {
+            Misfit::Labels => "does not match the pod's node selector or affinity".to_owned(),
+            Misfit::Volume(name) => format!("cannot reach the volume {name}"),
+            Misfit::Taint(key) => format!("has the taint {key}"),
+            Misfit::Cordoned => "is cordoned".to_owned(),
+            Misfit::NotReady => "is not ready".to_owned(),
+            Misfit::Full => "has no room for the pod's requests".to_owned(),
+            Misfit::Image(image) => format!("lacks the image {image}, and cannot pull it"),
+        }
+    }
+}
+
+impl Search<'_> {
+    pub fn obstacle(&self) -> Option<Finding> {
+        let get = |name: &str| self.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", self.pod.namespace()));
+        let stored: Vec<SharedObject> = claims::of_pod(self.pod).into_iter().filter_map(get).collect();
+        let claims: Vec<&Claim> = stored.iter().filter_map(|it| it.as_claim()).collect();
+        // A move or a restore is changing the place of the data.
+        if claims.iter().any(|claim| claim.data().hold.is_some()) {
+            return None;
+        }
+        if let Some(message) = claims.iter().copied().find_map(why_unusable) {
+            return Some((Obstacle::Claim, message));
+        }
+        let of_claims = claims.iter().filter_map(|it| Some((it.node()?, format!("the claim {} is on", it.name()))));
+        let mut ties = of_claims.chain(self.pod.node_name().map(|node| (node, "its template names".to_owned())));
+        let Some((home, tie)) = ties.next() else {
+            return self.among(&self.view.list(Kind::Node, ""), &claims, "no node can take its pod");
+        };
+        let tie = format!("{tie} the node {home}");
+        if let Some((other, second)) = ties.find(|(node, _)| *node != home) {
+            return Some((Obstacle::Claim, format!("{tie}, but {second} the node {other}")));
+        }
+        match self.view.get(Kind::Node, home) {
+            Some(node) => self.among(&[node], &claims, &tie),
+            None => Some((Obstacle::Node, format!("{tie}, which does not exist"))),
+        }
+    }
+
+    /// `None` if one of the nodes fits. Otherwise the message begins with `lead`, and names the closest node.
+    fn among(&self, nodes: &[SharedObject], claims: &[&Claim], lead: &str) -> Option<Finding> {
+        let stored = claims
+            .iter()
+            .filter(|claim| !claim.is_directory())
+            .filter_map(|claim| self.view.get(Kind::PersistentVolume, claim.volume_name()));
+        let volumes: Vec<Volume> = stored.filter_map(|it| Volume::read(it.as_document()?)).collect();
+        let mut closest = None;
+        for node in nodes.iter().filter_map(|it| it.as_node()) {
+            closest = closest.max(Some((self.misfit(node, &volumes)?, node.name())));
+        }
+        let Some((misfit, node)) = closest else { return Some((Obstacle::Node, "the cluster has no node".to_owned())) };
+        let cause = if matches!(misfit, Misfit::Image(_)) { Obstacle::Image } else { Obstacle::Node };
+        Some((cause, format!("{lead}: {node} {}", misfit.in_words())))
+    }
+
+    fn misfit(&self, node: &Node, volumes: &[Volume]) -> Option<Misfit> {
+        let (spec, name, labels) = (self.pod.spec(), node.name(), &node.meta().labels);
+        // A pod that names its node passes no scheduler.
+        let is_scheduled = self.pod.node_name().is_none();
+        let taint = scheduling::untolerated(&node.spec().taints, &spec.tolerations).filter(|_| is_scheduled);
+        if is_scheduled && !scheduling::node_matches(spec, labels, name) {
+            Some(Misfit::Labels)
+        } else if let Some(volume) = volumes.iter().find(|volume| !volume.allows_node(name, labels)) {
+            Some(Misfit::Volume(volume.meta.name.clone()))
+        } else if !node.is_ready() {
+            Some(Misfit::NotReady)
+        } else if is_scheduled && node.spec().unschedulable && !scheduling::tolerates_unschedulable(&spec.tolerations) {
+            Some(Misfit::Cordoned)
+        } else if let Some(taint) = taint {
+            Some(Misfit::Taint(taint.key.clone()))
+        } else if (self.has_room)(name, self.pod, self.present) {
+            self.missing_image(node).map(|image| Misfit::Image(image.to_owned()))
+        } else {
+            Some(Misfit::Full)
+        }
+    }
+
+    fn missing_image(&self, node: &Node) -> Option<&str> {
+        // The node's list may be older than its pods.
+        let runs = |image: &str| {
+            let mut there = pods::pods(self.present).filter(|(_, pod)| pod.node_name() == Some(node.name()));
+            there.any(|(_, pod)| pods::is_ready(pod) && images::of_spec(pod.spec()).any(|(used, _)| used == image))
+        };
+        // The list has no digests of loaded images.
+        let would_be_listed =
+            |image: &str| node.status().images.len() < MAX_LISTED_IMAGES && !image.contains("sha256:");
+        images::of_spec(self.essential.spec())
+            .filter(|(image, policy)| *policy == "Never" || image.starts_with(ONLY_LOADED))
+            .map(|(image, _)| image)
+            .find(|image| would_be_listed(image) && !images::is_on(node, image) && !runs(image))
+    }
+}
+
+fn why_unusable(claim: &Claim) -> Option<String> {
+    if claim.meta().deletion_timestamp.is_some() {
+        return Some(format!("the claim {} is being deleted, and goes when the workload has 0 replicas", claim.name()));
+    }
+    let is_lost = claim.is_lost() || claim.status.as_ref().is_some_and(|status| status.phase == claims::LOST);
+    is_lost.then(|| format!("the claim {} is lost", claim.name()))
+}

@@ -1,0 +1,217 @@
+//! Checks whether a workload could wake: before it stops, and in rounds while it is stopped. [`wake_check`] decides.
+//!
+//! A round only reads the cache. The result of admission is remembered, because it may call webhooks.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use futures_util::{StreamExt, stream};
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_storage::{error::ApiError, ledger};
+use minipod_controllers::{
+    Context, Plan, SharedObject, Task, View,
+    brake::Brake,
+    wake_check::{self, Finding, Subject},
+};
+use minipod_proto::{Kind, Resource, templates::SLEEPING_KINDS, v1::Pod};
+use prost::Message;
+use tokio::sync::Notify;
+
+use super::{Controllers, queue::Outcome};
+
+/// The pause after a round lasts [`PAUSE_FACTOR`] times as long as the round, within these limits.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
+const PAUSE_FACTOR: u32 = 200;
+/// A webhook may change its answer although no object changes. So it is asked again after these times.
+const ADMITTED_FOR: Duration = Duration::from_secs(600);
+const REFUSED_FOR: Duration = Duration::from_secs(20);
+/// A webhook that hangs must not hold up the other workloads for long.
+const CHECKS_AT_ONCE: usize = 16;
+/// The kinds that the admission of a pod reads, beside its namespace.
+const RULES: [Kind; 10] = [
+    Kind::ServiceAccount,
+    Kind::LimitRange,
+    Kind::Sidecar,
+    Kind::ClusterSidecar,
+    Kind::PriorityClass,
+    Kind::RuntimeClass,
+    Kind::MutatingWebhookConfiguration,
+    Kind::ValidatingWebhookConfiguration,
+    Kind::ValidatingAdmissionPolicy,
+    Kind::ValidatingAdmissionPolicyBinding,
+];
+
+type Key = (Kind, String);
+
+/// The workloads of the rounds.
+#[derive(Default)]
+pub(super) struct WakeChecks {
+    watched: Mutex<BTreeMap<Key, Memory>>,
+    added: Notify,
+}
+
+#[derive(Default)]
+enum Memory {
+    #[default]
+    Nothing,
+    /// The last round has agreed with the workload's status.
+    Agreed(Admitted),
+    /// The last round has not. The next one writes if it disagrees too, so that a short gap raises no alarm.
+    Disagreed,
+}
+
+struct Admitted {
+    /// Encoded, because a decoded pod takes ten times the memory.
+    pods: Result<Vec<Vec<u8>>, Finding>,
+    /// The workload's generation, and the [`digest_of_rules`].
+    inputs: (i64, u64),
+    expires: Instant,
+}
+
+impl Controllers {
+    /// Call this before each plan. If it returns an outcome, the task must end with it.
+    pub(super) async fn check_before_stop(&self, task: &Task) -> Option<Outcome> {
+        let Task::Control(kind, key) = task else { return None };
+        let key = SLEEPING_KINDS.contains(kind).then(|| (*kind, key.clone()))?;
+        let Some(subject) = self.subject(&key) else {
+            self.watched().remove(&key);
+            return None;
+        };
+        self.watched().entry(key).or_default();
+        self.wake_checks.added.notify_one();
+        if !subject.is_about_to_stop() {
+            return None;
+        }
+        // Boxed, so that other tasks keep no memory for these rare steps.
+        let plan = self.plan_check(&subject, &Box::pin(self.admit_next_pods(&subject, (0, 0))).await?);
+        if plan.writes.is_empty() {
+            return None;
+        }
+        Some(Box::pin(self.perform_as_leader(task, plan, &mut Brake::default())).await)
+    }
+
+    /// Runs the rounds. It has no timer while no workload is stopped.
+    pub(super) async fn check_stopped(&self) {
+        let mut pause = PAUSE.0;
+        loop {
+            if self.watched().is_empty() {
+                self.wake_checks.added.notified().await;
+            }
+            tokio::time::sleep(pause).await;
+            if !self.leader.may_lead() {
+                continue;
+            }
+            let began = Instant::now();
+            let keys: Vec<Key> = self.watched().keys().cloned().collect();
+            let mut digests: HashMap<String, u64> = HashMap::new();
+            let check = |key: Key| {
+                let namespace = key.1.split('/').next().unwrap_or_default().to_owned();
+                let rules = *digests.entry(namespace).or_insert_with_key(|it| digest_of_rules(self.cache(), it));
+                self.check_in_round(key, rules)
+            };
+            stream::iter(keys).for_each_concurrent(CHECKS_AT_ONCE, check).await;
+            pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, PAUSE.1);
+        }
+    }
+
+    async fn check_in_round(&self, key: Key, rules: u64) {
+        // The triggers of a wake wait in the same task.
+        tokio::task::yield_now().await;
+        let Some(subject) = self.subject(&key) else { return };
+        let inputs = (subject.object().meta().generation, rules);
+        let memory = self.watched().get_mut(&key).map(std::mem::take).unwrap_or_default();
+        let has_disagreed = matches!(memory, Memory::Disagreed);
+        let admitted = match memory {
+            Memory::Agreed(known) if known.inputs == inputs && Instant::now() < known.expires => Some(known),
+            _ => Box::pin(self.admit_next_pods(&subject, inputs)).await,
+        };
+        let Some(admitted) = admitted else { return };
+        let plan = self.plan_check(&subject, &admitted);
+        let mut agrees = plan.writes.is_empty();
+        if !agrees && has_disagreed {
+            // In an idle cluster nobody leads. A takeover needs no new plan here: the write compares the revision.
+            self.leader.confirm().await;
+            let task = Task::Control(key.0, key.1.clone());
+            let outcome = Box::pin(self.perform_as_leader(&task, plan, &mut Brake::default())).await;
+            agrees = matches!(outcome, Outcome::Done { .. });
+        }
+        if let Some(memory) = self.watched().get_mut(&key) {
+            *memory = if agrees { Memory::Agreed(admitted) } else { Memory::Disagreed };
+        }
+    }
+
+    /// `None` if the server cannot tell now.
+    async fn admit_next_pods(&self, subject: &Subject, inputs: (i64, u64)) -> Option<Admitted> {
+        let next = subject.next_pods(&Context { view: self.cache(), now: self.chain.registry.now(), refusal: None });
+        let mut pods = Vec::new();
+        for pod in next {
+            match self.chain.rehearse(pod.into()).await {
+                Ok(admitted) => pods.push(admitted.as_pod()?.encode_to_vec()),
+                Err(ApiError::Store(_) | ApiError::Unavailable(_) | ApiError::NamespaceTerminating { .. }) => {
+                    return None;
+                }
+                Err(refusal) => {
+                    let pods = Err(wake_check::refused(&refusal.to_string()));
+                    return Some(Admitted { pods, inputs, expires: Instant::now() + REFUSED_FOR });
+                }
+            }
+        }
+        (!pods.is_empty()).then(|| Admitted { pods: Ok(pods), inputs, expires: Instant::now() + ADMITTED_FOR })
+    }
+
+    fn plan_check(&self, subject: &Subject, admitted: &Admitted) -> Plan {
+        let finding = match &admitted.pods {
+            Ok(encoded) => {
+                let pods: Vec<Pod> = encoded.iter().filter_map(|bytes| Pod::decode(bytes.as_slice()).ok()).collect();
+                subject.find(&pods, self.cache(), &|node, pod, leaving| has_room(self.cache(), node, pod, leaving))
+            }
+            Err(refusal) => Some(refusal.clone()),
+        };
+        subject.plan(finding, self.chain.registry.now())
+    }
+
+    fn subject(&self, (kind, key): &Key) -> Option<Subject> {
+        Subject::of(View::get(self.cache(), *kind, key)?)
+    }
+
+    fn watched(&self) -> MutexGuard<'_, BTreeMap<Key, Memory>> {
+        self.wake_checks.watched.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A number that changes with each object that the admission of a pod in this namespace reads.
+fn digest_of_rules(view: &dyn View, namespace: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    let rules = RULES.into_iter().flat_map(|kind| view.list(kind, if kind.namespaced() { namespace } else { "" }));
+    for object in rules.chain(view.get(Kind::Namespace, namespace)) {
+        object.meta().resource_version.hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+/// The room of pods that are ending counts as free, and so does that of pods which this one would preempt.
+fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> bool {
+    let stored = cache.ledgers(std::iter::once(node)).pop().flatten();
+    let (Some((stored, _)), Ok(charge)) = (stored, ledger::charge(pod)) else { return true };
+    let fits = |room: &ledger::Ledger| !matches!(room.admits(&charge), Err(ledger::Refusal::NoFit(_)));
+    if fits(&stored) {
+        return true;
+    }
+    let preempts = pod.node_name().is_none() && pod.spec().preemption_policy != "Never";
+    let gives_way = |other: &&Pod| {
+        other.is_terminating()
+            || (preempts && other.spec().priority.unwrap_or(0) < pod.spec().priority.unwrap_or(0))
+            || leaving.iter().any(|it| it.meta().uid == other.uid())
+    };
+    let mut room = Arc::unwrap_or_clone(stored);
+    for other in cache.pods_of(node).iter().filter_map(|entry| entry.object.as_pod()).filter(gives_way) {
+        if let Ok(Some((_, freed))) = ledger::charged(other) {
+            room.release(&freed);
+        }
+    }
+    fits(&room)
+}

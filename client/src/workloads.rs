@@ -1,0 +1,42 @@
+//! Calls about workloads that sleep.
+
+use std::time::Duration;
+
+use minipod_proto::Kind;
+use minipod_proto::v1::workloads_client::WorkloadsClient;
+use minipod_proto::v1::{Object, WakeWorkloadRequest};
+
+use crate::calls::subject;
+use crate::client::Client;
+use crate::error::{ClientError, Operation};
+use crate::servers::Retry;
+
+impl Client {
+    /// Wakes a Deployment or a StatefulSet, and keeps it awake for `hold` from its first ready pod. Returns the
+    /// workload without waiting for that pod. The workload's conditions name the user and the `purpose`, if any.
+    ///
+    /// # Errors
+    /// `NotFound`, `Invalid`, `Unsupported` from an API server of an earlier release, and the errors that every call
+    /// has.
+    pub async fn wake(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+        hold: Duration,
+        purpose: &str,
+    ) -> Result<Object, ClientError> {
+        let request = WakeWorkloadRequest {
+            kind: kind.name().to_owned(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            hold_seconds: u32::try_from(hold.as_millis().div_ceil(1000)).unwrap_or(u32::MAX),
+            purpose: purpose.to_owned(),
+        };
+        let call = |channel| {
+            let request = request.clone();
+            async move { WorkloadsClient::new(channel).wake(request).await }
+        };
+        self.call(Operation::new("wake", subject(kind, namespace, name)), Retry::Always, call).await
+    }
+}

@@ -1,0 +1,140 @@
+//! The conditions that a workload can have beside `Sleeping`. Each exists only while it is true.
+
+use serde_json::Value as Json;
+
+use crate::v1::Time;
+
+/// The usual length of a [`Hold`].
+pub const DEFAULT_HOLD_S: u32 = 60;
+/// The length of the longest [`Hold`].
+pub const MAX_HOLD_S: u32 = 86_400;
+
+/// A request that keeps a workload awake, also without use.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Hold {
+    /// The time of the request, or of the first ready pod after it. In whole seconds.
+    pub since: Time,
+    /// The length. A condition has no field for it, so it is a part of the reason.
+    pub seconds: u32,
+    /// The user or the operation that has asked.
+    pub by: String,
+}
+
+impl Hold {
+    /// The type of the condition.
+    pub const CONDITION: &str = "KeptAwake";
+    const BY: &str = "kept awake by ";
+
+    /// Finds the condition in the status of a workload.
+    #[must_use]
+    pub fn of(status: &Json) -> Option<Hold> {
+        let (reason, since, message) = find(status, Hold::CONDITION)?;
+        let seconds: u32 = reason.strip_prefix("For")?.strip_suffix("Seconds")?.parse().ok()?;
+        let by = message.strip_prefix(Hold::BY).unwrap_or(message).to_owned();
+        Some(Hold { since, seconds: seconds.min(MAX_HOLD_S), by })
+    }
+
+    /// The end. It has one more second, because `since` is rounded down.
+    #[must_use]
+    pub fn until(&self) -> Time {
+        self.since.plus_seconds(i64::from(self.seconds) + 1)
+    }
+
+    /// The reason of the condition, such as `For60Seconds`.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        format!("For{}Seconds", self.seconds)
+    }
+
+    /// The message of the condition.
+    #[must_use]
+    pub fn message(&self) -> String {
+        format!("{}{}", Hold::BY, self.by)
+    }
+}
+
+/// The kind of thing that keeps new pods from running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// A claim is missing, lost or being deleted.
+    Claim,
+    /// A ConfigMap, a Secret or one of their keys is missing.
+    Config,
+    /// No node can take the pod.
+    Node,
+    /// No node has an image that cannot be pulled.
+    Image,
+    /// The API server refuses the pod, for example because of a quota.
+    Admission,
+    /// A wake has made no pod ready in time.
+    NoReadyPod,
+}
+
+impl Obstacle {
+    const ALL: [Obstacle; 6] =
+        [Obstacle::Claim, Obstacle::Config, Obstacle::Node, Obstacle::Image, Obstacle::Admission, Obstacle::NoReadyPod];
+
+    /// The reason of the condition.
+    #[must_use]
+    pub fn reason(self) -> &'static str {
+        match self {
+            Obstacle::Claim => "ClaimUnusable",
+            Obstacle::Config => "ConfigMissing",
+            Obstacle::Node => "NoNode",
+            Obstacle::Image => "ImageMissing",
+            Obstacle::Admission => "PodRefused",
+            Obstacle::NoReadyPod => "NoReadyPod",
+        }
+    }
+}
+
+/// The reason for which a workload gets no ready pod after a stop.
+#[derive(Debug, Clone, PartialEq)]
+pub struct CannotWake {
+    /// The kind of the reason.
+    pub cause: Obstacle,
+    /// The time at which the API server has noticed it.
+    pub since: Time,
+    /// Such as `the ConfigMap app does not exist`.
+    pub message: String,
+}
+
+impl CannotWake {
+    /// The type of the condition, and the reason of its event.
+    pub const CONDITION: &str = "CannotWake";
+
+    /// Finds the condition in the status of a workload.
+    #[must_use]
+    pub fn of(status: &Json) -> Option<CannotWake> {
+        let (reason, since, message) = find(status, CannotWake::CONDITION)?;
+        let cause = Obstacle::ALL.into_iter().find(|cause| cause.reason() == reason)?;
+        Some(CannotWake { cause, since, message: message.to_owned() })
+    }
+}
+
+/// A recent connection that was not allowed to wake a stopped workload.
+#[derive(Debug, Clone, PartialEq)]
+pub struct DeniedWake {
+    /// The time of the connection.
+    pub since: Time,
+    /// Names the client and the cause.
+    pub message: String,
+}
+
+impl DeniedWake {
+    /// The type of the condition.
+    pub const CONDITION: &str = "WakeDenied";
+
+    /// Finds the condition in the status of a workload.
+    #[must_use]
+    pub fn of(status: &Json) -> Option<DeniedWake> {
+        find(status, DeniedWake::CONDITION).map(|(_, since, message)| DeniedWake { since, message: message.to_owned() })
+    }
+}
+
+/// The reason, the start and the message of a condition.
+pub(crate) fn find<'a>(status: &'a Json, kind: &str) -> Option<(&'a str, Time, &'a str)> {
+    let condition = status["conditions"].as_array()?.iter().find(|it| it["type"] == kind)?;
+    let since = condition["lastTransitionTime"].as_str()?.parse().ok()?;
+    Some((condition["reason"].as_str()?, since, condition["message"].as_str().unwrap_or_default()))
+}
