@@ -41,7 +41,7 @@ impl Sleepers {
         let mut wakes = Vec::new();
         for workload in users::sleepers(view, namespace) {
             let name = name_of(&workload);
-            let wanted = users::pods_of(&workload, view).into_iter().find(|pod| is_selected(pod) && needs_hook(pod));
+            let wanted = templates::pods_of(&workload).into_iter().find(|pod| is_selected(pod) && needs_hook(pod));
             if let Some(pod) = wanted.filter(|_| !self.0.contains_key(&name)) {
                 wakes.push(async move { (name, making.origin.wake(&pod).await) });
             }
