@@ -69,16 +69,15 @@ pub fn of_use(answers: &[(&str, PodUse)]) -> Vec<String> {
     lines
 }
 
-/// Such as `the pod web at port 5432, 2 open connections, last packet 3s ago`.
+/// Such as `the pod web at port 5432, 2 open connections`.
 fn client(client: &PodClient) -> String {
     let mut text = client.name.clone();
     text.extend((client.port != 0).then(|| format!(" at port {}", client.port)));
     text.extend(match client.open_connections {
-        0 => None,
+        0 => client.last_seen_ms.map(|ago_ms| format!(", last connection {} ago", span(ago_ms))),
         1 => Some(", 1 open connection".to_owned()),
         count => Some(format!(", {count} open connections")),
     });
-    text.extend(client.last_seen_ms.map(|ago_ms| format!(", last packet {} ago", span(ago_ms))));
     text
 }
 
@@ -146,7 +145,7 @@ mod tests {
         let expected = "\
 pod a is kept awake by:
   exec, which still runs
-  the pod web at port 5432, 2 open connections, last packet 3s ago
+  the pod web at port 5432, 2 open connections
   and 4 more
 pod b has had no use for 7s
 the clients of pod c are unknown: its node is silent

@@ -32,7 +32,7 @@ async fn watched(cluster: &Cluster, shell: &Shell, app: Sleeper) {
     let visit = |path: &str| Client::new(gateway).get(&host, path).expect("an answer");
     let scrape = || shell.run(&format!("minictl exec stranger -- wget -qO- {name}"));
     cluster.create_all(&app.manifest()).await;
-    cluster.create_all(&ingress(name, &host)).await;
+    cluster.create_all(&ingress(name, &host).replace("name: web", &format!("name: {name}"))).await;
     annotate("minipod.dev/sleep-ignore-paths=/healthz minipod.dev/sleep-ignore-clients=default/name=stranger");
     until_answer(gateway, &host, "/healthz", &from_app);
     wait::until("an answer for the scrape", async || scrape()).await;
