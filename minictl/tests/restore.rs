@@ -7,7 +7,7 @@ use minipod_client::{Client, Options, Query};
 use minipod_proto::data_kinds::{BackupPlan, Phase, Progress, VolumeMove, VolumeRestore};
 use minipod_proto::sidecars::{Attach, Sidecar};
 use minipod_proto::v1::{BackupObject, BackupSummary, Object, PersistentVolumeClaim, Time, backup_summary};
-use minipod_proto::{Kind, Resource, manifest};
+use minipod_proto::{Kind, Resource, claims, manifest};
 use serde_json::json;
 
 use crate::support::*;
@@ -91,6 +91,8 @@ fn perform(fake: &Fake, request: &Object, claims: &[String], end: &Progress) {
     for key in claims {
         let stored = fake.stored(Kind::PersistentVolumeClaim, key).unwrap();
         let mut claim = PersistentVolumeClaim { status: None, ..stored.as_claim().unwrap().clone() };
+        // Otherwise the next restore would ask the fake's node for the directory.
+        claim.meta_mut().annotations.remove(claims::DIRECTORY);
         claim.change_data(|data| {
             data.awaits_restore = end.phase != Phase::Succeeded;
             data.changed_by.clone_from(&request.meta().uid);
