@@ -44,6 +44,7 @@ mod job;
 pub mod kinds;
 mod lenient;
 pub mod limits;
+mod needed_config;
 pub mod network;
 mod owner;
 mod plan;

@@ -162,7 +162,7 @@ async fn admission_tries_a_revision_on_workloads_without_pods() {
     // Admission refuses the second workload with any helper or none.
     for (name, more) in [("name: a", ""), ("name: b", "hostPID: true")] {
         let pod = format!("{{spec: {{restartPolicy: Never, containers: [{{name: app, image: a}}], {more}}}}}");
-        let fields = format!("spec: {{schedule: '@daily', suspend: true, jobTemplate: {{spec: {{template: {pod}}}}}}}");
+        let fields = format!("spec: {{schedule: '0 0 29 2 *', jobTemplate: {{spec: {{template: {pod}}}}}}}");
         secure.add(object("CronJob", name, &fields)).await;
     }
     for (name, container, phase, why) in [

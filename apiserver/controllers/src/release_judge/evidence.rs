@@ -118,8 +118,11 @@ impl Evidence<'_> {
             State::AppDown { since, what } => {
                 open(since, deadline_s.max(probes_s())).unwrap_or_else(|| Finding::Harmed(what.clone()))
             }
-            State::Up { since, probes: Probes::Passed } => open(since, pause_s).unwrap_or(Finding::Proved),
-            State::Up { since, probes: Probes::Unreported } => {
+            State::Up { since, probes: Probes::Passed } if self.before != Before::Sick => {
+                open(since, pause_s).unwrap_or(Finding::Proved)
+            }
+            // The node leaves the probes of a sick container out.
+            State::Up { since, probes: Probes::Passed | Probes::Unreported } => {
                 open(since, pause_s.max(probes_s())).unwrap_or(Finding::Proved)
             }
             State::Up { probes: Probes::Running | Probes::Failing, .. } => Finding::Open(None),

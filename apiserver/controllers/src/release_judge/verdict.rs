@@ -92,8 +92,11 @@ fn fault(all: &[Judged], has_candidates: bool, rules: &Rules) -> Option<String> 
 
 /// Finds a version that makes whole pods fail. Each such pod leaves its step, and the next one would follow it.
 fn failed_pods(all: &[Judged]) -> Option<String> {
+    // A Job that always fails must not outvote the pods that allow a comparison.
+    let has_witness = all.iter().any(|(it, _)| it.before == Before::Well && matches!(it.state, State::Up { .. }));
+    let counts = |before: Before| before == Before::Well || (before == Before::New && !has_witness);
     let failed: Vec<_> =
-        all.iter().filter(|(it, finding)| *finding == Finding::PodFailed && it.before != Before::Sick).collect();
+        all.iter().filter(|(it, finding)| *finding == Finding::PodFailed && counts(it.before)).collect();
     let (first, _) = failed.first().filter(|_| failed.len() >= MIN_FAILED_PODS && failed.len() * 2 > all.len())?;
     Some(format!("{} pods have failed with it, such as {}", failed.len(), first.pod.key()))
 }

@@ -91,6 +91,12 @@ impl Chooser<'_> {
         let mut pace = Pace::new(context.view, limit, seats);
         let mut awaits_first = false;
         for member in due {
+            if let Some(stable) = self.revision_to_recover_with(member).filter(|_| is_release) {
+                if member.current.is_some_and(|current| current.revision != stable.number) {
+                    choice.changes.push(member.change_to(sidecar, Some(stable), true));
+                }
+                continue;
+            }
             let counts = !member.is_unready();
             if counts && (count == 0 || (awaits_first && !is_first(member))) {
                 continue;
@@ -117,6 +123,17 @@ impl Chooser<'_> {
             }
         }
         choice
+    }
+
+    /// A pod that suffers from the last release gets well before it gets the next one. Otherwise it would count as
+    /// sick, and could not show that the next one is harmful too.
+    fn revision_to_recover_with(&self, member: &Member) -> Option<&Revision> {
+        let Sidecar { spec, status, .. } = self.sidecar;
+        let is_back = member.current.is_some_and(|current| current.revision == status.stable_revision);
+        let suffers = member.current.is_some_and(|current| current.on_trial && !current.replaces_unready)
+            && (is_back || member.is_unready() || is_failing(member))
+            && matches!(member.finding(self.sidecar, self.context.now), Some(Finding::Open(_)));
+        status.find(status.stable_revision).filter(|stable| suffers && stable.released && spec.rollout.auto_rollback)
     }
 
     fn seat(&self, member: &Member, is_release: bool) -> Seat {

@@ -134,7 +134,7 @@ fn plan_release(
             member.evidence = Some(evidence);
         }
     }
-    let survey = memory.templates.survey(&sidecar, &members, context.view);
+    let survey = memory.templates.survey(&sidecar, &members, context);
     let chooser = Chooser { sidecar: &sidecar, members: &members, context, busy };
     let Release { mut status, mut plan, trials, choice, .. } = Release::decide(&chooser, &observer, &ended, &survey);
     summary::fill(&mut status, &sidecar, &members, &choice, &survey, context.now);

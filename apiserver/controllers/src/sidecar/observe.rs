@@ -10,11 +10,14 @@ use minipod_proto::{
     v1::{ContainerStatus, Pod, PodHelper, PodHelperStatus, Time},
 };
 
-use super::member::{Member, workload_of};
+use super::{
+    history,
+    member::{Member, workload_of},
+};
 use crate::{
     Context,
     owner::Owner,
-    release_judge::{Before, Evidence, Finding, Probes, State},
+    release_judge::{Before, Evidence, Finding, Probes, State, seconds_to_fail},
 };
 
 /// The reason of a pod that its node has ended, for example because a volume was full.
@@ -24,6 +27,8 @@ const HOPELESS: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidIm
 /// Trouble of an app has to do with a change if it lies this near to the change and its pause. This is twice the
 /// longest back-off of a crashing container.
 const NEAR_S: i64 = 600;
+/// An app may exit this often at its start, for example until its database is there.
+const RESTARTS_OF_A_START: i64 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -92,6 +97,16 @@ fn stage_of(member: &Member) -> Stage {
     }
 }
 
+/// Whether an unready app has had enough time beside its ready helper. With a startup probe, the node decides that.
+fn has_had_its_start(pod: &Pod, seen: &Seen, now: Time) -> bool {
+    const LEAST_S: i64 = 30;
+    let apps = &pod.spec().containers;
+    seen.stage == Stage::AppDown
+        && pod.phase() == Phase::Running
+        && apps.iter().all(|app| app.startup_probe.is_none())
+        && now.seconds - seen.since.seconds >= seconds_to_fail(apps).max(LEAST_S)
+}
+
 fn breakage(report: &PodHelperStatus) -> Option<Finding> {
     let PodHelperStatus { crash, reason, message, .. } = report;
     if !crash.is_empty() {
@@ -118,15 +133,17 @@ impl Observer<'_> {
         (seen.since, seen.stage) = (if seen.stage == stage { earlier(seen.since, now) } else { now }, stage);
         let mut before = before(pod, current, seen.was_crashing);
         // A workload stops only while all its pods are ready.
-        let is_waking = before == Before::New && self.is_waking(member);
-        if is_waking || (before == Before::New && current.on_trial) {
+        let wake = if before == Before::New { self.wake_of(member) } else { None };
+        if wake == Some(sleep::State::WakeFailed) || (before == Before::New && current.on_trial) {
             before = Before::Well;
         }
-        let is_judged = is_waking || current.revision != self.sidecar.status.stable_revision;
+        let is_judged = wake.is_some() || current.revision != self.sidecar.status.stable_revision;
         let state = if pod.node_name().is_none() {
             State::AppDown { since: seen.since, what: self.lack_of_room(pod, current).filter(|_| is_judged)? }
-        } else if let Some(fault) = self.fault(member, current, &seen).filter(|_| is_judged) {
+        } else if let Some(fault) = self.fault(member, current, &seen, before).filter(|_| is_judged) {
             State::Settled(fault)
+        } else if wake == Some(sleep::State::WakeFailed) && has_had_its_start(pod, &seen, now) {
+            State::Settled(Finding::Harmed("the app does not wake".to_owned()))
         } else {
             self.progress(member, current, &seen, before, is_judged)
         };
@@ -149,18 +166,17 @@ impl Observer<'_> {
         Some(Evidence { pod, workload, before: before(pod, version, false), state: State::Settled(finding) })
     }
 
-    /// Whether a stopped workload waits for this pod, and no pod has proved its helper.
-    pub fn is_waking(&self, member: &Member) -> bool {
-        let pod = member.pod;
-        let state = || {
-            self.sidecar.status.find(member.current?.revision).filter(|revision| !revision.released)?;
-            let owner = member.workload.as_ref()?;
-            let key = format!("{}/{}", pod.namespace(), owner.name);
-            let workload = Owner::of(self.context.view.get(Kind::from_name(&owner.kind)?, &key)?)?;
-            Some(Sleeping::of(workload.status())?.state)
-        };
-        pod.meta().annotations.contains_key(sleep::OF_POD)
-            && matches!(state(), Some(sleep::State::Waking | sleep::State::WakeFailed))
+    /// The state of a stopped workload that waits for this pod, if no pod has proved its helper. A wake that had
+    /// failed before the release does not count.
+    pub fn wake_of(&self, member: &Member) -> Option<sleep::State> {
+        let pod = Some(member.pod).filter(|pod| pod.meta().annotations.contains_key(sleep::OF_POD))?;
+        let revision = self.sidecar.status.find(member.current?.revision).filter(|revision| !revision.released)?;
+        let owner = member.workload.as_ref()?;
+        let key = format!("{}/{}", pod.namespace(), owner.name);
+        let workload = Owner::of(self.context.view.get(Kind::from_name(&owner.kind)?, &key)?)?;
+        let Sleeping { state, since, .. } = Sleeping::of(workload.status())?;
+        let is_news = revision.created_at.is_none_or(|at| at.seconds <= since.seconds || self.context.is_ahead(at));
+        (state == sleep::State::Waking || (state == sleep::State::WakeFailed && is_news)).then_some(state)
     }
 
     fn is_near(&self, version: &PodHelper, time: Time) -> bool {
@@ -182,13 +198,16 @@ impl Observer<'_> {
             .then(|| format!("the pod fits no node with the helper: {}", refusal.message))
     }
 
-    fn fault(&self, member: &Member, current: &PodHelper, seen: &Seen) -> Option<Finding> {
+    fn fault(&self, member: &Member, current: &PodHelper, seen: &Seen, before: Before) -> Option<Finding> {
         let report = member.report()?;
-        let has_restarted =
-            report.watch.as_ref().map_or(app_restarts(member.pod) > seen.restarts, |watch| watch.app_restarts > 0);
+        let restarts =
+            report.watch.as_ref().map_or(app_restarts(member.pod) - seen.restarts, |it| it.app_restarts.into());
+        if before == Before::New && (1..=RESTARTS_OF_A_START).contains(&restarts) {
+            return breakage(report);
+        }
         let harm = match report.watch.as_ref().filter(|watch| !watch.harm.is_empty()) {
             Some(watch) => Some(watch.harm.as_str()),
-            None => (has_restarted && self.is_near(current, self.context.now)).then_some("the app has restarted"),
+            None => (restarts > 0 && self.is_near(current, self.context.now)).then_some("the app has restarted"),
         };
         breakage(report).or_else(|| Some(Finding::Harmed(harm?.to_owned())))
     }
@@ -202,7 +221,9 @@ impl Observer<'_> {
             earlier(stored.unwrap_or(seen.since), seen.since)
         };
         let Some(report) = member.report() else { return State::Changing { since: since(None) } };
-        let probes = match &report.watch {
+        // The node ends its watch at the first harm, even if that does not count.
+        let watch = report.watch.as_ref().filter(|watch| watch.harm.is_empty());
+        let probes = match watch {
             None => Probes::Unreported,
             Some(watch) if watch.passed => Probes::Passed,
             Some(watch) if watch.failing.is_empty() => Probes::Running,
@@ -210,6 +231,11 @@ impl Observer<'_> {
         };
         // The pods of short Jobs do not live through a watch.
         let is_short = self.has_success && matches!(pod.spec().restart_policy.as_str(), "Never" | "OnFailure");
+        // A pod that gets a proved revision after its release is watched too, so that its budget holds.
+        let is_latest = self.sidecar.status.revisions.last().is_some_and(|last| last.number == current.revision);
+        let is_late = current.on_trial && is_latest && !current.previous_run_name.is_empty();
+        // Its probes must have passed again before a pod that has gone back gets the next revision.
+        let recovers = current.on_trial && !is_latest && history::unproved(&self.sidecar.status).is_some();
         match seen.stage {
             // The grace period of the old version does not count.
             Stage::Unreported | Stage::HandingOver => State::Changing { since: self.context.now },
@@ -225,11 +251,11 @@ impl Observer<'_> {
             Stage::AppDown => {
                 let what = if before == Before::Well { "the app is no longer ready" } else { "the app is not ready" };
                 // The node sets the deadline of an app that starts, because its startup probe may allow more time.
-                let starts = report.watch.as_ref().is_some_and(|watch| watch.was_new && !watch.passed);
+                let starts = watch.is_some_and(|watch| watch.was_new && !watch.passed);
                 let since = if starts && before != Before::Sick && is_judged { self.context.now } else { seen.since };
                 State::AppDown { since, what: what.to_owned() }
             }
-            Stage::Up if !is_judged || is_short => State::Settled(Finding::Proved),
+            Stage::Up if !(is_judged || is_late || recovers) || is_short => State::Settled(Finding::Proved),
             Stage::Up => State::Up { since: seen.since, probes },
         }
     }

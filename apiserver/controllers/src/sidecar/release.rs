@@ -6,6 +6,7 @@ use std::collections::HashSet;
 
 use minipod_proto::{
     Resource,
+    disruption::is_on_trial,
     sidecars::{Phase, Revision, Sidecar, Status},
     v1::Time,
 };
@@ -28,6 +29,9 @@ use crate::{
 const FIRST_PROOF_S: i64 = 2;
 /// The same for a helper that has crashed, for example because it was installed before its backend.
 const FIRST_PROOF_AFTER_CRASH_S: i64 = 60;
+/// After this time a step goes on without the pods that budgets hold. Otherwise one budget would keep a revision
+/// unproved for ever, and any later crash would roll all pods back.
+const BUDGET_PATIENCE_S: i64 = 600;
 
 /// One decision on a Sidecar.
 pub(super) struct Release<'a> {
@@ -93,7 +97,7 @@ impl<'a> Release<'a> {
         }
         let (evidence, refusal): (Vec<&Evidence>, _) = if is_stable {
             // A first revision stays in the pods that were made with it, unless it keeps an app from waking.
-            let waking = self.updated().filter(|member| observer.is_waking(member));
+            let waking = self.updated().filter(|member| observer.wake_of(member).is_some());
             (waking.flat_map(|member| &member.evidence).collect(), None)
         } else {
             (self.updated().flat_map(|member| &member.evidence).chain(self.ended).collect(), self.find_refusal())
@@ -254,6 +258,7 @@ impl<'a> Release<'a> {
         let missing = size_of(step).saturating_sub(reached).max(needs_witness.into());
         self.choose_pods(if is_last { usize::MAX } else { missing }, is_changing);
         let is_filled = if is_last { !self.members.iter().any(Member::must_change) } else { reached >= size_of(step) };
+        let is_filled = is_filled || (*verdict == Verdict::Proved && self.is_held_only_by_budgets());
         // The watch begins again when its pods are gone. The pods of short Jobs have to share one.
         if !self.trying().any(works) && !self.has_success() {
             self.status.step_done_at = None;
@@ -272,12 +277,18 @@ impl<'a> Release<'a> {
                 self.status.stable_revision = self.status.revision;
                 self.edit_revision(self.status.revision, |revision| revision.released = !lacks_proof);
             }
-            return Phase::Complete;
+            return if self.members.iter().any(Member::must_change) { Phase::Progressing } else { Phase::Complete };
         }
         self.status.step = (step + 1..steps.len()).find(|next| size_of(*next) > reached).unwrap_or(steps.len());
         self.status.step_started_at = Some(self.now.into());
         self.status.step_done_at = None;
         Phase::Progressing
+    }
+
+    fn is_held_only_by_budgets(&self) -> bool {
+        let is_held = |member: &Member| self.choice.budgeted.contains_key(member.pod.uid());
+        self.status.step_started_at.is_some_and(|at| (self.now.seconds - at.seconds).abs() >= BUDGET_PATIENCE_S)
+            && self.members.iter().all(|it| !is_on_trial(it.pod) && (!it.must_change() || is_held(it)))
     }
 
     /// Begins the pause of a step whose pods are ready, or goes on with it. Returns whether it is over.

@@ -45,7 +45,7 @@ pub(super) fn fill(
     status.left_out_pods = count(&|member| has_helper && matches!(member.state, State::LeftOut));
     status.problems = problems(members, choice, has_helper);
     status.message = message(status, sidecar);
-    status.message.extend(survey.skipped.iter().filter(|_| survey.failure.is_none()).map(|note| format!("; {note}")));
+    status.message.extend(survey.note.iter().filter(|_| survey.failure.is_none()).map(|note| format!("; {note}")));
     status.conditions = conditions(status, now);
 }
 

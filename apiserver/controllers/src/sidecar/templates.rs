@@ -7,8 +7,9 @@ use minipod_proto::{
     resources::{node_allocatable, pod_requests},
     sidecars::{Revision, Sidecar},
     templates,
-    v1::{Object, Pod},
+    v1::{Object, Pod, Time},
 };
+use serde::Deserialize;
 
 use super::{
     history,
@@ -16,7 +17,7 @@ use super::{
     selection::{Injectors, Selection},
     versions,
 };
-use crate::View;
+use crate::{Context, View, needed_config};
 
 /// A question to admission: does it refuse a new pod only because of the revision?
 #[derive(Debug)]
@@ -48,6 +49,11 @@ enum Outcome {
         why: String,
         had_helper: bool,
     },
+    /// The pod would wait for a ConfigMap or a Secret, which may come with the same manifest.
+    Waits {
+        why: String,
+        since: Time,
+    },
     /// The pod would not start.
     Failed(String),
 }
@@ -63,11 +69,11 @@ pub struct Tried {
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     pub due: Vec<TemplateTrial>,
-    /// Whether a workload has not been tried at all.
+    /// Whether a workload has not been tried at all, or would have to wait.
     pub is_open: bool,
     pub failure: Option<String>,
-    /// Names a workload whose pods would start without the helper.
-    pub skipped: Option<String>,
+    /// Names a workload whose pods would wait, or start without the helper.
+    pub note: Option<String>,
 }
 
 impl Tried {
@@ -83,7 +89,8 @@ impl Tried {
         self.outcomes.is_empty()
     }
 
-    pub(super) fn survey(&mut self, sidecar: &Sidecar, members: &[Member], view: &dyn View) -> Survey {
+    pub(super) fn survey(&mut self, sidecar: &Sidecar, members: &[Member], context: &Context) -> Survey {
+        let view = context.view;
         let (mut known, mut survey) = (std::mem::take(&mut self.outcomes), Survey::default());
         let Some(revision) = history::unproved(&sidecar.status) else {
             return survey;
@@ -97,17 +104,31 @@ impl Tried {
             members.iter().partition(|member| matches!(member.state, State::LeftOut));
         let (with_old_pods, with_reached_pods) = (workloads(&left_out), workloads(&reached));
         let mut fitter = Fitter { sidecar, revision, view, selection: Selection::of(sidecar), others: HashMap::new() };
-        let mut visit = |subject: Subject, needs_quota: bool, pod: &dyn Fn() -> Option<Pod>| {
-            let outcome = match known.remove(&subject.uid) {
-                Some((old, outcome)) if old.resource_version == subject.resource_version => outcome,
-                Some((_, failed @ Outcome::Failed(_))) => failed,
-                old => match fitter.fit(pod(), &subject.name) {
-                    Ok((with, without)) => {
-                        survey.is_open |= old.is_none();
+        let mut visit = |subject: Subject, lacks_pods: &dyn Fn() -> bool, pod: &dyn Fn() -> Option<Pod>| {
+            let (is_first, since) = match known.remove(&subject.uid) {
+                None => (true, context.now),
+                Some((_, Outcome::Waits { since, .. })) => (true, context.corrected(since)),
+                Some((old, outcome))
+                    if old.resource_version == subject.resource_version || matches!(outcome, Outcome::Failed(_)) =>
+                {
+                    self.outcomes.insert(subject.uid, (old, outcome));
+                    return;
+                }
+                Some(_) => (false, context.now),
+            };
+            let outcome = match fitter.fit(pod(), &subject.name) {
+                Ok((with, without)) => {
+                    let needs_quota = lacks_pods();
+                    let is_to_blame = needs_quota && needed_config::missing(&without, view).is_none();
+                    let Some(missing) = needed_config::missing(&with, view).filter(|_| is_to_blame) else {
+                        survey.is_open |= is_first;
                         return survey.due.push(TemplateTrial { with, without, needs_quota, subject });
-                    }
-                    Err(outcome) => outcome,
-                },
+                    };
+                    let why = format!("the helper could not start in {}: {missing}", subject.name);
+                    let deadline = since.plus_seconds(sidecar.spec.rollout.deadline_seconds);
+                    if context.is_past(deadline) { Outcome::Failed(why) } else { Outcome::Waits { why, since } }
+                }
+                Err(outcome) => outcome,
             };
             self.outcomes.insert(subject.uid.clone(), (subject, outcome));
         };
@@ -116,7 +137,8 @@ impl Tried {
                 let uid = workload.meta().uid.as_str();
                 if templates::is_current(&workload) && !with_reached_pods.contains(uid) {
                     let subject = Subject::of_workload(kind, &workload);
-                    visit(subject, !with_old_pods.contains(uid), &|| templates::first_pod_of(&workload));
+                    let lacks_pods = || !with_old_pods.contains(uid) && wants_pods(&workload);
+                    visit(subject, &lacks_pods, &|| templates::first_pod_of(&workload));
                 }
             }
         }
@@ -125,7 +147,7 @@ impl Tried {
         for pod in bare {
             let name = format!("a new pod like {}", pod.key());
             let subject = Subject { uid: pod.uid().to_owned(), resource_version: String::new(), name };
-            visit(subject, false, &|| Some(pod.clone()));
+            visit(subject, &|| false, &|| Some(pod.clone()));
         }
         self.sum_up(&mut survey, !reached.is_empty());
         survey
@@ -143,13 +165,17 @@ impl Tried {
                     skips.push(why);
                     losses.extend(had_helper.then_some(why));
                 }
+                Outcome::Waits { why, .. } => {
+                    (survey.is_open, fits_somewhere) = (true, true);
+                    skips.push(why);
+                }
                 Outcome::Failed(why) => failures.push(why),
             }
         }
         let misfit =
             losses.into_iter().min().filter(|_| !fits_somewhere).map(|why| format!("no pod can get it; {why}"));
         survey.failure = failures.into_iter().min().cloned().or(misfit);
-        survey.skipped = skips.into_iter().min().cloned();
+        survey.note = skips.into_iter().min().cloned();
     }
 }
 
@@ -158,6 +184,21 @@ impl Subject {
         let (meta, name) = (workload.meta(), format!("the pods of {kind} {}", workload.key()));
         Subject { uid: meta.uid.clone(), resource_version: meta.resource_version.clone(), name }
     }
+}
+
+/// Whether a workload is neither scaled to 0 nor suspended.
+fn wants_pods(workload: &Object) -> bool {
+    #[derive(Deserialize)]
+    struct Workload {
+        spec: Spec,
+    }
+    #[derive(Deserialize)]
+    struct Spec {
+        replicas: Option<i64>,
+        suspend: Option<bool>,
+    }
+    let read = workload.as_document().and_then(|document| document.read::<Workload>().ok());
+    read.is_some_and(|Workload { spec }| spec.replicas != Some(0) && spec.suspend != Some(true))
 }
 
 fn workloads<'a>(members: &[&'a Member]) -> HashSet<&'a str> {

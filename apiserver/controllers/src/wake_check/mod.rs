@@ -3,13 +3,7 @@
 //! The API server takes [`Subject::next_pods`] through admission, gives the result to [`Subject::find`], and writes
 //! [`Subject::plan`]. The workload's controller then acts on the condition `CannotWake`. In doubt there is no finding:
 //! a wake that fails shows the rest.
-//!
-//! | file | what it does |
-//! |---|---|
-//! | `config.rs` | finds a missing ConfigMap, Secret or key |
-//! | `place.rs` | checks the claims, and looks for a node |
 
-mod config;
 mod place;
 #[cfg(test)]
 mod tests;
@@ -24,6 +18,7 @@ pub use place::HasRoom;
 use crate::{
     Context, Plan, SharedObject, View, Write,
     kinds::{replica_set::ReplicaSet, stateful_set::StatefulSet},
+    needed_config,
     owner::{Owner, name_with},
     pods, quota, sleep, stateful_set,
 };
@@ -92,7 +87,7 @@ impl Subject {
             admitted.iter().find_map(|pod| {
                 let essential = essential_part(pod);
                 let search = place::Search { pod, essential: &essential, present: &present, view, has_room };
-                let missing = config::missing(&essential, view).map(|message| (Obstacle::Config, message));
+                let missing = needed_config::missing(&essential, view).map(|message| (Obstacle::Config, message));
                 missing.or_else(|| self.missing_claim(pod, view)).or_else(|| search.obstacle())
             })
         })

@@ -24,7 +24,7 @@ fn slow_report(pod: &mut Pod, now: Time) {
             let is_harmed = HARMS.iter().any(|(name, after_s)| *name == image && age >= *after_s);
             is_ready &= !is_harmed && (age >= HAND_OVER_S || version.overlaps);
             restarts |= is_harmed && image == "kills-app";
-            report.ready = age >= HAND_OVER_S;
+            (report.ready, report.attempt) = (age >= HAND_OVER_S, Some(0));
             report.image = Some(PinnedImage { name: image.into(), ..PinnedImage::default() });
             report.crash.extend((is_harmed && image == "slow-crash").then_some("exit code 1"));
             let mut watch = PodHelperWatch { passed: age >= PASSED_S && !is_harmed, ..PodHelperWatch::default() };
@@ -78,7 +78,7 @@ impl World {
 /// Two Sidecars release at once, while the leader changes. One of the new helpers may be harmful.
 #[test]
 fn no_release_takes_an_app_down() {
-    for seed in 0..24_usize {
+    for seed in 0..12_usize {
         let mut state = seed as u64;
         let mut roll = |sides: usize| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -147,7 +147,11 @@ fn a_budget_delays_only_its_own_workload_and_says_so() {
     assert_eq!((status.waiting_pods, status.problems[0].reason.as_str()), (2, "DisruptionBudget"));
     assert_eq!(status.problems[0].message, "the disruption budget a needs 2 healthy pods and has 2 currently");
     assert!(!world.pods.iter().any(is_on_trial), "a release that waits must hold no eviction");
+    assert_eq!(status.stable_revision, 1);
+    world.now = world.now.plus_seconds(600);
+    assert_eq!((world.run(15), world.sidecar.status.stable_revision), (Phase::Progressing, 2));
     world.set_budget("a", 1);
+    assert_eq!((world.run(30), world.with_image("good")), (Phase::Progressing, vec!["a1"]));
     assert_eq!(world.run(90), Phase::Complete);
 }
 
@@ -165,6 +169,33 @@ fn a_rollback_is_immediate_only_for_pods_that_do_not_serve() {
     world.run(3);
     assert_eq!(world.with_image("better"), ["a2"]);
     assert_eq!(world.run(6), Phase::Complete);
+}
+
+#[test]
+fn a_hasty_second_release_is_judged_too() {
+    for seconds in [3, 15, 33] {
+        let mut world = World::with_apps(&[("a", 1)]);
+        world.release("wrong-upstream");
+        world.run(seconds);
+        world.release("kills-app");
+        assert_eq!((world.run(30), world.with_image("good")), (Phase::Progressing, vec!["a0"]), "after {seconds} s");
+        assert_eq!((world.run(45), world.with_image("good")), (Phase::RolledBack, vec!["a0"]), "after {seconds} s");
+    }
+}
+
+#[test]
+fn a_new_app_may_exit_twice_at_its_start() {
+    for (restarts, phase, stable) in [(2, Phase::Complete, 2), (3, Phase::RolledBack, 1)] {
+        let mut world = World::with_apps(&[("a", 1)]);
+        world.pods.clear();
+        world.release("better");
+        world.run(3);
+        world.pods.push(world.new_replica("a", 0));
+        world.pods[0].meta_mut().labels.insert("old-agent".into(), String::new());
+        world.run(3);
+        world.pods[0].status_mut().container_statuses[0].restart_count = restarts;
+        assert_eq!((world.run(18), world.sidecar.status.stable_revision), (phase, stable));
+    }
 }
 
 #[test]

@@ -69,6 +69,20 @@ fn admission_and_fit_are_tried_on_templates() {
 }
 
 #[test]
+fn a_stopped_app_gets_no_revision_whose_config_map_is_missing() {
+    for (name, phase) in [("wanted", Phase::Complete), ("another", Phase::RolledBack)] {
+        let mut world = World::after_proof();
+        world.set_workload("Stopped");
+        let sources = serde_json::from_value(json!([{"configMapRef": {"name": "wanted"}}])).expect("sources");
+        world.edit(|spec| spec.template.container.env_from = sources);
+        assert_eq!((world.run(118), world.new_pod("new").spec().helpers[0].revision), (Phase::Progressing, 1));
+        assert!(world.sidecar.status.message.ends_with("the ConfigMap wanted does not exist"));
+        world.put(Kind::ConfigMap, json!({"metadata": {"name": name, "namespace": "n"}}));
+        assert_eq!(world.run(3), phase);
+    }
+}
+
+#[test]
 fn a_first_revision_goes_only_if_it_keeps_an_app_from_starting() {
     for (image, state, has_pod, want) in [
         ("refused", "Stopped", false, ""),
@@ -82,7 +96,7 @@ fn a_first_revision_goes_only_if_it_keeps_an_app_from_starting() {
         let mut pod = world.new_replica("a", 0);
         pod.meta_mut().annotations.insert(sleep::OF_POD.into(), String::new());
         world.pods.extend(has_pod.then_some(pod));
-        world.run(122);
+        world.run(if want.is_empty() { 31 } else { 122 });
         assert!(world.pods.iter().chain([&world.new_pod("new")]).all(|pod| image_of(pod) == want), "{image} {state}");
     }
 }

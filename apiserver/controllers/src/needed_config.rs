@@ -13,7 +13,7 @@ use crate::View;
 type Need<'a> = (Kind, &'a String, Vec<&'a String>, Option<bool>);
 
 /// The message for the first one.
-pub(super) fn missing(pod: &Pod, view: &dyn View) -> Option<String> {
+pub(crate) fn missing(pod: &Pod, view: &dyn View) -> Option<String> {
     let spec = pod.spec();
     let mounted: BTreeSet<&String> =
         spec.all_containers().flat_map(|it| &it.volume_mounts).map(|it| &it.name).collect();
