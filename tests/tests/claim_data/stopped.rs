@@ -100,7 +100,7 @@ async fn its_claims_move_together(cluster: &Cluster, admin: &User, web: &Sleeper
 }
 
 fn its_deleted_claim_waits(admin: &User) {
-    assert_has(&both(&admin.run("delete pvc web-data --wait=false")), &["deployment/web is stopped", "scale it to 0"]);
+    assert_has(&both(&admin.run("delete pvc web-data --wait=false")), &["deployment/web cannot wake", "scale it to 0"]);
     let backup = admin.ok("backup create --claim web-log -o name");
     admin.ok(&format!("backup restore {} --claim web-data --into rescued", backup.trim()));
     assert_has(&admin.ok("get pvc web-data"), &["Terminating"]);

@@ -78,7 +78,10 @@ pub(crate) fn awaits_predecessor(owned: &[SharedObject]) -> bool {
 /// Whether a Service lacks endpoints only because its workload sleeps, or is about to wake.
 #[must_use]
 pub fn explains_lack_of_pods(service: &str, view: &dyn View) -> bool {
-    let is_asleep = |it: &Stopping| matches!(it.state, State::FallingAsleep | State::Stopped | State::Waking);
+    let is_asleep = |it: &Stopping| {
+        matches!(it.state, State::FallingAsleep | State::Stopped | State::Waking)
+            && CannotWake::while_down(it.workload.status()).is_none()
+    };
     view.get(Kind::Service, service)
         .and_then(Owner::of)
         .is_some_and(|it| Stopping::behind(&it, view).iter().any(is_asleep))

@@ -5,7 +5,7 @@ use minipod_proto::{
     v1::{Object, PersistentVolumeClaim as Claim, Pod},
 };
 
-use super::pods::{complete, sleepers};
+use super::pods::{complete, may_stop, sleepers};
 use crate::{SharedObject, View};
 
 /// The users of the claims of one namespace: the pods that have not ended, and the stand-ins.
@@ -53,14 +53,14 @@ pub fn idle_templates(view: &dyn View, claims: &[Claim]) -> Vec<Pod> {
     workloads.filter(|workload| templates::is_current(workload)).filter_map(pod_of).collect()
 }
 
-/// The stopped workload that keeps a claim after its deletion, as `KIND/NAME`. It does so during a wake too, so that no
-/// visitor ends the wait. A claim without data has nothing to protect.
+/// The workload with the depth `Stop` that keeps a claim after its deletion, as `KIND/NAME`. It does so in every state,
+/// so that no visitor and no rollout ends the wait. A claim without data has nothing to protect.
 #[must_use]
 pub fn stopped_holder(view: &dyn View, claim: &Claim) -> Option<String> {
     claim.status.as_ref().filter(|status| status.phase == claims::BOUND)?;
     let holder = sleepers(view, claim.namespace()).into_iter().find(|workload| {
         may_use(workload, claim.name())
-            && templates::stopped_state(workload).is_some()
+            && may_stop(workload)
             && templates::pods_of(workload).iter().any(|pod| claims::of_pod(pod).contains(claim.name()))
     })?;
     Some(format!("{}/{}", holder.kind_of()?.name().to_lowercase(), holder.meta().name))

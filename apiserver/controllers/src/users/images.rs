@@ -11,7 +11,7 @@ use minipod_proto::{
 
 use super::{
     claims::node_of,
-    pods::{complete, sleepers},
+    pods::{complete, may_stop, sleepers},
 };
 use crate::View;
 
@@ -22,7 +22,7 @@ pub fn named_among(view: &dyn View, references: Vec<String>) -> Vec<String> {
     among(references, kinds.flat_map(|kind| view.list(kind, "")).flat_map(|object| images::keys_in(&object)))
 }
 
-/// The references that a stopped workload needs to wake on this node, or that a Sidecar's release needs to go back.
+/// The references that a workload needs to wake on this node, or that a Sidecar's release needs to go back.
 #[must_use]
 pub fn needed_among(view: &dyn View, node: &str, references: Vec<String>) -> Vec<String> {
     let labels = view.get(Kind::Node, node).map(|node| node.meta().labels.clone()).unwrap_or_default();
@@ -30,8 +30,8 @@ pub fn needed_among(view: &dyn View, node: &str, references: Vec<String>) -> Vec
         scheduling::node_matches(pod.spec(), &labels, node)
             && node_of(view, pod).is_none_or(|only| only == node || has_standby_on(view, pod, node))
     };
-    // A real pod replaces no stand-in here: it may have ended, or not have reached its node, when the answer arrives.
-    let stopped = sleepers(view, "").into_iter().filter(|workload| templates::stopped_state(workload).is_some());
+    // A real pod replaces no stand-in here: after the next stop, its successor may get another node.
+    let stopped = sleepers(view, "").into_iter().filter(|workload| may_stop(workload));
     let of_stopped = stopped.flat_map(|workload| {
         let pods = templates::pods_of(&workload).into_iter().filter(may_run_here).collect();
         complete(pods, view).into_iter().flat_map(|pod| images::keys_of_spec(pod.spec()))

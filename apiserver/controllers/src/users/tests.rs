@@ -100,8 +100,8 @@ fn a_stopped_workload_holds_its_claims_until_it_wants_them_no_longer() {
     for (state, patch, name, users, is_held) in [
         ("Stopped", "{}", "data-a-1", "a-1", true),
         ("WakeFailed", OWN_CLAIM, "own", "a-0 a-1", true),
-        // The set makes its next pod only when the deleted claim is gone.
-        ("Woken", "{}", "data-a-1", "a-1", false),
+        ("Woken", "{}", "data-a-1", "a-1", true),
+        ("RollingOut", "{}", "data-a-1", "", true),
         ("Stopped", "{}", "data-a-2", "", false),
         ("Stopped", "{}", "data-aa-1", "", false),
         ("Stopped", "spec: {replicas: 0}", "data-a-0", "", false),
@@ -130,8 +130,9 @@ fn a_node_keeps_the_images_for_a_wake_and_for_the_way_back() {
         ("Waking", OWN_CLAIM, 1, "home", all),
         ("Stopped", OWN_CLAIM, 1, "any", ""),
         ("Stopped", "spec: {template: {spec: {nodeSelector: {disk: ssd}}}}", 1, "any", ""),
-        ("Awake", "{}", 1, "any", ""),
-        ("Awake", "{}", 2, "any", "sha256:1 sha256:2"),
+        ("Awake", "{}", 1, "any", all),
+        ("Awake", "metadata: {annotations: {minipod.dev/sleep-depth: Freeze}}", 1, "any", ""),
+        ("Awake", "spec: {replicas: 0}", 2, "any", "sha256:1 sha256:2"),
     ] {
         let world = world([patched(&workload(Kind::Deployment, state), patch), sidecar(newest), claim("own").into()]);
         let present = all.split(' ').chain(["other"]).map(str::to_owned).collect();

@@ -86,7 +86,14 @@ impl Subject {
         refusal.map(|why| refused(&why)).or_else(|| {
             admitted.iter().find_map(|pod| {
                 let essential = essential_part(pod);
-                let search = place::Search { pod, essential: &essential, present: &present, view, has_room };
+                let search = place::Search {
+                    pod,
+                    essential: &essential,
+                    present: &present,
+                    is_down: self.state.is_down(),
+                    view,
+                    has_room,
+                };
                 let missing = needed_config::missing(&essential, view).map(|message| (Obstacle::Config, message));
                 missing.or_else(|| self.missing_claim(pod, view)).or_else(|| search.obstacle())
             })

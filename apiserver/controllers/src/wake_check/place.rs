@@ -24,6 +24,7 @@ pub(super) struct Search<'a> {
     pub essential: &'a Pod,
     /// The pods that the workload still has.
     pub present: &'a [SharedObject],
+    pub is_down: bool,
     pub view: &'a dyn View,
     pub has_room: HasRoom<'a>,
 }
@@ -89,6 +90,15 @@ impl Search<'_> {
             .filter(|claim| !claim.is_directory())
             .filter_map(|claim| self.view.get(Kind::PersistentVolume, claim.volume_name()));
         let volumes: Vec<Volume> = stored.filter_map(|it| Volume::read(it.as_document()?)).collect();
+        // The scheduler knows no images. A stopped workload may still have luck, but a running one must not rely on it.
+        for node in nodes.iter().take_while(|_| !self.is_down).filter_map(|it| it.as_node()) {
+            if let Some(lack @ Misfit::Image(_)) = self.missing_image(node).and_then(|_| self.misfit(node, &volumes)) {
+                return Some((
+                    Obstacle::Image,
+                    format!("its pod may get this node: {} {}", node.name(), lack.in_words()),
+                ));
+            }
+        }
         let mut closest = None;
         for node in nodes.iter().filter_map(|it| it.as_node()) {
             closest = closest.max(Some((self.misfit(node, &volumes)?, node.name())));

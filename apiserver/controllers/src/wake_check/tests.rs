@@ -100,13 +100,22 @@ fn a_pod_needs_one_node_with_its_claims_and_images() {
         (one, &[&good, &dead, &claim("data", "b", "")], "Node: the claim data is on the node b: b is not ready"),
         (&two, &[&good, &claim("data", "a", ""), &claim("wal", "b", "")], "but the claim wal is on the node b"),
         (&init("there, imagePullPolicy: Never"), &[&good], ""),
-        (&init("gone, imagePullPolicy: Never"), &[&good], "Image: no node can take its pod: a lacks the image gone"),
+        (&init("gone, imagePullPolicy: Never"), &[&good], ": a lacks the image gone"),
         (&init("minipod.local/gone"), &[&good], "lacks the image minipod.local/gone"),
         (&init("minipod.local/gone"), &[&many_images], ""),
     ];
     for (of_pod, others, want) in cases {
         assert_finds((of_pod, ""), others, want);
     }
+}
+
+#[test]
+fn a_loaded_image_that_only_some_nodes_have_prevents_only_the_stop() {
+    let nodes = [&*node("a", ""), &*node("b", "").replace("there", "other")];
+    let fields = ("initContainers: [{name: i, image: there, imagePullPolicy: Never}],", "");
+    let after = |seconds| check(unused(&workload("Deployment", "Stop", ""), fields, &nodes).pass(seconds));
+    assert_eq!(after(0), "Image: its pod may get this node: b lacks the image there, and cannot pull it");
+    assert_eq!(after(3), "");
 }
 
 #[test]
@@ -146,6 +155,8 @@ fn an_obstacle_keeps_a_workload_awake_or_unready_until_it_is_gone() {
         let shown = |cluster: &Cluster| {
             let ready = status(cluster)["readyReplicas"].as_i64().unwrap_or(0);
             assert!(kind != Kind::Deployment || is_available(cluster) == (ready > 0));
+            let is_explained = crate::sleep::explains_lack_of_pods("default/s", cluster.context().view);
+            assert_eq!(is_explained, state(cluster) == "Stopped" && ready > 0);
             (state(cluster), ready, cluster.all("Pod").len())
         };
         assert_eq!(check(&mut cluster), MISSING);

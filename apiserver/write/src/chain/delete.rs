@@ -59,8 +59,8 @@ impl WriteChain {
         let Some(claim) = deleted.object.as_ref().and_then(Object::as_claim).filter(|_| !deleted.gone) else { return };
         let Some(holder) = users::stopped_holder(&*self.registry.cache, claim) else { return };
         let warning = format!(
-            "{holder} is stopped, and cannot wake with the deleted claim {}. The claim and its data stay until you \
-             delete that workload, or scale it to 0",
+            "{holder} cannot wake with the deleted claim {}. The claim and its data stay until you \
+             delete that workload, scale it to 0, or turn its sleep off",
             claim.name()
         );
         notes::add(|notes| notes.warnings.push(warning));
