@@ -16,7 +16,7 @@ const POD: &str = "resources: {limits: {memory: 48Mi}}, volumes: [
 const READINESS: &str = "readinessProbe: {httpGet: {port: 8000}, timeoutSeconds: 5}";
 const LIVENESS: &str = "livenessProbe: {httpGet: {port: 8000}, timeoutSeconds: 5, initialDelaySeconds: 10}";
 const WRITES: &str =
-    "readinessProbe: {exec: {command: [sh, -c, 'date >/memory/a && rm /memory/a']}, timeoutSeconds: 5}";
+    "readinessProbe: {exec: {command: [sh, -c, 'echo >/memory/a && rm /memory/a']}, timeoutSeconds: 5}";
 
 /// The name, the app's probe, the script of the new version, and a part of the explanation.
 const WAYS: [[&str; 4]; 10] = [

@@ -20,10 +20,12 @@ use crate::pod::plan::model::{ContainerSpecView, Kind, ObservedPod, PodSpecView,
 use crate::pod::plan::view::apps_ran;
 use crate::pod::probe::{Probes, WATCHED_PERIOD_MS};
 pub use subject::Probed;
-use subject::{LONGEST_SERIES_MS, Subject, keeps_crashing, start_allowance_ms};
+use subject::{Excuse, LONGEST_SERIES_MS, Subject, recent_crash, start_allowance_ms};
 
 /// The deadline of a version that names none.
 const DEFAULT_DEADLINE_MS: u64 = 120_000;
+/// The usual ends of a run that has failed its liveness probe: a clean exit, SIGKILL and SIGTERM.
+const EXIT_CODES_OF_KILL: [i32; 3] = [0, 137, 143];
 
 /// A pod at one moment.
 #[derive(Clone, Copy)]
@@ -56,7 +58,7 @@ pub struct Watches {
 #[serde(default, rename_all = "camelCase")]
 struct Watch {
     stage: Stage,
-    /// The version itself and the containers that were well before it.
+    /// The version itself and the containers that were ready before it.
     subjects: BTreeMap<String, Subject>,
     /// When all probes had passed for the first time.
     passed_ms: Option<u64>,
@@ -130,8 +132,12 @@ impl Watches {
             let is_app = container.helper.is_none();
             let is_on_trial = self.versions.get(name).is_some_and(|other| !other.report.passed);
             let starts = *name == helper.run_name || (is_new && is_app);
-            if starts || (self.is_well(container, moment) && !is_on_trial) {
-                let subject = Subject::new(container.public_name(), find_container(pod, name), !starts);
+            let state = observed.container(name);
+            if starts || (state.is_ready(container.gates) && state.pending_kill.is_none() && !is_on_trial) {
+                let mut subject = Subject::new(container.public_name(), find_container(pod, name), !starts);
+                if !starts {
+                    subject.excuse = self.excuse_of(name, moment);
+                }
                 watch.subjects.insert(name.clone(), subject);
             } else {
                 watch.report.was_sick |= is_app;
@@ -140,14 +146,18 @@ impl Watches {
         watch
     }
 
-    fn is_well(&self, container: &ContainerSpecView, moment: Moment<'_>) -> bool {
-        let state = moment.observed.container(&container.name);
+    fn excuse_of(&self, name: &str, moment: Moment<'_>) -> Excuse {
+        let state = moment.observed.container(name);
         let previous = state.run.as_ref().and_then(|run| run.attempt.checked_sub(1));
-        let was_harmed = self.blamed_runs.get(&container.name).copied() == previous;
-        state.is_ready(container.gates)
-            && state.pending_kill.is_none()
-            && !moment.probes.get(&container.name).is_some_and(Probes::is_failing)
-            && (was_harmed || !keeps_crashing(state, moment.now_wall_ms))
+        let was_harmed = self.blamed_runs.get(name).copied() == previous;
+        let crash = recent_crash(state, moment.now_wall_ms).filter(|_| !was_harmed);
+        let has_liveness = find_container(moment.pod, name).is_some_and(|it| it.liveness_probe.is_some());
+        match crash {
+            _ if moment.probes.get(name).is_some_and(Probes::is_failing) => Excuse::Everything,
+            Some(crash) if has_liveness && EXIT_CODES_OF_KILL.contains(&crash.exit_code) => Excuse::Everything,
+            Some(_) => Excuse::Crashes,
+            None => Excuse::Nothing,
+        }
     }
 
     /// Takes the outcome of a container's probe. Returns whether a watch has counted it.
@@ -158,8 +168,10 @@ impl Watches {
                 && watch.subjects.get(version).is_some_and(|helper| helper.was_ready);
             let Some(subject) = watch.subjects.get_mut(container).filter(|it| counts && it.was_ready) else { continue };
             has_counted = true;
-            if let Some(harm) = subject.count(probed) {
-                watch.end_with(harm);
+            match subject.count(probed) {
+                Some(_) if subject.excuse == Excuse::Everything => watch.drop_as_sick(container),
+                Some(harm) => watch.end_with(harm),
+                None => {}
             }
         }
         has_counted
@@ -172,6 +184,10 @@ impl Watches {
             subject.start_again();
             // The version's own crash has a field of its own in the status.
             let Some(crash) = crash.filter(|_| version != container) else { continue };
+            if subject.excuse != Excuse::Nothing {
+                watch.drop_as_sick(container);
+                continue;
+            }
             let harm = format!("container {} has ended: {crash}", subject.name);
             watch.report.app_restarts = watch.report.app_restarts.saturating_add(1);
             if watch.stage != Stage::Over {
@@ -225,6 +241,10 @@ impl Watch {
         let mut unready = None;
         self.subjects.retain(|name, subject| {
             let Some(container) = spec.container(name).filter(|it| is_meant_to_run(it, observed)) else { return false };
+            if now_ms >= self.end_ms && subject.excuse == Excuse::Everything && !subject.has_passed() {
+                self.report.was_sick = true;
+                return false;
+            }
             if observed.container(name).is_ready(container.gates) {
                 subject.was_ready = true;
             } else {
@@ -244,6 +264,11 @@ impl Watch {
             // A probe that could not run in all that time says nothing against the version.
             self.end_with(failing.or(unready).unwrap_or_default());
         }
+    }
+
+    fn drop_as_sick(&mut self, container: &str) {
+        self.subjects.remove(container);
+        self.report.was_sick |= self.report.harm.is_empty();
     }
 
     fn end_with(&mut self, harm: String) {

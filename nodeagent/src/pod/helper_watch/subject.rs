@@ -3,7 +3,7 @@
 use minipod_proto::v1::{Container, PodSpec, Probe};
 use serde::{Deserialize, Serialize};
 
-use crate::pod::plan::model::ObservedContainer;
+use crate::pod::plan::model::{Ended, ObservedContainer};
 use crate::pod::probe::{Kind, failure_threshold};
 
 /// A series of equal outcomes that lasts this long is complete, however high the probe's threshold is.
@@ -25,6 +25,15 @@ pub struct Probed<'a> {
     pub failure: Option<&'a str>,
 }
 
+/// The failures that a ready container has had shortly before the change. If they come again, it was sick.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Excuse {
+    #[default]
+    Nothing,
+    Crashes,
+    Everything,
+}
+
 /// A container that a watch looks at.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -33,6 +42,7 @@ pub(super) struct Subject {
     pub name: String,
     /// Whether the present run has been ready. The probes of a container that starts may fail.
     pub was_ready: bool,
+    pub excuse: Excuse,
     readiness: Option<Series>,
     liveness: Option<Series>,
 }
@@ -54,7 +64,8 @@ impl Subject {
     pub fn new(name: &str, container: Option<&Container>, was_ready: bool) -> Self {
         let series =
             |kind: Kind| Some(Series { threshold: failure_threshold(kind.of(container?)?), ..Series::default() });
-        Self { name: name.to_owned(), was_ready, readiness: series(Kind::Readiness), liveness: series(Kind::Liveness) }
+        let (readiness, liveness) = (series(Kind::Readiness), series(Kind::Liveness));
+        Self { name: name.to_owned(), was_ready, excuse: Excuse::Nothing, readiness, liveness }
     }
 
     /// Returns the harm, if the probe has now failed for good.
@@ -96,13 +107,13 @@ impl Subject {
     }
 }
 
-/// Whether a container has crashed, and has not yet run twice as long as it did then.
-pub(super) fn keeps_crashing(state: &ObservedContainer, now_wall_ms: u64) -> bool {
-    let (Some(run), Some(previous)) = (&state.run, &state.previous) else { return false };
+/// A container's last crash, if it has not yet run twice as long as it did then.
+pub(super) fn recent_crash(state: &ObservedContainer, now_wall_ms: u64) -> Option<&Ended> {
+    let (run, previous) = (state.run.as_ref()?, state.previous.as_ref()?);
     let lasted_ms = previous.finished_wall_ms.saturating_sub(previous.started_wall_ms);
     let relapse_ms = lasted_ms.saturating_mul(2).clamp(MIN_RELAPSE_MS, MAX_RELAPSE_MS);
-    matches!(previous.reason.as_str(), "Error" | "Completed" | "OOMKilled")
-        && now_wall_ms.abs_diff(run.started_wall_ms) < relapse_ms
+    let is_crash = matches!(previous.reason.as_str(), "Error" | "Completed" | "OOMKilled");
+    (is_crash && now_wall_ms.abs_diff(run.started_wall_ms) < relapse_ms).then_some(previous)
 }
 
 /// The longest time that the probes give one of a pod's containers for its start.

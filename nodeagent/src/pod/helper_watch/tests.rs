@@ -29,12 +29,15 @@ const CASES: &str = "
     10 3   | 104 flaps                    | 110 failing, 295 harm over
     10 3   | 104 unknown                  | 295 passed over
     10 3   | 50 fails                     | 100 sick, 105 sick passed, 135 sick passed over
-    10 3   | 95 fails                     | 100 sick, 105 sick passed, 135 sick passed over
+    10 3   | 95 fails                     | 110 failing, 130 sick passed, 160 sick passed over
+    10 3   | 95 fails, 104 flaps          | 110 failing, 295 sick passed, 325 sick passed over
+    10 3   | 95 fails, 104 works          | 130 passed, 160 passed over
+    10 3   | 60 crash, 104 fails          | 110 failing, 130 harm over
     -      | 104 crash, 110 crash         | 104 harm over 1, 110 harm over 2
     -      | 130 crash                    | 105 passed, 130 harm over 1
     -      | 140 crash                    | 105 passed, 135 passed over, 140 passed over 1
-    -      | 60 crash, 120 crash          | 100 sick, 105 sick passed, 135 sick passed over
-    -      | 102 crash, 120 crash         | 102 sick, 105 sick passed, 135 sick passed over
+    -      | 60 crash, 120 crash          | 105 passed, 120 sick passed, 135 sick passed over
+    -      | 102 crash, 120 crash         | 105 passed, 120 sick passed, 135 sick passed over
     -      | 5 crash, 120 crash           | 105 passed, 120 harm over 1
     -      | 104 crash, 110 again, 120 crash | 104 harm over 1, 110 passed, 120 harm over 1
     10 3   | 125 killed, 125 fails, 170 works | 205 passed, 235 passed over
