@@ -96,7 +96,7 @@ async fn until_clean(run: &mut Run) -> Vec<Pod> {
     let deadline = Instant::now() + CLEAN_UP_TIME;
     loop {
         let pods = converged(run).await;
-        let mut broken = orphans(run, &pods);
+        let mut broken = orphans(run, &pods).await;
         broken.extend(bounded(run));
         match minictl::check::run(run.client()).await {
             Ok(report) => broken.extend(report.broken().into_iter().chain(report.unchecked())),
@@ -150,8 +150,9 @@ async fn convergence(run: &Run) -> Result<Vec<Pod>, String> {
     Ok(pods)
 }
 
-/// O: nothing is left of pods that are gone, and each node has a link only for each of its running pods.
-fn orphans(run: &Run, pods: &[Pod]) -> Vec<String> {
+/// O: nothing is left of pods that are gone, and each node has a link only for each of its running pods and for its
+/// gateway.
+async fn orphans(run: &Run, pods: &[Pod]) -> Vec<String> {
     let mut gone: BTreeSet<String> = lock(&run.load.pods).nodes.keys().cloned().collect();
     gone.retain(|uid| pods.iter().all(|pod| pod.uid() != uid));
     let uid_length = gone.first().map_or(1, String::len);
@@ -163,8 +164,10 @@ fn orphans(run: &Run, pods: &[Pod]) -> Vec<String> {
     for (index, node) in run.nodes.iter().enumerate() {
         let running = pods.iter().filter(|pod| pod.node_name() == Some(node) && !pod.is_terminal()).count();
         let links = crate::network::pod_links(run.slot(), index);
-        if links != running {
-            broken.push(format!("O: {node} has {links} links for {running} pods"));
+        let stored = wait::until("a node", || run.client().get::<Node>("", node)).await;
+        let gateways = usize::from(stored.status().gateway.is_some());
+        if links != running + gateways {
+            broken.push(format!("O: {node} has {links} links for {running} pods and {gateways} gateways"));
         }
     }
     broken
