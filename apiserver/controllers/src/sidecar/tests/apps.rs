@@ -173,12 +173,13 @@ fn a_rollback_is_immediate_only_for_pods_that_do_not_serve() {
 
 #[test]
 fn a_hasty_second_release_is_judged_too() {
-    for seconds in [3, 15, 33] {
+    // After 3 s no probe has failed yet, so the pod needs no time to recover.
+    for (seconds, phase) in [(3, Phase::RolledBack), (15, Phase::Progressing), (33, Phase::Progressing)] {
         let mut world = World::with_apps(&[("a", 1)]);
         world.release("wrong-upstream");
         world.run(seconds);
         world.release("kills-app");
-        assert_eq!((world.run(30), world.with_image("good")), (Phase::Progressing, vec!["a0"]), "after {seconds} s");
+        assert_eq!((world.run(30), world.with_image("good")), (phase, vec!["a0"]), "after {seconds} s");
         assert_eq!((world.run(45), world.with_image("good")), (Phase::RolledBack, vec!["a0"]), "after {seconds} s");
     }
 }
