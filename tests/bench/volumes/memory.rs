@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minipod_proto::claims;
-use minipod_tests::kernel;
 
 use super::Failure;
 use super::site::{Files, MB, NODES, Place, Site, sync};
@@ -65,7 +64,7 @@ fn peaks(
         scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
                 for (peak_kb, pid) in peaks_kb.iter_mut().zip(pids) {
-                    *peak_kb = kernel::anonymous_kb(pid).unwrap_or(0).max(*peak_kb);
+                    *peak_kb = anonymous_kb(pid).unwrap_or(0).max(*peak_kb);
                 }
                 std::thread::sleep(SAMPLE_PERIOD);
             }
@@ -79,4 +78,10 @@ fn peaks(
     }
     figure(&format!("{prefix}_s"), took.as_secs_f64());
     Ok(())
+}
+
+/// Reads the kernel's counter. A read of `smaps` would walk all pages, and slow the work down.
+fn anonymous_kb(pid: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.split_whitespace().next()?.parse().ok()
 }
