@@ -2,6 +2,7 @@
 
 mod example;
 mod freeze;
+mod ignored;
 mod stop;
 
 use std::time::Duration;
@@ -54,6 +55,8 @@ async fn assert_only_friends_wake(cluster: &Cluster, shell: &Shell, web: &Sleepe
     assert!(!refused.contains("refused") && !refused.contains("bad address"), "{refused}");
     web.is(cluster, asleep).await.expect("a stranger wakes nothing");
     assert!(shell.output_of("minictl exec friend -- wget -qO- web").starts_with("web-"));
+    // A controller that is late would miss a short wake, so a connection keeps the pod awake.
+    let _open = tokio::net::TcpStream::connect(web.address(cluster, 0)).await.expect("connected");
     until_woken_by(cluster, "the pod friend").await;
 }
 
