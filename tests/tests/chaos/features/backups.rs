@@ -7,7 +7,7 @@ use minipod_tests::wait;
 use serde_json::json;
 
 use super::apps::{NAMESPACE, STANDBY_CLAIM, WITH_DATA};
-use super::shop::Shop;
+use super::shop::{Shop, until_asleep};
 use super::user::User;
 use super::visitors::{Note, now_ms};
 use crate::journal::lock;
@@ -81,6 +81,8 @@ pub async fn restore(run: &mut Run, shop: &Shop, backup: &BackupSummary, complet
     let restored = shop.user.once(&format!("backup restore {name} --overwrite {claims}")).await;
     restored.unwrap_or_else(|error| panic!("L: {error}"));
     let after_the_backup = complete_ms..now_ms();
+    // A pod is ready a moment before the gateways know it.
+    until_asleep(run).await;
     for answer in shop.visit_once(run).await {
         let is_saved =
             |note: &Note| backup.claims.iter().any(|it| it.name == note.claim && note.answered_ms < it.time_ms);

@@ -23,6 +23,8 @@ pub struct Release {
 impl Release {
     pub async fn begin(run: &mut Run, user: &User, round: u32) -> Release {
         let sort = if run.rng.bool() { GOOD } else { run.rng.choice(HARMS).expect("a harm") };
+        // CI has time for only one round, and the load has good releases too.
+        let sort = if round == 1 { HARMS[0] } else { sort };
         let handover = if run.rng.bool() { Handover::Restart } else { Handover::Overlap };
         let image = if sort == NO_IMAGE { "minipod.local/missing" } else { "minipod.local/nginx" };
         let version = format!("{sort}-{round}");
