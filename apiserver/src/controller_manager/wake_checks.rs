@@ -26,7 +26,7 @@ use super::{Controllers, queue::Outcome};
 /// The pause after a round lasts [`PAUSE_FACTOR`] times as long as the round, within these limits.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
 const PAUSE_FACTOR: u32 = 200;
-/// A webhook may change its answer although no object changes. So it is asked again after these times.
+/// A webhook may change its answer although no object changes. So the check calls it again after these times.
 const ADMITTED_FOR: Duration = Duration::from_secs(600);
 const REFUSED_FOR: Duration = Duration::from_secs(20);
 /// A webhook that hangs must not hold up the other workloads for long.

@@ -10,7 +10,7 @@ use crate::connection::Connection;
 use crate::sleepers;
 use crate::view::why_sleep;
 
-/// Maximum number of pods whose nodes are asked for their clients.
+/// `why` asks the nodes for the clients of at most this many pods.
 const PODS: usize = 5;
 /// How long the user waits for the clients, which are only one part of the answer.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
