@@ -124,6 +124,11 @@ pub fn stopped_state(workload: &Object) -> Option<State> {
     state_with_stop(workload).filter(|state| is_without_pods(*state))
 }
 
+/// Whether a workload has replicas and the depth `Stop`, in any state.
+pub fn may_stop(workload: &Object) -> bool {
+    state_with_stop(workload).is_some()
+}
+
 /// The pods that stopped and waking workloads lack, without helpers. `pods` has the real pods.
 pub fn stand_ins<'a>(workloads: impl IntoIterator<Item = &'a Object>, pods: &[&Pod]) -> Vec<Pod> {
     // A StatefulSet is `Woken` with its first pod, and makes the others after that.

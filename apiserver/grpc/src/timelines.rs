@@ -53,13 +53,9 @@ impl TimelinesApi {
         if node.is_empty() {
             return Ok(timeline);
         }
-        match tokio::time::timeout(NODE_TIMEOUT, self.stages(node, request, uid)).await {
-            Ok(Ok(stages)) => timeline.stages = stages,
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                timeline.node_problem = format!("the agent of node {node} is too old to record stages");
-            }
-            Ok(Err(status)) => status.message().clone_into(&mut timeline.node_problem),
-            Err(_) => timeline.node_problem = format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs()),
+        match answer_of(node, "stages", self.stages(node, request, uid)).await {
+            Ok(stages) => timeline.stages = stages,
+            Err(problem) => timeline.node_problem = problem,
         }
         Ok(timeline)
     }
@@ -80,20 +76,12 @@ impl TimelinesApi {
                     found = answer;
                 }
             }
-            Ok::<_, Status>(found)
+            Ok(found)
         };
-        let node_problem = match tokio::time::timeout(NODE_TIMEOUT, ask).await {
-            Ok(Ok(mut found)) => {
-                found.clients.iter_mut().for_each(|client| name_client(client, &meta.namespace, cache));
-                return Ok(found);
-            }
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                format!("the agent of node {node} is too old to record clients")
-            }
-            Ok(Err(status)) => status.message().to_owned(),
-            Err(_) => format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs()),
-        };
-        Ok(PodUse { node_problem, ..PodUse::default() })
+        let answer = answer_of(node, "clients", ask).await;
+        let mut found = answer.unwrap_or_else(|node_problem| PodUse { node_problem, ..PodUse::default() });
+        found.clients.iter_mut().for_each(|client| name_client(client, &meta.namespace, cache));
+        Ok(found)
     }
 
     async fn stages(&self, node: &str, request: TimelineRequest, uid: &str) -> Result<Vec<PodStage>, Status> {
@@ -105,6 +93,18 @@ impl TimelinesApi {
             }
         }
         Ok(stages)
+    }
+}
+
+/// Waits for the agent's answer about its `records`. The error is a sentence for the user.
+async fn answer_of<T>(node: &str, records: &str, ask: impl Future<Output = Result<T, Status>>) -> Result<T, String> {
+    match tokio::time::timeout(NODE_TIMEOUT, ask).await {
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(status)) if status.code() == Code::Unimplemented => {
+            Err(format!("the agent of node {node} is too old to record {records}"))
+        }
+        Ok(Err(status)) => Err(status.message().to_owned()),
+        Err(_) => Err(format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs())),
     }
 }
 

@@ -10,6 +10,7 @@ use minipod_proto::{
     Kind,
     selector::LabelSelector,
     sleep_ignore::{Client, GATEWAYS, Ignored},
+    templates::SLEEPING_KINDS,
 };
 use minipod_routing::{NAMESPACE, POD_LABEL};
 
@@ -56,7 +57,7 @@ impl IgnoredClients {
 
     pub fn refresh_all(&mut self, groups: &mut Groups, view: &dyn View) {
         let mut keys: BTreeSet<(Kind, String)> = self.of_workloads.keys().cloned().collect();
-        for kind in [Kind::Deployment, Kind::StatefulSet] {
+        for kind in SLEEPING_KINDS {
             keys.extend(view.list(kind, "").iter().map(|workload| (kind, workload.key())));
         }
         for (kind, key) in keys {

@@ -51,9 +51,7 @@ pub fn judge(evidence: &[&Evidence], has_candidates: bool, rules: &Rules, now: T
 /// Whether the release has to wait for any of these pods. Sick and new apps hold it only while no other pod shows more,
 /// because a large cluster always has some.
 pub fn wait(evidence: &[&Evidence], rules: &Rules, now: Time) -> Option<Wait> {
-    let has_witness = evidence.iter().any(|it| {
-        (it.before == Before::Well && matches!(it.state, State::Up { .. })) || it.finding(rules, now) == Finding::Proved
-    });
+    let has_witness = evidence.iter().any(|it| is_witness(it) || it.finding(rules, now) == Finding::Proved);
     let holds = |it: &Evidence| match (it.before, &it.state) {
         (Before::Well, _) | (_, State::Changing { .. }) | (Before::New, State::Unready { .. }) => true,
         _ => !has_witness,
@@ -66,6 +64,11 @@ pub fn wait(evidence: &[&Evidence], rules: &Rules, now: Time) -> Option<Wait> {
         until: a.until.into_iter().chain(b.until).min_by_key(Time::unix_ms),
         is_changing: a.is_changing || b.is_changing,
     })
+}
+
+/// Whether a pod has served before the change, and serves with the new version.
+fn is_witness(evidence: &Evidence) -> bool {
+    evidence.before == Before::Well && matches!(evidence.state, State::Up { .. })
 }
 
 fn fault(all: &[Judged], has_candidates: bool, rules: &Rules) -> Option<String> {
@@ -93,7 +96,7 @@ fn fault(all: &[Judged], has_candidates: bool, rules: &Rules) -> Option<String> 
 /// Finds a version that makes whole pods fail. Each such pod leaves its step, and the next one would follow it.
 fn failed_pods(all: &[Judged]) -> Option<String> {
     // A Job that always fails must not outvote the pods that allow a comparison.
-    let has_witness = all.iter().any(|(it, _)| it.before == Before::Well && matches!(it.state, State::Up { .. }));
+    let has_witness = all.iter().any(|(it, _)| is_witness(it));
     let counts = |before: Before| before == Before::Well || (before == Before::New && !has_witness);
     let failed: Vec<_> =
         all.iter().filter(|(it, finding)| *finding == Finding::PodFailed && counts(it.before)).collect();

@@ -108,11 +108,6 @@ impl Injectors {
         Injectors(objects.iter().filter_map(|it| Some(Injector::of(&Sidecar::read(it.as_document()?)?))).collect())
     }
 
-    /// Whether no Sidecar reaches the namespace.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     pub(super) fn without(mut self, source: &str) -> Injectors {
         self.0.retain(|injector| injector.helper.as_ref().is_some_and(|helper| helper.source != source));
         self

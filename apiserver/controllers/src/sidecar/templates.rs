@@ -119,8 +119,8 @@ impl Tried {
             let outcome = match fitter.fit(pod(), &subject.name) {
                 Ok((with, without)) => {
                     let needs_quota = lacks_pods();
-                    let is_to_blame = needs_quota && needed_config::missing(&without, view).is_none();
-                    let Some(missing) = needed_config::missing(&with, view).filter(|_| is_to_blame) else {
+                    let missing = if needs_quota { needed_config::missing(&with, view) } else { None };
+                    let Some(missing) = missing.filter(|_| needed_config::missing(&without, view).is_none()) else {
                         survey.is_open |= is_first;
                         return survey.due.push(TemplateTrial { with, without, needs_quota, subject });
                     };

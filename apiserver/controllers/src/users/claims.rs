@@ -5,7 +5,7 @@ use minipod_proto::{
     v1::{Object, PersistentVolumeClaim as Claim, Pod},
 };
 
-use super::pods::{complete, may_stop, sleepers};
+use super::pods::{complete, sleepers};
 use crate::{SharedObject, View};
 
 /// The users of the claims of one namespace: the pods that have not ended, and the stand-ins.
@@ -60,7 +60,7 @@ pub fn stopped_holder(view: &dyn View, claim: &Claim) -> Option<String> {
     claim.status.as_ref().filter(|status| status.phase == claims::BOUND)?;
     let holder = sleepers(view, claim.namespace()).into_iter().find(|workload| {
         may_use(workload, claim.name())
-            && may_stop(workload)
+            && templates::may_stop(workload)
             && templates::pods_of(workload).iter().any(|pod| claims::of_pod(pod).contains(claim.name()))
     })?;
     Some(format!("{}/{}", holder.kind_of()?.name().to_lowercase(), holder.meta().name))

@@ -11,7 +11,7 @@ use minipod_proto::{
 
 use super::{
     claims::node_of,
-    pods::{complete, may_stop, sleepers},
+    pods::{complete, sleepers},
 };
 use crate::View;
 
@@ -31,7 +31,7 @@ pub fn needed_among(view: &dyn View, node: &str, references: Vec<String>) -> Vec
             && node_of(view, pod).is_none_or(|only| only == node || has_standby_on(view, pod, node))
     };
     // A real pod replaces no stand-in here: after the next stop, its successor may get another node.
-    let stopped = sleepers(view, "").into_iter().filter(|workload| may_stop(workload));
+    let stopped = sleepers(view, "").into_iter().filter(|workload| templates::may_stop(workload));
     let of_stopped = stopped.flat_map(|workload| {
         let pods = templates::pods_of(&workload).into_iter().filter(may_run_here).collect();
         complete(pods, view).into_iter().flat_map(|pod| images::keys_of_spec(pod.spec()))

@@ -40,23 +40,6 @@ pub fn sleepers(view: &dyn View, namespace: &str) -> Vec<SharedObject> {
         .collect()
 }
 
-/// Whether a workload has replicas and the depth `Stop`, in any state.
-pub(super) fn may_stop(workload: &Object) -> bool {
-    #[derive(Deserialize)]
-    struct Stored {
-        spec: Replicated,
-        status: serde_json::Value,
-    }
-    #[derive(Deserialize)]
-    struct Replicated {
-        replicas: i64,
-    }
-    let settings = sleep::Settings::read(&workload.meta().annotations).ok().flatten();
-    let document = workload.as_document().filter(|_| settings.is_some_and(|it| it.depth == sleep::Depth::Stop));
-    let stored = document.and_then(|document| document.read::<Stored>().ok());
-    stored.is_some_and(|it| it.spec.replicas > 0 && sleep::Sleeping::of(&it.status).is_some())
-}
-
 /// The pods that the stopped and waking workloads of a namespace lack. The empty namespace stands for all.
 #[must_use]
 pub fn stand_ins(view: &dyn View, namespace: &str) -> Vec<Pod> {
