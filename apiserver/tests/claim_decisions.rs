@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_claim_data::decide::{
     agenda::{Action, agenda},
     author::author_of,
@@ -32,7 +32,7 @@ const AUTOMATIC: StandbyPolicy = StandbyPolicy { max_age_seconds: 10, is_automat
 #[derive(Default)]
 struct World(BTreeMap<(Kind, String), SharedObject>);
 
-impl View for World {
+impl ClusterView for World {
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
         self.0.get(&(kind, key.to_owned())).cloned()
     }

@@ -1,6 +1,6 @@
 //! Objects of any kind as JSON, and their names in messages.
 
-use minipod_api_types::{Content, Parsed};
+use minipod_api_types::{KindContent, ParsedContent};
 use minipod_kube_schema::{Message, strategic};
 use minipod_proto::Kind;
 use minipod_proto::sidecars::{self, Sidecar};
@@ -35,8 +35,8 @@ pub fn unreadable(error: impl std::fmt::Display) -> CliError {
 }
 
 /// The content of an object in its type.
-pub fn content<T: Content>(object: &Object) -> Result<T, CliError> {
-    Parsed::of(object).into_checked(object.meta()).map_err(unreadable)
+pub fn content<T: KindContent>(object: &Object) -> Result<T, CliError> {
+    ParsedContent::of(object).into_checked(object.meta()).map_err(unreadable)
 }
 
 /// Several objects as one `List`.

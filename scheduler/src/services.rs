@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::Parsed;
+use minipod_api_types::ParsedContent;
 use minipod_client::cache::Delta;
 use minipod_proto::v1::{Document, Object, ObjectMeta};
 use minipod_proto::{Kind, Resource};
@@ -54,7 +54,7 @@ impl TryFrom<Object> for Service {
         }
         let document = Document::try_from(object)?;
         // An error here would fail the list of all Services. So a selector that cannot be read selects no pod.
-        let parsed = Parsed::<minipod_api_types::Service>::of_document(&document);
+        let parsed = ParsedContent::<minipod_api_types::Service>::of_document(&document);
         let is_readable = !parsed.faults.iter().any(|fault| fault.is_within("spec.selector"));
         let selector = if is_readable { parsed.value.spec.selector } else { BTreeMap::new() };
         Ok(Service { metadata: document.metadata.unwrap_or_default(), selector })

@@ -2,50 +2,56 @@
 
 use std::sync::{Arc, OnceLock};
 
-use crate::entry::Entry;
+use crate::entry::CachedObject;
 
 /// One change of one object.
 #[derive(Debug)]
-pub struct Change {
+pub struct CacheChange {
     /// The revision of the change.
     pub revision: i64,
     /// The state before; `None` for a new object.
-    pub before: Option<Arc<Entry>>,
+    pub before: Option<Arc<CachedObject>>,
     /// The state after; `None` for a deleted object.
-    pub after: Option<Arc<Entry>>,
+    pub after: Option<Arc<CachedObject>>,
     /// `after`, or `before` for a deleted object.
-    last: Arc<Entry>,
-    /// See [`Change::departed`]. All watchers share it.
-    departed: OnceLock<Arc<Entry>>,
+    last: Arc<CachedObject>,
+    /// See [`CacheChange::departed`]. All watchers share it.
+    departed: OnceLock<Arc<CachedObject>>,
 }
 
-impl Change {
+impl CacheChange {
     /// A creation or an update.
-    pub(crate) fn write(revision: i64, before: Option<Arc<Entry>>, after: Arc<Entry>) -> Change {
-        Change { revision, before, after: Some(Arc::clone(&after)), last: after, departed: OnceLock::new() }
+    pub(crate) fn write(revision: i64, before: Option<Arc<CachedObject>>, after: Arc<CachedObject>) -> CacheChange {
+        CacheChange { revision, before, after: Some(Arc::clone(&after)), last: after, departed: OnceLock::new() }
     }
 
     /// A deletion.
-    pub(crate) fn deletion(revision: i64, before: Arc<Entry>) -> Change {
-        Change { revision, before: Some(Arc::clone(&before)), after: None, last: before, departed: OnceLock::new() }
+    pub(crate) fn deletion(revision: i64, before: Arc<CachedObject>) -> CacheChange {
+        CacheChange {
+            revision,
+            before: Some(Arc::clone(&before)),
+            after: None,
+            last: before,
+            departed: OnceLock::new(),
+        }
     }
 
     /// If a write replaces an object by one with the same name and another uid, splits the change into a deletion and a
     /// creation. This happens when a pod moves away from a lost node.
-    pub(crate) fn per_object(mut self) -> impl Iterator<Item = Change> {
+    pub(crate) fn per_object(mut self) -> impl Iterator<Item = CacheChange> {
         let replaced = self.before.take_if(|old| old.outline.uid != self.last.outline.uid);
-        let deletion = replaced.map(|old| Change::deletion(self.revision, old));
+        let deletion = replaced.map(|old| CacheChange::deletion(self.revision, old));
         deletion.into_iter().chain([self])
     }
 
     /// The newest state of the object: the one after the change, or the one before a deletion.
-    pub fn last(&self) -> &Arc<Entry> {
+    pub fn last(&self) -> &Arc<CachedObject> {
         &self.last
     }
 
     /// The object of a DELETED event: the state before the change, with the revision of the change. As in Kubernetes,
     /// an object that leaves a watch's selector is shown in the last state that matched.
-    pub(crate) fn departed(&self) -> Option<&Arc<Entry>> {
+    pub(crate) fn departed(&self) -> Option<&Arc<CachedObject>> {
         let before = self.before.as_ref()?;
         Some(self.departed.get_or_init(|| Arc::new(before.at_revision(self.revision))))
     }

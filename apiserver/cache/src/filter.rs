@@ -6,7 +6,7 @@ use minipod_proto::{
     selector::{FieldSelector, LabelSelector, SelectorError},
 };
 
-use crate::entry::Entry;
+use crate::entry::CachedObject;
 
 /// Selects objects.
 #[derive(Debug, Clone)]
@@ -61,20 +61,20 @@ impl Filter {
     }
 
     /// Whether the filter selects an object.
-    pub fn matches(&self, entry: &Entry) -> bool {
+    pub fn matches(&self, entry: &CachedObject) -> bool {
         (self.namespace.is_empty() || self.namespace == entry.namespace())
             && entry.key.starts_with(&self.collection)
             && self.selects_entry(entry)
     }
 
     /// Whether the selectors match an object. It decodes as little of the object as it can.
-    pub(super) fn selects_entry(&self, entry: &Entry) -> bool {
+    pub(super) fn selects_entry(&self, entry: &CachedObject) -> bool {
         self.fields.exact("metadata.name").is_none_or(|name| entry.key.ends_with(name))
             && (self.labels.is_everything() || self.labels.matches(&entry.object.labels()))
             && self.selects_fields(entry)
     }
 
-    fn selects_fields(&self, entry: &Entry) -> bool {
+    fn selects_fields(&self, entry: &CachedObject) -> bool {
         match self.node() {
             Some(node) if self.fields.comparisons() == 1 => entry.node() == node,
             _ => self.fields.is_everything() || self.fields.matches(&entry.object),

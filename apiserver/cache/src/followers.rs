@@ -8,8 +8,8 @@ use std::sync::{
 use minipod_proto::Kind;
 use tokio::sync::Notify;
 
-use crate::entry::Entry;
-use crate::{Cache, Change};
+use crate::entry::CachedObject;
+use crate::{Cache, CacheChange};
 
 /// Maximum number of changes that wait for a follower. Beyond that, it has to read all objects again.
 const MAX_WAITING: usize = 50_000;
@@ -19,7 +19,7 @@ const MAX_WAITING: usize = 50_000;
 pub type Interest = fn(Kind, bool) -> bool;
 
 /// The states of an object before and after a change.
-pub type States = (Option<Arc<Entry>>, Option<Arc<Entry>>);
+pub type States = (Option<Arc<CachedObject>>, Option<Arc<CachedObject>>);
 
 /// The changes that one task has not read yet.
 pub struct Follower {
@@ -33,7 +33,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    pub(super) fn offer(&self, kind: Kind, change: &Change, has_policies: bool) {
+    pub(super) fn offer(&self, kind: Kind, change: &CacheChange, has_policies: bool) {
         if (self.wants)(kind, has_policies || self.needs_peers.load(SeqCst)) {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
             waiting.iter_mut().for_each(|waiting| waiting.push((change.before.clone(), change.after.clone())));

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{Kind, v1::watch_event::Type};
 
-use crate::{Limits, change::Change, entry::Entry, filter::Filter, rules::counter, watcher};
+use crate::{Limits, change::CacheChange, entry::CachedObject, filter::Filter, rules::counter, watcher};
 
 /// Memory of one change beside its encoded bytes: the structs below, the key, and the allocator's overhead. Measured,
 /// rounded up.
@@ -35,7 +35,7 @@ struct Version {
 }
 
 impl Version {
-    fn of(entry: &Entry) -> Version {
+    fn of(entry: &CachedObject) -> Version {
         Version { inner: entry.inner.clone(), revision: entry.revision }
     }
 }
@@ -53,7 +53,7 @@ pub struct Past {
 }
 
 impl Past {
-    fn of(change: &Change) -> Past {
+    fn of(change: &CacheChange) -> Past {
         Past {
             revision: change.revision,
             key: change.last().key.as_str().into(),
@@ -73,11 +73,11 @@ impl Past {
     ///
     /// # Errors
     /// When a version cannot be decoded.
-    pub fn seen(&self, kind: Kind, filter: &Filter) -> Result<Option<(Type, Arc<Entry>)>, ApiError> {
+    pub fn seen(&self, kind: Kind, filter: &Filter) -> Result<Option<(Type, Arc<CachedObject>)>, ApiError> {
         if !filter.has_key(&self.key) {
             return Ok(None);
         }
-        let decode = |version: &Version, revision| Entry::decode(kind, &self.key, &version.inner, revision);
+        let decode = |version: &Version, revision| CachedObject::decode(kind, &self.key, &version.inner, revision);
         // Without selectors every version matches and need not be decoded.
         let matches = |version: &Option<Version>| match version {
             None => Ok(false),
@@ -87,7 +87,7 @@ impl Past {
         let Some(event) = watcher::event(matches(&self.before)?, matches(&self.after)?) else {
             return Ok(None);
         };
-        // See `Change::departed` for the state that a DELETED event shows.
+        // See `CacheChange::departed` for the state that a DELETED event shows.
         let shown = if event == Type::Deleted { &self.before } else { &self.after };
         let Some(shown) = shown else { return Ok(None) };
         Ok(Some((event, Arc::new(decode(shown, self.revision)?))))
@@ -154,7 +154,7 @@ impl History {
 
     /// Adds a change. If the history exceeds a limit, it drops the oldest changes of the kind that takes the most
     /// memory. So an object that is written again and again does not shorten the history of other kinds.
-    pub fn keep(&mut self, kind: Kind, change: &Change, limits: Limits) {
+    pub fn keep(&mut self, kind: Kind, change: &CacheChange, limits: Limits) {
         let past = Past::of(change);
         let changes = &mut self.kinds[kind as usize];
         changes.bytes += past.bytes();
@@ -174,7 +174,7 @@ impl History {
 /// The latest changes of one kind, decoded. They are kept only while somebody reads them.
 #[derive(Debug, Default)]
 pub struct Recent {
-    changes: VecDeque<(i64, counter::Change)>,
+    changes: VecDeque<(i64, counter::PodChange)>,
     /// All changes after this revision are in `changes`.
     since: i64,
     /// Calls of [`Recent::tick`] until the changes are dropped. Each read resets it. At 0, no changes are recorded.
@@ -190,14 +190,14 @@ impl Recent {
 
     /// The changes after a revision; `None` if some of them are missing. The call also makes [`Recent::keep`] keep
     /// changes for a while.
-    pub fn after(&self, revision: i64) -> Option<Vec<counter::Change>> {
+    pub fn after(&self, revision: i64) -> Option<Vec<counter::PodChange>> {
         self.ticks_left.store(2, Ordering::Relaxed);
         let first = self.changes.partition_point(|(at, _)| *at <= revision);
         (revision >= self.since).then(|| self.changes.range(first..).map(|(_, change)| change.clone()).collect())
     }
 
     /// Adds a change, if somebody has read changes lately.
-    pub fn keep(&mut self, change: &Change) {
+    pub fn keep(&mut self, change: &CacheChange) {
         if self.ticks_left.load(Ordering::Relaxed) == 0 {
             self.since = change.revision;
             return;

@@ -57,7 +57,7 @@ use minipod_component_base::metrics::Registry;
 use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::{Notify, watch};
 
-pub use change::Change;
+pub use change::CacheChange;
 pub use filter::Filter;
 pub use followers::{Follower, States};
 pub use leases::{LeaseRecord, LeaseSeen};
@@ -74,7 +74,7 @@ pub use view::{LeaderSeen, uid_digest};
 pub use watcher::{Cut, Delivery};
 
 use crate::{
-    entry::Entry,
+    entry::CachedObject,
     rules::{
         counter::ChangesSince,
         registered_rules::{CONFLICT_KEYS, RegisteredRules},
@@ -145,10 +145,10 @@ pub struct Reservation {
 }
 
 /// A disruption budget with the counts of its pods.
-pub type Budgeted = (Arc<Entry>, Counted);
+pub type Budgeted = (Arc<CachedObject>, Counted);
 
 /// Objects, and their kind.
-pub type OfKind = (Kind, Vec<Arc<Entry>>);
+pub type OfKind = (Kind, Vec<Arc<CachedObject>>);
 
 /// Limits on the memory of the cache.
 #[derive(Debug, Clone, Copy)]
@@ -304,7 +304,7 @@ impl Cache {
     }
 
     /// One object.
-    pub fn get(&self, kind: Kind, key: &str) -> Option<Arc<Entry>> {
+    pub fn get(&self, kind: Kind, key: &str) -> Option<Arc<CachedObject>> {
         self.read().kind(kind).objects.get(key).cloned()
     }
 
@@ -319,7 +319,7 @@ impl Cache {
     }
 
     /// The nodes that have a `NoExecute` taint or are marked as silent, in the order of their names.
-    pub fn troubled_nodes(&self) -> Vec<Arc<Entry>> {
+    pub fn troubled_nodes(&self) -> Vec<Arc<CachedObject>> {
         let state = self.read();
         state.troubled_nodes.iter().filter_map(|name| state.kind(Kind::Node).objects.get(name).cloned()).collect()
     }
@@ -343,14 +343,14 @@ impl Cache {
     }
 
     /// Several objects of a kind under one lock.
-    pub fn get_many<'a>(&self, kind: Kind, keys: impl Iterator<Item = &'a str>) -> Vec<Option<Arc<Entry>>> {
+    pub fn get_many<'a>(&self, kind: Kind, keys: impl Iterator<Item = &'a str>) -> Vec<Option<Arc<CachedObject>>> {
         let state = self.read();
         let objects = &state.kind(kind).objects;
         keys.map(|key| objects.get(key).cloned()).collect()
     }
 
     /// Objects of a kind that match a filter, in the order of their keys, and the revision of the cache.
-    pub fn list(&self, kind: Kind, filter: &Filter) -> (Vec<Arc<Entry>>, i64) {
+    pub fn list(&self, kind: Kind, filter: &Filter) -> (Vec<Arc<CachedObject>>, i64) {
         let state = self.read();
         let (mut entries, revision) = (state.candidates(kind, filter), state.revision);
         // The selectors may have to decode many objects, and the feed must not wait for that.
@@ -360,13 +360,13 @@ impl Cache {
     }
 
     /// The counts of a disruption budget's pods; `None` if the cache has no such budget.
-    pub fn counted(&self, budget: &Entry) -> Option<Counted> {
+    pub fn counted(&self, budget: &CachedObject) -> Option<Counted> {
         self.read().counted(budget.namespace(), &budget.key)
     }
 
     /// The disruption budgets of a namespace, each with the counts of its pods, and one pod. All are of
     /// the same revision.
-    pub fn budgeted(&self, namespace: &str, pod: &str) -> (Vec<Budgeted>, Option<Arc<Entry>>) {
+    pub fn budgeted(&self, namespace: &str, pod: &str) -> (Vec<Budgeted>, Option<Arc<CachedObject>>) {
         let (state, prefix) = (self.read(), format!("{namespace}/"));
         let budgets = state.kind(Kind::PodDisruptionBudget).objects.range(prefix.clone()..);
         let budgets = budgets.take_while(|(key, _)| key.starts_with(&prefix));
@@ -375,12 +375,12 @@ impl Cache {
     }
 
     /// All objects of a kind, in the order of their keys.
-    pub fn all(&self, kind: Kind) -> Vec<Arc<Entry>> {
+    pub fn all(&self, kind: Kind) -> Vec<Arc<CachedObject>> {
         self.read().kind(kind).objects.values().cloned().collect()
     }
 
     /// All pods that are bound to a node.
-    pub fn pods_of(&self, node: &str) -> Vec<Arc<Entry>> {
+    pub fn pods_of(&self, node: &str) -> Vec<Arc<CachedObject>> {
         self.read().pods_of(node)
     }
 

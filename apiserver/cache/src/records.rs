@@ -12,7 +12,7 @@ use minipod_proto::Kind;
 use prost::Message;
 
 use crate::{
-    entry::Entry,
+    entry::CachedObject,
     leases::LeaseRecord,
     node_identity::NodeIdentity,
     pending_writes::{DecodedValue, PendingWrites},
@@ -68,7 +68,7 @@ pub(super) struct Decoded {
 
 /// The key and the value of a change; `None` as the value stands for a deletion.
 pub(super) enum Record {
-    Object(Kind, String, Option<Arc<Entry>>),
+    Object(Kind, String, Option<Arc<CachedObject>>),
     Ledger(String, Option<Arc<Ledger>>),
     Replica(String, Option<ReplicaSummary>),
     Session(String, Option<SessionRecord>),
@@ -83,18 +83,18 @@ pub(super) enum Record {
 
 /// Decodes a page of a list. Without `keeps_decoded`, the entries keep only their bytes.
 pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<Decoded> {
-    let entry: MakeEntry = if keeps_decoded { Entry::decode } else { Entry::undecoded_from };
+    let entry: MakeEntry = if keeps_decoded { CachedObject::decode } else { CachedObject::undecoded_from };
     // Each item is freed at once, so that the next objects can use its memory.
     items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision, entry)).collect()
 }
 
 /// Makes the entry of an object from its kind, key, value and revision.
-type MakeEntry = fn(Kind, &str, &[u8], i64) -> Result<Entry, ApiError>;
+type MakeEntry = fn(Kind, &str, &[u8], i64) -> Result<CachedObject, ApiError>;
 
 pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<Decoded> {
     let decoded = |event: &RawEvent| {
         take_own_write(event, pending)
-            .or_else(|| decode(&event.key, event.value.as_deref(), event.revision, Entry::decode))
+            .or_else(|| decode(&event.key, event.value.as_deref(), event.revision, CachedObject::decode))
     };
     events.iter().filter_map(decoded).collect()
 }
@@ -104,11 +104,11 @@ fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<Decoded> 
     let (decoded, value) = pending.take(&event.key, event.value.as_deref()?)?;
     let content = match (keys::parse(&event.key), decoded) {
         (Parsed::Object(kind, key), DecodedValue::Object(object)) => {
-            let entry = Entry::from_decoded(kind, key, *object, value, event.revision);
+            let entry = CachedObject::from_decoded(kind, key, *object, value, event.revision);
             Record::Object(kind, key.to_owned(), Some(Arc::new(entry)))
         }
         (Parsed::Object(kind, key), DecodedValue::Outline(outline)) => {
-            let entry = Entry::from_outline(kind, key, outline, value, event.revision);
+            let entry = CachedObject::from_outline(kind, key, outline, value, event.revision);
             Record::Object(kind, key.to_owned(), Some(Arc::new(entry)))
         }
         (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => Record::Ledger(node.to_owned(), Some(ledger)),

@@ -18,9 +18,9 @@ use tokio::sync::mpsc;
 
 use crate::{
     Cache, Follower, LeaderSeen, Limits, Locked, ReplicaSeen, Reservation, SessionSeen,
-    change::Change,
+    change::CacheChange,
     counts::Counts,
-    entry::Entry,
+    entry::CachedObject,
     filter::Filter,
     history::{History, Recent},
     leases::LeaseSeen,
@@ -38,7 +38,7 @@ use crate::{
 
 /// The objects of one kind, and the watchers of that kind.
 pub(super) struct KindState {
-    pub objects: BTreeMap<String, Arc<Entry>>,
+    pub objects: BTreeMap<String, Arc<CachedObject>>,
     recent: Recent,
     watchers: HashMap<u64, Watcher>,
     /// Ids of the watchers that watch only the pods of one node, by node.
@@ -58,7 +58,7 @@ pub(super) struct State {
     kinds: [KindState; Kind::COUNT],
     pub history: History,
     /// The entries that were written last, oldest first. They stay decoded, because they are often written again soon.
-    decoded: VecDeque<(Kind, Weak<Entry>)>,
+    decoded: VecDeque<(Kind, Weak<CachedObject>)>,
     /// Names of the nodes that have a `NoExecute` taint or are marked as silent.
     pub troubled_nodes: BTreeSet<String>,
     /// When this server last saw each node return from silence.
@@ -131,10 +131,10 @@ impl KindState {
     }
 
     /// Ids of the watchers that a change may concern, each once.
-    fn concerned<'a>(&'a self, change: &'a Change) -> impl Iterator<Item = u64> + 'a {
-        let state = |entry: &'a Option<Arc<Entry>>| entry.as_deref();
+    fn concerned<'a>(&'a self, change: &'a CacheChange) -> impl Iterator<Item = u64> + 'a {
+        let state = |entry: &'a Option<Arc<CachedObject>>| entry.as_deref();
         let (before, after) = (state(&change.before), state(&change.after));
-        let nodes = [before.map_or("", Entry::node), after.map_or("", Entry::node)];
+        let nodes = [before.map_or("", CachedObject::node), after.map_or("", CachedObject::node)];
         let second = if nodes[0] == nodes[1] { "" } else { nodes[1] };
         let of_nodes = [nodes[0], second].into_iter().filter(|node| !node.is_empty());
         let by_node = of_nodes.filter_map(|node| self.by_node.get(node)).flatten();
@@ -179,7 +179,7 @@ impl State {
         &self.kinds[kind as usize]
     }
 
-    pub fn pods_of(&self, node: &str) -> Vec<Arc<Entry>> {
+    pub fn pods_of(&self, node: &str) -> Vec<Arc<CachedObject>> {
         let keys = self.pods_by_node.get(node).into_iter().flatten();
         keys.filter_map(|key| self.kind(Kind::Pod).objects.get(key).cloned()).collect()
     }
@@ -190,7 +190,7 @@ impl State {
         if let Some(changes) = state.recent.after(since) {
             return ChangesSince::Changes(changes, self.revision);
         }
-        let all: Vec<Arc<Entry>> = if kind == Kind::Pod {
+        let all: Vec<Arc<CachedObject>> = if kind == Kind::Pod {
             let keys = self.pods_by_node.values().flatten();
             keys.filter_map(|key| state.objects.get(key).cloned()).collect()
         } else {
@@ -200,7 +200,7 @@ impl State {
     }
 
     /// The objects that a filter may select, by the indexes alone. [`Filter::selects_entry`] decides about each.
-    pub fn candidates(&self, kind: Kind, filter: &Filter) -> Vec<Arc<Entry>> {
+    pub fn candidates(&self, kind: Kind, filter: &Filter) -> Vec<Arc<CachedObject>> {
         if let (Kind::Pod, Some(node)) = (kind, filter.node()) {
             let mut entries = self.pods_of(node);
             entries.retain(|entry| filter.has_key(&entry.key));
@@ -313,7 +313,7 @@ impl State {
             }
         }
         // Count the pods of the disruption budgets only now, because the list may have a budget before its pods.
-        let budgets: Vec<Arc<Entry>> = self.kind(Kind::PodDisruptionBudget).objects.values().cloned().collect();
+        let budgets: Vec<Arc<CachedObject>> = self.kind(Kind::PodDisruptionBudget).objects.values().cloned().collect();
         budgets.iter().for_each(|entry| self.count(None, Some(entry)));
     }
 
@@ -339,7 +339,7 @@ impl State {
         cut
     }
 
-    /// `seen_us` is the time of the transaction for [`Entry::committed_us`].
+    /// `seen_us` is the time of the transaction for [`CachedObject::committed_us`].
     fn apply_transaction(&mut self, group: Vec<Record>, revision: i64, seen_us: u64) -> u64 {
         let mut pending: HashMap<(Kind, u64), Vec<Delivery>> = HashMap::new();
         for content in group {
@@ -382,20 +382,21 @@ impl State {
         &mut self,
         kind: Kind,
         key: String,
-        entry: Option<Arc<Entry>>,
+        entry: Option<Arc<CachedObject>>,
         (revision, seen_us): (i64, u64),
-    ) -> Option<Change> {
+    ) -> Option<CacheChange> {
         let objects = &mut self.kinds[kind as usize].objects;
         let Some(mut entry) = entry else {
             let before = objects.remove(&key)?;
             self.index(kind, &key, Some(&before), None);
             self.count(Some(&before), None);
-            return Some(Change::deletion(revision, before));
+            return Some(CacheChange::deletion(revision, before));
         };
         // Most writes of a running pod are reports, which edit its bytes. So a large cache frees the decoded pod as
         // soon as the watchers have it.
         let keeps_bytes = entry.outline.has_container_statuses && objects.len() > self.limits.decoded;
-        let kept = |entry: &Arc<Entry>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
+        let kept =
+            |entry: &Arc<CachedObject>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
         // One lookup for reading and writing: with many objects, comparing keys is a large part of a change's cost.
         let before = match objects.entry(key) {
             btree_map::Entry::Occupied(mut present) => {
@@ -436,12 +437,12 @@ impl State {
             self.drop_decoded(kind, &oldest);
         }
         // `before` and `after` may be different objects of the same name. Their uids tell them apart.
-        Some(Change::write(revision, before, entry))
+        Some(CacheChange::write(revision, before, entry))
     }
 
     /// Replaces an entry by one without the decoded object, unless the object has changed since. The memory is freed
     /// when the last user of `entry` drops it.
-    pub fn drop_decoded(&mut self, kind: Kind, entry: &Arc<Entry>) {
+    pub fn drop_decoded(&mut self, kind: Kind, entry: &Arc<CachedObject>) {
         let present = self.kinds[kind as usize].objects.get_mut(&entry.key);
         if let Some(present) = present.filter(|present| Arc::ptr_eq(present, entry)) {
             *present = Arc::new(entry.undecoded());
@@ -454,7 +455,7 @@ impl State {
     }
 
     /// Updates the counts of the disruption budgets.
-    fn count(&mut self, before: Option<&Entry>, after: Option<&Entry>) {
+    fn count(&mut self, before: Option<&CachedObject>, after: Option<&CachedObject>) {
         let Some(one) = after.or(before) else { return };
         let namespace = one.namespace();
         match one.object.stored_kind() {
@@ -474,7 +475,7 @@ impl State {
     }
 
     /// Updates the set of troubled nodes, and the times of their returns.
-    fn index_node(&mut self, name: &str, before: Option<&Entry>, after: Option<&Entry>) {
+    fn index_node(&mut self, name: &str, before: Option<&CachedObject>, after: Option<&CachedObject>) {
         if after.is_some_and(|entry| entry.outline.is_troubled_node) {
             self.troubled_nodes.insert(name.to_owned());
         } else {
@@ -488,7 +489,7 @@ impl State {
     }
 
     /// Updates the indexes by owner, by port and by node.
-    fn index(&mut self, kind: Kind, key: &str, before: Option<&Entry>, after: Option<&Entry>) {
+    fn index(&mut self, kind: Kind, key: &str, before: Option<&CachedObject>, after: Option<&CachedObject>) {
         self.dependents.change(kind, before, after);
         if kind == Kind::Service {
             self.service_ports.change(key, before.map(|entry| &*entry.outline), after.map(|entry| &*entry.outline));
@@ -496,7 +497,7 @@ impl State {
         if kind == Kind::Node {
             self.index_node(key, before, after);
         }
-        let (old, new) = (before.map_or("", Entry::node), after.map_or("", Entry::node));
+        let (old, new) = (before.map_or("", CachedObject::node), after.map_or("", CachedObject::node));
         if kind != Kind::Pod || old == new {
             return;
         }
@@ -562,12 +563,12 @@ impl State {
     }
 }
 
-fn pod_of(entry: Option<&Entry>) -> Option<&Pod> {
+fn pod_of(entry: Option<&CachedObject>) -> Option<&Pod> {
     entry.and_then(|entry| entry.object.as_pod())
 }
 
 /// A node that is not ready for another reason has only the taint.
-fn has_mark_of_silence(entry: &Entry) -> bool {
+fn has_mark_of_silence(entry: &CachedObject) -> bool {
     let is_marked = |node| node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some();
     entry.outline.is_troubled_node && entry.object.as_node().is_some_and(is_marked)
 }

@@ -419,7 +419,7 @@ fn budgets_are_counted_as_if_anew() {
         if test_rng.one_in(500) {
             // Fill the cache by a list, as after a gap.
             let all = Kind::ALL.into_iter().flat_map(|kind| {
-                let item = move |entry: Arc<Entry>| Item {
+                let item = move |entry: Arc<CachedObject>| Item {
                     key: minipod_apiserver_storage::keys::object(kind, &entry.key),
                     value: entry.inner.to_vec(),
                     revision: entry.revision,
@@ -481,7 +481,7 @@ async fn a_large_cache_keeps_the_bytes_of_a_running_pod() {
 #[test]
 fn a_write_with_a_noted_outline_is_not_decoded() {
     let (cache, value) = (cache(Limits::default()), running_pod_bytes());
-    let whole = Entry::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
+    let whole = CachedObject::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
     let event = RawEvent { value: Some(value.clone()), ..gone(11, "a") };
     cache.note(event.key.clone(), &value, DecodedValue::Outline(Outline::of(&whole.object))).written();
     cache.apply(vec![event], 11);
@@ -493,7 +493,7 @@ fn a_write_with_a_noted_outline_is_not_decoded() {
 
 #[tokio::test]
 async fn a_large_list_is_indexed_and_sent_to_nodes_without_staying_decoded() {
-    use minipod_api_types::View;
+    use minipod_api_types::ClusterView;
     use minipod_proto::v1::OwnerReference;
     let item = |name: &str, node| {
         let mut pod = Object::decode_inner(Kind::Pod, &pod_bytes(name, node, "x")).expect("decodes");
@@ -517,7 +517,7 @@ async fn a_large_list_is_indexed_and_sent_to_nodes_without_staying_decoded() {
 #[test]
 fn every_reader_gets_all_fields_of_a_running_pod() {
     let value = running_pod_bytes();
-    let whole = Entry::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
+    let whole = CachedObject::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
     for decoded in [0, 10] {
         let cache = cache(Limits { decoded, ..Limits::default() });
         cache.apply(vec![RawEvent { value: Some(value.clone()), ..gone(11, "a") }], 11);

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::{
     Kind, Resource,
     disruption::Counted,
@@ -16,7 +16,7 @@ use minipod_proto::{
 use sha2::{Digest, Sha256};
 
 use crate::Cache;
-use crate::entry::Entry;
+use crate::entry::CachedObject;
 
 /// The record that says which API server runs the controllers.
 #[derive(Debug, Clone)]
@@ -34,8 +34,8 @@ pub struct LeaderSeen {
 pub(super) struct Dependents(HashMap<String, BTreeSet<(Kind, String)>>);
 
 impl Dependents {
-    pub fn change(&mut self, kind: Kind, before: Option<&Entry>, after: Option<&Entry>) {
-        fn owners(entry: Option<&Entry>) -> impl Iterator<Item = &str> {
+    pub fn change(&mut self, kind: Kind, before: Option<&CachedObject>, after: Option<&CachedObject>) {
+        fn owners(entry: Option<&CachedObject>) -> impl Iterator<Item = &str> {
             entry.into_iter().flat_map(|entry| &entry.outline.owners).map(|uid| &**uid)
         }
         let Some(entry) = before.or(after).filter(|_| !owners(before).eq(owners(after))) else { return };
@@ -57,11 +57,16 @@ pub fn uid_digest(uid: &str) -> [u8; 8] {
 }
 
 impl Cache {
-    fn shared_where(&self, kind: Kind, namespace: &str, is_wanted: impl Fn(&Entry) -> bool) -> Vec<SharedObject> {
+    fn shared_where(
+        &self,
+        kind: Kind,
+        namespace: &str,
+        is_wanted: impl Fn(&CachedObject) -> bool,
+    ) -> Vec<SharedObject> {
         let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
         let entries = state.kind(kind).objects.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
         let wanted = entries.filter(|(_, entry)| is_wanted(entry));
-        wanted.map(|(_, entry)| SharedObject(Arc::<Entry>::clone(entry))).collect()
+        wanted.map(|(_, entry)| SharedObject(Arc::<CachedObject>::clone(entry))).collect()
     }
 
     /// The API server that has run the controllers last.
@@ -76,7 +81,7 @@ impl Cache {
 
     /// The objects that name an owner and pass a test. Of a pod, the test gets only the metadata, the phase and the
     /// address. `None` while this server does not know yet whose `ownerReferences` have an effect.
-    pub fn owned_where(&self, is_wanted: impl Fn(&Object) -> bool) -> Option<Vec<Arc<Entry>>> {
+    pub fn owned_where(&self, is_wanted: impl Fn(&Object) -> bool) -> Option<Vec<Arc<CachedObject>>> {
         self.read().old_dependents.as_ref()?;
         let all = self.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
         let owned = all.filter(|entry| !entry.outline.owners.is_empty());
@@ -84,7 +89,7 @@ impl Cache {
     }
 }
 
-impl View for Cache {
+impl ClusterView for Cache {
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
         Cache::get(self, kind, key).map(|entry| SharedObject(entry))
     }
@@ -102,7 +107,7 @@ impl View for Cache {
     fn services_with_port(&self, number: u64) -> Vec<SharedObject> {
         let state = self.read();
         let entries = state.service_ports.keys(number).filter_map(|key| state.kind(Kind::Service).objects.get(key));
-        entries.map(|entry| SharedObject(Arc::<Entry>::clone(entry))).collect()
+        entries.map(|entry| SharedObject(Arc::<CachedObject>::clone(entry))).collect()
     }
 
     fn pods_of_budget(&self, budget: &PodDisruptionBudget) -> Option<Counted> {
@@ -116,8 +121,10 @@ impl View for Cache {
     fn dependents(&self, uid: &str) -> Vec<SharedObject> {
         let state = self.read();
         let keys = state.dependents.0.get(uid).into_iter().flatten();
-        keys.filter_map(|(kind, key)| Some(SharedObject(Arc::<Entry>::clone(state.kind(*kind).objects.get(key)?))))
-            .collect()
+        keys.filter_map(|(kind, key)| {
+            Some(SharedObject(Arc::<CachedObject>::clone(state.kind(*kind).objects.get(key)?)))
+        })
+        .collect()
     }
 
     fn obeys_owners(&self, uid: &str) -> bool {

@@ -7,7 +7,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::v1::watch_event::Type;
 use tokio::sync::mpsc;
 
-use crate::{change::Change, entry::Entry, filter::Filter};
+use crate::{change::CacheChange, entry::CachedObject, filter::Filter};
 
 /// One event for one watcher.
 #[derive(Debug, Clone)]
@@ -15,7 +15,7 @@ pub struct Delivery {
     /// The type, from this watcher's view: an object that begins to match its filter is ADDED.
     pub kind: Type,
     /// The object; `None` for a bookmark, an event that only reports a revision.
-    pub entry: Option<Arc<Entry>>,
+    pub entry: Option<Arc<CachedObject>>,
     /// The revision to resume from after this event; 0 before the first bookmark. Only the last event of a transaction
     /// has the transaction's revision. The others have the revision before it, so that a stream that breaks between
     /// them resumes before all of them.
@@ -63,8 +63,8 @@ pub(super) fn event(before: bool, after: bool) -> Option<Type> {
 }
 
 /// The event that a watcher with this filter gets for a change; `None` if it gets none.
-pub(super) fn seen(filter: &Filter, change: &Change) -> Option<(Type, Arc<Entry>)> {
-    let matches = |entry: &Option<Arc<Entry>>| entry.as_ref().is_some_and(|entry| filter.matches(entry));
+pub(super) fn seen(filter: &Filter, change: &CacheChange) -> Option<(Type, Arc<CachedObject>)> {
+    let matches = |entry: &Option<Arc<CachedObject>>| entry.as_ref().is_some_and(|entry| filter.matches(entry));
     let event = event(matches(&change.before), matches(&change.after))?;
     let shown = if event == Type::Deleted { change.departed()? } else { change.last() };
     Some((event, Arc::clone(shown)))

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use crate::{
     Delivery,
-    entry::Entry,
+    entry::CachedObject,
     field_numbers::{list_response, object, pod_list, server_message, watch_event},
 };
 
@@ -34,7 +34,7 @@ pub struct EncodedList {
     /// The kind of the objects.
     pub kind: Kind,
     /// The objects of this page.
-    pub items: Vec<Arc<Entry>>,
+    pub items: Vec<Arc<CachedObject>>,
     /// The store's revision at which the list was read. It is the same for all pages of a list.
     pub revision: i64,
     /// The token with which the client requests the next page; empty on the last page.
@@ -62,9 +62,9 @@ pub struct EncodedEvent {
 /// A [`ServerMessage`].
 pub enum EncodedMessage {
     /// All pods of a node.
-    Snapshot(Vec<Arc<Entry>>),
+    Snapshot(Vec<Arc<CachedObject>>),
     /// One pod.
-    Upsert(Arc<Entry>),
+    Upsert(Arc<CachedObject>),
     /// A [`Routes`](minipod_proto::v1::Routes) message, in two pieces.
     Routes([Bytes; 2]),
     /// A [`NetworkRules`](minipod_proto::v1::NetworkRules) message.
@@ -110,12 +110,12 @@ fn object_field(kind: Kind) -> u32 {
 }
 
 /// Bytes that an object takes in a list.
-pub fn listed_len(entry: &Entry) -> usize {
+pub fn listed_len(entry: &CachedObject) -> usize {
     delimited(list_response::ITEMS, delimited(object_field(entry.object.stored_kind()), entry.inner.len()))
 }
 
 /// Appends an `Object` as the field with this number.
-fn put_object(out: &mut impl BufMut, field: u32, kind: Kind, entry: &Entry) {
+fn put_object(out: &mut impl BufMut, field: u32, kind: Kind, entry: &CachedObject) {
     put_head(out, field, delimited(object_field(kind), entry.inner.len()));
     put_head(out, object_field(kind), entry.inner.len());
     out.put_slice(&entry.inner);
@@ -196,11 +196,11 @@ mod tests {
     use super::*;
     use minipod_proto::v1::{ListResponse, Object, Pod, WatchEvent, server_message, watch_event::Type};
 
-    fn entry(name: &str) -> Arc<Entry> {
+    fn entry(name: &str) -> Arc<CachedObject> {
         let mut pod = Pod::default();
         pod.metadata.get_or_insert_default().name = name.into();
         pod.spec_mut().hostname = "h".repeat(200);
-        Arc::new(Entry::decode(Kind::Pod, name, &pod.encode_to_vec(), 77).expect("decodes"))
+        Arc::new(CachedObject::decode(Kind::Pod, name, &pod.encode_to_vec(), 77).expect("decodes"))
     }
 
     #[test]
@@ -234,7 +234,7 @@ mod tests {
     fn every_kind_has_its_own_field() {
         for kind in Kind::ALL {
             let value = Object::empty(kind).encode_inner();
-            let entry = Arc::new(Entry::decode(kind, "k", &value, 5).expect("decodes"));
+            let entry = Arc::new(CachedObject::decode(kind, "k", &value, 5).expect("decodes"));
             let delivery = Delivery { kind: Type::Added, entry: Some(Arc::clone(&entry)), revision: 5 };
             let got: WatchEvent = decoded(&EncodedEvent { kind, delivery }).expect("reads");
             assert_eq!(got.object.as_ref(), Some(&*entry.object), "{kind}");

@@ -1,6 +1,6 @@
 //! The metrics of backups and standby copies. They follow from the stored objects, so every API server has them.
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_component_base::metrics::Registry;
 use minipod_proto::{
     Kind, Resource,
@@ -9,7 +9,7 @@ use minipod_proto::{
 };
 
 /// Adds the metrics to a new page.
-pub fn add(page: &Registry, view: &dyn View, now: Time) {
+pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
     for plan in PLAN_KINDS.into_iter().flat_map(|kind| view.list(kind, "")).filter_map(|it| BackupPlan::read(&it)) {
         let labels = [("namespace", plan.metadata.namespace.as_str()), ("plan", &plan.metadata.name)];
         let set = |name, help, value: i64| page.gauge(name, &labels, help).set(value);

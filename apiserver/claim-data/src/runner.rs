@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_clock::Timers;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
@@ -126,7 +126,7 @@ impl Jobs {
     }
 }
 
-fn object_of(cluster: &Cluster, job: &Job) -> Option<Arc<Entry>> {
+fn object_of(cluster: &Cluster, job: &Job) -> Option<Arc<CachedObject>> {
     cluster.cache().get(job.kind, &job.key).filter(|entry| *entry.outline.uid == *job.uid)
 }
 
@@ -154,7 +154,7 @@ async fn in_place(cluster: &Arc<Cluster>, job: &Job) -> Attempt<Duration> {
     }
 }
 
-async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<Entry>) -> Attempt<Duration> {
+async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<CachedObject>) -> Attempt<Duration> {
     let object = &*entry.object;
     let claim = object.as_claim().cloned().unwrap_or_default();
     match job.action {

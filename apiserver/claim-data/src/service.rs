@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_apiserver_auth::{Caller, table::Right};
 use minipod_apiserver_storage::keys;
 use minipod_backup::Manifest;
@@ -52,8 +52,8 @@ impl ClaimDataApi {
     /// An API server of an earlier release takes no lock for its backups, and names them only in the plan's message.
     pub(crate) async fn shelf_to_change(&self, request: &BackupName) -> Result<ClusterShelf, Status> {
         self.0.registry().catch_up().await?;
-        let mut plans = View::list(self.0.cache(), Kind::BackupPlan, &request.namespace);
-        plans.extend(View::list(self.0.cache(), Kind::ClusterBackupPlan, ""));
+        let mut plans = ClusterView::list(self.0.cache(), Kind::BackupPlan, &request.namespace);
+        plans.extend(ClusterView::list(self.0.cache(), Kind::ClusterBackupPlan, ""));
         let mut plans = plans.iter().filter_map(|object| BackupPlan::read(object));
         if plans.any(|plan| plan.status.phase == Phase::Copying && plan.status.unfinished.is_empty()) {
             return Err(Status::failed_precondition("an earlier release is making a backup: try again after its end"));
@@ -103,8 +103,9 @@ impl ClaimDataApi {
     async fn measure(&self, request: Request<MeasureClaimsRequest>) -> Result<Response<MeasuredClaims>, Status> {
         let MeasureClaimsRequest { namespace, claim: name } = request.into_inner();
         let mut by_node = BTreeMap::<String, Vec<CopyName>>::new();
-        for claim in
-            View::list(self.0.cache(), Kind::PersistentVolumeClaim, &namespace).iter().filter_map(|it| it.as_claim())
+        for claim in ClusterView::list(self.0.cache(), Kind::PersistentVolumeClaim, &namespace)
+            .iter()
+            .filter_map(|it| it.as_claim())
         {
             if let Some(node) = claim.node().filter(|_| name.is_empty() || claim.name() == name) {
                 by_node.entry(node.to_owned()).or_default().push(CopyName::of(claim));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::Verdict;
 use minipod_backup::Manifest;
@@ -93,7 +93,7 @@ impl Shelf for ClusterShelf {
         &self.name
     }
 
-    fn view(&self) -> &(dyn View + Sync) {
+    fn view(&self) -> &(dyn ClusterView + Sync) {
         self.cluster.cache()
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::{
@@ -286,7 +286,8 @@ fn is_requested(cluster: &Cluster, group: &Group, sort: &str) -> bool {
 
 fn has_running_move(cluster: &Cluster, group: &Group, is_promotion: bool) -> bool {
     let names = group.names();
-    let moves = View::list(cluster.cache(), Kind::VolumeMove, group.claims.first().map_or("", Resource::namespace));
+    let moves =
+        ClusterView::list(cluster.cache(), Kind::VolumeMove, group.claims.first().map_or("", Resource::namespace));
     let mut moves = moves.iter().filter_map(|object| VolumeMove::read(object));
     moves.any(|it| !it.status.phase.is_finished() && it.spec.promote == is_promotion && names.contains(&it.spec.claim))
 }

@@ -14,7 +14,7 @@ use minipod_proto::{
 use minipod_routing::pool::{MAX_ADDRESSES, Pool, SINCE};
 
 use crate::{
-    View,
+    ClusterView,
     exposure::{self, Exposure, OLDER, Place, Port},
 };
 
@@ -28,7 +28,7 @@ const GATEWAY_SWITCH: &str = "minipod.dev/gateway-at-pool";
 
 /// The addresses at which the gateway must not answer.
 #[must_use]
-pub fn closed_to_gateway(view: &dyn View) -> BTreeSet<Ipv4Addr> {
+pub fn closed_to_gateway(view: &dyn ClusterView) -> BTreeSet<Ipv4Addr> {
     let is_off = |it: &ConfigMap| it.meta().annotations.get(GATEWAY_SWITCH).is_some_and(|value| value == "off");
     let pool = exposure::stored_pool(view).filter(is_off).map(|it| exposure::pool_in(&it, view)).unwrap_or_default();
     pool.given.values().copied().filter(|address| !pool.is_of_gateway(*address)).collect()
@@ -36,7 +36,7 @@ pub fn closed_to_gateway(view: &dyn View) -> BTreeSet<Ipv4Addr> {
 
 /// The ConfigMap with the present records. `is_usable` says whether a node may hold an address.
 #[must_use]
-pub fn next(stored: &ConfigMap, view: &dyn View, is_usable: impl Fn(Ipv4Addr) -> bool, now: Time) -> ConfigMap {
+pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4Addr) -> bool, now: Time) -> ConfigMap {
     let mut next = stored.clone();
     next.data.retain(|key, _| key != SINCE && key.parse::<Ipv4Addr>().is_err());
     next.meta_mut().annotations.remove(OLDER);
@@ -82,7 +82,7 @@ impl Balancer {
 }
 
 /// They are in the order of their newest ports. So a Service that adds the port of another one is the one to leave.
-fn balancers(view: &dyn View, pool: &Pool) -> Vec<Balancer> {
+fn balancers(view: &dyn ClusterView, pool: &Pool) -> Vec<Balancer> {
     let mut all = Vec::new();
     for service in view.list_typed::<Service>("").iter().filter(|service| exposure::may_have_places(service)) {
         let exposure = Exposure::with_spec(service.object(), &service.spec);

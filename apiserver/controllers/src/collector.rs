@@ -8,7 +8,10 @@ use minipod_proto::{
     v1::{Object, OwnerReference},
 };
 
-use crate::{Change, Context, ObjectRef, Plan, Propagation, SharedObject, View, Write, job::TRACKING};
+use crate::{
+    ClusterView, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, SharedObject,
+    job::TRACKING,
+};
 
 /// Time after its deletion at which a pod without a node fails. Usually its finalizers are removed sooner.
 const UNBOUND_GRACE_S: i64 = 2;
@@ -33,7 +36,7 @@ pub(crate) fn waits(object: &Object, finalizer: &str) -> bool {
 }
 
 /// The kind and the key of an owner. `None` if the kind is not known, or cannot own an object in this namespace.
-pub(crate) fn locate(view: &dyn View, owner: &OwnerReference, namespace: &str) -> Option<(Kind, String)> {
+pub(crate) fn locate(view: &dyn ClusterView, owner: &OwnerReference, namespace: &str) -> Option<(Kind, String)> {
     let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
     let key = |is_namespaced: bool| match is_namespaced {
         true => (!namespace.is_empty()).then(|| format!("{namespace}/{}", owner.name)),
@@ -50,7 +53,7 @@ pub(crate) fn locate(view: &dyn View, owner: &OwnerReference, namespace: &str) -
     Some((Kind::Custom, format!("{group}/{}/{}", spec.names.plural, key(spec.scope == ResourceScope::Namespaced)?)))
 }
 
-fn state(view: &dyn View, owner: &OwnerReference, namespace: &str) -> State {
+fn state(view: &dyn ClusterView, owner: &OwnerReference, namespace: &str) -> State {
     let Some((kind, key)) = locate(view, owner, namespace) else { return State::Present };
     match view.get(kind, &key).filter(|found| found.meta().uid == owner.uid) {
         Some(found) if waits(&found, FOREGROUND) => State::Waiting,
@@ -67,13 +70,13 @@ pub(crate) fn may_lack_its_end(object: &Object) -> bool {
 }
 
 /// Gives a deleted pod without a node the phase `Failed`. No node will do that, and the pod's Job may wait for it.
-fn end_unbound(object: &Object, context: &Context, plan: &mut Plan) {
+fn end_unbound(object: &Object, context: &PlanContext, plan: &mut ControllerPlan) {
     let Some(pod) = object.as_pod().filter(|pod| may_lack_its_end(object) && pod.node_name().is_none()) else { return };
     let due = object.meta().deletion_timestamp.unwrap_or(context.now).plus_seconds(UNBOUND_GRACE_S);
     if context.is_past(due) || context.is_ahead(due) {
         let mut pod = pod.clone();
         pod.status_mut().phase = Phase::Failed.as_str().to_owned();
-        plan.writes.push(Write::Status(pod.into()));
+        plan.writes.push(PlannedWrite::Status(pod.into()));
     } else {
         plan.wake_at(due);
     }
@@ -81,7 +84,7 @@ fn end_unbound(object: &Object, context: &Context, plan: &mut Plan) {
 
 /// Whether the collector has yet to handle an object because it names a custom resource of the definition `name` as
 /// its owner. Without the definition, the collector could no longer tell that this owner is gone.
-pub fn needs_definition(view: &dyn View, object: &Object, name: &str) -> bool {
+pub fn needs_definition(view: &dyn ClusterView, object: &Object, name: &str) -> bool {
     let meta = object.meta();
     let (plural, group) = name.split_once('.').unwrap_or_default();
     let is_defined = |owner: &OwnerReference| {
@@ -92,8 +95,8 @@ pub fn needs_definition(view: &dyn View, object: &Object, name: &str) -> bool {
     meta.deletion_timestamp.is_none() && meta.owner_references.iter().any(is_defined) && view.obeys_owners(&meta.uid)
 }
 
-pub(crate) fn plan(kind: Kind, key: &str, context: &Context) -> Plan {
-    let (view, mut plan) = (context.view, Plan::default());
+pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPlan {
+    let (view, mut plan) = (context.view, ControllerPlan::default());
     let Some(object) = view.get(kind, key) else { return plan };
     let meta = object.meta();
     let dependents = || -> Vec<SharedObject> {
@@ -105,16 +108,16 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &Context) -> Plan {
         && view.obeys_owners(&meta.uid)
         && job().is_none_or(|job| state(view, job, &meta.namespace) == State::Gone)
     {
-        plan.change(&object, Change::RemoveFinalizer(TRACKING));
+        plan.change(&object, MetadataChange::RemoveFinalizer(TRACKING));
     } else if waits(&object, ORPHAN) {
-        dependents().iter().for_each(|dependent| plan.change(dependent, Change::RemoveOwner(meta.uid.clone())));
+        dependents().iter().for_each(|dependent| plan.change(dependent, MetadataChange::RemoveOwner(meta.uid.clone())));
         if plan.writes.is_empty() {
-            plan.change(&object, Change::RemoveFinalizer(ORPHAN));
+            plan.change(&object, MetadataChange::RemoveFinalizer(ORPHAN));
         }
     } else if waits(&object, FOREGROUND) {
         let blocks = |owner: &OwnerReference| owner.uid == meta.uid && owner.block_owner_deletion == Some(true);
         if !dependents().iter().any(|dependent| dependent.meta().owner_references.iter().any(blocks)) {
-            plan.change(&object, Change::RemoveFinalizer(FOREGROUND));
+            plan.change(&object, MetadataChange::RemoveFinalizer(FOREGROUND));
         }
     } else if meta.deletion_timestamp.is_none() && view.obeys_owners(&meta.uid) {
         follow_owners(&object, view, dependents, &mut plan);
@@ -127,24 +130,29 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &Context) -> Plan {
 
 /// Deletes an object whose owners are all gone or waiting. If an owner is still present, this only removes the
 /// references to the other owners.
-fn follow_owners(object: &Object, view: &dyn View, dependents: impl Fn() -> Vec<SharedObject>, plan: &mut Plan) {
+fn follow_owners(
+    object: &Object,
+    view: &dyn ClusterView,
+    dependents: impl Fn() -> Vec<SharedObject>,
+    plan: &mut ControllerPlan,
+) {
     let meta = object.meta();
     let owners: Vec<_> =
         meta.owner_references.iter().map(|owner| (owner, state(view, owner, &meta.namespace))).collect();
     let has = |wanted: State| owners.iter().any(|(_, state)| *state == wanted);
     if has(State::Present) || owners.is_empty() {
         let former = owners.iter().filter(|(_, state)| *state != State::Present);
-        return former.for_each(|(owner, _)| plan.change(object, Change::RemoveOwner(owner.uid.clone())));
+        return former.for_each(|(owner, _)| plan.change(object, MetadataChange::RemoveOwner(owner.uid.clone())));
     }
     let below = if has(State::Waiting) { dependents() } else { Vec::new() };
     let is_blocking = meta.owner_references.iter().any(|owner| owner.block_owner_deletion == Some(true));
     // Objects that own each other would wait for each other forever.
     if is_blocking && below.iter().any(|dependent| waits(dependent, FOREGROUND)) {
-        return plan.change(object, Change::UnblockOwners);
+        return plan.change(object, MetadataChange::UnblockOwners);
     }
     let propagation = if below.is_empty() { Propagation::Background } else { Propagation::Foreground };
     // The deletion fails if the object has got another owner meanwhile.
-    plan.writes.push(Write::Delete(ObjectRef::unchanged(object), propagation));
+    plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(object), propagation));
 }
 
 #[cfg(test)]

@@ -12,9 +12,9 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Change, Context, Plan, Write, job,
-    owner::{at_most, creation_order, document, name_with},
-    workload::Workload,
+    ControllerPlan, MetadataChange, PlanContext, PlannedWrite, job,
+    owner::{count_to_usize, creation_order, document, name_with_suffix},
+    workload::ReconciledObject,
 };
 
 /// The annotation that holds a Job's scheduled time.
@@ -22,8 +22,8 @@ const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// A Job from the future is deleted in the last seconds in which it counts as such. Several plans fall into this span.
 const MAKE_WAY_S: i64 = 300;
 
-fn job_name(cron: &Workload<CronJob>, due: Time) -> String {
-    name_with(cron.name(), &(due.seconds / 60).to_string(), 63)
+fn job_name(cron: &ReconciledObject<CronJob>, due: Time) -> String {
+    name_with_suffix(cron.name(), &(due.seconds / 60).to_string(), 63)
 }
 
 fn time_in(meta: &ObjectMeta, annotation: &str) -> Option<Time> {
@@ -31,13 +31,13 @@ fn time_in(meta: &ObjectMeta, annotation: &str) -> Option<Time> {
 }
 
 /// Whether an ended Job comes from a clock that was ahead, and the real Job of its time will soon need its name.
-fn is_in_the_way(job: &Workload<Job>, context: &Context) -> bool {
+fn is_in_the_way(job: &ReconciledObject<Job>, context: &PlanContext) -> bool {
     let is_near = |time: Time| context.is_ahead(time) && !context.is_ahead(time.plus_seconds(-MAKE_WAY_S));
     !job.is_terminating() && job::end(job.status()).is_some() && time_in(job.meta(), SCHEDULED).is_some_and(is_near)
 }
 
 /// The event for a Job that the status lists as active; `None` if it still is.
-fn end_event(name: &str, jobs: &HashMap<&str, &Workload<Job>>) -> Option<(&'static str, String)> {
+fn end_event(name: &str, jobs: &HashMap<&str, &ReconciledObject<Job>>) -> Option<(&'static str, String)> {
     let Some(found) = jobs.get(name) else {
         return Some(("MissingJob", format!("the active job {name} is gone")));
     };
@@ -45,11 +45,13 @@ fn end_event(name: &str, jobs: &HashMap<&str, &Workload<Job>>) -> Option<(&'stat
     Some(("SawCompletedJob", format!("job {name} has {result}")))
 }
 
-pub(crate) fn plan(cron: &Workload<CronJob>, context: &Context, plan: &mut Plan) {
-    let Some(mut jobs) = Workload::<Job>::read_all(cron.children(context.view, Kind::Job), plan) else { return };
+pub(crate) fn plan(cron: &ReconciledObject<CronJob>, context: &PlanContext, plan: &mut ControllerPlan) {
+    let Some(mut jobs) = ReconciledObject::<Job>::read_all(cron.children(context.view, Kind::Job), plan) else {
+        return;
+    };
     jobs.sort_by_key(|job| creation_order(&job.object, context));
-    let active: Vec<&Workload<Job>> = jobs.iter().filter(|job| job::end(job.status()).is_none()).collect();
-    let latest = |stored: Option<Time>, of_job: &dyn Fn(&Workload<Job>) -> Option<Time>| {
+    let active: Vec<&ReconciledObject<Job>> = jobs.iter().filter(|job| job::end(job.status()).is_none()).collect();
+    let latest = |stored: Option<Time>, of_job: &dyn Fn(&ReconciledObject<Job>) -> Option<Time>| {
         let of_jobs = jobs.iter().filter_map(of_job).filter(|time| !context.is_ahead(*time));
         of_jobs.chain(stored.map(|time| context.corrected(time))).max_by_key(Time::unix_ms)
     };
@@ -66,7 +68,7 @@ pub(crate) fn plan(cron: &Workload<CronJob>, context: &Context, plan: &mut Plan)
     let due = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms()));
     // The name shows that a time has its Job, even if a webhook has removed the Job's annotation or owner.
     let started = due.filter(|due| context.view.get(Kind::Job, &cron.key_of(&job_name(cron, *due))).is_some());
-    let reference = |job: &&Workload<Job>| {
+    let reference = |job: &&ReconciledObject<Job>| {
         let meta = job.meta();
         json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": meta.namespace, "name": meta.name, "uid": meta.uid})
     };
@@ -77,9 +79,9 @@ pub(crate) fn plan(cron: &Workload<CronJob>, context: &Context, plan: &mut Plan)
     });
     cron.set_status(status, plan);
     if let Some(replaced) = stored.filter(|time| context.is_ahead(*time)) {
-        plan.change(&cron.object, Change::Annotate(FORMER_TIME, Some(replaced.to_string())));
+        plan.change(&cron.object, MetadataChange::Annotate(FORMER_TIME, Some(replaced.to_string())));
     }
-    let by_name: HashMap<&str, &Workload<Job>> = jobs.iter().map(|job| (job.name(), job)).collect();
+    let by_name: HashMap<&str, &ReconciledObject<Job>> = jobs.iter().map(|job| (job.name(), job)).collect();
     plan.events.extend(cron.status().active.iter().filter_map(|listed| end_event(&listed.name, &by_name)));
     // Write the status first. A Job may be deleted only after the status has recorded its scheduled time.
     if !plan.writes.is_empty() || cron.is_terminating() {
@@ -93,7 +95,7 @@ pub(crate) fn plan(cron: &Workload<CronJob>, context: &Context, plan: &mut Plan)
             .iter()
             .rev()
             .filter(|job| !job.is_terminating() && job::end(job.status()).is_some_and(|end| end.0 == has_succeeded));
-        ended.skip(at_most(limit)).for_each(|job| plan.delete(&job.object));
+        ended.skip(count_to_usize(limit)).for_each(|job| plan.delete(&job.object));
     }
     match times {
         Ok(_) if cron.spec().suspend => {}
@@ -112,7 +114,13 @@ pub(crate) fn plan(cron: &Workload<CronJob>, context: &Context, plan: &mut Plan)
 }
 
 /// Starts the Job for the most recent scheduled time, if the spec allows it. Missed times before it get no Job.
-fn start(cron: &Workload<CronJob>, due: Time, active: &[&Workload<Job>], context: &Context, plan: &mut Plan) {
+fn start(
+    cron: &ReconciledObject<CronJob>,
+    due: Time,
+    active: &[&ReconciledObject<Job>],
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
+) {
     let template = &cron.spec().job_template;
     if cron.spec().starting_deadline_seconds.is_some_and(|seconds| context.now.seconds - due.seconds > seconds) {
         return plan.warning =
@@ -132,10 +140,10 @@ fn start(cron: &Workload<CronJob>, due: Time, active: &[&Workload<Job>], context
     }
     let name = job_name(cron, due);
     let given: ObjectMeta = serde_json::from_value(template["metadata"].clone()).unwrap_or_default();
-    let mut meta = ObjectMeta { name, labels: given.labels, annotations: given.annotations, ..cron.child() };
+    let mut meta = ObjectMeta { name, labels: given.labels, annotations: given.annotations, ..cron.child_metadata() };
     meta.annotations.insert(SCHEDULED.to_owned(), due.to_string());
     plan.events.push(("SuccessfulCreate", format!("created job {}", meta.name)));
-    plan.writes.push(Write::Create(document(Kind::Job, meta, json!({"spec": template["spec"]}))));
+    plan.writes.push(PlannedWrite::Create(document(Kind::Job, meta, json!({"spec": template["spec"]}))));
 }
 
 #[cfg(test)]

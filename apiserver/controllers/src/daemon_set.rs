@@ -12,11 +12,11 @@ use minipod_proto::{
 use serde_json::json;
 
 use crate::{
-    Context, Plan,
-    owner::{at_most, count, created_ms},
+    ControllerPlan, PlanContext,
+    owner::{count, count_to_usize, created_ms},
     pods::{self, BURST, is_available, is_ready},
     revisions::{LABEL, Revisions},
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
 /// The pods of one node, oldest first.
@@ -33,8 +33,8 @@ struct Place<'a> {
     is_clearing: bool,
 }
 
-pub(crate) fn plan(set: &Workload<DaemonSet>, context: &Context, plan: &mut Plan) {
-    let Some(owned) = set.claim((context.view, Kind::Pod), |_| true, plan) else { return };
+pub(crate) fn plan(set: &ReconciledObject<DaemonSet>, context: &PlanContext, plan: &mut ControllerPlan) {
+    let Some(owned) = set.adopt_children((context.view, Kind::Pod), |_| true, plan) else { return };
     let Some(revisions) = Revisions::of(set, context, plan) else { return };
     let Some(mut model) = pods::from_template(set, set.template(), plan) else { return };
     model.meta_mut().labels.insert(LABEL.to_owned(), revisions.newest().to_owned());
@@ -99,14 +99,14 @@ impl Place<'_> {
 }
 
 /// The next step of an update. Returns the nodes that get a new pod beside their old one, and the old pods to delete.
-fn update<'a>(set: &Workload<DaemonSet>, places: &[Place<'a>]) -> (Vec<&'a str>, Vec<&'a Object>) {
+fn update<'a>(set: &ReconciledObject<DaemonSet>, places: &[Place<'a>]) -> (Vec<&'a str>, Vec<&'a Object>) {
     let strategy = &set.spec().update_strategy;
     let is_rolling = strategy.r#type != UpdateStrategyType::OnDelete;
     let max_surge = strategy.rolling_update().max_surge().rounded_up(count(places));
     let max_unavailable = strategy.rolling_update().max_unavailable().rounded_up(count(places));
     let (mut surged, mut outdated) = (Vec::new(), Vec::new());
     let surges = is_rolling && max_surge > 0;
-    let mut budget = at_most(match surges {
+    let mut budget = count_to_usize(match surges {
         true => max_surge - count(places.iter().filter(|place| place.new.and(place.old).is_some())),
         false => max_unavailable.max(1) - count(places.iter().filter(|place| !place.is_available())),
     });

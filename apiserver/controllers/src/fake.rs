@@ -11,7 +11,7 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    Context, ObjectRef, Plan, Propagation, SharedObject, Task, Triggers, View, Write,
+    ClusterView, ControllerPlan, ObjectRef, PlanContext, PlannedWrite, Propagation, SharedObject, Task, Triggers,
     brake::{Brake, Counting, Effect},
     collector::FOREGROUND,
 };
@@ -71,8 +71,8 @@ impl Cluster {
         cluster
     }
 
-    pub fn context(&self) -> Context<'_> {
-        Context { view: &self.objects, now: self.now, steady_since_ms: self.steady_since_ms, refusal: None }
+    pub fn context(&self) -> PlanContext<'_> {
+        PlanContext { view: &self.objects, now: self.now, steady_since_ms: self.steady_since_ms, last_refusal: None }
     }
 
     fn create(&mut self, mut object: Object) {
@@ -158,7 +158,7 @@ impl Cluster {
         self.put(stored);
     }
 
-    fn write(&mut self, writes: Vec<Write>, counting: &Counting, brake: &Brake) -> Results {
+    fn write(&mut self, writes: Vec<PlannedWrite>, counting: &Counting, brake: &Brake) -> Results {
         let mut results = Results::default();
         for write in writes {
             self.counts.2 += 1;
@@ -168,20 +168,20 @@ impl Cluster {
                 continue;
             }
             match write {
-                Write::Create(_) if results.refusal.is_some() => {}
-                Write::Create(object) => self.create_counted(&object, counting, brake, &mut results),
-                Write::Update(object) | Write::Status(object) => self.update(&object, &mut results),
-                Write::Scale(it, replicas) => self.scale(&it, replicas, &mut results),
-                Write::Change(it, change) => {
+                PlannedWrite::Create(_) if results.refusal.is_some() => {}
+                PlannedWrite::Create(object) => self.create_counted(&object, counting, brake, &mut results),
+                PlannedWrite::Update(object) | PlannedWrite::Status(object) => self.update(&object, &mut results),
+                PlannedWrite::Scale(it, replicas) => self.scale(&it, replicas, &mut results),
+                PlannedWrite::Change(it, change) => {
                     self.edit(it.kind, &it.key, |it| change.apply(it.meta_mut().expect("metadata")))
                 }
-                Write::Delete(it, propagation) => self.mark(it.kind, &it.key, propagation),
+                PlannedWrite::Delete(it, propagation) => self.mark(it.kind, &it.key, propagation),
             }
         }
         results
     }
 
-    pub fn perform(&mut self, plan: Plan) -> &mut Cluster {
+    pub fn perform(&mut self, plan: ControllerPlan) -> &mut Cluster {
         self.write(plan.writes, &Counting::default(), &Brake::default());
         self.settle()
     }
@@ -199,7 +199,7 @@ impl Cluster {
     fn step(&mut self, task: Task) {
         let mut brake = self.brakes.remove(&task).unwrap_or_default();
         let refusal = self.refusals.remove(&task).or(brake.refusal().map(str::to_owned));
-        let context = Context { refusal: refusal.as_deref(), ..self.context() };
+        let context = PlanContext { last_refusal: refusal.as_deref(), ..self.context() };
         let mut plan = crate::plan(&task, &context);
         let mut counting = Counting::default();
         if let Task::Control(kind, key) = &task

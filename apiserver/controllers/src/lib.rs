@@ -1,8 +1,8 @@
 //! The controllers: they turn Deployments, Jobs and the other *workloads* into pods, and Services into endpoints.
 //!
-//! Each controller is a pure function. It reads one object and its dependents from a [`View`] of the cluster, and
-//! returns a [`Plan`] of writes. [`Triggers`] says which objects need a new plan after a change. The API server
-//! performs the plans (`apiserver/src/controller_manager`).
+//! Each controller is a pure function. It reads one object and its dependents from a [`ClusterView`],
+//! and returns a [`ControllerPlan`] of writes. [`Triggers`] says which objects need a new plan after a change. The API
+//! server performs the plans (`apiserver/src/controller_manager`).
 //!
 //! A plan has only the next step. Its writes cause changes, and these changes cause the next plan. The API server makes
 //! the next plan only when its cache shows the writes of the previous plan. So no controller has to remember what it
@@ -57,43 +57,43 @@ pub mod wake_check;
 mod workload;
 
 pub use job::{TRACKING as JOB_TRACKING, indexes as job_indexes};
-use minipod_api_types::{ReplicaSet, ReplicationController, SharedObject, SpecAndStatus, View};
+use minipod_api_types::{ClusterView, ReplicaSet, ReplicationController, SharedObject, SpecAndStatus};
 use minipod_decisions::{
-    Change, Conditions, Context, ObjectRef, Plan, Propagation, Write, exposure, owner, pods, policies, release_judge,
-    users,
+    Conditions, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, exposure, owner,
+    pods, policies, release_judge, users,
 };
 use minipod_proto::Kind;
 pub use triggers::{Task, Triggers};
 
-use owner::Owner;
-use workload::Workload;
+use owner::StoredDocument;
+use workload::ReconciledObject;
 
 /// The next step for a task. Autoscalers and Sidecars need more inputs, so they have their own functions:
 /// [`autoscaler::plan`] and [`sidecar::plan`].
 #[must_use]
-pub fn plan(task: &Task, context: &Context) -> Plan {
+pub fn plan(task: &Task, context: &PlanContext) -> ControllerPlan {
     let mut plan = next_step(task, context);
     // The workloads of a deleted namespace outlast their pods, and must not replace them.
-    let is_refused = |write: &Write| {
-        let Write::Create(object) = write else { return false };
+    let is_refused = |write: &PlannedWrite| {
+        let PlannedWrite::Create(object) = write else { return false };
         let namespace = context.view.get(Kind::Namespace, &object.meta().namespace);
         namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some())
     };
-    if plan.writes.iter().find(|write| matches!(write, Write::Create(_))).is_some_and(is_refused) {
-        plan.writes.retain(|write| !matches!(write, Write::Create(_)));
-        return Plan { writes: plan.writes, ..Plan::default() };
+    if plan.writes.iter().find(|write| matches!(write, PlannedWrite::Create(_))).is_some_and(is_refused) {
+        plan.writes.retain(|write| !matches!(write, PlannedWrite::Create(_)));
+        return ControllerPlan { writes: plan.writes, ..ControllerPlan::default() };
     }
     plan
 }
 
-fn next_step(task: &Task, context: &Context) -> Plan {
+fn next_step(task: &Task, context: &PlanContext) -> ControllerPlan {
     let (kind, key) = match task {
         Task::Collect(kind, key) => return collector::plan(*kind, key, context),
         Task::Control(Kind::Service, key) => return endpoints::plan(key, context),
         Task::Control(kind, key) => (*kind, key),
     };
-    let mut plan = Plan::default();
-    let Some(owner) = context.view.get(kind, key).and_then(Owner::of) else { return plan };
+    let mut plan = ControllerPlan::default();
+    let Some(owner) = context.view.get(kind, key).and_then(StoredDocument::of) else { return plan };
     match kind {
         Kind::ReplicaSet => control(replica_set::plan::<ReplicaSet>, owner, context, &mut plan),
         Kind::ReplicationController => control(replica_set::plan::<ReplicationController>, owner, context, &mut plan),
@@ -110,12 +110,12 @@ fn next_step(task: &Task, context: &Context) -> Plan {
 
 /// Runs a controller, if its object can be read.
 fn control<T: SpecAndStatus>(
-    controller: fn(&Workload<T>, &Context, &mut Plan),
-    owner: Owner,
-    context: &Context,
-    plan: &mut Plan,
+    controller: fn(&ReconciledObject<T>, &PlanContext, &mut ControllerPlan),
+    owner: StoredDocument,
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
 ) {
-    if let Some(workload) = Workload::read(owner, plan) {
+    if let Some(workload) = ReconciledObject::read(owner, plan) {
         controller(&workload, context, plan);
     }
 }

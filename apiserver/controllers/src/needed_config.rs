@@ -7,13 +7,13 @@ use minipod_proto::{
     v1::{Container, KeyToPath, Pod, Volume, object},
 };
 
-use crate::View;
+use crate::ClusterView;
 
 /// The kind and the name of an object, the keys that the pod names, and the field `optional`.
 type Need<'a> = (Kind, &'a String, Vec<&'a String>, Option<bool>);
 
 /// The message for the first one.
-pub(crate) fn missing(pod: &Pod, view: &dyn View) -> Option<String> {
+pub(crate) fn missing(pod: &Pod, view: &dyn ClusterView) -> Option<String> {
     let spec = pod.spec();
     let mounted: BTreeSet<&String> =
         spec.all_containers().flat_map(|it| &it.volume_mounts).map(|it| &it.name).collect();

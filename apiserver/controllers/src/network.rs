@@ -16,10 +16,10 @@ use minipod_proto::{
 };
 
 use crate::{
-    SharedObject, View,
+    ClusterView, SharedObject,
     endpoints::SERVICE_NAME,
     exposure::{self, Exposure, Place},
-    owner::Owner,
+    owner::StoredDocument,
 };
 
 type HintedEndpoint = (service_route::Endpoint, EndpointHints);
@@ -36,11 +36,11 @@ pub fn service_of(slice: &minipod_proto::v1::Object) -> Option<String> {
 
 /// The Service with this key and the endpoints of its `slices`; `None` if it does not exist.
 #[must_use]
-pub fn route(key: &str, slices: &[SharedObject], view: &dyn View) -> Option<ServiceRoute> {
+pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Option<ServiceRoute> {
     let service = view.get_typed::<Service>(key)?;
-    let stored = Owner::of(service.object().clone())?;
+    let stored = StoredDocument::of(service.object().clone())?;
     let spec = &service.spec;
-    let is_enforced = service_traffic::is_enforced(stored.meta());
+    let is_enforced = service_traffic::has_traffic_mark(stored.meta());
     let wake_timeout_s = slices.iter().filter_map(|slice| sleep::wake_timeout_of(slice.meta())).max();
     // A connection that can wait for the next pod needs no ending one.
     let endpoints = endpoints(&spec.ports, slices, wake_timeout_s.is_none());

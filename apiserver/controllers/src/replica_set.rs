@@ -7,19 +7,21 @@ use minipod_proto::{Kind, Resource, v1::Object};
 use serde_json::json;
 
 use crate::{
-    Conditions, Context, Plan, SharedObject,
-    owner::{at_most, count, creation_order},
+    Conditions, ControllerPlan, PlanContext, SharedObject,
+    owner::{count, count_to_usize, creation_order},
     pods::{self, BURST, is_active, is_available, is_ready},
     sleep::{self, Order},
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
 /// Number of ended pods that stay, so that the user can see why they have failed.
 const ENDED_PODS_KEPT: usize = 20;
 
-pub(crate) fn plan<T: SpecAndStatus>(set: &Workload<T>, context: &Context, plan: &mut Plan) {
-    let Some(WorkloadFields { replicas: stated, min_ready_seconds: min_ready_s, .. }) = set.common() else { return };
-    let Some(owned) = set.claim((context.view, Kind::Pod), |_| true, plan) else { return };
+pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanContext, plan: &mut ControllerPlan) {
+    let Some(WorkloadFields { replicas: stated, min_ready_seconds: min_ready_s, .. }) = set.workload_fields() else {
+        return;
+    };
+    let Some(owned) = set.adopt_children((context.view, Kind::Pod), |_| true, plan) else { return };
     let mut active: Vec<_> = pods::pods(&owned).filter(|(_, pod)| is_active(pod)).collect();
     let present = count(&active);
     let order = Order::of_replica_set(set, context.view);
@@ -27,7 +29,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &Workload<T>, context: &Context, plan:
     let wanted = if set.is_terminating() { present } else { replicas };
 
     let mut conditions = Conditions::of(set.status_json(), context.now, None);
-    match context.refusal {
+    match context.last_refusal {
         Some(refusal) if present < wanted => conditions.set("ReplicaFailure", "True", "FailedCreate", refusal),
         _ => conditions.remove("ReplicaFailure"),
     }
@@ -59,15 +61,15 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &Workload<T>, context: &Context, plan:
     };
     if present < wanted && !sleep::awaits_predecessor(&owned) && !pods::waits_after_failures(&owned, context, plan) {
         let pod = pods::from_template(set, set.template(), plan).map(|pod| Object::from(order.mark(pod)));
-        plan.create_pods(pod.into_iter().cycle().take(at_most(wanted - present).min(BURST)), &why);
+        plan.create_pods(pod.into_iter().cycle().take(count_to_usize(wanted - present).min(BURST)), &why);
     } else if present > wanted {
         pods::sort_for_deletion(&mut active);
-        plan.delete_pods(active.iter().map(|(pod, _)| *pod).take(at_most(present - wanted).min(BURST)), &why);
+        plan.delete_pods(active.iter().map(|(pod, _)| *pod).take(count_to_usize(present - wanted).min(BURST)), &why);
     }
     forget_old_failures(&owned, context, plan);
 }
 
-fn forget_old_failures(owned: &[SharedObject], context: &Context, plan: &mut Plan) {
+fn forget_old_failures(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) {
     let mut ended: Vec<_> = pods::pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating()).collect();
     ended.sort_by_key(|(object, pod)| (Reverse(creation_order(object, context)), pod.name()));
     ended.iter().skip(ENDED_PODS_KEPT).for_each(|(pod, _)| plan.delete(pod));

@@ -5,8 +5,8 @@ use minipod_proto::{Kind, v1::ObjectMeta};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Context, Plan, SharedObject, Write,
-    owner::{Owner, at_most, document, letters, name_with},
+    ControllerPlan, PlanContext, PlannedWrite, SharedObject,
+    owner::{StoredDocument, count_to_usize, document, hash_for_name, name_with_suffix},
     pods,
 };
 
@@ -17,13 +17,13 @@ pub(crate) const LABEL: &str = "controller-revision-hash";
 const DIRECTIVE: &str = "$patch";
 
 struct Revision {
-    stored: Owner,
+    stored: StoredDocument,
     number: i64,
     template: Json,
 }
 
 impl Revision {
-    fn read(stored: Owner) -> Revision {
+    fn read(stored: StoredDocument) -> Revision {
         let content = stored.object.content::<ControllerRevision>();
         let number = content.map_or(0, |content| content.revision);
         let mut template = content.map(|content| content.data["spec"]["template"].clone()).unwrap_or_default();
@@ -46,9 +46,9 @@ impl Revisions {
     /// Finds the revisions. If the revision for the current template has to be written first, or a revision has to be
     /// adopted or released, this plans only that and returns `None`. It also returns `None` for a deleted `set` whose
     /// newest revision lacks the current template.
-    pub fn of(set: &Owner, context: &Context, plan: &mut Plan) -> Option<Revisions> {
-        let owned = set.claim((context.view, Kind::ControllerRevision), |_| true, plan)?;
-        let mut all: Vec<Revision> = owned.into_iter().filter_map(Owner::of).map(Revision::read).collect();
+    pub fn of(set: &StoredDocument, context: &PlanContext, plan: &mut ControllerPlan) -> Option<Revisions> {
+        let owned = set.adopt_children((context.view, Kind::ControllerRevision), |_| true, plan)?;
+        let mut all: Vec<Revision> = owned.into_iter().filter_map(StoredDocument::of).map(Revision::read).collect();
         all.sort_by_key(|revision| revision.number);
         let next = all.last().map_or(0, |last| last.number).saturating_add(1);
         let wanted = set.template();
@@ -57,7 +57,9 @@ impl Revisions {
         match found.or_else(|hash| find_by_meaning(wanted, &all).ok_or(hash)) {
             Ok(index) if index + 1 == all.len() => return Some(Revisions { all, template: wanted.clone() }),
             _ if set.is_terminating() => {}
-            Ok(index) => plan.writes.push(Write::Update(all[index].stored.with(|json| json["revision"] = next.into()))),
+            Ok(index) => plan
+                .writes
+                .push(PlannedWrite::Update(all[index].stored.edited_copy(|json| json["revision"] = next.into()))),
             Err(hash) => create(set, hash, next, plan),
         }
         None
@@ -76,13 +78,13 @@ impl Revisions {
 
     /// Deletes the oldest unused revisions beyond `limit`. The newest revision, `current` and the
     /// revisions of `pods` count as used.
-    pub fn trim(&self, limit: i64, pods: &[SharedObject], current: &str, plan: &mut Plan) {
+    pub fn trim(&self, limit: i64, pods: &[SharedObject], current: &str, plan: &mut ControllerPlan) {
         let has_pods =
             |wanted: &str| pods.iter().any(|pod| pod.meta().labels.get(LABEL).is_some_and(|it| it == wanted));
         let is_used = |wanted: &str| wanted == current || wanted == self.newest() || has_pods(wanted);
         let unused =
             self.all.iter().rev().filter(|revision| !revision.stored.is_terminating() && !is_used(label(revision)));
-        unused.skip(at_most(limit)).for_each(|old| plan.delete(&old.stored.object));
+        unused.skip(count_to_usize(limit)).for_each(|old| plan.delete(&old.stored.object));
     }
 }
 
@@ -94,11 +96,11 @@ fn label(revision: &Revision) -> &str {
 
 /// The index of the revision that was created for the current template, whatever a webhook has made of its data. If
 /// there is none, the error has the hash for a new revision.
-fn find_by_name(set: &Owner, all: &[Revision], context: &Context) -> Result<usize, String> {
+fn find_by_name(set: &StoredDocument, all: &[Revision], context: &PlanContext) -> Result<usize, String> {
     // A revision of another owner may already have the name.
     let mut attempt = 0_u64;
     loop {
-        let hash = letters(&format!("{}{}{attempt}", set.kind, set.template()), 10);
+        let hash = hash_for_name(&format!("{}{}{attempt}", set.kind, set.template()), 10);
         let name = name(set, &hash);
         if let Some(index) = all.iter().position(|revision| revision.stored.name() == name) {
             return Ok(index);
@@ -114,19 +116,20 @@ fn find_by_meaning(wanted: &Json, all: &[Revision]) -> Option<usize> {
     all.iter().rposition(|revision| pods::meaning(&revision.template) == wanted)
 }
 
-fn name(set: &Owner, hash: &str) -> String {
-    name_with(set.name(), hash, 63)
+fn name(set: &StoredDocument, hash: &str) -> String {
+    name_with_suffix(set.name(), hash, 63)
 }
 
-fn create(set: &Owner, hash: String, revision: i64, plan: &mut Plan) {
+fn create(set: &StoredDocument, hash: String, revision: i64, plan: &mut ControllerPlan) {
     let mut template = set.template().clone();
-    let mut meta = ObjectMeta { name: name(set, &hash), annotations: set.meta().annotations.clone(), ..set.child() };
+    let mut meta =
+        ObjectMeta { name: name(set, &hash), annotations: set.meta().annotations.clone(), ..set.child_metadata() };
     meta.annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     meta.labels = template::labels(&template);
     meta.labels.insert(if set.kind == Kind::DaemonSet { LABEL } else { "controller.kubernetes.io/hash" }.into(), hash);
     template[DIRECTIVE] = "replace".into();
     let content = json!({"revision": revision, "data": {"spec": {"template": template}}});
-    plan.writes.push(Write::Create(document(Kind::ControllerRevision, meta, content)));
+    plan.writes.push(PlannedWrite::Create(document(Kind::ControllerRevision, meta, content)));
 }
 
 #[cfg(test)]

@@ -17,18 +17,18 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Change, Conditions, Context, ObjectRef, Plan, Propagation, SharedObject, Write,
+    Conditions, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, SharedObject,
     owner::{count, reference_to},
     pods::{self, BURST, is_active, is_available, is_ready},
     revisions::{LABEL, Revisions},
     sleep::{self, Order, Rollout},
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
 /// A StatefulSet with its pods.
 struct Set<'a> {
-    owner: &'a Workload<StatefulSet>,
-    context: &'a Context<'a>,
+    owner: &'a ReconciledObject<StatefulSet>,
+    context: &'a PlanContext<'a>,
     /// The pod numbers (ordinals) that should have a pod.
     wanted: Range<i64>,
     pods: BTreeMap<i64, (&'a Object, &'a Pod)>,
@@ -41,12 +41,14 @@ struct Set<'a> {
     order: Order,
 }
 
-pub(crate) fn plan(owner: &Workload<StatefulSet>, context: &Context, plan: &mut Plan) {
+pub(crate) fn plan(owner: &ReconciledObject<StatefulSet>, context: &PlanContext, plan: &mut ControllerPlan) {
     let number = |pod: &Object| {
         let digits = pod.meta().name.strip_prefix(owner.name())?.strip_prefix('-')?;
         digits.parse::<u32>().ok().filter(|number| number.to_string() == digits).map(i64::from)
     };
-    let Some(owned) = owner.claim((context.view, Kind::Pod), |pod| number(pod).is_some(), plan) else { return };
+    let Some(owned) = owner.adopt_children((context.view, Kind::Pod), |pod| number(pod).is_some(), plan) else {
+        return;
+    };
     let Some(revisions) = Revisions::of(owner, context, plan) else { return };
     let set = Set {
         pods: pods::pods(&owned).filter_map(|pod| Some((number(pod.0)?, pod))).collect(),
@@ -72,15 +74,19 @@ pub(crate) fn plan(owner: &Workload<StatefulSet>, context: &Context, plan: &mut 
 }
 
 /// The pods with the lowest numbers, as the controller would create them.
-pub(crate) fn first_pods(owner: &Workload<StatefulSet>, limit: usize, context: &Context) -> Vec<Pod> {
-    let unused = &mut Plan::default();
+pub(crate) fn first_pods(owner: &ReconciledObject<StatefulSet>, limit: usize, context: &PlanContext) -> Vec<Pod> {
+    let unused = &mut ControllerPlan::default();
     let Some(revisions) = Revisions::of(owner, context, unused) else { return Vec::new() };
     let set = Set::without_pods(owner, &revisions, context);
     set.wanted.clone().take(limit).filter_map(|number| Pod::try_from(set.new_pod(number, unused)?).ok()).collect()
 }
 
 impl<'a> Set<'a> {
-    fn without_pods(owner: &'a Workload<StatefulSet>, revisions: &'a Revisions, context: &'a Context<'a>) -> Set<'a> {
+    fn without_pods(
+        owner: &'a ReconciledObject<StatefulSet>,
+        revisions: &'a Revisions,
+        context: &'a PlanContext<'a>,
+    ) -> Set<'a> {
         let (spec, current) = (owner.spec(), owner.status().current_revision.as_str());
         let start = spec.ordinals().start;
         Set {
@@ -103,11 +109,11 @@ impl<'a> Set<'a> {
         self.owner.spec().update_strategy.r#type != UpdateStrategyType::OnDelete
     }
 
-    fn is_well(&self, pod: &Pod, plan: &mut Plan) -> bool {
+    fn is_well(&self, pod: &Pod, plan: &mut ControllerPlan) -> bool {
         is_active(pod) && is_available(pod, self.owner.spec().min_ready_seconds, self.context, plan)
     }
 
-    fn write_status(&self, owned: &[SharedObject], plan: &mut Plan) {
+    fn write_status(&self, owned: &[SharedObject], plan: &mut ControllerPlan) {
         let all = || self.pods.values().map(|(_, pod)| *pod);
         let with = |revision: &str| count(all().filter(|pod| !pod.is_terminating() && revision_of(pod) == revision));
         let (newest, replicas) = (self.revisions.newest(), self.wanted.end - self.wanted.start);
@@ -162,7 +168,7 @@ impl<'a> Set<'a> {
 
     /// Plans to give each claim the owner whose deletion should also delete the claim: its pod, the StatefulSet, or
     /// none. Returns true if no claim needs a change.
-    fn own_claims(&self, plan: &mut Plan) -> bool {
+    fn own_claims(&self, plan: &mut ControllerPlan) -> bool {
         let planned = plan.writes.len();
         // A set that sleeps or wakes lacks pods, but its policy may change.
         let can_sleep = sleep::settings_of(self.owner.meta()).is_some();
@@ -182,11 +188,11 @@ impl<'a> Set<'a> {
                 let has = |owner: &Object| claim.meta().owner_references.iter().any(|it| it.uid == owner.meta().uid);
                 // An object has only one controller, so the wrong owner must be removed first.
                 if let Some((wrong, _)) = owners.iter().find(|(owner, is_wanted)| !is_wanted && has(owner)) {
-                    plan.change(&claim, Change::RemoveOwner(wrong.meta().uid.clone()));
+                    plan.change(&claim, MetadataChange::RemoveOwner(wrong.meta().uid.clone()));
                 } else if let Some((missing, _)) = owners.iter().find(|(_, is_wanted)| *is_wanted)
                     && claim.meta().controller().is_none()
                 {
-                    plan.change(&claim, Change::AddOwner(reference_to(missing)));
+                    plan.change(&claim, MetadataChange::AddOwner(reference_to(missing)));
                 }
             }
         }
@@ -194,7 +200,7 @@ impl<'a> Set<'a> {
     }
 
     /// Creates the missing claims of the pods that wait. A user deletes such a claim to let its pod leave a node.
-    fn restore_claims(&self, plan: &mut Plan) {
+    fn restore_claims(&self, plan: &mut ControllerPlan) {
         let waits = |pod: &Pod| is_active(pod) && pod.node_name().is_none();
         for (number, _) in self.pods.range(self.wanted.clone()).filter(|(_, (_, pod))| waits(pod)) {
             for (name, template) in self.claims(*number) {
@@ -207,7 +213,7 @@ impl<'a> Set<'a> {
 
     /// Deletes the pods of an abandoned update that have never been ready or only crash, and returns whether there are
     /// any. They would hold up all other steps. Any other pod may be recovering its data, so it waits for its turn.
-    fn delete_abandoned(&self, plan: &mut Plan) -> bool {
+    fn delete_abandoned(&self, plan: &mut ControllerPlan) -> bool {
         if !self.is_rolling() {
             return false;
         }
@@ -221,7 +227,7 @@ impl<'a> Set<'a> {
         let abandoned: Vec<&Object> = wanted.filter(|(_, pod)| is_abandoned(pod)).map(|(object, _)| *object).collect();
         for pod in &abandoned {
             // The deletion fails if the pod has become ready meanwhile.
-            plan.writes.push(Write::Delete(ObjectRef::unchanged(pod), Propagation::Background));
+            plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(pod), Propagation::Background));
             let message = format!("deleted pod {}: it does not start, and its template is outdated", pod.meta().name);
             plan.events.push(("SuccessfulDelete", message));
         }
@@ -229,7 +235,7 @@ impl<'a> Set<'a> {
     }
 
     /// Creates the missing pods. Returns whether the next steps may follow.
-    fn grow(&self, plan: &mut Plan) -> bool {
+    fn grow(&self, plan: &mut ControllerPlan) -> bool {
         let (mut new, mut missing, mut may_follow) = (Vec::new(), 0, true);
         for number in self.wanted.clone() {
             let pod = self.pods.get(&number);
@@ -249,7 +255,7 @@ impl<'a> Set<'a> {
     }
 
     /// Creates the missing claims of a pod. Returns whether the pod can use all of its claims now.
-    fn has_claims(&self, number: i64, plan: &mut Plan) -> bool {
+    fn has_claims(&self, number: i64, plan: &mut ControllerPlan) -> bool {
         let mut has_all = true;
         for (name, template) in self.claims(number) {
             let Some(claim) = self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
@@ -267,24 +273,24 @@ impl<'a> Set<'a> {
         has_all
     }
 
-    fn create_claim(&self, name: String, template: &Json, plan: &mut Plan) {
+    fn create_claim(&self, name: String, template: &Json, plan: &mut ControllerPlan) {
         let json = json!({"metadata": template["metadata"], "spec": template["spec"]});
         let mut claim = match manifest::from_value(Kind::PersistentVolumeClaim, json) {
             Ok(claim) => claim,
             Err(problems) => return plan.warning = Some(("FailedCreate", format!("claim {name}: {problems}"))),
         };
         let Some(meta) = claim.meta_mut() else { return };
-        let given = std::mem::replace(meta, ObjectMeta { name, ..self.owner.child() });
+        let given = std::mem::replace(meta, ObjectMeta { name, ..self.owner.child_metadata() });
         (meta.labels, meta.annotations) = (given.labels, given.annotations);
         meta.labels.extend(self.owner.spec().selector().match_labels.clone());
         meta.owner_references.retain(|_| self.retention().when_deleted == ClaimRetention::Delete);
         minipod_proto::claim_class::adjust_for_set(self.owner.meta(), &mut claim);
-        plan.writes.push(Write::Create(claim));
+        plan.writes.push(PlannedWrite::Create(claim));
         // A claim without an owner triggers no new plan, so ask for one.
         plan.wake_at(self.context.now);
     }
 
-    fn new_pod(&self, number: i64, plan: &mut Plan) -> Option<Object> {
+    fn new_pod(&self, number: i64, plan: &mut ControllerPlan) -> Option<Object> {
         let revision = if number < self.partition { self.current } else { self.revisions.newest() };
         let mut pod = pods::from_template(self.owner, &self.revisions.template(revision)?, plan)?;
         let name = format!("{}-{number}", self.owner.name());
@@ -304,14 +310,14 @@ impl<'a> Set<'a> {
     }
 
     /// Deletes the pods with unwanted numbers, the highest first. Returns whether the next step may follow.
-    fn shrink(&self, plan: &mut Plan) -> bool {
+    fn shrink(&self, plan: &mut ControllerPlan) -> bool {
         let surplus = self.pods.iter().rev().filter(|(number, _)| !self.wanted.contains(number));
         self.delete_in_order(surplus.map(|(_, pod)| *pod).collect(), "the set has become smaller", plan)
     }
 
     /// Deletes pods one after the other, or all at once if the set has no order. Returns whether the next step may
     /// follow.
-    fn delete_in_order(&self, surplus: Vec<(&Object, &Pod)>, why: &str, plan: &mut Plan) -> bool {
+    fn delete_in_order(&self, surplus: Vec<(&Object, &Pod)>, why: &str, plan: &mut ControllerPlan) -> bool {
         if !self.is_ordered() {
             plan.delete_pods(surplus.iter().map(|(object, _)| *object), why);
             return true;
@@ -325,7 +331,7 @@ impl<'a> Set<'a> {
     }
 
     /// Deletes the pod with the highest number that has an old template, if all pods above it are available.
-    fn update(&self, plan: &mut Plan) {
+    fn update(&self, plan: &mut ControllerPlan) {
         if !self.is_rolling() {
             return;
         }
@@ -386,7 +392,7 @@ mod tests {
     use serde_json::json;
 
     use crate::{
-        Plan, Write,
+        ControllerPlan, PlannedWrite,
         fake::{Cluster, TEMPLATE},
     };
 
@@ -472,8 +478,10 @@ mod tests {
             let run = json!({"startedAt": Time::from_unix(100, 0), "finishedAt": Time::from_unix(100 + run_s, 0)});
             pod["status"]["containerStatuses"] =
                 json!([{"name": "c", "state": {state: {}}, "lastState": {"terminated": run}}]);
-            let writes = vec![Write::Status(Object::from_json(Kind::Pod, pod).expect("a pod"))];
-            cluster.perform(Plan { writes, ..Plan::default() }).patch("StatefulSet a", &image("old"));
+            let writes = vec![PlannedWrite::Status(Object::from_json(Kind::Pod, pod).expect("a pod"))];
+            cluster
+                .perform(ControllerPlan { writes, ..ControllerPlan::default() })
+                .patch("StatefulSet a", &image("old"));
             assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), want, "{more} {state} {run_s}");
         }
     }

@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 
 use crate::{
-    View,
+    ClusterView,
     collector::{self, FOREGROUND, ORPHAN},
     endpoints,
     job::TRACKING,
@@ -55,7 +55,7 @@ impl Triggers {
     /// Returns the tasks that follow from a change, and updates the kept selectors. `before` is `None` for a new
     /// object, and `after` is `None` for a removed object. Of a pod it reads only the metadata, the phase and the
     /// address, so the caller need not decode the rest.
-    pub fn after(&mut self, view: &dyn View, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
+    pub fn after(&mut self, view: &dyn ClusterView, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
         let Some((object, kind)) = after.or(before).and_then(|object| Some((object, object.kind_of()?))) else {
             return Vec::new();
         };
@@ -127,7 +127,7 @@ impl Triggers {
 
     /// Adds tasks for the object's controller, for the workloads that may adopt the object, and for the Services and
     /// Sidecars that select it.
-    fn controllers(&self, kind: Kind, object: &Object, view: &dyn View, tasks: &mut Vec<Task>) {
+    fn controllers(&self, kind: Kind, object: &Object, view: &dyn ClusterView, tasks: &mut Vec<Task>) {
         let meta = object.meta();
         let task_of = |owner: &OwnerReference| {
             // A Service and its Endpoints have the same name.
@@ -163,7 +163,12 @@ impl Triggers {
 }
 
 /// Adds the tasks of the garbage collector.
-fn collect(view: &dyn View, kind: Kind, (before, after): (Option<&Object>, Option<&Object>), tasks: &mut Vec<Task>) {
+fn collect(
+    view: &dyn ClusterView,
+    kind: Kind,
+    (before, after): (Option<&Object>, Option<&Object>),
+    tasks: &mut Vec<Task>,
+) {
     let Some(object) = after.or(before) else { return };
     fn owners(state: Option<&Object>) -> &[OwnerReference] {
         state.map_or(&[], |state| &state.meta().owner_references)

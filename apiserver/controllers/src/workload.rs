@@ -2,26 +2,26 @@
 
 use std::ops::Deref;
 
-use minipod_api_types::{SpecAndStatus, Typed};
+use minipod_api_types::{SpecAndStatus, TypedObject};
 
-use crate::{Plan, SharedObject, owner::Owner};
+use crate::{ControllerPlan, SharedObject, owner::StoredDocument};
 
 /// The reason of the warning for an object with a value of a wrong type.
 const FAILED_READ: &str = "FailedRead";
 
-/// An [`Owner`] whose kind is known.
-pub(crate) struct Workload<T> {
-    owner: Owner,
-    pub typed: Typed<T>,
+/// An [`StoredDocument`] whose kind is known.
+pub(crate) struct ReconciledObject<T> {
+    owner: StoredDocument,
+    pub typed: TypedObject<T>,
 }
 
-impl<T: SpecAndStatus> Workload<T> {
-    fn of(owner: Owner) -> Option<Self> {
-        Some(Workload { typed: Typed::of(owner.object.clone())?, owner })
+impl<T: SpecAndStatus> ReconciledObject<T> {
+    fn of(owner: StoredDocument) -> Option<Self> {
+        Some(ReconciledObject { typed: TypedObject::of(owner.object.clone())?, owner })
     }
 
     /// Reads an object. If that fails, this plans a warning, and the controller must do nothing.
-    pub fn read(owner: Owner, plan: &mut Plan) -> Option<Self> {
+    pub fn read(owner: StoredDocument, plan: &mut ControllerPlan) -> Option<Self> {
         let workload = Self::of(owner)?;
         if let Err(error) = workload.typed.checked() {
             plan.warning = Some((FAILED_READ, format!("{error}; nothing changes until it is corrected")));
@@ -31,12 +31,12 @@ impl<T: SpecAndStatus> Workload<T> {
     }
 
     /// Reads all objects or none, because a controller that overlooks a child would replace it.
-    pub fn read_all(objects: Vec<SharedObject>, plan: &mut Plan) -> Option<Vec<Self>> {
-        objects.into_iter().filter_map(Owner::of).map(|owner| Self::read(owner, plan)).collect()
+    pub fn read_all(objects: Vec<SharedObject>, plan: &mut ControllerPlan) -> Option<Vec<Self>> {
+        objects.into_iter().filter_map(StoredDocument::of).map(|owner| Self::read(owner, plan)).collect()
     }
 
     /// Reads an object whose controller must go on even if a field is wrong. For such a field, this plans a warning.
-    pub fn read_leniently(owner: Owner, plan: &mut Plan) -> Option<Self> {
+    pub fn read_leniently(owner: StoredDocument, plan: &mut ControllerPlan) -> Option<Self> {
         let workload = Self::of(owner)?;
         if let Err(error) = workload.typed.checked() {
             plan.warning = Some((FAILED_READ, format!("{error}; the field counts as empty")));
@@ -53,10 +53,10 @@ impl<T: SpecAndStatus> Workload<T> {
     }
 }
 
-impl<T> Deref for Workload<T> {
-    type Target = Owner;
+impl<T> Deref for ReconciledObject<T> {
+    type Target = StoredDocument;
 
-    fn deref(&self) -> &Owner {
+    fn deref(&self) -> &StoredDocument {
         &self.owner
     }
 }
@@ -69,19 +69,19 @@ mod tests {
     };
 
     use crate::{
-        Context, Plan, Task, Write,
+        ControllerPlan, PlanContext, PlannedWrite, Task,
         fake::{Objects, TEMPLATE},
     };
 
     /// The plan for an object that is stored as it is given, without defaults.
-    fn plan_for(kind: Kind, spec: &str) -> Plan {
+    fn plan_for(kind: Kind, spec: &str) -> ControllerPlan {
         let yaml = format!("{{kind: {kind}, metadata: {{name: a, namespace: default, uid: u}}, spec: {{{spec}}}}}");
         let object = Object::from_json(kind, manifest::parse_value(&yaml).expect("YAML")).expect("an object");
         let key = object.key();
         let objects = Objects([((kind, key.clone()), object.into())].into());
         crate::plan(
             &Task::Control(kind, key),
-            &Context { view: &objects, now: Time::default(), steady_since_ms: 0, refusal: None },
+            &PlanContext { view: &objects, now: Time::default(), steady_since_ms: 0, last_refusal: None },
         )
     }
 
@@ -107,7 +107,7 @@ mod tests {
         ] {
             let plan = plan_for(kind, &format!("{fields}, {TEMPLATE}"));
             assert_eq!(plan.warning, None, "{kind}");
-            assert!(plan.writes.iter().any(|write| matches!(write, Write::Create(_))), "{kind}");
+            assert!(plan.writes.iter().any(|write| matches!(write, PlannedWrite::Create(_))), "{kind}");
         }
     }
 

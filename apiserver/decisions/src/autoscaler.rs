@@ -5,7 +5,7 @@ use minipod_proto::{selector::LabelSelector, v1::Object};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::{ObjectRef, owner::Owner};
+use crate::{ObjectRef, owner::StoredDocument};
 
 /// An object in the namespace of an autoscaler.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -96,8 +96,8 @@ impl Scale {
     ///
     /// # Errors
     /// The message for the user.
-    pub fn of_built_in(workload: &Owner) -> Result<Scale, String> {
-        let fields = workload.common().ok_or("scaleTargetRef names no workload")?;
+    pub fn of_built_in(workload: &StoredDocument) -> Result<Scale, String> {
+        let fields = workload.workload_fields().ok_or("scaleTargetRef names no workload")?;
         if let Some(fault) = fields.faults.first() {
             return Err(format!("cannot read {} {}: {fault}", workload.kind, workload.name()));
         }

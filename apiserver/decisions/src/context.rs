@@ -1,22 +1,22 @@
 //! The inputs of a controller.
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
 use minipod_proto::v1::Time;
 
 /// All that a controller knows when it makes a plan.
-pub struct Context<'a> {
+pub struct PlanContext<'a> {
     /// The cluster.
-    pub view: &'a dyn View,
+    pub view: &'a dyn ClusterView,
     /// The wall clock.
     pub now: Time,
     /// See [`Timers::steady_since_ms`].
     pub steady_since_ms: i64,
     /// Why the previous plan of the same task could not create an object or scale a workload, if that happened.
-    pub refusal: Option<&'a str>,
+    pub last_refusal: Option<&'a str>,
 }
 
-impl Context<'_> {
+impl PlanContext<'_> {
     /// The clock for timers that must survive its jumps.
     pub fn timers(&self) -> Timers {
         Timers { now_ms: self.now.unix_ms(), steady_since_ms: self.steady_since_ms }

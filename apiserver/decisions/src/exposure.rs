@@ -21,7 +21,7 @@ use minipod_routing::{
     pool::{self, Pool},
 };
 
-use crate::{SharedObject, View, owner::created_ms};
+use crate::{ClusterView, SharedObject, owner::created_ms};
 
 /// The annotation with the later additions: entries such as `TCP/80=TIME`, `192.0.2.1=TIME` and `LoadBalancer=TIME`,
 /// with commas between them. A time is in milliseconds since 1970.
@@ -44,7 +44,7 @@ const API_SERVICE: &str = "default/kubernetes";
 
 /// Whether the built-in LoadBalancer is switched on.
 #[must_use]
-pub fn is_balancer_on(view: &dyn View) -> bool {
+pub fn is_balancer_on(view: &dyn ClusterView) -> bool {
     view.get(Kind::Namespace, SWITCH_NAMESPACE).is_none_or(|namespace| !switches_off(&namespace))
 }
 
@@ -62,18 +62,18 @@ pub fn pool_key() -> String {
 
 /// That ConfigMap, if the cluster has it.
 #[must_use]
-pub fn stored_pool(view: &dyn View) -> Option<ConfigMap> {
+pub fn stored_pool(view: &dyn ClusterView) -> Option<ConfigMap> {
     Object::clone(&*view.get(Kind::ConfigMap, &pool_key())?).try_into().ok()
 }
 
 /// The cluster's moving addresses.
 #[must_use]
-pub fn pool(view: &dyn View) -> Pool {
+pub fn pool(view: &dyn ClusterView) -> Pool {
     stored_pool(view).map(|stored| pool_in(&stored, view)).unwrap_or_default()
 }
 
 /// While the built-in LoadBalancer is off, the pool has no addresses for Services.
-pub fn pool_in(stored: &ConfigMap, view: &dyn View) -> Pool {
+pub fn pool_in(stored: &ConfigMap, view: &dyn ClusterView) -> Pool {
     let pool = Pool::read(&stored.data);
     if is_balancer_on(view) {
         let older = stored.metadata.as_ref().and_then(|meta| meta.annotations.get(OLDER));
@@ -168,7 +168,7 @@ impl Exposure {
         let node_ports =
             spec.ports.iter().filter(|port| port.node_port != 0).filter_map(|port| numbered(port, port.node_port));
         let health_port = Some(spec.health_check_node_port)
-            .filter(|number| *number != 0 && service_traffic::is_enforced(service.meta()));
+            .filter(|number| *number != 0 && service_traffic::has_traffic_mark(service.meta()));
         let health_port = health_port.and_then(|number| numbered(&ServicePort::default(), number));
         Exposure {
             key,
@@ -299,9 +299,10 @@ pub fn may_have_places(service: &Service) -> bool {
     service.spec.may_have_outer_addresses()
 }
 
-/// The Services other than `key` that have one of these [outer ports](ServiceSpec::outer_ports), in the order of their keys.
+/// The Services other than `key` that have one of these [outer ports](ServiceSpec::outer_ports), in the order of their
+/// keys.
 #[must_use]
-pub fn others_with_ports(view: &dyn View, key: &str, numbers: impl IntoIterator<Item = u64>) -> Vec<Exposure> {
+pub fn others_with_ports(view: &dyn ClusterView, key: &str, numbers: impl IntoIterator<Item = u64>) -> Vec<Exposure> {
     let services = numbers.into_iter().flat_map(|number| view.services_with_port(number));
     let mut others: BTreeMap<String, SharedObject> = services.map(|service| (service.key(), service)).collect();
     others.remove(key);
@@ -312,7 +313,7 @@ pub fn others_with_ports(view: &dyn View, key: &str, numbers: impl IntoIterator<
 
 /// The other Services that have a place and one of the ports of `own`.
 #[must_use]
-pub fn rivals(view: &dyn View, own: &Exposure) -> Vec<Exposure> {
+pub fn rivals(view: &dyn ClusterView, own: &Exposure) -> Vec<Exposure> {
     if own.places.is_empty() {
         return Vec::new();
     }
@@ -323,7 +324,7 @@ pub fn rivals(view: &dyn View, own: &Exposure) -> Vec<Exposure> {
 
 /// The key of the Service other than `key` that has this node port.
 #[must_use]
-pub fn node_port_owner(view: &dyn View, key: &str, port: &Port) -> Option<String> {
+pub fn node_port_owner(view: &dyn ClusterView, key: &str, port: &Port) -> Option<String> {
     let mut others = others_with_ports(view, key, [port.number]).into_iter();
     others.find(|other| other.node_ports.contains(port)).map(|owner| owner.key)
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use minipod_proto::{Kind, selector::LabelSelector};
 
-use crate::{SharedObject, View};
+use crate::{ClusterView, SharedObject};
 
 /// The stored objects, by kind and key.
 #[derive(Default)]
 pub struct Objects(pub BTreeMap<(Kind, String), SharedObject>);
 
-impl View for Objects {
+impl ClusterView for Objects {
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
         self.0.get(&(kind, key.to_owned())).cloned()
     }

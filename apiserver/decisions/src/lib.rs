@@ -1,5 +1,5 @@
 //! The decisions that several parts of the API server share: admission, the APIs, the sessions of the nodes, and the
-//! controllers. All functions are pure, and read the cluster through a [`View`].
+//! controllers. All functions are pure, and read the cluster through a [`ClusterView`].
 //!
 //! The controllers of workloads are in a crate above this one, so that an edit of them compiles little else.
 //!
@@ -38,6 +38,6 @@ pub mod users;
 pub mod volumes;
 
 pub use conditions::Conditions;
-pub use context::Context;
-use minipod_api_types::{SharedObject, View};
-pub use plan::{Change, FOREGROUND, ORPHAN, ObjectRef, Plan, Propagation, Write};
+pub use context::PlanContext;
+use minipod_api_types::{ClusterView, SharedObject};
+pub use plan::{ControllerPlan, FOREGROUND, MetadataChange, ORPHAN, ObjectRef, PlannedWrite, Propagation};

@@ -11,10 +11,10 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Change, Context, ObjectRef, Plan, SharedObject, View, Write};
+use crate::{ClusterView, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, SharedObject};
 
 /// An object that is stored as JSON.
-pub struct Owner {
+pub struct StoredDocument {
     /// The kind of `object`.
     pub kind: Kind,
     /// The stored state.
@@ -22,10 +22,10 @@ pub struct Owner {
     json: OnceLock<Json>,
 }
 
-impl Owner {
+impl StoredDocument {
     /// `None` if the object is no document of a known kind.
-    pub fn of(object: SharedObject) -> Option<Owner> {
-        Some(Owner { kind: object.as_document()?.kind_of()?, object, json: OnceLock::new() })
+    pub fn of(object: SharedObject) -> Option<StoredDocument> {
+        Some(StoredDocument { kind: object.as_document()?.kind_of()?, object, json: OnceLock::new() })
     }
 
     /// The fields without the metadata, exactly as they are stored. Writes start from these.
@@ -35,13 +35,13 @@ impl Owner {
     }
 
     /// `None` if the object is no workload.
-    pub fn common(&self) -> Option<WorkloadFields<'_>> {
+    pub fn workload_fields(&self) -> Option<WorkloadFields<'_>> {
         self.object.decoded().workload()
     }
 
     /// The selector of a workload's pods; `None` if it is missing or invalid.
     pub fn selector(&self) -> Option<LabelSelector> {
-        self.common()?.selector().ok()
+        self.workload_fields()?.selector().ok()
     }
 
     /// The metadata.
@@ -66,7 +66,7 @@ impl Owner {
 
     /// The template of the pods, exactly as it is stored.
     pub fn template(&self) -> &Json {
-        self.common().map_or(&Json::Null, |fields| fields.template)
+        self.workload_fields().map_or(&Json::Null, |fields| fields.template)
     }
 
     /// Whether the deletion of the object has begun.
@@ -80,13 +80,13 @@ impl Owner {
     }
 
     /// The metadata for a new object whose controller is `self`.
-    pub fn child(&self) -> ObjectMeta {
+    pub fn child_metadata(&self) -> ObjectMeta {
         let (namespace, owner_references) = (self.meta().namespace.clone(), vec![reference_to(&self.object)]);
         ObjectMeta { namespace, owner_references, ..ObjectMeta::default() }
     }
 
     /// The objects of a kind whose controller is `self`.
-    pub fn children(&self, view: &dyn View, kind: Kind) -> Vec<SharedObject> {
+    pub fn children(&self, view: &dyn ClusterView, kind: Kind) -> Vec<SharedObject> {
         let mut children = view.dependents(&self.meta().uid);
         children.retain(|child| {
             child.kind_of() == Some(kind)
@@ -98,11 +98,11 @@ impl Owner {
 
     /// The children that match the selector and `is_ours`. If an orphan has to be adopted or a child has to be released
     /// first, this plans only that and returns `None`. It also returns `None` if the selector is invalid or empty.
-    pub fn claim(
+    pub fn adopt_children(
         &self,
-        (view, kind): (&dyn View, Kind),
+        (view, kind): (&dyn ClusterView, Kind),
         is_ours: impl Fn(&Object) -> bool,
-        plan: &mut Plan,
+        plan: &mut ControllerPlan,
     ) -> Option<Vec<SharedObject>> {
         let selector = self.selector().filter(|selector| !selector.is_everything())?;
         let (matching, strays): (Vec<SharedObject>, Vec<SharedObject>) = self
@@ -113,13 +113,13 @@ impl Owner {
             return Some(matching);
         }
         let planned = plan.writes.len();
-        strays.iter().for_each(|stray| plan.change(stray, Change::RemoveOwner(self.meta().uid.clone())));
+        strays.iter().for_each(|stray| plan.change(stray, MetadataChange::RemoveOwner(self.meta().uid.clone())));
         for orphan in view.select(kind, &self.meta().namespace, &selector) {
             let has_ended = orphan.meta().deletion_timestamp.is_some()
                 || (self.kind != Kind::StatefulSet && orphan.as_pod().is_some_and(|pod| pod.is_terminal()));
             if orphan.meta().controller().is_none() && !has_ended && is_ours(&orphan) {
-                let adoption = Change::AddOwner(reference_to(&self.object));
-                plan.writes.push(Write::Change(ObjectRef::unchanged(&orphan), adoption));
+                let adoption = MetadataChange::AddOwner(reference_to(&self.object));
+                plan.writes.push(PlannedWrite::Change(ObjectRef::unchanged(&orphan), adoption));
             }
         }
         // The garbage collector may have just orphaned these objects because this owner is being deleted. So adopt them
@@ -133,16 +133,16 @@ impl Owner {
     }
 
     /// A copy of the object, with `change` applied to its JSON fields.
-    pub fn with(&self, change: impl FnOnce(&mut Json)) -> Object {
+    pub fn edited_copy(&self, change: impl FnOnce(&mut Json)) -> Object {
         let mut json = self.json().clone();
         change(&mut json);
         document(self.kind, self.meta().clone(), json)
     }
 
     /// Plans to write the status, unless it is stored already.
-    pub fn set_status(&self, status: Json, plan: &mut Plan) {
-        if !is_same(self.status_json(), &status) {
-            plan.writes.push(Write::Status(self.with(|json| json["status"] = status)));
+    pub fn set_status(&self, status: Json, plan: &mut ControllerPlan) {
+        if !is_same_but_for_zeros(self.status_json(), &status) {
+            plan.writes.push(PlannedWrite::Status(self.edited_copy(|json| json["status"] = status)));
         }
     }
 }
@@ -168,16 +168,18 @@ pub fn reference_to(owner: &Object) -> OwnerReference {
 }
 
 /// Whether two values are equal when zeros and empty values count as absent. The server omits most such values.
-pub fn is_same(a: &Json, b: &Json) -> bool {
+pub fn is_same_but_for_zeros(a: &Json, b: &Json) -> bool {
     match (a, b) {
         (Json::Object(left), Json::Object(right)) => {
             // A second comparison of the common fields would double the work at each level.
             let only_right = right.keys().filter(|key| !left.contains_key(key.as_str()));
-            left.keys().chain(only_right).all(|key| is_same(&a[key], &b[key]))
+            left.keys().chain(only_right).all(|key| is_same_but_for_zeros(&a[key], &b[key]))
         }
-        (Json::Array(a), Json::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b)),
+        (Json::Array(a), Json::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same_but_for_zeros(a, b))
+        }
         (Json::Null, other) | (other, Json::Null) => match other {
-            Json::Object(fields) => fields.values().all(|value| is_same(&Json::Null, value)),
+            Json::Object(fields) => fields.values().all(|value| is_same_but_for_zeros(&Json::Null, value)),
             _ => [Json::Null, json!(0), json!(""), json!([])].contains(other),
         },
         _ => a == b,
@@ -190,7 +192,7 @@ pub fn count<T>(items: impl IntoIterator<Item = T>) -> i64 {
 }
 
 /// Converts a count to `usize`. A negative count becomes 0.
-pub fn at_most(count: i64) -> usize {
+pub fn count_to_usize(count: i64) -> usize {
     usize::try_from(count).unwrap_or(0)
 }
 
@@ -205,14 +207,14 @@ pub fn created_ms(object: &Object) -> i64 {
 }
 
 /// Orders objects from the oldest to the newest. Those from a clock that was ahead count as the oldest.
-pub fn creation_order(object: &Object, context: &Context) -> (bool, i64) {
+pub fn creation_order(object: &Object, context: &PlanContext) -> (bool, i64) {
     let created = object.meta().creation_timestamp.unwrap_or_default();
     (!context.is_ahead(created), created.unix_ms())
 }
 
 /// A hash of `text` for use in names: `length` consonants and digits. The hash has enough bits for 13 characters, and
 /// is the same in all builds.
-pub fn letters(text: &str, length: usize) -> String {
+pub fn hash_for_name(text: &str, length: usize) -> String {
     const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     // FNV-1a.
     let mut hash = text
@@ -227,7 +229,7 @@ pub fn letters(text: &str, length: usize) -> String {
 }
 
 /// `STEM-END`, with the stem cut so that the name has at most `limit` bytes. Names of objects are ASCII.
-pub fn name_with(stem: &str, end: &str, limit: usize) -> String {
+pub fn name_with_suffix(stem: &str, end: &str, limit: usize) -> String {
     let stem: String = stem.chars().take(limit.saturating_sub(end.len() + 1)).collect();
     format!("{}-{end}", stem.trim_end_matches('.'))
 }
@@ -240,7 +242,7 @@ mod tests {
     fn deeply_nested_values_can_be_compared() {
         let nested = |inner: Json| (0..100).fold(inner, |inner, _| json!({"a": inner}));
         let value = nested(json!({"b": 1}));
-        assert!(is_same(&value, &nested(json!({"b": 1, "c": 0}))));
-        assert!(!is_same(&value, &nested(json!({"b": 1, "c": 2}))));
+        assert!(is_same_but_for_zeros(&value, &nested(json!({"b": 1, "c": 0}))));
+        assert!(!is_same_but_for_zeros(&value, &nested(json!({"b": 1, "c": 2}))));
     }
 }

@@ -48,7 +48,7 @@ pub enum Propagation {
 
 /// A change of an object's metadata.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Change {
+pub enum MetadataChange {
     /// Adds an owner.
     AddOwner(OwnerReference),
     /// Removes the owner with this uid.
@@ -61,28 +61,30 @@ pub enum Change {
     Annotate(&'static str, Option<String>),
 }
 
-impl Change {
+impl MetadataChange {
     /// Makes the change.
     pub fn apply(&self, meta: &mut ObjectMeta) {
         match self {
-            Change::AddOwner(new) => {
+            MetadataChange::AddOwner(new) => {
                 meta.owner_references.retain(|owner| owner.uid != new.uid);
                 meta.owner_references.push(new.clone());
             }
-            Change::RemoveOwner(uid) => meta.owner_references.retain(|owner| owner.uid != *uid),
-            Change::UnblockOwners => {
+            MetadataChange::RemoveOwner(uid) => meta.owner_references.retain(|owner| owner.uid != *uid),
+            MetadataChange::UnblockOwners => {
                 meta.owner_references.iter_mut().for_each(|owner| owner.block_owner_deletion = Some(false));
             }
-            Change::RemoveFinalizer(name) => meta.finalizers.retain(|other| other != name),
-            Change::Annotate(name, Some(value)) => drop(meta.annotations.insert((*name).to_owned(), value.clone())),
-            Change::Annotate(name, None) => drop(meta.annotations.remove(*name)),
+            MetadataChange::RemoveFinalizer(name) => meta.finalizers.retain(|other| other != name),
+            MetadataChange::Annotate(name, Some(value)) => {
+                drop(meta.annotations.insert((*name).to_owned(), value.clone()))
+            }
+            MetadataChange::Annotate(name, None) => drop(meta.annotations.remove(*name)),
         }
     }
 }
 
 /// One write.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Write {
+pub enum PlannedWrite {
     /// Creates the object.
     Create(Object),
     /// Replaces all but the status, if the object still has this resourceVersion.
@@ -92,17 +94,17 @@ pub enum Write {
     /// Sets the replicas of a workload through its subresource `scale`.
     Scale(ObjectRef, i32),
     /// Changes the metadata.
-    Change(ObjectRef, Change),
+    Change(ObjectRef, MetadataChange),
     /// Deletes the object.
     Delete(ObjectRef, Propagation),
 }
 
 /// The next step of a controller.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct ControllerPlan {
     /// The writes. They may happen in any order, except that deletions come last. Deletions are skipped if another
     /// write has failed because its object had changed.
-    pub writes: Vec<Write>,
+    pub writes: Vec<PlannedWrite>,
     /// Events for the controlled object that explain the writes. Each has a reason, such as `SuccessfulCreate`, and a
     /// message.
     pub events: Vec<(&'static str, String)>,
@@ -112,27 +114,27 @@ pub struct Plan {
     pub again_at: Option<Time>,
 }
 
-impl Plan {
+impl ControllerPlan {
     /// Asks for a new plan at this time at the latest.
     pub fn wake_at(&mut self, time: Time) {
         self.again_at = Some(self.again_at.filter(|known| known.unix_ms() < time.unix_ms()).unwrap_or(time));
     }
 
     /// Changes an object's metadata.
-    pub fn change(&mut self, object: &Object, change: Change) {
-        self.writes.push(Write::Change(ObjectRef::of(object), change));
+    pub fn change(&mut self, object: &Object, change: MetadataChange) {
+        self.writes.push(PlannedWrite::Change(ObjectRef::of(object), change));
     }
 
     /// Deletes an object, and its dependents after it.
     pub fn delete(&mut self, object: &Object) {
-        self.writes.push(Write::Delete(ObjectRef::of(object), Propagation::Background));
+        self.writes.push(PlannedWrite::Delete(ObjectRef::of(object), Propagation::Background));
     }
 
     /// Creates pods, with one event for all of them. One event for each pod would displace the events of other objects.
     pub fn create_pods(&mut self, pods: impl IntoIterator<Item = Object>, why: &str) {
         let pods: Vec<Object> = pods.into_iter().collect();
         self.tell("SuccessfulCreate", "created", pods.iter(), why);
-        self.writes.extend(pods.into_iter().map(Write::Create));
+        self.writes.extend(pods.into_iter().map(PlannedWrite::Create));
     }
 
     /// Deletes pods, with one event for all of them.

@@ -11,8 +11,8 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Context, Plan, SharedObject,
-    owner::{Owner, created_ms},
+    ControllerPlan, PlanContext, SharedObject,
+    owner::{StoredDocument, created_ms},
 };
 
 /// Maximum number of pods that one plan creates or deletes. The next plan does the rest.
@@ -24,7 +24,7 @@ pub fn pods(objects: &[SharedObject]) -> impl Iterator<Item = (&Object, &Pod)> {
 }
 
 /// A new pod of `owner`, without a name. If the template cannot be read, this plans a warning and returns `None`.
-pub fn from_template(owner: &Owner, template: &Json, plan: &mut Plan) -> Option<Pod> {
+pub fn from_template(owner: &StoredDocument, template: &Json, plan: &mut ControllerPlan) -> Option<Pod> {
     let mut pod = match minipod_proto::manifest::from_value(Kind::Pod, template.clone()) {
         Ok(object) => Pod::try_from(object).ok()?,
         Err(problems) => {
@@ -32,7 +32,7 @@ pub fn from_template(owner: &Owner, template: &Json, plan: &mut Plan) -> Option<
             return None;
         }
     };
-    let given = std::mem::replace(pod.meta_mut(), owner.child());
+    let given = std::mem::replace(pod.meta_mut(), owner.child_metadata());
     let meta = pod.meta_mut();
     (meta.labels, meta.annotations, meta.finalizers) = (given.labels, given.annotations, given.finalizers);
     // Only a workload's own sleep tells a node to freeze a pod.
@@ -88,7 +88,7 @@ fn ready_since(pod: &Pod) -> Option<Time> {
 
 /// Whether a pod has been ready for `min_ready_s`. If the pod is ready but not yet for long enough, this asks for a new
 /// plan at the time when it becomes available.
-pub fn is_available(pod: &Pod, min_ready_s: i64, context: &Context, plan: &mut Plan) -> bool {
+pub fn is_available(pod: &Pod, min_ready_s: i64, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     let Some(ready) = ready_since(pod) else { return false };
     // That time is from the node's clock. If it is far ahead, the pod's creation is the last time that is known.
     let since = [ready].into_iter().chain(pod.meta().creation_timestamp).find(|time| !context.is_ahead(*time));
@@ -121,7 +121,7 @@ pub fn sort_for_deletion(pods: &mut [(&Object, &Pod)]) {
 /// Whether new pods must wait because recent pods have ended. If so, this asks for a new plan at the end of the pause.
 /// Without a pause, a node that refuses the pods at once would get thousands of them. The pause doubles with each ended
 /// pod that was created in the last five minutes.
-pub fn waits_after_failures(owned: &[SharedObject], context: &Context, plan: &mut Plan) -> bool {
+pub fn waits_after_failures(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     const RECENT_MS: i64 = 5 * 60_000;
     const LONGEST_PAUSE_MS: i64 = 30_000;
     let now_ms = context.now.unix_ms();
@@ -138,7 +138,7 @@ pub fn waits_after_failures(owned: &[SharedObject], context: &Context, plan: &mu
 
 /// Deletes the pods that have ended, so that new pods can replace them. Each pod stays until it is a few seconds old,
 /// which limits the rate of replacements if all new pods fail too.
-pub fn delete_ended(owned: &[SharedObject], context: &Context, plan: &mut Plan) {
+pub fn delete_ended(owned: &[SharedObject], context: &PlanContext, plan: &mut ControllerPlan) {
     const LEAST_AGE_S: i64 = 3;
     let mut old_enough = Vec::new();
     for (object, _) in pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating()) {

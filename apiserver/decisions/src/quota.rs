@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{
-    Parsed, QuotaScope, ResourceQuota, ResourceQuotaSpec, ScopeOperator, ScopedResourceSelectorRequirement, Service,
-    ServiceType,
+    ParsedContent, QuotaScope, ResourceQuota, ResourceQuotaSpec, ScopeOperator, ScopedResourceSelectorRequirement,
+    Service, ServiceType,
 };
 use minipod_kube_schema::{
     quota::{counts_custom, custom_count, is_dormant},
@@ -24,8 +24,8 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    SharedObject, View,
-    owner::{Owner, count},
+    ClusterView, SharedObject,
+    owner::{StoredDocument, count},
     sums::saturated,
 };
 
@@ -166,7 +166,7 @@ fn quantity(value: &Json) -> Quantity {
 }
 
 /// Computes the status of a quota from the objects that exist. `hard` is `spec.hard` as it is stored.
-pub fn counted(spec: &ResourceQuotaSpec, hard: &Json, meta: &ObjectMeta, view: &dyn View) -> Json {
+pub fn counted(spec: &ResourceQuotaSpec, hard: &Json, meta: &ObjectMeta, view: &dyn ClusterView) -> Json {
     let namespace = &meta.namespace;
     let names = spec.hard.keys();
     let mut used: Usage =
@@ -193,7 +193,11 @@ pub fn counted(spec: &ResourceQuotaSpec, hard: &Json, meta: &ObjectMeta, view: &
 ///
 /// # Errors
 /// The message for the user when the object does not fit.
-pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn View) -> Result<Option<Json>, String> {
+pub fn charge(
+    quota: &Object,
+    (old, new): (Option<&Object>, &Object),
+    view: &dyn ClusterView,
+) -> Result<Option<Json>, String> {
     let is_custom = new.kind_of() == Some(Kind::Custom);
     if (is_custom && !counts_custom(quota.meta())) || quota.as_document().is_some_and(is_dormant) {
         return Ok(None);
@@ -201,7 +205,7 @@ pub fn charge(quota: &Object, (old, new): (Option<&Object>, &Object), view: &dyn
     let mut json = quota.to_json();
     let name = &quota.meta().name;
     let mut status = json["status"].take();
-    let parsed = Parsed::<ResourceQuota>::of_json(json.clone());
+    let parsed = ParsedContent::<ResourceQuota>::of_json(json.clone());
     let spec = &parsed.checked(quota.meta()).map_err(|error| format!("failed quota: {name}: {error}"))?.spec;
     let stored_hard = &json["spec"]["hard"];
     let counted_pod = old.filter(|old| is_in_scope(old, spec)).and_then(Object::as_pod);
@@ -237,15 +241,15 @@ pub fn refusal_of_successor(
     quota: &SharedObject,
     leaving: &[SharedObject],
     pod: &Pod,
-    view: &dyn View,
+    view: &dyn ClusterView,
 ) -> Option<String> {
-    let quota = Owner::of(quota.clone())?;
+    let quota = StoredDocument::of(quota.clone())?;
     let spec = &quota.object.decoded().parsed::<ResourceQuota>()?.checked(quota.meta()).ok()?.spec;
     // Until the controller has counted for a new spec, `charge` would count the leaving pods again.
     if quota.status_json()["hard"] != quota.spec_json()["hard"] {
         return None;
     }
-    let relieved = quota.with(|json| {
+    let relieved = quota.edited_copy(|json| {
         for (name, amount) in leaving.iter().flat_map(|pod| usage(pod, spec)) {
             let used = &mut json["status"]["used"][&name];
             let left = quantity(used).checked_sub(amount).ok().filter(|left| left.sign() > 0);

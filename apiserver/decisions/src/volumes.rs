@@ -14,25 +14,25 @@ use minipod_volume_binding::{
 };
 use sha2::{Digest, Sha256};
 
-use crate::{SharedObject, View};
+use crate::{ClusterView, SharedObject};
 
 /// The name of a volume that is reserved for this claim. Such a claim must not get an empty directory, even if
 /// its first pod comes before the binder, or the volume does not fit.
 #[must_use]
-pub fn reserved_for(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn View) -> Option<String> {
+pub fn reserved_for(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> Option<String> {
     reserved_volumes(claim, index, view).into_iter().next().map(|volume| volume.meta.name)
 }
 
 /// The volumes whose `claimRef` names the claim, without the dormant ones.
-pub fn reserved_volumes(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn View) -> Vec<Volume> {
+pub fn reserved_volumes(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> Vec<Volume> {
     let key = claim.key();
-    let named = index.keys(StorageQuery::VolumesOfClaim, &key).filter_map(|name| get_volume(view, name));
+    let named = index.keys(StorageQuery::VolumesOfClaim, &key).filter_map(|name| volume_by_name(view, name));
     named.filter(|volume| volume.is_reserved_for(claim)).collect()
 }
 
 /// The storage of the cluster.
 #[must_use]
-pub fn inventory(view: &dyn View) -> Inventory {
+pub fn inventory(view: &dyn ClusterView) -> Inventory {
     inventory_with(view.list(Kind::PersistentVolume, ""), view)
 }
 
@@ -41,7 +41,7 @@ pub fn inventory(view: &dyn View) -> Inventory {
 pub fn inventory_for<'a>(
     claims: impl Iterator<Item = &'a PersistentVolumeClaim>,
     index: &StorageIndex,
-    view: &dyn View,
+    view: &dyn ClusterView,
 ) -> Inventory {
     let (mut names, mut classes) = (BTreeSet::new(), BTreeSet::new());
     for claim in claims {
@@ -58,7 +58,7 @@ pub fn inventory_for<'a>(
     inventory_with(names.iter().filter_map(|name| view.get(Kind::PersistentVolume, name)).collect(), view)
 }
 
-fn inventory_with(mut volumes: Vec<SharedObject>, view: &dyn View) -> Inventory {
+fn inventory_with(mut volumes: Vec<SharedObject>, view: &dyn ClusterView) -> Inventory {
     let mut inventory = Inventory::default();
     for kind in Inventory::KINDS {
         let objects = if kind == Kind::PersistentVolume { std::mem::take(&mut volumes) } else { view.list(kind, "") };
@@ -71,7 +71,7 @@ fn inventory_with(mut volumes: Vec<SharedObject>, view: &dyn View) -> Inventory 
 
 /// The class with this name. A class that does not exist has the defaults.
 #[must_use]
-pub fn get_class(view: &dyn View, name: &str) -> StorageClass {
+pub fn get_class(view: &dyn ClusterView, name: &str) -> StorageClass {
     view.get_typed::<StorageClass>(name).as_deref().cloned().unwrap_or_default()
 }
 
@@ -89,12 +89,12 @@ pub fn read(object: &Object) -> Option<Volume> {
 }
 
 /// The present state of a volume.
-pub fn get_stored_volume(view: &dyn View, name: &str) -> Option<Volume> {
+pub fn get_stored_volume(view: &dyn ClusterView, name: &str) -> Option<Volume> {
     read(&*view.get(Kind::PersistentVolume, name)?)
 }
 
 /// The present state of a volume that is not dormant. It is at least as new as each claim that was read before.
-pub fn get_volume(view: &dyn View, name: &str) -> Option<Volume> {
+pub fn volume_by_name(view: &dyn ClusterView, name: &str) -> Option<Volume> {
     get_stored_volume(view, name).filter(|volume| !volume.is_dormant())
 }
 
@@ -108,7 +108,11 @@ pub fn is_out_of_service(node: &Node) -> bool {
 ///
 /// # Errors
 /// The message for users, while the node must not use the volume.
-pub fn publish_context(volume: &CsiVolume, node: &str, view: &dyn View) -> Result<BTreeMap<String, String>, String> {
+pub fn publish_context(
+    volume: &CsiVolume,
+    node: &str,
+    view: &dyn ClusterView,
+) -> Result<BTreeMap<String, String>, String> {
     let name = attachment_name(volume, node);
     let object = view.get(Kind::VolumeAttachment, &name);
     let Some(document) = object.as_ref().and_then(|object| object.as_document()) else {

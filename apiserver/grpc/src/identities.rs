@@ -9,7 +9,7 @@ use minipod_apiserver_auth::{
     reviews::Review,
     tokens::WantedToken,
 };
-use minipod_apiserver_cache::{NodeIdentity, entry::Entry};
+use minipod_apiserver_cache::{NodeIdentity, entry::CachedObject};
 use minipod_apiserver_members::Members;
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::{Guard, Item, Outcome, Write, error::ApiError, keys};
@@ -233,7 +233,7 @@ impl IdentitiesApi {
     async fn pod_token(&self, request: Request<PodTokenRequest>) -> Result<Response<TokenResponse>, Status> {
         let PodTokenRequest { node, namespace, pod: name, uid, audience, expiration_seconds } = request.into_inner();
         let key = keys::object_key(Kind::Pod, &namespace, &name)?;
-        let is_requested_pod = |entry: &Entry| {
+        let is_requested_pod = |entry: &CachedObject| {
             let pod = entry.object.as_pod();
             entry.object.meta().uid == uid && pod.and_then(|pod| pod.node_name()) == Some(node.as_str())
         };

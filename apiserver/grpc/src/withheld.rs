@@ -11,7 +11,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use minipod_apiserver_cache::{Cache, Locked, entry::Entry, wire::EncodedMessage};
+use minipod_apiserver_cache::{Cache, Locked, entry::CachedObject, wire::EncodedMessage};
 use minipod_apiserver_nodes::session;
 use minipod_proto::references::Reference;
 use tonic::Status;
@@ -42,7 +42,7 @@ fn without_withheld_pods(message: EncodedMessage, locked: &Locked) -> Vec<Encode
         EncodedMessage::Upsert(pod) => vec![pod],
         other => return vec![other],
     };
-    let waits = |pod: &Arc<Entry>| !pod.outline.is_terminating && lacks_secret(pod, locked);
+    let waits = |pod: &Arc<CachedObject>| !pod.outline.is_terminating && lacks_secret(pod, locked);
     let (waiting, others): (Vec<_>, Vec<_>) = pods.into_iter().partition(waits);
     for pod in waiting {
         tracing::warn!(pod = pod.key, "the node does not get this pod until this server can decrypt its Secrets");
@@ -50,7 +50,7 @@ fn without_withheld_pods(message: EncodedMessage, locked: &Locked) -> Vec<Encode
     others.into_iter().map(EncodedMessage::Upsert).collect()
 }
 
-fn lacks_secret(pod: &Entry, locked: &Locked) -> bool {
+fn lacks_secret(pod: &CachedObject, locked: &Locked) -> bool {
     pod.outline.references.iter().any(|reference| match reference {
         Reference::Secret(name) => locked.contains(&format!("{}/{name}", pod.namespace())),
         _ => false,

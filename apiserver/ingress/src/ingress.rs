@@ -7,7 +7,7 @@ use std::{
 };
 
 use minipod_api_types::{
-    self as api, HTTPIngressPath, IngressBackend, IngressClass, IngressSpec, IngressTLS, Parsed, PathType,
+    self as api, HTTPIngressPath, IngressBackend, IngressClass, IngressSpec, IngressTLS, ParsedContent, PathType,
 };
 use minipod_proto::v1::Object;
 use minipod_routing::class::Classes;
@@ -178,7 +178,7 @@ impl Ingress {
         let created_ms = meta.creation_timestamp.map_or(i64::MAX, |time| time.unix_ms());
         let metadata =
             Metadata { namespace: &meta.namespace, name: &meta.name, created_ms, annotations: &meta.annotations };
-        let content = Parsed::<api::Ingress>::of(object);
+        let content = ParsedContent::<api::Ingress>::of(object);
         let mut ingress = Ingress::read(metadata, &content);
         if let Some(class) = classes.internal(content.value.spec.class(meta)) {
             ingress.make_internal(class, classes.addresses().get(class).cloned().unwrap_or_default());
@@ -207,7 +207,7 @@ impl Ingress {
 
     /// Reads an Ingress. One with a wrong value in its spec has no rules.
     #[must_use]
-    pub fn read(metadata: Metadata<'_>, content: &Parsed<api::Ingress>) -> Ingress {
+    pub fn read(metadata: Metadata<'_>, content: &ParsedContent<api::Ingress>) -> Ingress {
         let mut notes = Vec::new();
         let mut spec = &content.value.spec;
         let no_rules = IngressSpec::default();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{
-    EndpointSlice, Parsed, Protocol, Service, ServiceBackendPort, ServicePort, ServiceSpec, ServiceType,
+    EndpointSlice, ParsedContent, Protocol, Service, ServiceBackendPort, ServicePort, ServiceSpec, ServiceType,
 };
 use minipod_proto::{sleep, sleep_ignore::ServiceSleep, v1::Object};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -90,7 +90,7 @@ impl BackendService {
     #[must_use]
     pub fn of(object: &Object) -> BackendService {
         let login_server_for = object.meta().annotations.get(LOGIN_SERVER_FOR).cloned().unwrap_or_default();
-        let service = Parsed::<Service>::of(object).into_checked(object.meta()).unwrap_or_default();
+        let service = ParsedContent::<Service>::of(object).into_checked(object.meta()).unwrap_or_default();
         BackendService { spec: service.spec, login_server_for }
     }
 
@@ -128,7 +128,7 @@ impl BackendSlice {
     #[must_use]
     pub fn of(object: &Object) -> Option<BackendSlice> {
         let meta = object.meta();
-        let content = Parsed::of(object).into_checked(meta).ok()?;
+        let content = ParsedContent::of(object).into_checked(meta).ok()?;
         Some(BackendSlice { content, wake_timeout_s: sleep::wake_timeout_of(meta), sleep: ServiceSleep::of(meta) })
     }
 

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use minipod_api_types::{Parsed, Service};
+use minipod_api_types::{ParsedContent, Service};
 use minipod_apiserver_ingress::{
     endpoints::{BackendRef, Holder, Network, Refusal, Source},
     objects::{BackendPort, BackendService, BackendSlice},
@@ -59,11 +59,11 @@ fn resolve(service: Option<&Json>, endpoints: &[Json]) -> (Vec<String>, Option<&
 }
 
 fn read_service(json: Json) -> BackendService {
-    BackendService { spec: Parsed::<Service>::of_json(json).value.spec, ..BackendService::default() }
+    BackendService { spec: ParsedContent::<Service>::of_json(json).value.spec, ..BackendService::default() }
 }
 
 fn read_slice(json: Json) -> BackendSlice {
-    BackendSlice { content: Parsed::of_json(json).value, ..BackendSlice::default() }
+    BackendSlice { content: ParsedContent::of_json(json).value, ..BackendSlice::default() }
 }
 
 fn service() -> Json {

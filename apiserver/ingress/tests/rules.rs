@@ -1,7 +1,7 @@
 //! Hosts, paths, default backends and classes. The first tests have the cases of Kubernetes' conformance suite for
 //! ingress controllers. Its case for the spread of requests is in `endpoints.rs`.
 
-use minipod_api_types::{Ingress as StoredIngress, Parsed};
+use minipod_api_types::{Ingress as StoredIngress, ParsedContent};
 use minipod_routing::class::{Classes, IS_DEFAULT};
 use serde_json::json;
 
@@ -71,7 +71,7 @@ fn the_class_decides_whether_the_gateway_serves_an_ingress() {
     let annotated = map(&[("kubernetes.io/ingress.class", "old")]);
     let class_of = |annotations: &std::collections::BTreeMap<String, String>, content: &str| {
         let meta = minipod_proto::v1::ObjectMeta { annotations: annotations.clone(), ..Default::default() };
-        let ingress = Parsed::<StoredIngress>::of_json(serde_json::from_str(content).expect("JSON")).value;
+        let ingress = ParsedContent::<StoredIngress>::of_json(serde_json::from_str(content).expect("JSON")).value;
         ingress.spec.class(&meta).map(str::to_owned)
     };
     assert_eq!(class_of(&annotated, "{}").as_deref(), Some("old"));

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use minipod_api_types::{Parsed, Service};
+use minipod_api_types::{ParsedContent, Service};
 use minipod_apiserver_ingress::{
     annotations::WRITTEN,
     gateway_api::{self, ApiObject, Outcome, inner_ports::InnerPorts},
@@ -77,7 +77,10 @@ impl Objects for Stored {
     fn service(&mut self, key: &str) -> Option<Arc<BackendService>> {
         let json = self.services.get(key)?;
         let login_server_for = json["loginServerFor"].as_str().unwrap_or_default().to_owned();
-        Some(Arc::new(BackendService { login_server_for, spec: Parsed::<Service>::of_json(json.clone()).value.spec }))
+        Some(Arc::new(BackendService {
+            login_server_for,
+            spec: ParsedContent::<Service>::of_json(json.clone()).value.spec,
+        }))
     }
 
     fn config_map(&mut self, key: &str) -> Option<Arc<BTreeMap<String, String>>> {
@@ -109,7 +112,7 @@ impl World {
             map(annotations).into_iter().chain(mark).map(|(name, value)| (prefixed(name), value)).collect();
         self.created_ms += 1;
         let metadata = Metadata { namespace, name, created_ms: self.created_ms, annotations: &annotations };
-        self.remove(key).ingresses.push(Ingress::read(metadata, &Parsed::of_json(json!({"spec": spec}))));
+        self.remove(key).ingresses.push(Ingress::read(metadata, &ParsedContent::of_json(json!({"spec": spec}))));
         self
     }
 

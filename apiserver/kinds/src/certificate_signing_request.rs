@@ -6,17 +6,17 @@ use serde_json::{Value as Json, json};
 use x509_parser::{certification_request::X509CertificationRequest, pem::Pem, prelude::FromDer};
 
 use crate::{
-    Draft, KindFacts, Subresource, WriteContext,
+    KindFacts, ObjectDraft, Subresource, WriteContext,
     strategy::{PartWrite, Strategy},
 };
 
 pub struct CertificateRequestStrategy;
 
 impl Strategy for CertificateRequestStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { subresources: &[Subresource::Approval], ..KindFacts::DEFAULT };
 
-    fn prepare_create(&self, request: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, request: &mut ObjectDraft, context: &WriteContext) {
         let user = context.client.cloned().unwrap_or_default();
         request.edit_content(|content| {
             if let Some(spec) = content["spec"].as_object_mut() {
@@ -29,13 +29,13 @@ impl Strategy for CertificateRequestStrategy {
     }
 
     /// As in Kubernetes, an update of the spec has no effect.
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, _: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, _: &WriteContext) {
         new.copy_content(old);
     }
 
     /// Keeps the rights to approve and to sign apart: `approval` writes only the conditions, and `status` decides
     /// nothing. Also gives new conditions their times.
-    fn prepare_subresource(&self, write: PartWrite<Draft>, new: &mut Draft) -> Result<(), RuleError> {
+    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
         let stored = &write.old.content()["status"];
         let mut status = new.content()["status"].clone();
         let Some(fields) = status.as_object_mut() else { return Ok(()) };
@@ -56,7 +56,7 @@ impl Strategy for CertificateRequestStrategy {
     }
 
     /// The signer checks the signature, because only the signer knows which kinds of keys it accepts.
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let request = &new.content()["spec"]["request"];
         if old.is_some() || is_request(&base64::decode(text(request)).unwrap_or_default()) {
             return Vec::new();
@@ -87,7 +87,7 @@ mod tests {
     fn an_approver_does_not_sign_and_a_signer_does_not_approve() {
         let request = |status: Json| {
             let json = json!({"kind": "CertificateSigningRequest", "status": status});
-            Draft::from(Object::from_json(Kind::CertificateSigningRequest, json).expect("an object"))
+            ObjectDraft::from(Object::from_json(Kind::CertificateSigningRequest, json).expect("an object"))
         };
         for (subresource, approves) in [(Subresource::Approval, true), (Subresource::Status, false)] {
             let mut new =

@@ -1,10 +1,10 @@
 //! The strategy of ComponentStatuses. The server computes them, and stores none.
 
-use crate::{Draft, KindFacts, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct ComponentStatusStrategy;
 
 impl Strategy for ComponentStatusStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { verbs: "get list", ..KindFacts::DEFAULT };
 }

@@ -1,10 +1,10 @@
 //! The strategy of ControllerRevisions.
 
-use crate::{Draft, KindFacts, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct ControllerRevisionStrategy;
 
 impl Strategy for ControllerRevisionStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { immutable: &["data"], ..KindFacts::DEFAULT };
 }

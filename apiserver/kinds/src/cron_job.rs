@@ -3,12 +3,12 @@
 use minipod_decisions::timetable;
 use minipod_proto::problem::Problem;
 
-use crate::{Draft, Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct CronJobStrategy;
 
 impl Strategy for CronJobStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         generation: Generation::CountsSpec,
         record_annotations: &[timetable::FORMER_TIME],
@@ -16,8 +16,8 @@ impl Strategy for CronJobStrategy {
     };
 
     /// Checks the schedule and the time zone. A problem that the stored CronJob has too does not count.
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
-        let problem_of = |cron_job: &Draft| timetable::problem(&cron_job.content()["spec"]);
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
+        let problem_of = |cron_job: &ObjectDraft| timetable::problem(&cron_job.content()["spec"]);
         problem_of(new).filter(|problem| old.and_then(problem_of).as_ref() != Some(problem)).into_iter().collect()
     }
 }

@@ -4,14 +4,14 @@ use minipod_kube_schema::RuleError;
 use serde_json::Value as Json;
 
 use crate::{
-    Draft, Generation, KindFacts, Subresource, WriteContext,
+    Generation, KindFacts, ObjectDraft, Subresource, WriteContext,
     strategy::{PartWrite, Strategy},
 };
 
 pub struct CustomResourceStrategy;
 
 impl Strategy for CustomResourceStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         generation: Generation::CountsSpec,
         subresources: &[Subresource::Status, Subresource::Scale],
@@ -20,7 +20,7 @@ impl Strategy for CustomResourceStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn set_defaults(&self, new: &mut Draft, context: &WriteContext) {
+    fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext) {
         if let Some(version) = context.custom_version {
             let mut json = new.to_json();
             version.complete(&mut json);
@@ -28,7 +28,7 @@ impl Strategy for CustomResourceStrategy {
         }
     }
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         if has_status_subresource(context) {
             new.set_status(Json::Null);
             // The schema may have a default for the status.
@@ -36,13 +36,13 @@ impl Strategy for CustomResourceStrategy {
         }
     }
 
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         if has_status_subresource(context) {
             new.set_status(old.content()["status"].clone());
         }
     }
 
-    fn prepare_subresource(&self, write: PartWrite<Draft>, new: &mut Draft) -> Result<(), RuleError> {
+    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
         new.set_status(write.sent.content()["status"].clone());
         Ok(())
     }

@@ -5,14 +5,14 @@ use minipod_kube_schema::RuleError;
 use minipod_proto::problem::Problem;
 
 use crate::{
-    Draft, Generation, KindFacts, WriteContext,
+    Generation, KindFacts, ObjectDraft, WriteContext,
     strategy::{PartWrite, Strategy},
 };
 
 pub struct DefinitionStrategy;
 
 impl Strategy for DefinitionStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         generation: Generation::CountsSpec,
         immutable: &["spec.group", "spec.scope", "spec.names.plural", "spec.names.kind"],
@@ -21,32 +21,32 @@ impl Strategy for DefinitionStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut Draft, _: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, _: &WriteContext) {
         derive_status(new);
     }
 
-    fn prepare_update(&self, _: &Draft, new: &mut Draft, _: &WriteContext) {
+    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, _: &WriteContext) {
         derive_status(new);
     }
 
-    fn prepare_subresource(&self, _: PartWrite<Draft>, new: &mut Draft) -> Result<(), RuleError> {
+    fn prepare_subresource(&self, _: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
         derive_status(new);
         Ok(())
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
-        definition::problems(old.map(Draft::to_json).as_ref(), &new.to_json())
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
+        definition::problems(old.map(ObjectDraft::to_json).as_ref(), &new.to_json())
     }
 
     /// The objects of the custom kind go first.
-    fn needs_cleanup(&self, _: &Draft) -> bool {
+    fn needs_cleanup(&self, _: &ObjectDraft) -> bool {
         true
     }
 }
 
 /// Sets the parts of the status that follow from the spec. A definition is served as soon as it is stored, so no
 /// controller has to do this later.
-fn derive_status(document: &mut Draft) {
+fn derive_status(document: &mut ObjectDraft) {
     let Ok(mut json) = document.read() else { return };
     definition::set_status(&mut json);
     document.set_content(json);

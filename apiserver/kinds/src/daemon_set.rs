@@ -1,11 +1,11 @@
 //! The strategy of DaemonSets.
 
-use crate::{Draft, Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct DaemonSetStrategy;
 
 impl Strategy for DaemonSetStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts =
         KindFacts { generation: Generation::CountsSpec, immutable: &["spec.selector"], ..KindFacts::DEFAULT };
 }

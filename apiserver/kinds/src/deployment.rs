@@ -1,11 +1,11 @@
 //! The strategy of Deployments.
 
-use crate::{Draft, Generation, KindFacts, MetadataField, WriteContext, shared::sleep, strategy::Strategy};
+use crate::{Generation, KindFacts, MetadataField, ObjectDraft, WriteContext, shared::sleep, strategy::Strategy};
 
 pub struct DeploymentStrategy;
 
 impl Strategy for DeploymentStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         // A Deployment passes its annotations on to its newest ReplicaSet.
         generation: Generation::CountsSpecAndAnnotations,
@@ -14,11 +14,11 @@ impl Strategy for DeploymentStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         sleep::enforce(new, context);
     }
 
-    fn prepare_update(&self, _: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         self.prepare_create(new, context);
     }
 }

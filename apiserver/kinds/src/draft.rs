@@ -13,9 +13,10 @@ use serde_json::Value as Json;
 /// An [`Object`] whose content, if it is a document, is parsed at the first use and printed at the last moment. So the
 /// steps of a write share one parse.
 ///
-/// Code that reads the content as text gets the object from [`Draft::printed`] or [`Draft::printed_mut`].
+/// Code that reads the content as text gets the object from [`ObjectDraft::with_text`] or
+/// [`ObjectDraft::with_text_mut`].
 #[derive(Debug, Clone)]
-pub struct Draft {
+pub struct ObjectDraft {
     /// The text of a document is empty unless `is_printed`.
     object: Object,
     /// `None` for a protobuf object, and for a text that is no JSON object.
@@ -23,16 +24,16 @@ pub struct Draft {
     is_printed: bool,
 }
 
-impl From<Object> for Draft {
-    fn from(object: Object) -> Draft {
-        Draft { object, parsed: OnceLock::new(), is_printed: true }
+impl From<Object> for ObjectDraft {
+    fn from(object: Object) -> ObjectDraft {
+        ObjectDraft { object, parsed: OnceLock::new(), is_printed: true }
     }
 }
 
-impl Draft {
+impl ObjectDraft {
     /// Changes an object with functions that take a draft.
-    pub fn edit<T>(object: &mut Object, edit: impl FnOnce(&mut Draft) -> T) -> T {
-        let mut draft = Draft::from(std::mem::take(object));
+    pub fn edit<T>(object: &mut Object, edit: impl FnOnce(&mut ObjectDraft) -> T) -> T {
+        let mut draft = ObjectDraft::from(std::mem::take(object));
         let result = edit(&mut draft);
         *object = draft.into_object();
         result
@@ -86,7 +87,7 @@ impl Draft {
     }
 
     /// Whether two objects differ at most in their metadata.
-    pub fn has_same_content(&self, other: &Draft) -> bool {
+    pub fn has_same_content(&self, other: &ObjectDraft) -> bool {
         match (self.object.as_document(), other.object.as_document()) {
             (Some(ours), Some(theirs)) if self.is_printed && other.is_printed => ours.content == theirs.content,
             (Some(_), Some(_)) => self.content() == other.content(),
@@ -101,7 +102,7 @@ impl Draft {
     }
 
     /// The whole object. The parsed content stays for later steps.
-    pub fn printed(&mut self) -> &Object {
+    pub fn with_text(&mut self) -> &Object {
         if !self.is_printed {
             self.set_text(Some(self.content().to_string()));
         }
@@ -109,15 +110,15 @@ impl Draft {
     }
 
     /// The whole object. The caller may change its text, so a later step parses the text again.
-    pub fn printed_mut(&mut self) -> &mut Object {
-        self.printed();
+    pub fn with_text_mut(&mut self) -> &mut Object {
+        self.with_text();
         self.parsed.take();
         &mut self.object
     }
 
     /// The whole object.
     pub fn into_object(mut self) -> Object {
-        self.printed();
+        self.with_text();
         self.object
     }
 
@@ -130,7 +131,7 @@ impl Draft {
         object
     }
 
-    /// As [`Draft::to_object`], for a document.
+    /// As [`ObjectDraft::to_object`], for a document.
     pub(crate) fn to_document(&self) -> Document {
         Document::try_from(self.to_object()).unwrap_or_default()
     }
@@ -141,12 +142,12 @@ impl Draft {
     }
 
     /// The object for rules that do not look at the content of a document. Its text may be missing.
-    pub(crate) fn shell(&self) -> &Object {
+    pub(crate) fn maybe_without_text(&self) -> &Object {
         &self.object
     }
 
-    /// As [`Draft::shell`]. The caller must not change the text.
-    pub(crate) fn shell_mut(&mut self) -> &mut Object {
+    /// As [`ObjectDraft::maybe_without_text`]. The caller must not change the text.
+    pub(crate) fn maybe_without_text_mut(&mut self) -> &mut Object {
         &mut self.object
     }
 
@@ -179,13 +180,13 @@ impl Draft {
     }
 
     /// A copy that need not parse the text again.
-    pub(crate) fn parsed_copy(&self) -> Draft {
+    pub(crate) fn parsed_copy(&self) -> ObjectDraft {
         self.content();
         self.clone()
     }
 
     /// A copy with the schema's defaults. An earlier release may have stored a document with fewer defaults.
-    pub(crate) fn with_schema_defaults(&self) -> Draft {
+    pub(crate) fn with_schema_defaults(&self) -> ObjectDraft {
         let mut copy = self.parsed_copy();
         copy.set_schema_defaults();
         copy
@@ -205,7 +206,7 @@ impl Draft {
         self.set_parsed(json);
     }
 
-    /// As [`Draft::set_content`], for the kinds of documents.proto. Their stored text has unsorted keys.
+    /// As [`ObjectDraft::set_content`], for the kinds of documents.proto. Their stored text has unsorted keys.
     pub(crate) fn set_unsorted_content(&mut self, json: Json) {
         self.set_parsed(json);
         if self.content().as_object().is_some_and(|fields| fields.is_empty()) {
@@ -214,13 +215,13 @@ impl Draft {
     }
 
     /// Takes the content of another document, with the spelling of its text.
-    pub(crate) fn copy_content(&mut self, from: &Draft) {
+    pub(crate) fn copy_content(&mut self, from: &ObjectDraft) {
         self.parsed.clone_from(&from.parsed);
         self.set_text(from.text().map(str::to_owned));
     }
 
     /// See [`meaning::keep_spelling`].
-    pub(crate) fn keep_spelling(&mut self, stored: &Draft) {
+    pub(crate) fn keep_spelling(&mut self, stored: &ObjectDraft) {
         meaning::keep_spelling(&stored.object, &mut self.object);
         let Some(kind) = self.kind_of().filter(|kind| *kind != Kind::Custom && kind.is_open()) else { return };
         let Some(before) = Some(stored.content()).filter(|content| content.is_object()) else { return };

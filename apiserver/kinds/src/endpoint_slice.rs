@@ -2,12 +2,12 @@
 
 use minipod_proto::{sleep::WAKE_TIMEOUT, sleep_ignore::OF_SLICE};
 
-use crate::{Draft, Generation, KindFacts, shared::records, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, shared::records, strategy::Strategy};
 
 pub struct EndpointSliceStrategy;
 
 impl Strategy for EndpointSliceStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         generation: Generation::CountsSpec,
         immutable: &["addressType"],

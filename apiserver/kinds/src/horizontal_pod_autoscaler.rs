@@ -2,20 +2,20 @@
 
 use minipod_kube_schema::dormant;
 
-use crate::{Draft, WriteContext, strategy::Strategy};
+use crate::{ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct HorizontalPodAutoscalerStrategy;
 
 impl Strategy for HorizontalPodAutoscalerStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() && dormant::has_later_features(&new.content()["spec"]) {
             dormant::enforce(new.meta_mut());
         }
     }
 
-    fn prepare_update(&self, _: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         self.prepare_create(new, context);
     }
 }

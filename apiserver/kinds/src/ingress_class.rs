@@ -1,11 +1,11 @@
 //! The strategy of IngressClasses.
 
-use crate::{Draft, Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct IngressClassStrategy;
 
 impl Strategy for IngressClassStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts =
         KindFacts { generation: Generation::CountsSpec, immutable: &["spec.controller"], ..KindFacts::DEFAULT };
 }

@@ -1,10 +1,10 @@
 //! The strategy of IPAddresses.
 
-use crate::{Draft, KindFacts, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct IpAddressStrategy;
 
 impl Strategy for IpAddressStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { immutable: &["spec.parentRef"], ..KindFacts::DEFAULT };
 }

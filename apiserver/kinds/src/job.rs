@@ -6,7 +6,7 @@ use minipod_kube_schema::{meaning::is_same_at, rules};
 use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Value as Json, json};
 
-use crate::{Draft, Generation, KindFacts, WriteContext, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
 const UID: &str = "batch.kubernetes.io/controller-uid";
 const OLD_UID: &str = "controller-uid";
@@ -23,7 +23,7 @@ const SCHEDULING_DIRECTIVES: [(&str, &str); 6] = [
 pub struct JobStrategy;
 
 impl Strategy for JobStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         generation: Generation::CountsSpec,
         immutable: &[
@@ -40,18 +40,18 @@ impl Strategy for JobStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, job: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, job: &mut ObjectDraft, context: &WriteContext) {
         // A client's own values stay, and validation refuses them. A stored CronJob may have them in its template.
         if context.client.is_none() || foreign_selection(job).is_empty() {
             select_own_pods(job);
         }
     }
 
-    fn prepare_update(&self, _: &Draft, new: &mut Draft, _: &WriteContext) {
+    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, _: &WriteContext) {
         select_own_pods(new);
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         if old.is_none() { foreign_selection(new) } else { Vec::new() }
     }
 
@@ -82,7 +82,7 @@ fn undirected(job: &Json) -> Json {
     job
 }
 
-fn own_labels(job: &Draft) -> [(String, String); 4] {
+fn own_labels(job: &ObjectDraft) -> [(String, String); 4] {
     let name = &job.meta().name;
     let uid = &job.meta().uid;
     let labels = [(UID, uid), (OLD_UID, uid), ("batch.kubernetes.io/job-name", name), ("job-name", name)];
@@ -91,7 +91,7 @@ fn own_labels(job: &Draft) -> [(String, String); 4] {
 
 /// Finds a selector or labels that [`select_own_pods`] would overwrite. Those of an exported Job do not count, so that
 /// a user can create it again.
-fn foreign_selection(job: &Draft) -> Vec<Problem> {
+fn foreign_selection(job: &ObjectDraft) -> Vec<Problem> {
     let spec = &job.content()["spec"];
     let selector = &spec["selector"];
     let is_exported = [UID, OLD_UID].iter().any(|key| !selector["matchLabels"][key].is_null());
@@ -114,7 +114,7 @@ fn foreign_selection(job: &Draft) -> Vec<Problem> {
 }
 
 /// Gives a Job a selector that selects only its own pods, and gives its pods the labels for that.
-fn select_own_pods(job: &mut Draft) {
+fn select_own_pods(job: &mut ObjectDraft) {
     let mut json = job.content().clone();
     let is_automatic = json["spec"]["manualSelector"] == false;
     let template = json.pointer_mut("/spec/template/metadata").and_then(Json::as_object_mut).filter(|_| is_automatic);

@@ -1,11 +1,11 @@
 //! The strategy of Leases.
 
-use crate::{Draft, KindFacts, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct LeaseStrategy;
 
 impl Strategy for LeaseStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         is_created_by_update: true,
         put_needs_version: true,

@@ -3,7 +3,7 @@
 //!
 //! Each kind has a [`Strategy`] in a file with the kind's name, and `strategy_of` lists them all. Kinds with the same
 //! rules share a file, such as Sidecar and ClusterSidecar. The folders `storage`, `claim_data` and `rbac` have families
-//! of kinds. The folder `shared` has the rules for all kinds. The rules work on a [`Draft`].
+//! of kinds. The folder `shared` has the rules for all kinds. The rules work on a [`ObjectDraft`].
 #![forbid(unsafe_code)]
 
 mod api_service;
@@ -68,7 +68,7 @@ use minipod_kube_schema::RuleError;
 use minipod_proto::{Kind, defaults, problem::Problem, v1::Object};
 
 pub use self::{
-    draft::Draft,
+    draft::ObjectDraft,
     facts::{Generation, KindFacts},
     shared::{
         create::prepare_create,
@@ -169,9 +169,9 @@ pub fn kind_of(object: &Object) -> Result<Kind, RuleError> {
 
 /// Sets the defaults of an object, and gives its values their normal form. A second call changes nothing. Values of a
 /// wrong type stay as they are, and [`validate()`] refuses them.
-pub fn set_defaults(new: &mut Draft, context: &WriteContext) {
+pub fn set_defaults(new: &mut ObjectDraft, context: &WriteContext) {
     let Some(kind) = new.kind_of() else { return };
-    defaults::apply(new.shell_mut());
+    defaults::apply(new.maybe_without_text_mut());
     document::set_defaults(kind, new);
     strategy_of(kind).set_defaults(new, context);
 }
@@ -188,5 +188,5 @@ pub fn needs_cleanup(object: &Object) -> bool {
 /// When the object must not be deleted.
 pub fn prepare_delete(object: &mut Object) -> Result<(), RuleError> {
     let strategy = strategy_of(kind_of(object)?);
-    Draft::edit(object, |stored| strategy.prepare_delete(stored))
+    ObjectDraft::edit(object, |stored| strategy.prepare_delete(stored))
 }

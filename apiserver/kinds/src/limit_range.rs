@@ -1,10 +1,10 @@
 //! The strategy of LimitRanges.
 
-use crate::{Draft, KindFacts, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct LimitRangeStrategy;
 
 impl Strategy for LimitRangeStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { is_created_by_update: true, ..KindFacts::DEFAULT };
 }

@@ -1,10 +1,10 @@
 //! The strategy of NetworkPolicies.
 
-use crate::{Draft, Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct NetworkPolicyStrategy;
 
 impl Strategy for NetworkPolicyStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };
 }

@@ -3,14 +3,14 @@
 use minipod_kube_schema::RuleError;
 use minipod_proto::v1::Object;
 
-use crate::{Draft, Subresource, WriteContext};
+use crate::{ObjectDraft, Subresource, WriteContext};
 
 pub fn set_defaults(new: &mut Object, context: &WriteContext) {
-    Draft::edit(new, |new| crate::set_defaults(new, context));
+    ObjectDraft::edit(new, |new| crate::set_defaults(new, context));
 }
 
 pub fn prepare_create(new: &mut Object, context: &WriteContext) -> Result<(), RuleError> {
-    Draft::edit(new, |new| crate::prepare_create(new, context))
+    ObjectDraft::edit(new, |new| crate::prepare_create(new, context))
 }
 
 pub fn prepare_update(
@@ -19,9 +19,9 @@ pub fn prepare_update(
     part: Subresource,
     context: &WriteContext,
 ) -> Result<(), RuleError> {
-    Draft::edit(new, |new| crate::prepare_update(&old.clone().into(), new, part, context))
+    ObjectDraft::edit(new, |new| crate::prepare_update(&old.clone().into(), new, part, context))
 }
 
 pub fn validate(old: Option<&Object>, new: &Object, part: Subresource) -> Result<(), RuleError> {
-    crate::validate(old.cloned().map(Draft::from).as_ref(), &new.clone().into(), part)
+    crate::validate(old.cloned().map(ObjectDraft::from).as_ref(), &new.clone().into(), part)
 }

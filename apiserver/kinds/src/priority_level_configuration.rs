@@ -1,11 +1,11 @@
 //! The strategy of PriorityLevelConfigurations.
 
-use crate::{Draft, Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct PriorityLevelConfigurationStrategy;
 
 impl Strategy for PriorityLevelConfigurationStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts =
         KindFacts { generation: Generation::CountsSpec, status_metadata: &[], ..KindFacts::DEFAULT };
 }

@@ -1,11 +1,11 @@
 //! The strategy of ReplicaSets.
 
-use crate::{Draft, Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct ReplicaSetStrategy;
 
 impl Strategy for ReplicaSetStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts =
         KindFacts { generation: Generation::CountsSpec, immutable: &["spec.selector"], ..KindFacts::DEFAULT };
 }

@@ -1,11 +1,11 @@
 //! The strategy of ReplicationControllers.
 
-use crate::{Draft, Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct ReplicationControllerStrategy;
 
 impl Strategy for ReplicationControllerStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts =
         KindFacts { generation: Generation::CountsSpec, orphans_by_default: true, ..KindFacts::DEFAULT };
 }

@@ -5,27 +5,27 @@
 
 use minipod_kube_schema::quota;
 
-use crate::{Draft, KindFacts, WriteContext, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct ResourceQuotaStrategy;
 
 impl Strategy for ResourceQuotaStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { is_shown_when_gone: true, ..KindFacts::DEFAULT };
 
-    fn prepare_create(&self, new: &mut Draft, _: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, _: &WriteContext) {
         enforce(new);
     }
 
-    fn prepare_update(&self, _: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() {
             enforce(new);
         }
     }
 }
 
-fn enforce(new: &mut Draft) {
-    if let Some(document) = new.printed_mut().as_document_mut() {
+fn enforce(new: &mut ObjectDraft) {
+    if let Some(document) = new.with_text_mut().as_document_mut() {
         quota::enforce(document);
     }
 }

@@ -1,11 +1,11 @@
 //! The strategy of RuntimeClasses.
 
-use crate::{Draft, KindFacts, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct RuntimeClassStrategy;
 
 impl Strategy for RuntimeClassStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         immutable: &["handler"],
         is_created_by_update: true,

@@ -9,14 +9,14 @@ use minipod_kube_schema::{
 use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Map, Value as Json};
 
-use crate::{Draft, KindFacts, Subresource, WriteContext, shared::records, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, Subresource, WriteContext, shared::records, strategy::Strategy};
 
 const HEALTH_PORT: &str = "healthCheckNodePort";
 
 pub struct ServiceStrategy;
 
 impl Strategy for ServiceStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         subresources: &[Subresource::Action("proxy")],
         record_annotations: &[
@@ -32,7 +32,7 @@ impl Strategy for ServiceStrategy {
 
     /// Sets the `ipMode` of the addresses that a client writes. A stored address without one stays so, because the
     /// built-in LoadBalancer tells the lists of other controllers from its own by that.
-    fn set_defaults(&self, service: &mut Draft, context: &WriteContext) {
+    fn set_defaults(&self, service: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_none() || service.content().pointer("/status/loadBalancer/ingress").is_none() {
             return;
         }
@@ -46,19 +46,19 @@ impl Strategy for ServiceStrategy {
         });
     }
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         mark_sharing(new, context);
         mark_traffic(None, new, context);
     }
 
     /// Keeps the addresses that the new manifest leaves out, and drops the fields that the new type cannot have.
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         mark_sharing(new, context);
         if let Some(record) = old.meta().annotations.get(ADDED_AT) {
             new.meta_mut().annotations.insert(ADDED_AT.to_owned(), record.clone());
         }
         let old_spec = &old.content()["spec"];
-        let has_health_port = service_traffic::is_enforced(old.meta()) && !old_spec[HEALTH_PORT].is_null();
+        let has_health_port = service_traffic::has_traffic_mark(old.meta()) && !old_spec[HEALTH_PORT].is_null();
         new.edit_content(|content| {
             if let Some(spec) = content["spec"].as_object_mut() {
                 keep_cluster_ip(old_spec, spec);
@@ -73,8 +73,8 @@ impl Strategy for ServiceStrategy {
     }
 
     /// Balancers outside keep checking the port that they have seen first.
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
-        let Some(old) = old.filter(|old| service_traffic::is_enforced(old.meta())) else { return Vec::new() };
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
+        let Some(old) = old.filter(|old| service_traffic::has_traffic_mark(old.meta())) else { return Vec::new() };
         let [stored, sent] = [old, new].map(|service| service.content()["spec"][HEALTH_PORT].as_u64());
         let rule = "field is immutable: keep the port, or leave the field out";
         let has_changed = stored.zip(sent).is_some_and(|(stored, sent)| stored != sent);
@@ -83,7 +83,7 @@ impl Strategy for ServiceStrategy {
 }
 
 /// The problems of the annotation with source ranges, if a client's write changes it or the Service's type.
-pub(crate) fn annotation_problems(old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+pub(crate) fn annotation_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
     let ranges = service_traffic::annotated_ranges(new.meta());
     if ranges.is_empty() || new.kind_of() != Some(Kind::Service) {
         return Vec::new();
@@ -103,24 +103,24 @@ pub(crate) fn annotation_problems(old: Option<&Draft>, new: &Draft) -> Vec<Probl
 }
 
 /// Earlier releases stored a wish to share an address without effect, and an upgrade must open no port.
-fn mark_sharing(new: &mut Draft, context: &WriteContext) {
+fn mark_sharing(new: &mut ObjectDraft, context: &WriteContext) {
     if context.client.is_some() && sharing_key(new.meta()).is_some() {
         dormant::enforce(new.meta_mut());
     }
 }
 
-/// Sets or removes [`service_traffic::ENFORCED`]. `old` is the stored Service with its spec.
+/// Sets or removes [`service_traffic::TRAFFIC_MARK`]. `old` is the stored Service with its spec.
 ///
 /// The API server itself writes the Service of a Gateway. Such a write counts if it changes the wishes, because then a
 /// user has changed the Gateway. The health port is an exception: it comes and goes with the cluster's pool.
-fn mark_traffic(old: Option<(&Draft, &Json)>, new: &mut Draft, context: &WriteContext) {
+fn mark_traffic(old: Option<(&ObjectDraft, &Json)>, new: &mut ObjectDraft, context: &WriteContext) {
     let spec = &new.content()["spec"];
-    let wishes = service_traffic::wishes(new.meta(), spec);
+    let wishes = service_traffic::rules_needing_mark(new.meta(), spec);
     let is_of_user = |wish: &&&str| **wish != HEALTH_PORT;
     let counts = old.is_none_or(|(old, old_spec)| {
         context.client.is_some()
-            || service_traffic::is_enforced(old.meta())
-            || !service_traffic::wishes(old.meta(), old_spec)
+            || service_traffic::has_traffic_mark(old.meta())
+            || !service_traffic::rules_needing_mark(old.meta(), old_spec)
                 .iter()
                 .filter(is_of_user)
                 .eq(wishes.iter().filter(is_of_user))
@@ -128,9 +128,9 @@ fn mark_traffic(old: Option<(&Draft, &Json)>, new: &mut Draft, context: &WriteCo
     });
     let annotations = &mut new.meta_mut().annotations;
     if counts && !wishes.is_empty() {
-        annotations.insert(service_traffic::ENFORCED.to_owned(), "true".to_owned());
+        annotations.insert(service_traffic::TRAFFIC_MARK.to_owned(), "true".to_owned());
     } else {
-        annotations.remove(service_traffic::ENFORCED);
+        annotations.remove(service_traffic::TRAFFIC_MARK);
     }
 }
 
@@ -239,7 +239,11 @@ mod tests {
         ] {
             let stored = service(meta, spec);
             let mut forged = stored.clone();
-            forged.meta_mut().expect("metadata").annotations.insert(service_traffic::ENFORCED.into(), "true".into());
+            forged
+                .meta_mut()
+                .expect("metadata")
+                .annotations
+                .insert(service_traffic::TRAFFIC_MARK.into(), "true".into());
             let mut created = forged.clone();
             on_objects::prepare_create(&mut created, &WriteContext::default()).expect("prepared");
             let written = [
@@ -249,14 +253,14 @@ mod tests {
                 update(&created, stored.clone(), Subresource::None, None),
                 created,
             ];
-            let marks = written.map(|service| service_traffic::is_enforced(service.meta()));
+            let marks = written.map(|service| service_traffic::has_traffic_mark(service.meta()));
             assert_eq!(marks, [false, false, has_wish, has_wish, has_wish], "{meta} {spec}");
         }
         let [old, new] = ["192.0.2.0/24", "192.0.2.0/25"].map(|ranges| service(&annotated(ranges), LOCAL));
-        assert!(service_traffic::is_enforced(update(&old, new, Subresource::None, None).meta()));
+        assert!(service_traffic::has_traffic_mark(update(&old, new, Subresource::None, None).meta()));
         let [old, new] =
             ["type: ClusterIP", LOCAL].map(|spec| service("labels: {service.kubernetes.io/headless: ''}", spec));
-        assert!(!service_traffic::is_enforced(update(&old, new, Subresource::None, None).meta()));
+        assert!(!service_traffic::has_traffic_mark(update(&old, new, Subresource::None, None).meta()));
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! The strategy of ServiceAccounts.
 
-use crate::{Draft, KindFacts, Subresource, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, Subresource, strategy::Strategy};
 
 pub struct ServiceAccountStrategy;
 
 impl Strategy for ServiceAccountStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts =
         KindFacts { subresources: &[Subresource::Action("token")], is_shown_when_gone: true, ..KindFacts::DEFAULT };
 }

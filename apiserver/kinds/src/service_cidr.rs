@@ -1,10 +1,10 @@
 //! The strategy of ServiceCIDRs.
 
-use crate::{Draft, KindFacts, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct ServiceCidrStrategy;
 
 impl Strategy for ServiceCidrStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { status_metadata: &[], ..KindFacts::DEFAULT };
 }

@@ -16,7 +16,9 @@ use minipod_proto::{
 };
 use serde_json::json;
 
-use crate::{Draft, Generation, KindFacts, WriteContext, shared::validation::check_by_schema, strategy::Strategy};
+use crate::{
+    Generation, KindFacts, ObjectDraft, WriteContext, shared::validation::check_by_schema, strategy::Strategy,
+};
 
 /// Each pod has a copy of the template, and two during a release.
 const MAX_TEMPLATE_BYTES: usize = 128 << 10;
@@ -28,20 +30,20 @@ const WANT_SHARE: &str = "want a number of pods from 1 without quotes, or a perc
 pub struct SidecarStrategy;
 
 impl Strategy for SidecarStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         record(None, new, context);
     }
 
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         // Another spelling of the same template is no new revision.
         new.keep_spelling(old);
         record(Some(old), new, context);
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let sidecar = match new.read::<Sidecar>() {
             Ok(sidecar) => sidecar,
             Err(error) => return unsupported_fields(new).unwrap_or_else(|| vec![Problem::new("", error.to_string())]),
@@ -64,12 +66,12 @@ impl Strategy for SidecarStrategy {
     }
 }
 
-fn read(sidecar: &Draft) -> Option<Sidecar> {
+fn read(sidecar: &ObjectDraft) -> Option<Sidecar> {
     sidecar.read().ok()
 }
 
 /// Notes a new revision in the status. An invalid spec gets none, so that its problems are not reported twice.
-fn record(old: Option<&Draft>, new: &mut Draft, context: &WriteContext) {
+fn record(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
     if let Some(mut sidecar) = read(new).filter(|_| check_by_schema(Rules::All, old, new).is_ok()) {
         record_spec(&mut sidecar, old.and_then(read).map(|old| old.spec).as_ref(), context.now);
         new.set_status(json!(sidecar.status));
@@ -82,7 +84,7 @@ fn at_sidecar(problem: Problem) -> Problem {
 }
 
 /// The fields that Kubernetes has and minipod lacks, with the advice that a pod would get.
-fn unsupported_fields(sidecar: &Draft) -> Option<Vec<Problem>> {
+fn unsupported_fields(sidecar: &ObjectDraft) -> Option<Vec<Problem>> {
     let spec = &sidecar.content()["spec"];
     let pod = json!({"spec": {"initContainers": [spec["container"]], "volumes": spec["volumes"]}});
     Some(manifest::from_value(Kind::Pod, pod).err()?.list.into_iter().map(at_sidecar).collect())

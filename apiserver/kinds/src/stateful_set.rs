@@ -5,7 +5,7 @@ use minipod_proto::{claim_class, problem::Problem};
 use serde_json::Value as Json;
 
 use crate::{
-    Draft, Generation, KindFacts, WriteContext,
+    Generation, KindFacts, ObjectDraft, WriteContext,
     shared::sleep,
     strategy::{PartWrite, Strategy},
 };
@@ -17,7 +17,7 @@ const MUTABLE_FIELDS: &str = "'replicas', 'ordinals', 'template', 'updateStrateg
 pub struct StatefulSetStrategy;
 
 impl Strategy for StatefulSetStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         generation: Generation::CountsSpec,
         immutable: &["spec.selector", "spec.serviceName", "spec.podManagementPolicy", "spec.volumeClaimTemplates"],
@@ -25,7 +25,7 @@ impl Strategy for StatefulSetStrategy {
     };
 
     /// These are no defaults of the schema, because a write of the status would then change a stored spec.
-    fn set_defaults(&self, set: &mut Draft, context: &WriteContext) {
+    fn set_defaults(&self, set: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_none() {
             return;
         }
@@ -42,20 +42,20 @@ impl Strategy for StatefulSetStrategy {
         });
     }
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         let mut marked = new.to_object();
         claim_class::mark_set(None, &mut marked);
         new.meta_mut().clone_from(marked.meta());
         sleep::enforce(new, context);
     }
 
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext) {
-        claim_class::mark_set(Some(old.shell()), new.shell_mut());
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
+        claim_class::mark_set(Some(old.maybe_without_text()), new.maybe_without_text_mut());
         sleep::enforce(new, context);
     }
 
-    fn prepare_subresource(&self, write: PartWrite<Draft>, new: &mut Draft) -> Result<(), RuleError> {
-        claim_class::mark_set(Some(write.old.shell()), new.shell_mut());
+    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
+        claim_class::mark_set(Some(write.old.maybe_without_text()), new.maybe_without_text_mut());
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use crate::{Draft, KindFacts, Subresource};
+use crate::{KindFacts, ObjectDraft, Subresource};
 
 /// The facts of a write that a strategy needs besides the object.
 #[derive(Clone, Copy, Default)]
@@ -93,25 +93,25 @@ pub trait Strategy: Sync {
 pub struct SharedRulesOnly;
 
 impl Strategy for SharedRulesOnly {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
 }
 
-/// The type in which a strategy sees its objects: a message of core.proto, or [`Draft`] for a document.
+/// The type in which a strategy sees its objects: a message of core.proto, or [`ObjectDraft`] for a document.
 pub trait ObjectVariant: Clone {
     /// `None` if the object has another type.
-    fn of(draft: &Draft) -> Option<&Self>;
+    fn of(draft: &ObjectDraft) -> Option<&Self>;
     /// As [`ObjectVariant::of`].
-    fn of_mut(draft: &mut Draft) -> Option<&mut Self>;
+    fn of_mut(draft: &mut ObjectDraft) -> Option<&mut Self>;
     /// As [`ObjectVariant::of`], for an object that no write changes.
     fn of_stored(object: &Object) -> Option<Cow<'_, Self>>;
 }
 
-impl ObjectVariant for Draft {
-    fn of(draft: &Draft) -> Option<&Self> {
+impl ObjectVariant for ObjectDraft {
+    fn of(draft: &ObjectDraft) -> Option<&Self> {
         Some(draft)
     }
 
-    fn of_mut(draft: &mut Draft) -> Option<&mut Self> {
+    fn of_mut(draft: &mut ObjectDraft) -> Option<&mut Self> {
         Some(draft)
     }
 
@@ -123,12 +123,14 @@ impl ObjectVariant for Draft {
 macro_rules! object_variants {
     ($($variant:ident),*) => {$(
         impl ObjectVariant for $variant {
-            fn of(draft: &Draft) -> Option<&Self> {
-                if let Some(object::Kind::$variant(inner)) = &draft.shell().kind { Some(inner) } else { None }
+            fn of(draft: &ObjectDraft) -> Option<&Self> {
+                let Some(object::Kind::$variant(inner)) = &draft.maybe_without_text().kind else { return None };
+                Some(inner)
             }
 
-            fn of_mut(draft: &mut Draft) -> Option<&mut Self> {
-                if let Some(object::Kind::$variant(inner)) = &mut draft.shell_mut().kind { Some(inner) } else { None }
+            fn of_mut(draft: &mut ObjectDraft) -> Option<&mut Self> {
+                let Some(object::Kind::$variant(inner)) = &mut draft.maybe_without_text_mut().kind else { return None };
+                Some(inner)
             }
 
             fn of_stored(object: &Object) -> Option<Cow<'_, Self>> {
@@ -140,17 +142,17 @@ macro_rules! object_variants {
 
 object_variants! { Event, Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Secret }
 
-/// A [`Strategy`] that takes a [`Draft`] of any kind, so that one table can hold the strategies of all kinds.
+/// A [`Strategy`] that takes a [`ObjectDraft`] of any kind, so that one table can hold the strategies of all kinds.
 pub trait AnyStrategy: Sync {
     fn facts(&self) -> &'static KindFacts;
-    fn set_defaults(&self, new: &mut Draft, context: &WriteContext);
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext);
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext);
-    fn prepare_subresource(&self, write: PartWrite<Draft>, new: &mut Draft) -> Result<(), RuleError>;
+    fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext);
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext);
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext);
+    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError>;
     fn refuse_change(&self, path: &str, old: &Json, new: &Json) -> Option<Problem>;
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem>;
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem>;
     fn needs_cleanup(&self, stored: &Object) -> bool;
-    fn prepare_delete(&self, stored: &mut Draft) -> Result<(), RuleError>;
+    fn prepare_delete(&self, stored: &mut ObjectDraft) -> Result<(), RuleError>;
 }
 
 impl<S: Strategy> AnyStrategy for S {
@@ -158,25 +160,25 @@ impl<S: Strategy> AnyStrategy for S {
         &S::FACTS
     }
 
-    fn set_defaults(&self, new: &mut Draft, context: &WriteContext) {
+    fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext) {
         if let Some(new) = S::Resource::of_mut(new) {
             Strategy::set_defaults(self, new, context);
         }
     }
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         if let Some(new) = S::Resource::of_mut(new) {
             Strategy::prepare_create(self, new, context);
         }
     }
 
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         if let (Some(old), Some(new)) = (S::Resource::of(old), S::Resource::of_mut(new)) {
             Strategy::prepare_update(self, old, new, context);
         }
     }
 
-    fn prepare_subresource(&self, write: PartWrite<Draft>, new: &mut Draft) -> Result<(), RuleError> {
+    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
         let PartWrite { subresource, old, sent, now } = write;
         match (S::Resource::of(old), S::Resource::of(sent), S::Resource::of_mut(new)) {
             (Some(old), Some(sent), Some(new)) => {
@@ -190,7 +192,7 @@ impl<S: Strategy> AnyStrategy for S {
         Strategy::refuse_change(self, path, old, new)
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let old = old.and_then(S::Resource::of);
         S::Resource::of(new).map(|new| Strategy::validate(self, old, new)).unwrap_or_default()
     }
@@ -199,7 +201,7 @@ impl<S: Strategy> AnyStrategy for S {
         S::Resource::of_stored(stored).is_some_and(|stored| Strategy::needs_cleanup(self, &stored))
     }
 
-    fn prepare_delete(&self, stored: &mut Draft) -> Result<(), RuleError> {
+    fn prepare_delete(&self, stored: &mut ObjectDraft) -> Result<(), RuleError> {
         S::Resource::of_mut(stored).map_or(Ok(()), |stored| Strategy::prepare_delete(self, stored))
     }
 }

@@ -209,7 +209,7 @@ fn a_reservation_comes_from_no_template_and_follows_to_no_other_node() {
 
 /// A client's write on one draft, as the write chain makes it.
 fn written_on_one_draft(old: Option<&Object>, new: &Object, context: &WriteContext) -> Object {
-    let (old, mut new) = (old.cloned().map(Draft::from), Draft::from(new.clone()));
+    let (old, mut new) = (old.cloned().map(ObjectDraft::from), ObjectDraft::from(new.clone()));
     crate::set_defaults(&mut new, context);
     match &old {
         Some(old) => crate::prepare_update(old, &mut new, Subresource::None, context).expect("prepared"),

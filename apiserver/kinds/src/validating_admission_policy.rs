@@ -6,12 +6,12 @@
 use minipod_apiserver_policies as policies;
 use minipod_proto::problem::Problem;
 
-use crate::{Draft, Generation, KindFacts, WriteContext, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct ValidatingAdmissionPolicyStrategy;
 
 impl Strategy for ValidatingAdmissionPolicyStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         generation: Generation::CountsSpec,
         status_metadata: &[],
@@ -19,23 +19,23 @@ impl Strategy for ValidatingAdmissionPolicyStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut Draft, _: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, _: &WriteContext) {
         prepare(None, new);
     }
 
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() {
             prepare(Some(old), new);
         }
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
-        policies::validate(old.map(Draft::to_document).as_ref(), &new.to_document())
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
+        policies::validate(old.map(ObjectDraft::to_document).as_ref(), &new.to_document())
     }
 }
 
-fn prepare(old: Option<&Draft>, new: &mut Draft) {
-    if let Some(document) = new.printed_mut().as_document_mut() {
-        policies::prepare(old.map(Draft::to_document).as_ref(), document);
+fn prepare(old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
+    if let Some(document) = new.with_text_mut().as_document_mut() {
+        policies::prepare(old.map(ObjectDraft::to_document).as_ref(), document);
     }
 }

@@ -3,16 +3,16 @@
 use minipod_apiserver_policies::validate_webhooks;
 use minipod_proto::problem::Problem;
 
-use crate::{Draft, Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct WebhookConfigurationStrategy;
 
 impl Strategy for WebhookConfigurationStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts =
         KindFacts { generation: Generation::CountsSpec, put_needs_version: true, ..KindFacts::DEFAULT };
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
-        validate_webhooks(old.map(Draft::to_document).as_ref(), &new.to_document())
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
+        validate_webhooks(old.map(ObjectDraft::to_document).as_ref(), &new.to_document())
     }
 }

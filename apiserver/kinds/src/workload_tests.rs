@@ -14,8 +14,8 @@ fn write(old: Option<&Object>, kind: Kind, fields: &str, subresource: Subresourc
     let context = WriteContext { client: Some(&user), ..WriteContext::default() };
     let name = if kind == Kind::IPAddress { "192.0.2.1" } else { "a" };
     let text = format!("{{apiVersion: {}, kind: {kind}, metadata: {{name: {name}}}, {fields}}}", kind.api_version());
-    let mut new = Draft::from(manifest::parse(&text).unwrap_or_else(|problems| panic!("{problems}")).remove(0));
-    let old = old.cloned().map(Draft::from);
+    let mut new = ObjectDraft::from(manifest::parse(&text).unwrap_or_else(|problems| panic!("{problems}")).remove(0));
+    let old = old.cloned().map(ObjectDraft::from);
     set_defaults(&mut new, &context);
     match &old {
         Some(old) => prepare_update(old, &mut new, subresource, &context).expect("prepared"),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_cache::{Cache, Filter, entry::Entry, wire::EncodedList};
+use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject, wire::EncodedList};
 use minipod_proto::{
     Kind,
     v1::{Document, Object},
@@ -28,6 +28,6 @@ pub fn get(cache: &Cache, kind: Kind, key: &str) -> Option<Object> {
 /// Adds the status to a list of its kind, if the filter selects it.
 pub fn complete(cache: &Cache, list: &mut EncodedList, filter: &Filter) {
     let Some(status) = get(cache, list.kind, STORE) else { return };
-    let entry = Entry::decode(list.kind, STORE, &status.encode_inner(), list.revision).ok();
+    let entry = CachedObject::decode(list.kind, STORE, &status.encode_inner(), list.revision).ok();
     list.items.extend(entry.filter(|entry| filter.matches(entry)).map(Arc::new));
 }

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::{Cache, Delivery, Filter, entry::Entry, wire::EncodedList};
+use minipod_apiserver_cache::{Cache, Delivery, Filter, entry::CachedObject, wire::EncodedList};
 use minipod_apiserver_http::{Call, Failure};
 use minipod_apiserver_tunnels::sessions::Sessions;
 use minipod_proto::{
@@ -73,13 +73,13 @@ impl NodeLeases {
         (self.grace / 4).clamp(Duration::from_secs(1), LONGEST_PAUSE)
     }
 
-    fn select(&self, filter: &Filter, revision: i64) -> Vec<Arc<Entry>> {
+    fn select(&self, filter: &Filter, revision: i64) -> Vec<Arc<CachedObject>> {
         let nodes = self.cache.all(Kind::Node);
         let leases = nodes.iter().filter_map(|node| self.of_node(node, revision));
         leases.filter(|lease| filter.matches(lease)).map(Arc::new).collect()
     }
 
-    fn of_node(&self, entry: &Entry, revision: i64) -> Option<Entry> {
+    fn of_node(&self, entry: &CachedObject, revision: i64) -> Option<CachedObject> {
         let key = format!("{NAMESPACE}/{}", entry.key);
         if self.cache.session_of(&entry.key).is_none() || self.cache.has(Kind::Lease, &key) {
             return None;
@@ -92,7 +92,7 @@ impl NodeLeases {
             Some(ready) => ready.last_transition_time?.seconds - grace_s,
             None => Time::from(minipod_clock::now() - self.sessions.silence(&entry.key, Instant::now())).seconds,
         };
-        Entry::decode(Kind::Lease, &key, &lease(object.meta(), renewed_s, grace_s).encode_inner(), revision).ok()
+        CachedObject::decode(Kind::Lease, &key, &lease(object.meta(), renewed_s, grace_s).encode_inner(), revision).ok()
     }
 }
 
@@ -129,7 +129,7 @@ pub(super) struct Renewals {
     /// `None` if the watch selects none of these Leases.
     source: Option<(NodeLeases, Filter)>,
     /// The Leases as the client has them, by their keys.
-    shown: BTreeMap<String, Arc<Entry>>,
+    shown: BTreeMap<String, Arc<CachedObject>>,
     revision: i64,
     due: Instant,
 }
@@ -168,10 +168,10 @@ impl Renewals {
     }
 }
 
-fn content(entry: &Entry) -> Option<&str> {
+fn content(entry: &CachedObject) -> Option<&str> {
     Some(&entry.object.as_document()?.content)
 }
 
-fn event(kind: Type, entry: &Arc<Entry>) -> Delivery {
+fn event(kind: Type, entry: &Arc<CachedObject>) -> Delivery {
     Delivery { kind, entry: Some(Arc::clone(entry)), revision: entry.revision }
 }

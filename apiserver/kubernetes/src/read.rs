@@ -4,7 +4,7 @@ use std::{io::Write, sync::Arc};
 
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
-use minipod_apiserver_cache::{entry::Entry, wire::EncodedList};
+use minipod_apiserver_cache::{entry::CachedObject, wire::EncodedList};
 use minipod_apiserver_http::{Answer, Call, Failure, accept, answer};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{extensions::Extensions, resource::ApiResource};
@@ -181,7 +181,7 @@ struct Pages {
     scope: RequestScope,
     encoding: ListEncoding,
     now: minipod_proto::v1::Time,
-    items: Vec<Arc<Entry>>,
+    items: Vec<Arc<CachedObject>>,
     written: usize,
 }
 
@@ -209,9 +209,9 @@ impl Pages {
 }
 
 /// The number of entries that go into the next piece. A `None` among `entries` is a watch event without an object.
-pub fn piece_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<Entry>>>) -> usize {
+pub fn piece_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<CachedObject>>>) -> usize {
     let mut bytes = 0;
-    let fits = |entry: &Option<&Arc<Entry>>| {
+    let fits = |entry: &Option<&Arc<CachedObject>>| {
         let has_room = bytes < PIECE_BYTES;
         bytes += entry.map_or(0, |entry| entry.inner.len());
         has_room
@@ -223,10 +223,10 @@ pub fn piece_length<'a>(entries: impl Iterator<Item = Option<&'a Arc<Entry>>>) -
 pub async fn objects(
     extensions: &Extensions,
     scope: &RequestScope,
-    entries: &[Arc<Entry>],
+    entries: &[Arc<CachedObject>],
 ) -> Result<Vec<Object>, ApiError> {
     // The fallback is never used, because the cache has decoded the same bytes.
-    let whole = |entry: &Arc<Entry>| {
+    let whole = |entry: &Arc<CachedObject>| {
         Object::decode_inner(scope.resource.kind(), &entry.inner).unwrap_or_else(|_| entry.object.clone())
     };
     let mut objects: Vec<Object> = entries.iter().map(whole).collect();

@@ -3,7 +3,7 @@
 //! Such an agent would take the volume of the token for a projected volume, and would run a pod whatever its
 //! RuntimeClass. It mounts the token without any volume, and starts no pod with a volume of an unknown type.
 
-use minipod_apiserver_cache::{entry::Entry, wire::EncodedMessage};
+use minipod_apiserver_cache::{entry::CachedObject, wire::EncodedMessage};
 use minipod_proto::{
     runtime, token_volume,
     v1::{Pod, PodList, ServerMessage, Volume, server_message::Message},
@@ -13,7 +13,7 @@ use minipod_proto::{
 const OBSTACLE: &str = "this-pod-needs-a-newer-agent";
 
 pub(crate) fn convert(message: EncodedMessage) -> EncodedMessage {
-    let pod_of = |entry: &Entry| entry.object.as_pod().cloned().map(without_additions);
+    let pod_of = |entry: &CachedObject| entry.object.as_pod().cloned().map(without_additions);
     let converted = match &message {
         EncodedMessage::Snapshot(entries) => {
             let items: Option<Vec<Pod>> = entries.iter().map(|entry| pod_of(entry)).collect();

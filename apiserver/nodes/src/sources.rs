@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures_util::future::select_all;
-use minipod_apiserver_cache::{Cache, Cut, Delivery, Filter, Subscription, entry::Entry, wire::EncodedMessage};
+use minipod_apiserver_cache::{Cache, Cut, Delivery, Filter, Subscription, entry::CachedObject, wire::EncodedMessage};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     Kind,
@@ -50,7 +50,7 @@ impl Sources {
     ///
     /// # Errors
     /// When the objects cannot be watched.
-    pub fn before(&mut self, pod: &Entry) -> Result<Vec<EncodedMessage>, ApiError> {
+    pub fn before(&mut self, pod: &CachedObject) -> Result<Vec<EncodedMessage>, ApiError> {
         let (namespace, uid) = (pod.namespace(), &*pod.outline.uid);
         let source = |reference: &Reference| match reference {
             Reference::ConfigMap(name) => (Kind::ConfigMap, format!("{namespace}/{name}")),
@@ -145,7 +145,7 @@ impl Sources {
         self.message_if_newer(kind, &entry)
     }
 
-    fn message_if_newer(&mut self, kind: Kind, entry: &Entry) -> Option<EncodedMessage> {
+    fn message_if_newer(&mut self, kind: Kind, entry: &CachedObject) -> Option<EncodedMessage> {
         let source = (kind, entry.key.clone());
         if self.sent_revision.get(&source).is_some_and(|sent_revision| *sent_revision >= entry.revision) {
             return None;

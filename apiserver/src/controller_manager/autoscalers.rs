@@ -4,13 +4,13 @@ use std::sync::PoisonError;
 
 use futures_util::future::join_all;
 use minipod_controllers::autoscaler::{self, Inputs};
-use minipod_decisions::{Plan, autoscaler::Scale};
+use minipod_decisions::{ControllerPlan, autoscaler::Scale};
 use minipod_proto::v1::{ContainerUsage, UsageRequest, usage_server::Usage};
 
 use super::Controllers;
 
 impl Controllers {
-    pub(super) async fn plan_autoscaler(&self, key: &str, refusal: Option<&str>) -> Plan {
+    pub(super) async fn plan_autoscaler(&self, key: &str, refusal: Option<&str>) -> ControllerPlan {
         let namespace = key.split_once('/').unwrap_or_default().0;
         let mut inputs = Inputs { custom_scale: self.custom_scale(namespace, key).await, ..Inputs::default() };
         let needs = autoscaler::needs(key, &inputs, self.cache());

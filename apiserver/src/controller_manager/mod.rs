@@ -26,8 +26,8 @@ use std::{
 };
 
 use leader::Leader;
-use minipod_api_types::View;
-use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_api_types::ClusterView;
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::sessions::Identity;
@@ -35,7 +35,7 @@ use minipod_apiserver_write::chain::WriteChain;
 use minipod_clock::Timers;
 use minipod_component_base::{metrics::Registry, shutdown::Shutdown};
 use minipod_controllers::{Task, Triggers, autoscaler, brake::Brake, sidecar};
-use minipod_decisions::{Context, Plan};
+use minipod_decisions::{ControllerPlan, PlanContext};
 use minipod_proto::{Kind, v1::Time};
 pub(crate) use queue::{Outcome, Queue};
 pub(crate) use queue_metrics::QueueMetrics;
@@ -133,7 +133,7 @@ impl Controllers {
     }
 
     /// The tasks that follow from a change of a webhook or a custom kind.
-    fn after_extension(&self, changed: &Entry) -> Vec<Task> {
+    fn after_extension(&self, changed: &CachedObject) -> Vec<Task> {
         match changed.object.stored_kind() {
             // The writes that were held back may have an effect now.
             Kind::MutatingWebhookConfiguration => self.brakes().drain().map(|(task, _)| task).collect(),
@@ -148,9 +148,9 @@ impl Controllers {
         }
     }
 
-    fn context<'a>(&'a self, refusal: Option<&'a str>) -> Context<'a> {
+    fn context<'a>(&'a self, refusal: Option<&'a str>) -> PlanContext<'a> {
         let Timers { now_ms, steady_since_ms } = Timers::now();
-        Context { view: self.cache(), now: Time::from_unix_ms(now_ms), steady_since_ms, refusal }
+        PlanContext { view: self.cache(), now: Time::from_unix_ms(now_ms), steady_since_ms, last_refusal: refusal }
     }
 
     fn brakes(&self) -> MutexGuard<'_, HashMap<Task, Brake>> {
@@ -184,7 +184,7 @@ impl Controllers {
         };
         // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
         if let Task::Control(kind, key) = task
-            && let Some(subject) = View::get(self.cache(), *kind, key)
+            && let Some(subject) = ClusterView::get(self.cache(), *kind, key)
         {
             brake.hold(&mut plan, &subject, &self.context(refusal));
         }
@@ -192,7 +192,7 @@ impl Controllers {
     }
 
     /// Performs a plan if this server still leads, and waits until the cache shows its writes.
-    async fn perform_as_leader(&self, task: &Task, plan: Plan, brake: &mut Brake) -> Outcome {
+    async fn perform_as_leader(&self, task: &Task, plan: ControllerPlan, brake: &mut Brake) -> Outcome {
         let registry = &self.chain.registry;
         let wait_ms = |at: Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
         let again_at = plan.again_at.map(|at| Instant::now() + Duration::from_millis(wait_ms(at).min(3_600_000) + 1));
@@ -236,7 +236,7 @@ impl Controller for Controllers {
         !matches!(task, Task::Control(Kind::HorizontalPodAutoscaler, _))
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<Entry>>, _: &mut Queue<Task>) {
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut Queue<Task>) {
         *self.triggers() = Triggers::default();
         listed.retain(|entry| has_own_task(entry));
     }
@@ -269,7 +269,7 @@ impl Controller for Controllers {
 
 /// Whether an object may need a task that no other object triggers. A new node or pod triggers the tasks of workloads
 /// and Services, but these trigger their own tasks too. That leaves the garbage collector and deleted Sidecars.
-fn has_own_task(entry: &Entry) -> bool {
+fn has_own_task(entry: &CachedObject) -> bool {
     !matches!(entry.object.stored_kind(), Kind::Node | Kind::Pod)
         || !entry.outline.owners.is_empty()
         || entry.outline.is_terminating

@@ -14,7 +14,7 @@ use minipod_controllers::{
     Task,
     brake::{Brake, Counting, Effect},
 };
-use minipod_decisions::{ObjectRef, Plan, Write};
+use minipod_decisions::{ControllerPlan, ObjectRef, PlannedWrite};
 use minipod_proto::v1::Object;
 
 use super::{Controllers, queue::Outcome};
@@ -37,7 +37,7 @@ impl Observer {
 
 impl Controllers {
     /// Performs a plan, records its events, and tells the brake the effects.
-    pub(super) async fn perform(&self, task: &Task, plan: Plan, brake: &mut Brake) -> Result<(), Outcome> {
+    pub(super) async fn perform(&self, task: &Task, plan: ControllerPlan, brake: &mut Brake) -> Result<(), Outcome> {
         let (Task::Control(kind, key) | Task::Collect(kind, key)) = task;
         let subject = self.cache().get(*kind, key).filter(|_| matches!(task, Task::Control(..)));
         let tell = |what| {
@@ -49,14 +49,14 @@ impl Controllers {
         plan.warning.into_iter().for_each(|(reason, message)| tell(("Warning", reason, message)));
 
         let (mut first, mut creations, mut deletions) = (Vec::new(), Vec::new(), Vec::new());
-        let scales = plan.writes.iter().any(|write| matches!(write, Write::Scale(..)));
+        let scales = plan.writes.iter().any(|write| matches!(write, PlannedWrite::Scale(..)));
         let mut has_trial = false;
         for write in plan.writes {
             match write {
                 // The first creation is a trial, and the others wait for its result. A reason to refuse one pod usually
                 // holds for all.
-                Write::Create(_) if std::mem::replace(&mut has_trial, true) => creations.push(write),
-                Write::Delete(..) => deletions.push(write),
+                PlannedWrite::Create(_) if std::mem::replace(&mut has_trial, true) => creations.push(write),
+                PlannedWrite::Delete(..) => deletions.push(write),
                 _ => first.push(write),
             }
         }
@@ -92,21 +92,21 @@ impl Controllers {
 
     /// Performs the writes concurrently. Returns the errors, each with a flag that is true if the write was a creation.
     /// `NotFound` counts as an error only for a creation.
-    async fn write_all(&self, writes: Vec<Write>, observer: &Observer) -> Vec<(bool, ApiError)> {
-        let one = |write: Write| async move {
-            let is_creation = matches!(write, Write::Create(_));
+    async fn write_all(&self, writes: Vec<PlannedWrite>, observer: &Observer) -> Vec<(bool, ApiError)> {
+        let one = |write: PlannedWrite| async move {
+            let is_creation = matches!(write, PlannedWrite::Create(_));
             let error = self.write(write, observer).await.err()?;
             (is_creation || !matches!(error, ApiError::NotFound { .. })).then_some((is_creation, error))
         };
         stream::iter(writes).map(one).buffer_unordered(WRITES_AT_ONCE).filter_map(std::future::ready).collect().await
     }
 
-    async fn write(&self, write: Write, observer: &Observer) -> Result<(), ApiError> {
+    async fn write(&self, write: PlannedWrite, observer: &Observer) -> Result<(), ApiError> {
         match write {
-            Write::Create(object) => self.create(object, observer).await,
-            Write::Update(object) => self.replace(object, Subresource::None, observer).await,
-            Write::Status(object) => self.replace(object, Subresource::Status, observer).await,
-            Write::Scale(workload, replicas) => {
+            PlannedWrite::Create(object) => self.create(object, observer).await,
+            PlannedWrite::Update(object) => self.replace(object, Subresource::None, observer).await,
+            PlannedWrite::Status(object) => self.replace(object, Subresource::Status, observer).await,
+            PlannedWrite::Scale(workload, replicas) => {
                 let resource =
                     self.chain.extensions.scalable(workload.kind, &workload.key).map_err(ApiError::Invalid)?;
                 let request =
@@ -119,7 +119,7 @@ impl Controllers {
                 observer.note(Effect::of_scale(&workload, replicas, stored_replicas));
                 Ok(())
             }
-            Write::Change(target, change) => {
+            PlannedWrite::Change(target, change) => {
                 let edit = |old: &Object| {
                     let mut new = with_preconditions(old.clone(), &target);
                     if let Some(meta) = new.meta_mut() {
@@ -130,7 +130,7 @@ impl Controllers {
                 let request = WriteRequest { origin: Origin::Bookkeeping, ..self.request(Operation::Update, &target) };
                 self.chain.update(&request, &target.key, &edit).await.map(drop)
             }
-            Write::Delete(target, propagation) => {
+            PlannedWrite::Delete(target, propagation) => {
                 let request = self.request(Operation::Delete, &target);
                 let ObjectRef { key, uid, resource_version, .. } = target;
                 let options = DeleteOptions { uid, resource_version, propagation, ..DeleteOptions::default() };

@@ -15,7 +15,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use minipod_apiserver_cache::{Cache, States, entry::Entry};
+use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
 use minipod_proto::Kind;
@@ -59,7 +59,7 @@ pub(crate) trait Controller: Send + Sync + 'static {
 
     /// The runner calls this at the start, and when it has missed changes. Then it reports each object that is left in
     /// `listed` as new. It reports no missed deletion, so a controller must check here what it remembers.
-    fn after_relist(&self, _listed: &mut Vec<Arc<Entry>>, _queue: &mut Queue<Self::Key>) {}
+    fn after_relist(&self, _listed: &mut Vec<Arc<CachedObject>>, _queue: &mut Queue<Self::Key>) {}
 
     /// Queues the tasks that follow from a change.
     fn on_change(&self, change: &ObjectChange, queue: &mut Queue<Self::Key>);
@@ -87,11 +87,11 @@ pub(crate) enum RunsOn<'a> {
 pub(crate) struct ObjectChange<'a> {
     pub kind: Kind,
     /// `None` for a new object.
-    pub before: Option<&'a Arc<Entry>>,
+    pub before: Option<&'a Arc<CachedObject>>,
     /// `None` for a removed object.
-    pub after: Option<&'a Arc<Entry>>,
+    pub after: Option<&'a Arc<CachedObject>>,
     /// `after`, or `before` for a removed object.
-    pub last: &'a Arc<Entry>,
+    pub last: &'a Arc<CachedObject>,
 }
 
 impl<'a> ObjectChange<'a> {
@@ -183,7 +183,7 @@ async fn note_all<C: Controller>(
 
 fn relist<C: Controller>(controller: &C, cache: &Cache, queue: &mut Queue<C::Key>) -> Vec<States> {
     let kinds = [Kind::Custom].into_iter().chain(Kind::ALL).filter(|kind| C::follows(*kind));
-    let mut listed: Vec<Arc<Entry>> = kinds.flat_map(|kind| cache.all(kind)).collect();
+    let mut listed: Vec<Arc<CachedObject>> = kinds.flat_map(|kind| cache.all(kind)).collect();
     controller.after_relist(&mut listed, queue);
     listed.into_iter().map(|entry| (None, Some(entry))).collect()
 }

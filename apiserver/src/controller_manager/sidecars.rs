@@ -8,14 +8,14 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use minipod_api_types::SharedObject;
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_controllers::{
     Task,
     brake::Brake,
     sidecar::{self, Memory, SidecarPlan},
 };
 use minipod_decisions::{
-    Context, ObjectRef,
+    ObjectRef, PlanContext,
     sidecar::{Setback, TemplateTrial, versions::HelperChange},
 };
 use minipod_proto::Kind;
@@ -47,8 +47,8 @@ impl Releases {
     }
 
     /// Shows a pod that has ended to the task's next plan, even if the pod is gone by then.
-    pub fn note_ended(&self, task: &Task, pod: &Arc<Entry>) {
-        self.memories().entry(task.clone()).or_default().note_pod(SharedObject(Arc::<Entry>::clone(pod)));
+    pub fn note_ended(&self, task: &Task, pod: &Arc<CachedObject>) {
+        self.memories().entry(task.clone()).or_default().note_pod(SharedObject(Arc::<CachedObject>::clone(pod)));
     }
 
     fn put_back(&self, task: &Task, mut memory: Memory) {
@@ -67,7 +67,7 @@ impl Controllers {
         let mut memory = self.releases.memories().remove(task).unwrap_or_default();
         let (began, now) = (Instant::now(), self.chain.registry.now());
         let of_others: HashSet<String> = busy.values().flatten().cloned().collect();
-        let mut plan = sidecar::plan(object, &mut memory, &of_others, &Context { now, ..self.context(None) });
+        let mut plan = sidecar::plan(object, &mut memory, &of_others, &PlanContext { now, ..self.context(None) });
         busy.insert(task.clone(), std::mem::take(&mut plan.workloads));
         drop(busy);
         let rested_at = began + (began.elapsed() * REST_FACTOR).clamp(SHORTEST_REST, LONGEST_REST);

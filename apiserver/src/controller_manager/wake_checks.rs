@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::{error::ApiError, ledger};
 use minipod_controllers::{
@@ -18,7 +18,7 @@ use minipod_controllers::{
     brake::Brake,
     wake_check::{self, Finding, Subject},
 };
-use minipod_decisions::Plan;
+use minipod_decisions::ControllerPlan;
 use minipod_proto::{Kind, Resource, templates::SLEEPING_KINDS, v1::Pod};
 use prost::Message;
 use tokio::sync::Notify;
@@ -165,7 +165,7 @@ impl Controllers {
         (!pods.is_empty()).then(|| Admitted { pods: Ok(pods), inputs, expires: Instant::now() + ADMITTED_FOR })
     }
 
-    fn plan_check(&self, subject: &Subject, admitted: &Admitted) -> Plan {
+    fn plan_check(&self, subject: &Subject, admitted: &Admitted) -> ControllerPlan {
         let finding = match &admitted.pods {
             Ok(encoded) => {
                 let pods: Vec<Pod> = encoded.iter().filter_map(|bytes| Pod::decode(bytes.as_slice()).ok()).collect();
@@ -177,7 +177,7 @@ impl Controllers {
     }
 
     fn subject(&self, (kind, key): &Key) -> Option<Subject> {
-        Subject::of(View::get(self.cache(), *kind, key)?)
+        Subject::of(ClusterView::get(self.cache(), *kind, key)?)
     }
 
     fn watched(&self) -> MutexGuard<'_, BTreeMap<Key, Memory>> {
@@ -186,7 +186,7 @@ impl Controllers {
 }
 
 /// A number that changes with each object that the admission of a pod in this namespace reads.
-fn digest_of_rules(view: &dyn View, namespace: &str) -> u64 {
+fn digest_of_rules(view: &dyn ClusterView, namespace: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     let rules = RULES.into_iter().flat_map(|kind| view.list(kind, if kind.namespaced() { namespace } else { "" }));
     for object in rules.chain(view.get(Kind::Namespace, namespace)) {

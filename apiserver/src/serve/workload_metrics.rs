@@ -1,7 +1,7 @@
 //! The metrics of sleep and of the releases of Sidecars. They follow from the stored objects, so every API server has
 //! them.
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_component_base::metrics::Registry;
 use minipod_proto::{
     sidecars::{self, Phase, Sidecar},
@@ -14,7 +14,7 @@ use minipod_proto::{
 type Gauge = (&'static str, &'static str, usize);
 
 /// Adds the metrics to a new page.
-pub(super) fn add(page: &Registry, view: &dyn View) {
+pub(super) fn add(page: &Registry, view: &dyn ClusterView) {
     for kind in SLEEPING_KINDS.into_iter().chain(sidecars::KINDS) {
         for object in view.list(kind, "") {
             let meta = object.meta();

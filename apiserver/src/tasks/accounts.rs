@@ -15,7 +15,7 @@ use minipod_proto::{
 use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
 
 /// The ConfigMap with the CA's certificate, as in Kubernetes.
-const AUTHORITY: &str = "kube-root-ca.crt";
+const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
 /// The key of the certificate in that ConfigMap's data.
 const AUTHORITY_KEY: &str = "ca.crt";
 
@@ -44,7 +44,7 @@ impl Controller for AccountController {
         match (change.kind, change.last.key.split_once('/')) {
             (Kind::Namespace, _) => queue.push(change.last.key.clone()),
             (Kind::ServiceAccount, Some((namespace, DEFAULT_ACCOUNT)))
-            | (Kind::ConfigMap, Some((namespace, AUTHORITY))) => queue.push(namespace.to_owned()),
+            | (Kind::ConfigMap, Some((namespace, ROOT_CA_CONFIG_MAP))) => queue.push(namespace.to_owned()),
             _ => {}
         }
     }
@@ -55,7 +55,8 @@ impl Controller for AccountController {
             return Ok(Outcome::DONE);
         }
         self.chain.ensure_default_account(namespace).await?;
-        let meta = ObjectMeta { namespace: namespace.clone(), name: AUTHORITY.to_owned(), ..ObjectMeta::default() };
+        let meta =
+            ObjectMeta { namespace: namespace.clone(), name: ROOT_CA_CONFIG_MAP.to_owned(), ..ObjectMeta::default() };
         let data = [(AUTHORITY_KEY.to_owned(), authority)].into();
         self.chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await?;
         Ok(Outcome::DONE)

@@ -8,7 +8,7 @@ use std::{
 };
 
 use minipod_apiserver_auth::roles;
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::error::ApiError;
@@ -76,7 +76,7 @@ impl Controller for ApiServiceController {
         usize::MAX
     }
 
-    fn after_relist(&self, _: &mut Vec<Arc<Entry>>, queue: &mut Queue<ApiServiceTask>) {
+    fn after_relist(&self, _: &mut Vec<Arc<CachedObject>>, queue: &mut Queue<ApiServiceTask>) {
         queue.push(ApiServiceTask::Publish);
         queue.extend(self.offers().keys().cloned().map(ApiServiceTask::Check));
     }
@@ -162,7 +162,7 @@ fn condition(check: &Check) -> (&'static str, &'static str, String) {
 async fn write_condition(
     chain: &WriteChain,
     metrics: &Registry,
-    (entry, mut json): (&Arc<Entry>, Json),
+    (entry, mut json): (&Arc<CachedObject>, Json),
     (status, reason, message): (&str, &str, String),
 ) -> Result<(), ApiError> {
     let mut conditions = Conditions::of(&json["status"], chain.registry.now(), None);
@@ -214,7 +214,7 @@ async fn create_reader(chain: &WriteChain) -> Result<(), ApiError> {
     }
     chain.registry.catch_up().await?;
     let is_bound = |binding: &RoleBinding| binding.metadata.namespace == namespace && binding.role_ref.name == name;
-    let has_server = |entry: &Arc<Entry>| entry.object.to_json()["spec"]["service"].is_object();
+    let has_server = |entry: &Arc<CachedObject>| entry.object.to_json()["spec"]["service"].is_object();
     if !cache.all(Kind::APIService).iter().any(has_server) && roles::objects(cache).bindings.iter().any(is_bound) {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::{Registry, Verdict};
 use minipod_proto::{
@@ -56,7 +56,7 @@ impl Controller for BudgetController {
         RunsOn::EveryServer
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<Entry>>, _: &mut Queue<String>) {
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut Queue<String>) {
         self.scopes().clear();
         listed.retain(|entry| entry.object.stored_kind() == Kind::PodDisruptionBudget);
     }
@@ -99,7 +99,7 @@ impl Controller for BudgetController {
 }
 
 /// Counts the pods of a budget, and writes the status if it has changed.
-async fn update_status(registry: &Registry, entry: &Entry) -> Result<(), ApiError> {
+async fn update_status(registry: &Registry, entry: &CachedObject) -> Result<(), ApiError> {
     let Some(budget) = entry.object.as_budget() else { return Ok(()) };
     let counts = present_counts(&registry.cache, entry, budget);
     if stored_counts(budget) == Some(counts) {
@@ -126,7 +126,7 @@ async fn update_status(registry: &Registry, entry: &Entry) -> Result<(), ApiErro
 }
 
 /// The counts of a budget, according to the pods in the cache. A budget that no longer exists counts no pods.
-fn present_counts(cache: &Cache, entry: &Entry, budget: &PodDisruptionBudget) -> Standing {
+fn present_counts(cache: &Cache, entry: &CachedObject, budget: &PodDisruptionBudget) -> Standing {
     Standing::of(budget.spec(), cache.counted(entry).unwrap_or_default())
 }
 

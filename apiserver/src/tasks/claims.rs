@@ -6,7 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_claim_data::remove_spares_of_deleted;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
@@ -34,7 +34,7 @@ pub(crate) struct ClaimRemovalController {
 }
 
 impl ClaimRemovalController {
-    fn deleted_claim(&self, key: &str) -> Option<Arc<Entry>> {
+    fn deleted_claim(&self, key: &str) -> Option<Arc<CachedObject>> {
         self.registry.cache.get(Kind::PersistentVolumeClaim, key).filter(|entry| entry.outline.is_terminating)
     }
 }

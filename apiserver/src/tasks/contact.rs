@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::outage::{self, CONNECTED};
 use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
@@ -166,7 +166,7 @@ impl Watcher<'_> {
         forget_sessions(registry, sessions).await
     }
 
-    async fn mark_silent(&self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
+    async fn mark_silent(&self, nodes: &[Arc<CachedObject>]) -> Result<(), ApiError> {
         let Watcher { registry, sessions, grace, .. } = *self;
         let now = Instant::now();
         for entry in registry.cache.troubled_nodes() {

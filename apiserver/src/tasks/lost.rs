@@ -11,8 +11,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_api_types::{Job, PodReplacementPolicy, View as _};
-use minipod_apiserver_cache::entry::Entry;
+use minipod_api_types::{ClusterView as _, Job, PodReplacementPolicy};
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys, planted::Bug};
 use minipod_apiserver_tunnels::sessions::Sessions;
 use minipod_apiserver_write::{
@@ -55,7 +55,7 @@ impl<'a> Remover<'a> {
     }
 
     /// Moves the pods of the lost nodes.
-    async fn empty_lost(&mut self, nodes: &[Arc<Entry>]) -> Result<(), ApiError> {
+    async fn empty_lost(&mut self, nodes: &[Arc<CachedObject>]) -> Result<(), ApiError> {
         let already_reported = std::mem::take(&mut self.blocked_nodes);
         let mut heard = None;
         for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node()?))) {
@@ -107,14 +107,14 @@ impl<'a> Remover<'a> {
     }
 
     /// The number of heard nodes, and of all nodes. `troubled` is sorted by name, and has all tainted nodes.
-    fn count_heard(&self, troubled: &[Arc<Entry>]) -> (usize, usize) {
+    fn count_heard(&self, troubled: &[Arc<CachedObject>]) -> (usize, usize) {
         let (now, all) = (Instant::now(), self.registry.cache.all(Kind::Node));
         let is_tainted = |name: &String| {
             let found = troubled.binary_search_by(|entry| entry.key.cmp(name));
             found.is_ok_and(|at| troubled[at].object.as_node().and_then(node_loss::unreachable).is_some())
         };
         let is_heard =
-            |entry: &&Arc<Entry>| !is_tainted(&entry.key) && self.sessions.silence(&entry.key, now) < self.grace;
+            |entry: &&Arc<CachedObject>| !is_tainted(&entry.key) && self.sessions.silence(&entry.key, now) < self.grace;
         (all.iter().filter(is_heard).count(), all.len())
     }
 
@@ -130,7 +130,7 @@ impl<'a> Remover<'a> {
         })
     }
 
-    async fn move_pod(&self, pod: &Arc<Entry>, guards: &[Guard], why: &str) -> Result<(), ApiError> {
+    async fn move_pod(&self, pod: &Arc<CachedObject>, guards: &[Guard], why: &str) -> Result<(), ApiError> {
         let (old, node) = (pod.object.meta(), pod.node());
         let written = match pod.object.as_pod().is_some_and(node_loss::is_movable) {
             true => self.registry.move_pod(pod, guards).await?,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 
-use minipod_apiserver_cache::{Cache, Follower, entry::Entry};
+use minipod_apiserver_cache::{Cache, Follower, entry::CachedObject};
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
@@ -81,7 +81,7 @@ async fn until_concerned(follower: &Follower, cache: &Cache) {
             Kind::Node => false,
             _ => has_pool && entry.key == exposure::SWITCH_NAMESPACE,
         });
-        let spares = |state: &Option<Arc<Entry>>| state.as_deref().is_some_and(is_spared);
+        let spares = |state: &Option<Arc<CachedObject>>| state.as_deref().is_some_and(is_spared);
         if is_concerned || (has_pool && changes.iter().any(|(before, after)| spares(before) != spares(after))) {
             return;
         }
@@ -89,7 +89,7 @@ async fn until_concerned(follower: &Follower, cache: &Cache) {
 }
 
 /// Whether this is a node that should hold an address only while no other one can.
-fn is_spared(entry: &Entry) -> bool {
+fn is_spared(entry: &CachedObject) -> bool {
     entry.object.stored_kind() == Kind::Node
         && entry
             .object

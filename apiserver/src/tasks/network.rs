@@ -7,8 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_api_types::View;
-use minipod_apiserver_cache::{Cache, States, entry::Entry};
+use minipod_api_types::ClusterView;
+use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::network::{Rows, RuleTable};
 use minipod_apiserver_write::{registry::Registry, settings::ServiceRange};
@@ -99,8 +99,9 @@ impl Services {
             let entries = [Kind::EndpointSlice, Kind::Node].into_iter().flat_map(|kind| cache.all(kind));
             entries.map(|entry| (None, Some(entry))).collect()
         });
-        let is_pool =
-            |entry: &Arc<Entry>| entry.object.stored_kind() == Kind::ConfigMap && entry.key == exposure::pool_key();
+        let is_pool = |entry: &Arc<CachedObject>| {
+            entry.object.stored_kind() == Kind::ConfigMap && entry.key == exposure::pool_key()
+        };
         if changes.iter().flat_map(|(before, after)| before.iter().chain(after)).any(is_pool) {
             let exposed = cache
                 .all(Kind::Service)
@@ -134,7 +135,7 @@ impl Services {
     }
 
     /// Notes that a state of an object has come or gone. Returns the key of the Service that it concerns.
-    fn note(&mut self, entry: &Entry, has_come: bool) -> Option<Arc<str>> {
+    fn note(&mut self, entry: &CachedObject, has_come: bool) -> Option<Arc<str>> {
         match entry.object.stored_kind() {
             Kind::Service => Some(entry.key.as_str().into()),
             Kind::EndpointSlice => {
@@ -150,7 +151,7 @@ impl Services {
         }
     }
 
-    fn route(&self, view: &dyn View, key: &str) -> Option<ServiceRoute> {
+    fn route(&self, view: &dyn ClusterView, key: &str) -> Option<ServiceRoute> {
         let keys = self.slices.get(key).into_iter().flatten();
         let mut slices: Vec<_> = keys.filter_map(|slice| view.get(Kind::EndpointSlice, slice)).collect();
         // The cache may be ahead of the index.

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::{Follower, States, entry::Entry};
+use minipod_apiserver_cache::{Follower, States, entry::CachedObject};
 use minipod_apiserver_nodes::policies::{PolicyTable, PolicyTables};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::shutdown::Shutdown;
@@ -56,7 +56,7 @@ async fn run(registry: Arc<Registry>, follower: Arc<Follower>, table: watch::Sen
 
 /// The object of a change, if the change may matter to a policy or to the clients that a workload ignores.
 fn concerned((before, after): &States) -> Option<(Kind, &str)> {
-    fn selected_by(entry: Option<&Arc<Entry>>) -> Option<impl PartialEq> {
+    fn selected_by(entry: Option<&Arc<CachedObject>>) -> Option<impl PartialEq> {
         let object = &entry?.object;
         let address = match (object.as_pod(), object.as_node()) {
             (Some(pod), _) => Some(address_of(pod)?),
@@ -67,8 +67,9 @@ fn concerned((before, after): &States) -> Option<(Kind, &str)> {
     }
     let entry = after.as_ref().or(before.as_ref())?;
     let kind = entry.object.kind_of()?;
-    let ignored =
-        |entry: Option<&Arc<Entry>>| entry.map(|it| Ignored::of(it.object.peek_head().meta())).unwrap_or_default();
+    let ignored = |entry: Option<&Arc<CachedObject>>| {
+        entry.map(|it| Ignored::of(it.object.peek_head().meta())).unwrap_or_default()
+    };
     let matters = match kind {
         Kind::NetworkPolicy => true,
         Kind::Deployment | Kind::StatefulSet => ignored(before.as_ref()) != ignored(after.as_ref()),

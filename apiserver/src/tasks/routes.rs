@@ -4,7 +4,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
-use minipod_apiserver_cache::{Cache, Filter, entry::Entry};
+use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
 use minipod_apiserver_nodes::RouteTable;
 use minipod_apiserver_storage::Storage;
 use minipod_component_base::backoff::Backoff;
@@ -86,7 +86,7 @@ fn routes(cache: &Cache, by_node: &mut RoutesByNode) -> Vec<Route> {
     routes
 }
 
-fn route(entry: &Entry) -> Option<Route> {
+fn route(entry: &CachedObject) -> Option<Route> {
     let object = entry.object.peek();
     let node = object.as_node()?;
     let via = node.address("InternalIP").filter(|via| !via.is_empty())?;

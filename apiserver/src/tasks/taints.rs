@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -64,7 +64,12 @@ pub(super) fn is_tolerance_over(pod: &Pod, taint: &Taint, timers: Timers) -> boo
 }
 
 /// Records the result as an event. The error is the pod's key.
-async fn evict_if_due(chain: &WriteChain, node: &Entry, pod: Arc<Entry>, timers: Timers) -> Result<(), String> {
+async fn evict_if_due(
+    chain: &WriteChain,
+    node: &CachedObject,
+    pod: Arc<CachedObject>,
+    timers: Timers,
+) -> Result<(), String> {
     // On the node of an earlier release, the taint may be from a time when it gave up no pods.
     let is_off = |node: &Node| {
         is_out_of_service(node) && node.status().declared_features.iter().any(|it| it == PERSISTENT_VOLUMES)

@@ -3,7 +3,7 @@
 use std::{fs, io::Cursor, sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, pending, ready};
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_apiserver_claim_data::protect::{
     Attempt, ClaimsJob, LockedRepository, Origin, Setback, Shelf, WakeOutcome,
 };
@@ -54,7 +54,7 @@ impl Shelf for World {
         "nas"
     }
 
-    fn view(&self) -> &(dyn View + Sync) {
+    fn view(&self) -> &(dyn ClusterView + Sync) {
         self
     }
 

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_claim_data::{
     decide::{
         agenda::{Action, Job, agenda},
@@ -78,7 +78,7 @@ pub struct WorldState {
     pub planted: Option<Planted>,
 }
 
-impl View for World {
+impl ClusterView for World {
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
         self.state().objects.get(&(kind, key.to_owned())).cloned()
     }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_cache::{Filter, entry::Entry};
+use minipod_apiserver_cache::{Filter, entry::CachedObject};
 use minipod_apiserver_storage::{Storage, error::ApiError, keys};
 use minipod_proto::{
     Kind,
@@ -51,7 +51,7 @@ impl Tunnels {
         storage: &Storage,
         kind: Kind,
         request: &UsageRequest,
-    ) -> Result<Vec<Arc<Entry>>, ApiError> {
+    ) -> Result<Vec<Arc<CachedObject>>, ApiError> {
         let cache = &self.cache;
         cache.reach(storage.revision().await?).await?;
         let namespace = if kind.namespaced() { request.namespace.as_str() } else { "" };

@@ -67,8 +67,8 @@ fn print_value(code: &mut String, name: &str, members: &[Member]) -> fmt::Result
     }
     writeln!(
         code,
-        "impl Value for {name} {{
-    fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {{
+        "impl JsonField for {name} {{
+    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {{
         let mut reader = FieldReader::new(json, faults);
 {reads}        self.other_fields = reader.rest();
     }}

@@ -6,10 +6,10 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use crate::value::{Fault, Value};
+use crate::value::{JsonField, WrongValue};
 
 /// The type of a kind: all fields of an object but `apiVersion`, `kind` and `metadata`.
-pub trait Content: Value + Default + Send + Sync + 'static {
+pub trait KindContent: JsonField + Default + Send + Sync + 'static {
     /// The kind.
     const KIND: Kind;
 
@@ -22,7 +22,7 @@ pub trait Content: Value + Default + Send + Sync + 'static {
 }
 
 /// The type of a kind that has a spec and a status.
-pub trait SpecAndStatus: Content {
+pub trait SpecAndStatus: KindContent {
     /// The type of the spec.
     type Spec;
     /// The type of the status.
@@ -37,11 +37,11 @@ pub trait SpecAndStatus: Content {
 
 /// The content of an object, and its values that have a wrong type.
 #[derive(Debug, Default)]
-pub struct Parsed<T> {
+pub struct ParsedContent<T> {
     /// The content. A wrong value is its type's default in it.
     pub value: T,
     /// The wrong values.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<WrongValue>,
 }
 
 /// An object has a value of a wrong type.
@@ -50,29 +50,29 @@ pub struct Parsed<T> {
 pub struct UnreadableObject {
     kind: Kind,
     name: String,
-    fault: Fault,
+    fault: WrongValue,
 }
 
-impl<T: Content> Parsed<T> {
+impl<T: KindContent> ParsedContent<T> {
     /// Parses an object. One that is no document has a fault.
     #[must_use]
-    pub fn of(object: &Object) -> Parsed<T> {
-        object.as_document().map_or_else(|| Parsed::of_json(Json::Null), Parsed::of_document)
+    pub fn of(object: &Object) -> ParsedContent<T> {
+        object.as_document().map_or_else(|| ParsedContent::of_json(Json::Null), ParsedContent::of_document)
     }
 
     /// Parses a document.
     #[must_use]
-    pub fn of_document(document: &Document) -> Parsed<T> {
-        Parsed::of_json(document.fields().map_or(Json::Null, Json::Object))
+    pub fn of_document(document: &Document) -> ParsedContent<T> {
+        ParsedContent::of_json(document.fields().map_or(Json::Null, Json::Object))
     }
 
     /// Reads the JSON form of an object, with or without its metadata.
     #[must_use]
-    pub fn of_json(mut json: Json) -> Parsed<T> {
+    pub fn of_json(mut json: Json) -> ParsedContent<T> {
         if let Json::Object(fields) = &mut json {
             fields.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
         }
-        let mut parsed = Parsed::<T>::default();
+        let mut parsed = ParsedContent::<T>::default();
         parsed.value.read(json, &mut parsed.faults);
         parsed
     }
@@ -88,7 +88,7 @@ impl<T: Content> Parsed<T> {
         }
     }
 
-    /// As [`Parsed::checked`], and takes the content out.
+    /// As [`ParsedContent::checked`], and takes the content out.
     ///
     /// # Errors
     /// With the first wrong value.

@@ -8,8 +8,8 @@ use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
 use crate::{
-    content::{Content, Parsed, SpecAndStatus},
-    value::{Fault, FieldReader, FieldWriter, IntOrString, OtherFields, Value},
+    content::{KindContent, ParsedContent, SpecAndStatus},
+    value::{FieldReader, FieldWriter, IntOrString, JsonField, OtherFields, WrongValue},
 };
 
 macro_rules! json_form {
@@ -42,8 +42,8 @@ macro_rules! words {
             }
         }
 
-        impl Value for $name {
-            fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {
+        impl JsonField for $name {
+            fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
                 let mut word = String::new();
                 word.read(json, faults);
                 *self = match word.as_str() {
@@ -69,22 +69,22 @@ macro_rules! or_empty {
 
 macro_rules! kind {
     ($name:ident) => {
-        impl Content for $name {
+        impl KindContent for $name {
             const KIND: Kind = Kind::$name;
         }
 
         impl $name {
             /// Parses an object, which need not be valid or have its defaults. A value of a wrong type reads as 0,
-            /// false or empty. [`Parsed`] tells of such values.
+            /// false or empty. [`ParsedContent`] tells of such values.
             #[must_use]
             pub fn of(object: &v1::Object) -> $name {
-                Parsed::of(object).value
+                ParsedContent::of(object).value
             }
 
             /// As [`Self::of`], for a document.
             #[must_use]
             pub fn of_document(document: &v1::Document) -> $name {
-                Parsed::of_document(document).value
+                ParsedContent::of_document(document).value
             }
         }
     };

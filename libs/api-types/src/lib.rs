@@ -1,6 +1,6 @@
-//! Rust types for the *documents* that minipod's controllers act on, and the [`View`] through which decisions read
-//! objects. A document is an object whose content is stored as JSON text. Other objects, such as pods, are protobuf
-//! messages.
+//! Rust types for the *documents* that minipod's controllers act on, and the [`ClusterView`] through which decisions
+//! read objects. A document is an object whose content is stored as JSON text. Other objects, such as pods, are
+//! protobuf messages.
 //!
 //! The build script generates the types from Kubernetes' .proto files, and `cargo doc` shows them. `build/choices.rs`
 //! lists the kinds and the enums, and says where a type departs from these rules:
@@ -10,10 +10,10 @@
 //! - Pod templates stay JSON, so that no hash of a template changes.
 //! - An enum has the variant `Unknown` for a word that it lacks, and a struct has `other_fields`. So a write keeps what
 //!   a later release has stored.
-//! - A value of a wrong type reads as its type's default, and leaves a [`Fault`]. The API server refuses such values,
-//!   so only a direct write to the store makes one. The controller of such a workload warns and changes nothing. Such a
-//!   NetworkPolicy, quota or LimitRange denies. Readers of other kinds go on with the other fields, so that nodes keep
-//!   routing to a Service, for example.
+//! - A value of a wrong type reads as its type's default, and leaves a [`WrongValue`]. The API server refuses such
+//!   values, so only a direct write to the store makes one. The controller of such a workload warns and changes
+//!   nothing. Such a NetworkPolicy, quota or LimitRange denies. Readers of other kinds go on with the other fields, so
+//!   that nodes keep routing to a Service, for example.
 //!
 //! A [`SharedObject`] parses its content once, and keeps it as long as the cache keeps the object decoded.
 #![forbid(unsafe_code)]
@@ -32,10 +32,10 @@ mod value;
 mod view;
 mod workload;
 
-pub use content::{Content, Parsed, SpecAndStatus, UnreadableObject};
+pub use content::{KindContent, ParsedContent, SpecAndStatus, UnreadableObject};
 pub use generated::*;
-pub use shared::{DecodedObject, SharedObject, Typed};
+pub use shared::{DecodedObject, SharedObject, TypedObject};
 pub use spec_change::has_new_spec;
-pub use value::{Fault, IntOrString, OtherFields, Value};
-pub use view::View;
+pub use value::{IntOrString, JsonField, OtherFields, WrongValue};
+pub use view::ClusterView;
 pub use workload::{SelectorProblem, WorkloadFields};

@@ -8,11 +8,11 @@ use minipod_proto::{
 };
 
 use crate::{
-    Endpoint, HTTPIngressPath, IngressBackend, IngressSpec, NetworkPolicySpec, Parsed, Service, ServicePort,
+    Endpoint, HTTPIngressPath, IngressBackend, IngressSpec, NetworkPolicySpec, ParsedContent, Service, ServicePort,
     ServiceSpec, ServiceType,
 };
 
-impl Parsed<Service> {
+impl ParsedContent<Service> {
     /// The selector of the pods behind the Service. `None` for an alias, and if the selector is empty or invalid.
     #[must_use]
     pub fn pod_selector(&self) -> Option<selector::LabelSelector> {

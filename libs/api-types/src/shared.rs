@@ -9,7 +9,7 @@ use std::{
 
 use minipod_proto::v1::{Object, ObjectMeta};
 
-use crate::content::{Content, Parsed, UnreadableObject};
+use crate::content::{KindContent, ParsedContent, UnreadableObject};
 
 /// An object that keeps its parsed content once somebody has used it.
 #[derive(Debug)]
@@ -33,16 +33,16 @@ impl DecodedObject {
 
     /// The content; `None` if the object is of another kind.
     #[must_use]
-    pub fn parsed<T: Content>(&self) -> Option<&Parsed<T>> {
+    pub fn parsed<T: KindContent>(&self) -> Option<&ParsedContent<T>> {
         if self.content.get().is_none() && self.object.kind_of() != Some(T::KIND) {
             return None;
         }
-        self.content.get_or_init(|| Box::new(Parsed::<T>::of(&self.object))).downcast_ref()
+        self.content.get_or_init(|| Box::new(ParsedContent::<T>::of(&self.object))).downcast_ref()
     }
 
     /// As [`DecodedObject::parsed`], for a reader that may take a wrong value for 0, false or empty.
     #[must_use]
-    pub fn content<T: Content>(&self) -> Option<&T> {
+    pub fn content<T: KindContent>(&self) -> Option<&T> {
         self.parsed().map(|parsed| &parsed.value)
     }
 }
@@ -72,7 +72,7 @@ impl SharedObject {
 
     /// See [`DecodedObject::content`].
     #[must_use]
-    pub fn content<T: Content>(&self) -> Option<&T> {
+    pub fn content<T: KindContent>(&self) -> Option<&T> {
         self.decoded().content()
     }
 }
@@ -92,16 +92,16 @@ impl From<Object> for SharedObject {
 }
 
 /// A shared object whose kind is known. It dereferences to the content, in which a wrong value is 0, false or empty.
-pub struct Typed<T> {
+pub struct TypedObject<T> {
     object: SharedObject,
     kind: PhantomData<T>,
 }
 
-impl<T: Content> Typed<T> {
+impl<T: KindContent> TypedObject<T> {
     /// `None` if the object is of another kind.
     #[must_use]
-    pub fn of(object: SharedObject) -> Option<Typed<T>> {
-        object.content::<T>().is_some().then_some(Typed { object, kind: PhantomData })
+    pub fn of(object: SharedObject) -> Option<TypedObject<T>> {
+        object.content::<T>().is_some().then_some(TypedObject { object, kind: PhantomData })
     }
 
     /// The whole object.
@@ -124,7 +124,7 @@ impl<T: Content> Typed<T> {
 
     /// The content with its wrong values.
     #[must_use]
-    pub fn parsed(&self) -> &Parsed<T> {
+    pub fn parsed(&self) -> &ParsedContent<T> {
         self.object.decoded().parsed().expect("`Typed::of` has checked the kind")
     }
 
@@ -137,13 +137,13 @@ impl<T: Content> Typed<T> {
     }
 }
 
-impl<T> Clone for Typed<T> {
+impl<T> Clone for TypedObject<T> {
     fn clone(&self) -> Self {
-        Typed { object: self.object.clone(), kind: PhantomData }
+        TypedObject { object: self.object.clone(), kind: PhantomData }
     }
 }
 
-impl<T: Content> Deref for Typed<T> {
+impl<T: KindContent> Deref for TypedObject<T> {
     type Target = T;
 
     fn deref(&self) -> &T {

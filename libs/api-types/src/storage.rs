@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minipod_proto::claims;
 
 use crate::{
-    CSIDriverSpec, OtherFields, PersistentVolumeSpec, StorageClass, TopologySelectorLabelRequirement, Value,
+    CSIDriverSpec, JsonField, OtherFields, PersistentVolumeSpec, StorageClass, TopologySelectorLabelRequirement,
     VolumeBindingMode,
 };
 
@@ -16,7 +16,7 @@ impl PersistentVolumeSpec {
     /// The sources by their names, such as `nfs`, with those that minipod cannot mount. A valid volume has one.
     #[must_use]
     pub fn sources(&self) -> OtherFields {
-        let known: [(&str, &dyn Value); 4] =
+        let known: [(&str, &dyn JsonField); 4] =
             [("csi", &self.csi), ("hostPath", &self.host_path), ("local", &self.local), ("nfs", &self.nfs)];
         let known = known.into_iter().map(|(name, source)| (name.to_owned(), source.write()));
         known.filter(|(_, source)| !source.is_null()).chain(self.other_fields.clone()).collect()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 
-use crate::Value;
+use crate::JsonField;
 
 /// The name; empty for a template of pods.
 #[must_use]

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 use crate::*;
 
-fn paths<T>(parsed: &Parsed<T>) -> Vec<&str> {
+fn paths<T>(parsed: &ParsedContent<T>) -> Vec<&str> {
     parsed.faults.iter().map(|fault| fault.path.as_str()).collect()
 }
 
@@ -14,7 +14,7 @@ fn unknown_fields_and_words_survive_a_write() {
     let port = json!({"name": "web", "port": 80, "protocol": "QUIC", "targetPort": "http", "later": [1]});
     let spec = json!({"type": "Later", "ports": [port], "sessionAffinity": "None", "later": {"a": false}});
     let json = json!({"spec": spec, "status": {"loadBalancer": {}}, "later": "x"});
-    let parsed = Parsed::<Service>::of_json(json.clone());
+    let parsed = ParsedContent::<Service>::of_json(json.clone());
     assert_eq!(parsed.faults, []);
     assert_eq!(parsed.value.spec.r#type, ServiceType::Unknown("Later".to_owned()));
     assert_eq!(json!(parsed.value), json);
@@ -23,7 +23,7 @@ fn unknown_fields_and_words_survive_a_write() {
 #[test]
 fn a_zero_that_differs_from_an_absent_field_is_kept() {
     for (spec, limit) in [(json!({"backoffLimit": 0, "suspend": false}), Some(0)), (json!({}), None)] {
-        let job = Parsed::<Job>::of_json(json!({"spec": spec})).value;
+        let job = ParsedContent::<Job>::of_json(json!({"spec": spec})).value;
         assert_eq!((job.spec.backoff_limit, json!(job.spec)), (limit, spec));
     }
 }
@@ -40,7 +40,7 @@ fn a_template_stays_exactly_as_it_is_stored() {
 fn a_wrong_value_is_named_and_hides_no_other() {
     let ports = json!([{"port": "80", "name": "a"}, 7, {"port": 81, "appProtocol": null}]);
     let json = json!({"spec": {"ports": ports, "selector": {"app": 1}, "clusterIP": "None"}, "status": []});
-    let parsed = Parsed::<Service>::of_json(json);
+    let parsed = ParsedContent::<Service>::of_json(json);
     assert_eq!(paths(&parsed), ["spec.ports[0].port", "spec.ports[1]", "spec.selector.app", "status"]);
     assert!(parsed.value.spec.is_headless() && parsed.value.spec.ports[2].port == 81);
     assert!(parsed.pod_selector().is_none(), "a selector with a wrong value must select no pod");
@@ -52,7 +52,7 @@ fn a_wrong_value_is_named_and_hides_no_other() {
 #[test]
 fn replicas_are_never_guessed() {
     for (json, path) in [(json!({}), "spec"), (json!({"spec": {"replicas": null}}), "spec.replicas")] {
-        assert_eq!(paths(&Parsed::<StatefulSet>::of_json(json)).first(), Some(&path));
+        assert_eq!(paths(&ParsedContent::<StatefulSet>::of_json(json)).first(), Some(&path));
     }
 }
 
@@ -97,11 +97,11 @@ fn random_json(random: &mut fastrand::Rng, depth: u32) -> Json {
     }
 }
 
-fn check_random_values<T: Content + PartialEq + std::fmt::Debug>() {
+fn check_random_values<T: KindContent + PartialEq + std::fmt::Debug>() {
     for seed in 0..100 {
         let json = random_json(&mut fastrand::Rng::with_seed(seed), 4);
-        let first = Parsed::<T>::of_json(json.clone());
-        let second = Parsed::<T>::of_json(first.value.write());
+        let first = ParsedContent::<T>::of_json(json.clone());
+        let second = ParsedContent::<T>::of_json(first.value.write());
         assert_eq!((second.faults, second.value), (Vec::new(), first.value), "{}, seed {seed}: {json}", T::KIND);
     }
 }
@@ -114,8 +114,9 @@ fn any_json_can_be_read_and_its_written_form_reads_back_the_same() {
 #[test]
 fn a_label_with_null_does_not_widen_a_selector() {
     let labels = std::collections::BTreeMap::from([("app".to_owned(), String::new())]);
-    let service = Parsed::<Service>::of_json(json!({"spec": {"selector": {"app": null}}}));
+    let service = ParsedContent::<Service>::of_json(json!({"spec": {"selector": {"app": null}}}));
     assert_eq!(service.value.spec.selector, labels);
-    let policy = Parsed::<NetworkPolicy>::of_json(json!({"spec": {"podSelector": {"matchLabels": {"app": null}}}}));
+    let policy =
+        ParsedContent::<NetworkPolicy>::of_json(json!({"spec": {"podSelector": {"matchLabels": {"app": null}}}}));
     assert_eq!(policy.value.spec.pod_selector.match_labels, labels);
 }

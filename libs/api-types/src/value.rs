@@ -1,5 +1,5 @@
 //! Reads and writes the values of fields. One wrong value does not hide the others: it reads as its type's default, and
-//! leaves a [`Fault`].
+//! leaves a [`WrongValue`].
 
 use std::{collections::BTreeMap, fmt};
 
@@ -12,14 +12,14 @@ pub type OtherFields = BTreeMap<String, Json>;
 
 /// A value that does not fit the type of its field.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
+pub struct WrongValue {
     /// For example `spec.ports[0].port`.
     pub path: String,
     /// For example `an integer`.
     pub wanted: &'static str,
 }
 
-impl Fault {
+impl WrongValue {
     /// Whether the value is the one at `path`, or a part of it.
     #[must_use]
     pub fn is_within(&self, path: &str) -> bool {
@@ -27,7 +27,7 @@ impl Fault {
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for WrongValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let separator = if self.path.is_empty() { "" } else { ": " };
         write!(f, "{}{separator}want {}", self.path, self.wanted)
@@ -35,20 +35,20 @@ impl fmt::Display for Fault {
 }
 
 /// The type of a field.
-pub trait Value {
+pub trait JsonField {
     /// Fills in an empty value.
-    fn read(&mut self, json: Json, faults: &mut Vec<Fault>);
+    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>);
 
     /// The JSON form; null for an absent value.
     fn write(&self) -> Json;
 }
 
-fn add_fault(wanted: &'static str, faults: &mut Vec<Fault>) {
-    faults.push(Fault { path: String::new(), wanted });
+fn add_fault(wanted: &'static str, faults: &mut Vec<WrongValue>) {
+    faults.push(WrongValue { path: String::new(), wanted });
 }
 
 /// Reads a part of a value, and puts `step` before the paths of the part's faults.
-fn read_part(part: &mut dyn Value, json: Json, step: fmt::Arguments, faults: &mut Vec<Fault>) {
+fn read_part(part: &mut dyn JsonField, json: Json, step: fmt::Arguments, faults: &mut Vec<WrongValue>) {
     let known = faults.len();
     part.read(json, faults);
     for fault in &mut faults[known..] {
@@ -58,7 +58,7 @@ fn read_part(part: &mut dyn Value, json: Json, step: fmt::Arguments, faults: &mu
 }
 
 /// The fields of a JSON object. In Kubernetes' JSON, null means absent.
-fn present_fields(json: Json, faults: &mut Vec<Fault>) -> Map<String, Json> {
+fn present_fields(json: Json, faults: &mut Vec<WrongValue>) -> Map<String, Json> {
     let Json::Object(mut fields) = json else {
         add_fault("a map", faults);
         return Map::new();
@@ -70,21 +70,21 @@ fn present_fields(json: Json, faults: &mut Vec<Fault>) -> Map<String, Json> {
 /// Reads the fields of a struct.
 pub(crate) struct FieldReader<'a> {
     fields: Map<String, Json>,
-    faults: &'a mut Vec<Fault>,
+    faults: &'a mut Vec<WrongValue>,
 }
 
 impl<'a> FieldReader<'a> {
-    pub fn new(json: Json, faults: &'a mut Vec<Fault>) -> Self {
+    pub fn new(json: Json, faults: &'a mut Vec<WrongValue>) -> Self {
         FieldReader { fields: present_fields(json, faults), faults }
     }
 
-    pub fn take(&mut self, name: &str, field: &mut dyn Value) {
+    pub fn take(&mut self, name: &str, field: &mut dyn JsonField) {
         if let Some(json) = self.fields.swap_remove(name) {
             read_part(field, json, format_args!("{name}"), self.faults);
         }
     }
 
-    pub fn take_required(&mut self, name: &str, field: &mut dyn Value) {
+    pub fn take_required(&mut self, name: &str, field: &mut dyn JsonField) {
         let json = self.fields.swap_remove(name).unwrap_or_default();
         read_part(field, json, format_args!("{name}"), self.faults);
     }
@@ -99,11 +99,11 @@ impl<'a> FieldReader<'a> {
 pub(crate) struct FieldWriter(Map<String, Json>);
 
 impl FieldWriter {
-    pub fn put(&mut self, name: &str, field: &dyn Value) {
+    pub fn put(&mut self, name: &str, field: &dyn JsonField) {
         self.0.extend(Some(field.write()).filter(|json| !json.is_null()).map(|json| (name.to_owned(), json)));
     }
 
-    pub fn put_unless_empty(&mut self, name: &str, field: &dyn Value) {
+    pub fn put_unless_empty(&mut self, name: &str, field: &dyn JsonField) {
         let json = field.write();
         let is_empty = match &json {
             Json::Array(items) => items.is_empty(),
@@ -119,8 +119,8 @@ impl FieldWriter {
     }
 }
 
-impl Value for String {
-    fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {
+impl JsonField for String {
+    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
         match json {
             Json::String(text) => *self = text,
             _ => add_fault("text", faults),
@@ -132,8 +132,8 @@ impl Value for String {
     }
 }
 
-impl Value for bool {
-    fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {
+impl JsonField for bool {
+    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
         json.as_bool().map_or_else(|| add_fault("true or false", faults), |value| *self = value);
     }
 
@@ -142,8 +142,8 @@ impl Value for bool {
     }
 }
 
-impl Value for i64 {
-    fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {
+impl JsonField for i64 {
+    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
         json.as_i64().map_or_else(|| add_fault("an integer", faults), |value| *self = value);
     }
 
@@ -152,8 +152,8 @@ impl Value for i64 {
     }
 }
 
-impl Value for Json {
-    fn read(&mut self, json: Json, _: &mut Vec<Fault>) {
+impl JsonField for Json {
+    fn read(&mut self, json: Json, _: &mut Vec<WrongValue>) {
         *self = json;
     }
 
@@ -163,8 +163,8 @@ impl Value for Json {
 }
 
 /// A malformed time counts as absent and is no fault, so that a controller can replace it.
-impl Value for Option<v1::Time> {
-    fn read(&mut self, json: Json, _: &mut Vec<Fault>) {
+impl JsonField for Option<v1::Time> {
+    fn read(&mut self, json: Json, _: &mut Vec<WrongValue>) {
         *self = json.as_str().and_then(|text| text.parse().ok());
     }
 
@@ -173,19 +173,19 @@ impl Value for Option<v1::Time> {
     }
 }
 
-impl<T: Value + Default> Value for Option<T> {
-    fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {
+impl<T: JsonField + Default> JsonField for Option<T> {
+    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
         self.insert(T::default()).read(json, faults);
     }
 
     fn write(&self) -> Json {
-        self.as_ref().map_or(Json::Null, Value::write)
+        self.as_ref().map_or(Json::Null, JsonField::write)
     }
 }
 
 /// A wrong item keeps its place, because an empty list often means "all".
-impl<T: Value + Default> Value for Vec<T> {
-    fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {
+impl<T: JsonField + Default> JsonField for Vec<T> {
+    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
         let Json::Array(items) = json else { return add_fault("a list", faults) };
         self.reserve_exact(items.len());
         self.resize_with(items.len(), T::default);
@@ -195,13 +195,13 @@ impl<T: Value + Default> Value for Vec<T> {
     }
 
     fn write(&self) -> Json {
-        self.iter().map(Value::write).collect()
+        self.iter().map(JsonField::write).collect()
     }
 }
 
 /// A key with null stays, with an empty value. A selector without it would match more pods.
-impl<T: Value + Default> Value for BTreeMap<String, T> {
-    fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {
+impl<T: JsonField + Default> JsonField for BTreeMap<String, T> {
+    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
         let Json::Object(fields) = json else { return add_fault("a map", faults) };
         for (key, json) in fields {
             let mut value = T::default();
@@ -232,8 +232,8 @@ impl Default for IntOrString {
     }
 }
 
-impl Value for IntOrString {
-    fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {
+impl JsonField for IntOrString {
+    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
         match (json.as_i64(), json) {
             (Some(number), _) => *self = IntOrString::Int(number),
             (_, Json::String(text)) => *self = IntOrString::String(text),
@@ -268,7 +268,12 @@ fn remove_nulls(json: &mut Json) {
     }
 }
 
-fn read_message<T: DeserializeOwned>(message: &mut T, mut json: Json, wanted: &'static str, faults: &mut Vec<Fault>) {
+fn read_message<T: DeserializeOwned>(
+    message: &mut T,
+    mut json: Json,
+    wanted: &'static str,
+    faults: &mut Vec<WrongValue>,
+) {
     remove_nulls(&mut json);
     T::deserialize(&json).map_or_else(|_| add_fault(wanted, faults), |read| *message = read);
 }
@@ -276,8 +281,8 @@ fn read_message<T: DeserializeOwned>(message: &mut T, mut json: Json, wanted: &'
 /// The messages of minipod-proto are read completely or not at all.
 macro_rules! messages {
     ($($name:ident)*) => {$(
-        impl Value for v1::$name {
-            fn read(&mut self, json: Json, faults: &mut Vec<Fault>) {
+        impl JsonField for v1::$name {
+            fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
                 read_message(self, json, concat!("a ", stringify!($name)), faults);
             }
 

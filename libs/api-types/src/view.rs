@@ -7,12 +7,13 @@ use minipod_proto::{
     v1::PodDisruptionBudget,
 };
 
-use crate::{Content, Service, SharedObject, Typed};
+use crate::{KindContent, Service, SharedObject, TypedObject};
 
 /// The objects of the cluster. Each call may see a later state than the previous call, but never an earlier state.
 ///
-/// Pods in lists may lack the statuses and the resources of their containers. [`View::get`] returns a complete pod.
-pub trait View {
+/// Pods in lists may lack the statuses and the resources of their containers. [`ClusterView::get`] returns a complete
+/// pod.
+pub trait ClusterView {
     /// One object. `key` is `namespace/name` or `name`.
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject>;
 
@@ -64,16 +65,16 @@ pub trait View {
     }
 }
 
-impl dyn View + '_ {
-    /// As [`View::get`], with the content in its type.
+impl dyn ClusterView + '_ {
+    /// As [`ClusterView::get`], with the content in its type.
     #[must_use]
-    pub fn get_typed<T: Content>(&self, key: &str) -> Option<Typed<T>> {
-        self.get(T::KIND, key).and_then(Typed::of)
+    pub fn get_typed<T: KindContent>(&self, key: &str) -> Option<TypedObject<T>> {
+        self.get(T::KIND, key).and_then(TypedObject::of)
     }
 
-    /// As [`View::list`], with the contents in their type.
+    /// As [`ClusterView::list`], with the contents in their type.
     #[must_use]
-    pub fn list_typed<T: Content>(&self, namespace: &str) -> Vec<Typed<T>> {
-        self.list(T::KIND, namespace).into_iter().filter_map(Typed::of).collect()
+    pub fn list_typed<T: KindContent>(&self, namespace: &str) -> Vec<TypedObject<T>> {
+        self.list(T::KIND, namespace).into_iter().filter_map(TypedObject::of).collect()
     }
 }

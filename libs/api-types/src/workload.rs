@@ -10,8 +10,8 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    CompletionMode, Content, CronJob, DaemonSet, DecodedObject, Deployment, Fault, IntOrString, Job, JobSpec, Parsed,
-    ReplicaSet, ReplicationController, StatefulSet,
+    CompletionMode, CronJob, DaemonSet, DecodedObject, Deployment, IntOrString, Job, JobSpec, KindContent,
+    ParsedContent, ReplicaSet, ReplicationController, StatefulSet, WrongValue,
 };
 
 /// The common fields of a workload.
@@ -25,7 +25,7 @@ pub struct WorkloadFields<'a> {
     /// How long a pod must be ready to count as available.
     pub min_ready_seconds: i64,
     /// The values of the workload that have a wrong type.
-    pub faults: &'a [Fault],
+    pub faults: &'a [WrongValue],
     selector: StoredSelector<'a>,
 }
 
@@ -81,7 +81,7 @@ impl DecodedObject {
     pub fn workload(&self) -> Option<WorkloadFields<'_>> {
         macro_rules! replicated {
             ($kind:ident) => {{
-                let Parsed { value: $kind { spec, status, .. }, faults } = self.parsed()?;
+                let ParsedContent { value: $kind { spec, status, .. }, faults } = self.parsed()?;
                 WorkloadFields {
                     template: &spec.template,
                     replicas: spec.replicas,
@@ -98,7 +98,7 @@ impl DecodedObject {
             Kind::ReplicationController => replicated!(ReplicationController),
             Kind::StatefulSet => replicated!(StatefulSet),
             Kind::DaemonSet => {
-                let set @ Parsed { value: DaemonSet { spec, .. }, .. } = self.parsed()?;
+                let set @ ParsedContent { value: DaemonSet { spec, .. }, .. } = self.parsed()?;
                 let fields = without_replicas(set, &spec.template, (&spec.selector).into());
                 WorkloadFields { min_ready_seconds: spec.min_ready_seconds, ..fields }
             }
@@ -115,8 +115,8 @@ impl DecodedObject {
     }
 }
 
-fn without_replicas<'a, T: Content>(
-    parsed: &'a Parsed<T>,
+fn without_replicas<'a, T: KindContent>(
+    parsed: &'a ParsedContent<T>,
     template: &'a Json,
     selector: StoredSelector<'a>,
 ) -> WorkloadFields<'a> {

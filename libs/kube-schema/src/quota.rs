@@ -13,7 +13,7 @@ use crate::elements;
 /// The scope of pods whose affinity or anti-affinity names other namespaces.
 pub const CROSS_NAMESPACE: &str = "CrossNamespacePodAffinity";
 /// The annotation that gives [`CROSS_NAMESPACE`] its effect.
-const ENFORCED: &str = "minipod.dev/enforced-scope";
+const SCOPE_MARK: &str = "minipod.dev/enforced-scope";
 /// The annotation that gives the counts of custom resources their effect.
 const COUNTS_CUSTOM: &str = "minipod.dev/counts-custom-resources";
 pub(crate) const PRIORITY_CLASS: &str = "PriorityClass";
@@ -53,7 +53,7 @@ pub fn counts_custom(meta: &ObjectMeta) -> bool {
 /// Gives all parts of a quota their effect. The API server calls it when a client writes the quota.
 pub fn enforce(quota: &mut Document) {
     if has_cross_namespace_scope(quota) {
-        quota.meta_mut().annotations.insert(ENFORCED.to_owned(), CROSS_NAMESPACE.to_owned());
+        quota.meta_mut().annotations.insert(SCOPE_MARK.to_owned(), CROSS_NAMESPACE.to_owned());
     }
     if has_custom_count(quota) {
         quota.meta_mut().annotations.insert(COUNTS_CUSTOM.to_owned(), "true".to_owned());
@@ -63,7 +63,7 @@ pub fn enforce(quota: &mut Document) {
 /// Whether a quota limits nothing, because nobody has written it since its scope has an effect.
 #[must_use]
 pub fn is_dormant(quota: &Document) -> bool {
-    !quota.meta().annotations.contains_key(ENFORCED)
+    !quota.meta().annotations.contains_key(SCOPE_MARK)
         && quota.content.contains(CROSS_NAMESPACE)
         && has_cross_namespace_scope(quota)
 }

@@ -1,7 +1,7 @@
 //! The fields, labels and annotations by which a Service limits or steers its traffic.
 //!
 //! Earlier releases stored them without effect, and an upgrade must cut off no client and open no port. So they take
-//! effect only with the annotation [`ENFORCED`], which the API server adds when somebody writes the Service.
+//! effect only with the annotation [`TRAFFIC_MARK`], which the API server adds when somebody writes the Service.
 
 use minipod_proto::v1::ObjectMeta;
 use serde_json::Value as Json;
@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use crate::{elements, text, validation::forms::Cidr};
 
 /// The mark. It is not [`crate::dormant::ENFORCED`], because stored Services that share an address have that already.
-pub const ENFORCED: &str = "minipod.dev/enforced-traffic";
+pub const TRAFFIC_MARK: &str = "minipod.dev/enforced-traffic";
 /// The older form of `loadBalancerSourceRanges`: ranges with commas between them. The field comes first.
 pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 /// The label of the EndpointSlices and the Endpoints of a headless Service.
@@ -22,15 +22,15 @@ const OTHER_PROXY_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name
 const TOPOLOGY_ANNOTATIONS: [&str; 2] =
     ["service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
 
-/// Whether a Service has the annotation [`ENFORCED`].
+/// Whether a Service has the annotation [`TRAFFIC_MARK`].
 #[must_use]
-pub fn is_enforced(service: &ObjectMeta) -> bool {
-    service.annotations.contains_key(ENFORCED)
+pub fn has_traffic_mark(service: &ObjectMeta) -> bool {
+    service.annotations.contains_key(TRAFFIC_MARK)
 }
 
 /// The names of all that a Service asks for and gets only with the mark.
 #[must_use]
-pub fn wishes(service: &ObjectMeta, spec: &Json) -> Vec<&'static str> {
+pub fn rules_needing_mark(service: &ObjectMeta, spec: &Json) -> Vec<&'static str> {
     if spec["type"] == "ExternalName" || spec["clusterIP"] == "None" {
         return Vec::new();
     }

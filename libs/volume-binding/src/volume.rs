@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::{Content, OtherFields, Parsed, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus};
+use minipod_api_types::{
+    KindContent, OtherFields, ParsedContent, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus,
+};
 use minipod_proto::{
     Kind, Resource, claims,
     quantity::Quantity,
@@ -46,7 +48,8 @@ impl Volume {
     #[must_use]
     pub fn read(document: &Document) -> Option<Volume> {
         let meta = document.meta();
-        let PersistentVolume { spec, status, other_fields } = Parsed::of_document(document).into_checked(meta).ok()?;
+        let PersistentVolume { spec, status, other_fields } =
+            ParsedContent::of_document(document).into_checked(meta).ok()?;
         Some(Volume { meta: meta.clone(), spec, status, other_fields })
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 pub use lazy::LazyObject;
-use minipod_api_types::{Content, DecodedObject};
+use minipod_api_types::{DecodedObject, KindContent};
 use minipod_apiserver_pki::keyring::is_encrypted;
 use minipod_apiserver_storage::{StoreError, error::ApiError, keys};
 use minipod_proto::{Kind, v1::Object};
@@ -22,7 +22,7 @@ pub(crate) const SUFFIX_BYTES: usize = 24;
 
 /// The state of an object at a revision.
 #[derive(Debug)]
-pub struct Entry {
+pub struct CachedObject {
     /// The object, with its resourceVersion.
     pub object: LazyObject,
     /// The facts about the object that can be read without decoding it.
@@ -44,66 +44,75 @@ pub struct Entry {
     pub is_routine: bool,
 }
 
-impl AsRef<DecodedObject> for Entry {
+impl AsRef<DecodedObject> for CachedObject {
     fn as_ref(&self) -> &DecodedObject {
         self.object.decoded()
     }
 }
 
-impl Entry {
+impl CachedObject {
     /// Decodes a value of the store.
     ///
     /// # Errors
     /// When the value cannot be decoded, or is a Secret whose key this server lacks.
-    pub fn decode(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
+    pub fn decode(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<CachedObject, ApiError> {
         let object = decode_object(kind, key, value)?;
-        Ok(Entry::new(kind, key, object, with_revision(value, revision), revision))
+        Ok(CachedObject::new(kind, key, object, with_revision(value, revision), revision))
     }
 
-    /// As [`Entry::decode`], but the entry keeps only the bytes until somebody uses `object`.
-    pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<Entry, ApiError> {
+    /// As [`CachedObject::decode`], but the entry keeps only the bytes until somebody uses `object`.
+    pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<CachedObject, ApiError> {
         // The whole object is decoded, because `LazyObject` relies on valid bytes.
         let outline = Outline::of(&decode_object(kind, key, value)?);
-        Ok(Entry::with_outline(kind, key, outline, with_revision(value, revision), revision))
+        Ok(CachedObject::with_outline(kind, key, outline, with_revision(value, revision), revision))
     }
 
-    /// As [`Entry::undecoded_from`], without decoding: `outline` must be that of `value`.
-    pub(crate) fn from_outline(kind: Kind, key: &str, outline: Outline, value: Vec<u8>, revision: i64) -> Entry {
-        Entry::with_outline(kind, key, outline, append_revision(value, revision), revision)
+    /// As [`CachedObject::undecoded_from`], without decoding: `outline` must be that of `value`.
+    pub(crate) fn from_outline(kind: Kind, key: &str, outline: Outline, value: Vec<u8>, revision: i64) -> CachedObject {
+        CachedObject::with_outline(kind, key, outline, append_revision(value, revision), revision)
     }
 
-    fn with_outline(kind: Kind, key: &str, outline: Outline, inner: Bytes, revision: i64) -> Entry {
+    fn with_outline(kind: Kind, key: &str, outline: Outline, inner: Bytes, revision: i64) -> CachedObject {
         let object = LazyObject::from_bytes(kind, inner.clone());
-        Entry::from_parts(key, object, outline, inner, revision)
+        CachedObject::from_parts(key, object, outline, inner, revision)
     }
 
-    fn from_parts(key: &str, object: LazyObject, outline: Outline, inner: Bytes, revision: i64) -> Entry {
+    fn from_parts(key: &str, object: LazyObject, outline: Outline, inner: Bytes, revision: i64) -> CachedObject {
         let (key, outline) = (key.to_owned(), Arc::new(outline));
-        Entry { object, outline, key, inner, revision, spec_revision: revision, committed_us: 0, is_routine: false }
+        CachedObject {
+            object,
+            outline,
+            key,
+            inner,
+            revision,
+            spec_revision: revision,
+            committed_us: 0,
+            is_routine: false,
+        }
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
-    pub(crate) fn from_decoded(kind: Kind, key: &str, object: Object, value: Vec<u8>, revision: i64) -> Entry {
+    pub(crate) fn from_decoded(kind: Kind, key: &str, object: Object, value: Vec<u8>, revision: i64) -> CachedObject {
         debug_assert_eq!(
             Object::decode_inner(kind, &value).as_ref().ok(),
             Some(&object),
             "{kind} {key}: what was written is not what was noted"
         );
-        Entry::new(kind, key, object, append_revision(value, revision), revision)
+        CachedObject::new(kind, key, object, append_revision(value, revision), revision)
     }
 
-    fn new(kind: Kind, key: &str, mut object: Object, inner: Bytes, revision: i64) -> Entry {
+    fn new(kind: Kind, key: &str, mut object: Object, inner: Bytes, revision: i64) -> CachedObject {
         if let Some(meta) = object.meta_mut() {
             meta.resource_version = revision.to_string();
         }
         object.shrink_to_fit();
         let outline = Outline::of(&object);
-        Entry::from_parts(key, LazyObject::new(kind, inner.clone(), object), outline, inner, revision)
+        CachedObject::from_parts(key, LazyObject::new(kind, inner.clone(), object), outline, inner, revision)
     }
 
     /// Whether the change from `before` to this state is *routine*: it concerns only the status of a pod, and not its
     /// [`Standing`]. Such a change means nothing to a scheduler.
-    pub(crate) fn follows_routinely(&self, before: &Entry) -> bool {
+    pub(crate) fn follows_routinely(&self, before: &CachedObject) -> bool {
         let parts = || pod_bytes::split(&before.inner).zip(pod_bytes::split(&self.inner));
         self.outline.standing.is_some()
             && self.outline.standing == before.outline.standing
@@ -111,23 +120,29 @@ impl Entry {
     }
 
     /// A copy that has only the encoded object, until somebody uses `object`.
-    pub(crate) fn undecoded(&self) -> Entry {
+    pub(crate) fn undecoded(&self) -> CachedObject {
         self.with_object(self.object.undecoded())
     }
 
-    fn with_object(&self, object: LazyObject) -> Entry {
-        Entry { object, outline: Arc::clone(&self.outline), key: self.key.clone(), inner: self.inner.clone(), ..*self }
+    fn with_object(&self, object: LazyObject) -> CachedObject {
+        CachedObject {
+            object,
+            outline: Arc::clone(&self.outline),
+            key: self.key.clone(),
+            inner: self.inner.clone(),
+            ..*self
+        }
     }
 
     /// The same state with a later revision as its resourceVersion.
-    pub(crate) fn at_revision(&self, revision: i64) -> Entry {
+    pub(crate) fn at_revision(&self, revision: i64) -> CachedObject {
         let inner = with_revision(&self.inner, revision);
         let object = self.object.with_bytes(inner.clone());
-        Entry { inner, revision, ..self.with_object(object) }
+        CachedObject { inner, revision, ..self.with_object(object) }
     }
 
     /// The content in its type, which stays parsed as long as the object stays decoded. `None` for another kind.
-    pub fn typed<T: Content>(&self) -> Option<&T> {
+    pub fn typed<T: KindContent>(&self) -> Option<&T> {
         self.object.decoded().content()
     }
 

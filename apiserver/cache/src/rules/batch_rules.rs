@@ -18,7 +18,7 @@ use super::{
     counter::{Counted, Counts},
     counter_cache::{ClusterView, CounterCache, CounterQuery},
 };
-use crate::entry::Entry;
+use crate::entry::CachedObject;
 
 /// A pod of the batch.
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +55,7 @@ struct Conditions {
 pub struct BatchRules {
     /// The position of each proposed node in `nodes`, by name.
     positions: HashMap<String, usize>,
-    nodes: Vec<Option<Arc<Entry>>>,
+    nodes: Vec<Option<Arc<CachedObject>>>,
     counters: Vec<Counts>,
     all_conditions: Vec<Conditions>,
 }

@@ -19,11 +19,11 @@ mod ruled_pods;
 
 use ruled_pods::{away, near, spread, term};
 
-fn entry(object: impl Into<Object>) -> Arc<Entry> {
+fn entry(object: impl Into<Object>) -> Arc<CachedObject> {
     let object = object.into();
     let kind = object.kind_of().expect("an object");
     let key = if kind == ObjectKind::Node { object.meta().name.clone() } else { object.key() };
-    Arc::new(Entry::decode(kind, &key, &object.encode_inner(), 1).expect("it decodes"))
+    Arc::new(CachedObject::decode(kind, &key, &object.encode_inner(), 1).expect("it decodes"))
 }
 
 fn labels(pairs: &[(&str, &str)]) -> Labels {
@@ -47,7 +47,7 @@ fn pod(name: &str, app: &str) -> Pod {
 
 /// The results for pods that are proposed in this order, while the pods in `bound` are on their nodes already.
 fn outcome(nodes: &[Node], bound: &[(Pod, &str)], proposed: &[(Pod, &str)]) -> Vec<Result<(), String>> {
-    let bound: Vec<Arc<Entry>> = bound
+    let bound: Vec<Arc<CachedObject>> = bound
         .iter()
         .map(|(pod, node)| {
             let mut pod = pod.clone();
@@ -75,7 +75,7 @@ fn outcome(nodes: &[Node], bound: &[(Pod, &str)], proposed: &[(Pod, &str)]) -> V
 
 fn batch_rules(
     nodes: &[Node],
-    bound: &[Arc<Entry>],
+    bound: &[Arc<CachedObject>],
     labels_of: &dyn Fn(&str) -> Labels,
     batch_pods: &[BatchPod],
 ) -> BatchRules {

@@ -20,19 +20,19 @@ use minipod_proto::{
 };
 
 use super::topology::{NO_DOMAIN, Topology};
-use crate::entry::Entry;
+use crate::entry::CachedObject;
 
 /// An object before and after a change. `None`: the object did not exist at that time.
-pub type Change = (Option<Arc<Entry>>, Option<Arc<Entry>>);
+pub type PodChange = (Option<Arc<CachedObject>>, Option<Arc<CachedObject>>);
 
 /// The changes of pods or nodes since a revision, as the object cache ([`crate`]) reports them.
 #[derive(Debug)]
 pub enum ChangesSince {
     /// The changes in order, and the revision that they lead to.
-    Changes(Vec<Change>, i64),
+    Changes(Vec<PodChange>, i64),
     /// The object cache no longer has the changes. Instead, this has all nodes or all bound pods, and the cache's
     /// current revision.
-    All(Vec<Arc<Entry>>, i64),
+    All(Vec<Arc<CachedObject>>, i64),
 }
 
 /// The pods that a counter counts.
@@ -300,7 +300,7 @@ fn update_histogram(histogram: &mut BTreeMap<i64, usize>, pods: i64, is_added: b
 }
 
 /// The node's name and the pod, if the entry is a pod that is bound and has not ended.
-pub fn bound_pod(entry: Option<&Entry>) -> Option<(&str, &Pod)> {
+pub fn bound_pod(entry: Option<&CachedObject>) -> Option<(&str, &Pod)> {
     let pod = entry?.object.as_pod()?;
     pod.node_name().filter(|_| !pod.is_terminal()).map(|node| (node, pod))
 }

@@ -16,10 +16,10 @@ use minipod_proto::{
 };
 
 use super::{
-    counter::{Change, ChangesSince, Counted, Counter, Counts, bound_pod, selects_pod},
+    counter::{ChangesSince, Counted, Counter, Counts, PodChange, bound_pod, selects_pod},
     topology::Topology,
 };
-use crate::entry::Entry;
+use crate::entry::CachedObject;
 
 /// Maximum number of counters in the cache. A new counter replaces the least recently used one.
 const COUNTERS_LIMIT: usize = 512;
@@ -121,7 +121,7 @@ impl CounterQuery<'_> {
     }
 
     /// The nodes that were passed to [`CounterCache::query`]; `None` for a node that does not exist.
-    pub fn nodes(&self) -> Vec<Option<Arc<Entry>>> {
+    pub fn nodes(&self) -> Vec<Option<Arc<CachedObject>>> {
         self.nodes.iter().map(|id| self.counter_cache.topology.entry(*id).cloned()).collect()
     }
 
@@ -192,7 +192,7 @@ impl CounterQuery<'_> {
 }
 
 /// Whether a change leaves the pod's anti-affinity and node as they were. Most changes affect only the status.
-fn keeps_node_and_rules((before, after): &Change) -> bool {
+fn keeps_node_and_rules((before, after): &PodChange) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return false };
     match (bound_pod(Some(before)), bound_pod(Some(after))) {
         (None, None) => true,

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::test_rng::TestRng;
 
-fn entry(kind: ObjectKind, object: Object) -> Arc<Entry> {
+fn entry(kind: ObjectKind, object: Object) -> Arc<CachedObject> {
     let key = if kind == ObjectKind::Node { object.meta().name.clone() } else { object.key() };
-    Arc::new(Entry::decode(kind, &key, &object.encode_inner(), 1).expect("it decodes"))
+    Arc::new(CachedObject::decode(kind, &key, &object.encode_inner(), 1).expect("it decodes"))
 }
 
-fn pod(test_rng: &mut TestRng, name: &str) -> Arc<Entry> {
+fn pod(test_rng: &mut TestRng, name: &str) -> Arc<CachedObject> {
     let mut pod = Pod::default();
     let meta = pod.meta_mut();
     (meta.name, meta.namespace) = (name.into(), format!("ns{}", test_rng.roll(2)));
@@ -51,7 +51,7 @@ fn pod(test_rng: &mut TestRng, name: &str) -> Arc<Entry> {
     entry(ObjectKind::Pod, pod.into())
 }
 
-fn node(test_rng: &mut TestRng, name: &str) -> Arc<Entry> {
+fn node(test_rng: &mut TestRng, name: &str) -> Arc<CachedObject> {
     let mut node = Node::default();
     node.meta_mut().name = name.into();
     if !test_rng.one_in(4) {
@@ -74,12 +74,12 @@ fn who(app: &str, team: Option<&str>) -> Who {
 /// Objects by name, and the changes of the last step.
 #[derive(Default)]
 struct Kept {
-    objects: BTreeMap<String, Arc<Entry>>,
-    changes: Vec<Change>,
+    objects: BTreeMap<String, Arc<CachedObject>>,
+    changes: Vec<PodChange>,
 }
 
 impl Kept {
-    fn step(&mut self, test_rng: &mut TestRng, names: u64, make: fn(&mut TestRng, &str) -> Arc<Entry>) {
+    fn step(&mut self, test_rng: &mut TestRng, names: u64, make: fn(&mut TestRng, &str) -> Arc<CachedObject>) {
         self.changes.clear();
         for _ in 0..test_rng.roll(4) {
             let name = format!("n{}", test_rng.roll(names));
@@ -199,7 +199,7 @@ fn nodes_that_come_and_go_leave_nothing_behind() {
         let born: Vec<_> = (0..1_000).map(|i| node(&mut test_rng, &format!("n{}", n * 1_000 + i))).collect();
         let come = born.iter().map(|node| (None, Some(Arc::clone(node))));
         let gone = born.iter().map(|node| (Some(Arc::clone(node)), None));
-        let changes: Vec<Change> = come.chain(gone).collect();
+        let changes: Vec<PodChange> = come.chain(gone).collect();
         quiet(&mut counter_cache, &counted, &|since| match since {
             -1 => ChangesSince::All(Vec::new(), 1),
             _ => ChangesSince::Changes(changes.clone(), 1),

@@ -6,7 +6,7 @@ use std::{collections::HashMap, sync::Arc};
 use minipod_proto::{Resource, v1::Node};
 
 use super::counter::ChangesSince;
-use crate::entry::Entry;
+use crate::entry::CachedObject;
 
 /// The domain of a node without the label.
 pub const NO_DOMAIN: u32 = u32::MAX;
@@ -27,7 +27,7 @@ pub struct Topology {
     /// The number of each node, by name.
     ids: HashMap<String, usize>,
     /// By the node's number. `None`: the node does not exist.
-    nodes: Vec<Option<Arc<Entry>>>,
+    nodes: Vec<Option<Arc<CachedObject>>>,
     /// By the key of the label.
     by_label: HashMap<String, LabelDomains>,
     changed: Vec<usize>,
@@ -91,7 +91,7 @@ impl Topology {
         }
     }
 
-    fn set(&mut self, name: &str, node: Option<Arc<Entry>>) {
+    fn set(&mut self, name: &str, node: Option<Arc<CachedObject>>) {
         let id = self.id(name);
         let Some(slot) = self.nodes.get_mut(id) else { return };
         let old = std::mem::replace(slot, node);
@@ -128,7 +128,7 @@ impl Topology {
     }
 
     /// The cache's entry of a node.
-    pub fn entry(&self, id: usize) -> Option<&Arc<Entry>> {
+    pub fn entry(&self, id: usize) -> Option<&Arc<CachedObject>> {
         self.nodes.get(id)?.as_ref()
     }
 
@@ -167,6 +167,6 @@ impl Topology {
     }
 }
 
-fn as_node(entry: &Entry) -> Option<&Node> {
+fn as_node(entry: &CachedObject) -> Option<&Node> {
     entry.object.as_node()
 }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_apiserver_write::registry::Verdict;
 use minipod_decisions::sleep::kept_awake;
 use minipod_proto::{
@@ -58,7 +58,7 @@ async fn hold(cluster: &Cluster, kind: Kind, key: &str) -> Attempt<()> {
 }
 
 /// Each pod gets the longest time of a wake, because a StatefulSet starts them one after the other.
-async fn until_ready(view: &(dyn View + Sync), kind: Kind, key: &str) -> Attempt<()> {
+async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> Attempt<()> {
     let (mut fewest, mut since) = (usize::MAX, Instant::now());
     while let Some(workload) = view.get(kind, key) {
         let lacking = count_lacking(view, &workload);
@@ -78,7 +78,7 @@ async fn until_ready(view: &(dyn View + Sync), kind: Kind, key: &str) -> Attempt
 }
 
 /// The number of stand-ins that no ready pod has replaced yet.
-fn count_lacking(view: &dyn View, workload: &Object) -> usize {
+fn count_lacking(view: &dyn ClusterView, workload: &Object) -> usize {
     // Until the controller has seen the wake, a ready pod may be one that it is about to delete.
     let is_stopped = templates::stopped_state(workload).is_some();
     let listed = if is_stopped { Vec::new() } else { view.list(Kind::Pod, &workload.meta().namespace) };

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
@@ -94,7 +94,7 @@ pub fn only_looks(action: Action) -> bool {
 }
 
 /// All jobs that the objects of the cluster need, now or later.
-pub fn agenda(view: &dyn View, timers: Timers) -> Vec<Due> {
+pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<Due> {
     let now_ms = timers.now_ms;
     let mut all = Vec::new();
     let mut add = |action, kind, key: String, uid: &str, due_ms| {
@@ -104,7 +104,9 @@ pub fn agenda(view: &dyn View, timers: Timers) -> Vec<Due> {
     let mut finished = BTreeMap::<String, Vec<_>>::new();
     for kind in [Kind::VolumeMove, Kind::VolumeRestore] {
         for object in view.list(kind, "") {
-            let Some(Typed { metadata, status, .. }) = Typed::<IgnoredAny, Progress>::read(&object) else { continue };
+            let Some(Typed { metadata, status, .. }) = Typed::<IgnoredAny, Progress>::read(&object) else {
+                continue;
+            };
             if !status.phase.is_finished() {
                 add(Action::Change, kind, object.key(), &metadata.uid, 0);
                 running.insert(metadata.uid);
@@ -167,18 +169,18 @@ fn care_at_ms(destination: &BackupDestination, now_ms: i64) -> Option<i64> {
 }
 
 /// Whether a node exists and is heard.
-pub fn is_heard(view: &dyn View, node: &str) -> bool {
+pub fn is_heard(view: &dyn ClusterView, node: &str) -> bool {
     view.get(Kind::Node, node).is_some_and(|it| it.as_node().is_some_and(|node| !is_marked_silent(node)))
 }
 
 /// Whether a node is cordoned, and its claims may follow their pods.
-pub fn is_drained(view: &dyn View, node: &str) -> bool {
+pub fn is_drained(view: &dyn ClusterView, node: &str) -> bool {
     let node = view.get(Kind::Node, node).filter(|it| !it.meta().annotations.contains_key(LEAVE_CLAIMS));
     node.is_some_and(|it| it.as_node().is_some_and(|node| node.spec().unschedulable))
 }
 
 /// `running` has the uids of the moves and restores that have not finished.
-fn of_claim(view: &dyn View, claim: &Claim, running: &BTreeSet<String>, timers: Timers) -> Vec<(Action, i64)> {
+fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, timers: Timers) -> Vec<(Action, i64)> {
     let data = claim.data();
     if let Some(hold) = &data.hold {
         return Vec::from_iter((!running.contains(&hold.by)).then_some((Action::Tidy, 0)));
@@ -212,7 +214,7 @@ fn renew_at_ms(claim: &Claim, data: &DataRecord, now_ms: i64) -> Option<i64> {
 }
 
 /// When a spare copy needs the next step. `is_whole` says whether the claim's own directory is known to be there.
-pub fn tidy_at_ms(view: &dyn View, spare: &Spare, is_whole: bool, timers: Timers) -> Option<i64> {
+pub fn tidy_at_ms(view: &dyn ClusterView, spare: &Spare, is_whole: bool, timers: Timers) -> Option<i64> {
     let is_node_heard = is_heard(view, &spare.node);
     if is_node_heard && needs_retiring(spare) {
         return Some(0);

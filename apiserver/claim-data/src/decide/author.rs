@@ -1,6 +1,6 @@
 //! Finds the author of a plan or a restore.
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_identity::User;
 use minipod_proto::{
     Kind,
@@ -11,7 +11,7 @@ use minipod_proto::{
 use crate::setback::{Attempt, Setback};
 
 /// Fails if the author is a service account that no longer exists: its bindings may have stayed.
-pub fn author_of(view: &dyn View, meta: &ObjectMeta) -> Attempt<User> {
+pub fn author_of(view: &dyn ClusterView, meta: &ObjectMeta) -> Attempt<User> {
     let author = meta.annotations.get(AUTHOR).and_then(|json| serde_json::from_str(json).ok());
     let Author { name, groups, uid } =
         author.ok_or_else(|| Setback::Fail("the object has no author: create it again".to_owned()))?;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_backup::Manifest;
 use minipod_decisions::users;
 use minipod_proto::{
@@ -23,7 +23,7 @@ pub struct BackupContent {
 }
 
 /// The claims of a namespace. The empty namespace stands for all.
-pub fn claims_of(view: &dyn View, namespace: &str) -> Vec<Claim> {
+pub fn claims_of(view: &dyn ClusterView, namespace: &str) -> Vec<Claim> {
     view.list(Kind::PersistentVolumeClaim, namespace).iter().filter_map(|object| object.as_claim().cloned()).collect()
 }
 
@@ -39,13 +39,13 @@ pub fn is_wanted(spec: &PlanSpec, claim: &Claim) -> bool {
 }
 
 /// A deleted claim stays while it has a user. A backup may then be the last way to save its data.
-fn is_going(view: &dyn View, claim: &Claim) -> bool {
+fn is_going(view: &dyn ClusterView, claim: &Claim) -> bool {
     claim.meta().deletion_timestamp.is_some()
         && Group::of(view, vec![claim.clone()]).bound_pods().next().is_none()
         && users::stopped_holder(view, claim).is_none()
 }
 
-fn why_no_data(view: &dyn View, claim: &Claim) -> Option<&'static str> {
+fn why_no_data(view: &dyn ClusterView, claim: &Claim) -> Option<&'static str> {
     if !claim.is_directory() {
         Some("is no directory of a node")
     } else if is_ephemeral(claim) {
@@ -61,7 +61,7 @@ fn why_no_data(view: &dyn View, claim: &Claim) -> Option<&'static str> {
 
 impl BackupContent {
     /// The content of a backup that begins now.
-    pub fn of(view: &dyn View, spec: &PlanSpec, namespace: &str) -> BackupContent {
+    pub fn of(view: &dyn ClusterView, spec: &PlanSpec, namespace: &str) -> BackupContent {
         let mut content = BackupContent::default();
         let claims = claims_of(view, namespace);
         for name in spec.claims.iter().filter(|name| claims.iter().all(|claim| claim.name() != *name)) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_decisions::users::{self, ClaimUsers};
 use minipod_proto::{
     Kind, Resource, claims,
@@ -20,7 +20,7 @@ pub struct Group {
 
 impl Group {
     /// The group of a claim. Leaves out the claims of other nodes, and those for which `counts` does not hold.
-    pub fn around(view: &dyn View, first: &Claim, counts: impl Fn(&Claim) -> bool) -> Group {
+    pub fn around(view: &dyn ClusterView, first: &Claim, counts: impl Fn(&Claim) -> bool) -> Group {
         let namespace = first.namespace();
         let mut rest = ClaimUsers::new(view, namespace);
         let mut members = BTreeMap::from([(first.name().to_owned(), first.clone())]);
@@ -42,7 +42,7 @@ impl Group {
     }
 
     /// The claims that move with `first`. A workload without pods could never start again with claims on two nodes.
-    pub fn moving(view: &dyn View, first: &Claim) -> Group {
+    pub fn moving(view: &dyn ClusterView, first: &Claim) -> Group {
         let mut group = Group::around(view, first, Claim::is_directory);
         let templates = if group.pods.is_empty() { users::idle_templates(view, &group.claims) } else { Vec::new() };
         for name in BTreeSet::from_iter(templates.iter().flat_map(claims::of_pod)) {
@@ -59,7 +59,7 @@ impl Group {
     }
 
     /// Exactly these claims of one namespace, with their pods.
-    pub fn of(view: &dyn View, members: Vec<Claim>) -> Group {
+    pub fn of(view: &dyn ClusterView, members: Vec<Claim>) -> Group {
         let mut rest = ClaimUsers::new(view, members.first().map_or("", Resource::namespace));
         let pods = members.iter().flat_map(|claim| rest.take(claim.name())).collect();
         Group { claims: members, pods }

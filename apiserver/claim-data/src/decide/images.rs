@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_proto::{
     Kind, Resource,
     claim_work::{Password, WantedImage},
@@ -14,7 +14,7 @@ use minipod_proto::{
 const LOGIN_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];
 
 /// Each image once, with the logins of its pod. A pod starts without a helper that is not required.
-pub fn wanted_by(view: &dyn View, pods: &[Pod]) -> Vec<WantedImage> {
+pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
     let mut all = Vec::new();
     for pod in pods {
         let mut app = pod.clone();
@@ -48,7 +48,7 @@ fn of_helper(helper: &PodHelper) -> Option<(String, &str, &[String])> {
     })
 }
 
-fn login(view: &dyn View, key: &str) -> Option<BTreeMap<String, Password>> {
+fn login(view: &dyn ClusterView, key: &str) -> Option<BTreeMap<String, Password>> {
     let stored = view.get(Kind::Secret, key)?;
     let Some(object::Kind::Secret(secret)) = &stored.kind else { return None };
     let logins = secret.data.iter().filter(|(key, _)| LOGIN_KEYS.contains(&key.as_str()));

@@ -1,4 +1,4 @@
-//! The decisions about claims' data. They read a `View` of the cluster, and do no I/O.
+//! The decisions about claims' data. They read a `ClusterView` of the cluster, and do no I/O.
 
 pub mod agenda;
 pub mod author;

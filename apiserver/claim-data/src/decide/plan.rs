@@ -1,6 +1,6 @@
 //! The times and the status of a backup plan. No stored time is trusted: a clock may have been wrong.
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_backup::Manifest;
 use minipod_clock::Timers;
 use minipod_decisions::timetable;
@@ -41,7 +41,7 @@ pub fn next_time(plan: &BackupPlan, time: Time) -> Option<Time> {
 }
 
 /// The jobs of a plan, with their times in milliseconds since 1970.
-pub(super) fn jobs(view: &dyn View, plan: &BackupPlan, timers: Timers) -> Vec<(Action, i64)> {
+pub(super) fn jobs(view: &dyn ClusterView, plan: &BackupPlan, timers: Timers) -> Vec<(Action, i64)> {
     let now_ms = timers.now_ms;
     let status = &plan.status;
     let is_seen = status.observed_generation == plan.metadata.generation;
@@ -75,14 +75,14 @@ fn corrected_due(plan: &BackupPlan, now_ms: i64) -> Option<Time> {
     next_time(plan, known.filter(|time| due.seconds < time.seconds && time.unix_ms() <= now_ms)?)
 }
 
-fn has_claims_back(view: &dyn View, plan: &BackupPlan) -> bool {
+fn has_claims_back(view: &dyn ClusterView, plan: &BackupPlan) -> bool {
     plan.status.awaits_claims
         && plan.status.phase == Phase::Succeeded
         && !claims_of(view, "").iter().any(|claim| is_wanted(&plan.spec, claim) && awaits_data(claim))
 }
 
 /// The status after a change of the plan or of the clock. A backup that is due stays due.
-pub fn scheduled(view: &dyn View, plan: &BackupPlan, now: Time) -> PlanStatus {
+pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanStatus {
     let mut status = plan.status.clone();
     let due = corrected_due(plan, now.unix_ms()).or(status.due_at);
     status.due_at = due.filter(|due| due.unix_ms() <= now.unix_ms()).or_else(|| next_time(plan, now));
@@ -223,7 +223,7 @@ pub fn ended(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStat
 }
 
 /// Whether the plan is still in the cluster.
-pub fn exists(view: &dyn View, plan: &BackupPlan) -> bool {
+pub fn exists(view: &dyn ClusterView, plan: &BackupPlan) -> bool {
     let key = format!("{}/{}", plan.metadata.namespace, plan.metadata.name);
     view.get(plan.kind(), key.trim_start_matches('/')).is_some_and(|stored| stored.meta().uid == plan.metadata.uid)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_decisions::volumes::is_out_of_service;
 use minipod_proto::{
     Kind, Resource,
@@ -48,7 +48,7 @@ pub fn proof(node: Option<&Node>, has_lease_ended: bool, group: &Group) -> Proof
 }
 
 /// The reason why the claims of a group on `node` must not fail over.
-pub fn why_no_failover(view: &dyn View, node: &Node, group: &Group) -> Option<String> {
+pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &Group) -> Option<String> {
     if let Some(pod) = pod_without_lease(node, group).map(Resource::name) {
         return Some(format!(
             "pod {pod} runs without a lease, because it has a claim that does not fail over, or is older"

@@ -1,6 +1,6 @@
 //! Finds the data for a restore: in a backup, or for an undo on a node. The errors are texts for users.
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_proto::{
     Kind, Resource, claim_data::ceiling, claim_work::CopyName, data_kinds::RestoreSpec,
@@ -39,7 +39,7 @@ fn advice(all: &[Manifest], claim: &str) -> String {
 }
 
 /// The named claims of one namespace, and all others whose data the same restores have replaced.
-pub fn replaced_together(view: &dyn View, mut named: Vec<Claim>) -> Vec<Claim> {
+pub fn replaced_together(view: &dyn ClusterView, mut named: Vec<Claim>) -> Vec<Claim> {
     let restores: Vec<String> =
         named.iter().map(|claim| claim.data().restored_by).filter(|by| !by.is_empty()).collect();
     let all = view.list(Kind::PersistentVolumeClaim, named.first().map_or("", Resource::namespace));

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_storage::ledger::{self, Ledger, Refusal};
 use minipod_decisions::{users, volumes};
 use minipod_proto::{
@@ -28,7 +28,7 @@ const NAMED_NODES: usize = 5;
 /// The question: which nodes can have this group?
 pub struct Search<'a> {
     /// The objects of the cluster.
-    pub view: &'a dyn View,
+    pub view: &'a dyn ClusterView,
     /// The claims and pods that need a node.
     pub group: &'a Group,
     /// The record of a node's resources. `None` skips the check of its room, as for a standby copy.
@@ -172,7 +172,7 @@ impl Others {
     }
 
     /// Checks required affinity and anti-affinity, the latter in both directions.
-    fn check_rules(&self, view: &dyn View, pod: &Pod, node: &Node) -> Result<(), String> {
+    fn check_rules(&self, view: &dyn ClusterView, pod: &Pod, node: &Node) -> Result<(), String> {
         let selects = |term: &Term, selected: &Pod| {
             let namespace = view.get(Kind::Namespace, selected.namespace());
             let labels = namespace.map(|it| it.meta().labels.clone()).unwrap_or_default();
@@ -204,7 +204,7 @@ impl Others {
 }
 
 /// The stand-ins of the group's neighbours that can wake on only one node, each with that node.
-fn stopped_neighbours(view: &dyn View, group: &Group) -> Vec<SharedObject> {
+fn stopped_neighbours(view: &dyn ClusterView, group: &Group) -> Vec<SharedObject> {
     let Some(namespace) = group.pods.first().map(Resource::namespace) else { return Vec::new() };
     let is_other = |pod: &Pod| group.claims.iter().all(|claim| !claims::of_pod(pod).contains(claim.name()));
     let placed = |mut pod: Pod| {
@@ -216,7 +216,7 @@ fn stopped_neighbours(view: &dyn View, group: &Group) -> Vec<SharedObject> {
 }
 
 /// The node that the template of a pod's controller names. The pod's successor could run nowhere else.
-fn node_of_template(view: &dyn View, pod: &Pod) -> Option<String> {
+fn node_of_template(view: &dyn ClusterView, pod: &Pod) -> Option<String> {
     if is_template(pod) {
         return pod.node_name().map(str::to_owned);
     }

@@ -34,7 +34,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_backup::{ClaimCopy, Manifest, Repository, Shared};
 use minipod_proto::{
     claim_data::LastBackup,
@@ -57,7 +57,7 @@ pub trait Shelf: Send + Sync {
     /// The name of the BackupDestination.
     fn name(&self) -> &str;
     /// The cluster's objects.
-    fn view(&self) -> &(dyn View + Sync);
+    fn view(&self) -> &(dyn ClusterView + Sync);
     /// The wall clock.
     fn now(&self) -> Time;
     /// Ends when this time has passed since the call.

@@ -24,9 +24,12 @@ use minipod_proto::{Kind, v1::ContainerUsage};
 use proposal::{Proposal, Situation, tolerated_ratios};
 use serde_json::{Value as Json, json};
 
-use crate::{Conditions, Context, Plan, View, Write, owner::Owner, pods, workload::Workload};
+use crate::{
+    ClusterView, Conditions, ControllerPlan, PlanContext, PlannedWrite, owner::StoredDocument, pods,
+    workload::ReconciledObject,
+};
 
-type Autoscaler = Workload<HorizontalPodAutoscaler>;
+type Autoscaler = ReconciledObject<HorizontalPodAutoscaler>;
 
 /// Pause between two decisions.
 const PERIOD_S: i64 = 15;
@@ -34,7 +37,7 @@ const PERIOD_S: i64 = 15;
 const DORMANT: &str = "an earlier version has stored this autoscaler, when that had no effect; to turn it on, write \
     the autoscaler again, for example with minictl annotate";
 
-/// The facts for a decision that a [`View`] lacks.
+/// The facts for a decision that a [`ClusterView`] lacks.
 #[derive(Default)]
 pub struct Inputs {
     /// The scale of the [`custom_workload`], or the reason why it has none.
@@ -54,24 +57,25 @@ pub struct Needs {
     pub queries: BTreeSet<Query>,
 }
 
-fn read(key: &str, view: &dyn View, plan: &mut Plan) -> Option<Autoscaler> {
-    Autoscaler::read(view.get(Kind::HorizontalPodAutoscaler, key).and_then(Owner::of)?, plan)
+fn read(key: &str, view: &dyn ClusterView, plan: &mut ControllerPlan) -> Option<Autoscaler> {
+    Autoscaler::read(view.get(Kind::HorizontalPodAutoscaler, key).and_then(StoredDocument::of)?, plan)
 }
 
 /// The workload of an autoscaler, if that is a custom resource.
 #[must_use]
-pub fn custom_workload(key: &str, view: &dyn View) -> Option<Reference> {
-    let scaler = read(key, view, &mut Plan::default()).filter(|scaler| is_enforced(scaler.meta()))?;
+pub fn custom_workload(key: &str, view: &dyn ClusterView) -> Option<Reference> {
+    let scaler = read(key, view, &mut ControllerPlan::default()).filter(|scaler| is_enforced(scaler.meta()))?;
     Some(Reference::from(&scaler.spec().scale_target_ref)).filter(|target| Kind::is_custom_group(target.group()))
 }
 
-fn scale_of(scaler: &Autoscaler, inputs: &Inputs, view: &dyn View) -> Result<Scale, String> {
+fn scale_of(scaler: &Autoscaler, inputs: &Inputs, view: &dyn ClusterView) -> Result<Scale, String> {
     if let Some(custom) = &inputs.custom_scale {
         return custom.clone();
     }
     let target = Reference::from(&scaler.spec().scale_target_ref);
     let kind = Kind::from_name(&target.kind).filter(|kind| kind.has_scale());
-    let Some(owner) = kind.and_then(|kind| view.get(kind, &scaler.key_of(&target.name))).and_then(Owner::of) else {
+    let Some(owner) = kind.and_then(|kind| view.get(kind, &scaler.key_of(&target.name))).and_then(StoredDocument::of)
+    else {
         return Err(match Kind::is_custom_group(target.group()) {
             true => format!("scaleTargetRef names a custom resource: {DORMANT}"),
             false => "scaleTargetRef names no Deployment, StatefulSet, ReplicaSet or ReplicationController that exists"
@@ -83,9 +87,9 @@ fn scale_of(scaler: &Autoscaler, inputs: &Inputs, view: &dyn View) -> Result<Sca
 
 /// The measurements for the next decision of an autoscaler. Of `inputs` it reads only `custom_scale`.
 #[must_use]
-pub fn needs(key: &str, inputs: &Inputs, view: &dyn View) -> Needs {
+pub fn needs(key: &str, inputs: &Inputs, view: &dyn ClusterView) -> Needs {
     let mut needs = Needs::default();
-    let Some(scaler) = read(key, view, &mut Plan::default()) else { return needs };
+    let Some(scaler) = read(key, view, &mut ControllerPlan::default()) else { return needs };
     let Ok(Scale { selector: Ok(selector), replicas: 1.., is_asleep: false, .. }) = scale_of(&scaler, inputs, view)
     else {
         return needs;
@@ -102,8 +106,8 @@ pub fn needs(key: &str, inputs: &Inputs, view: &dyn View) -> Needs {
 
 /// Plans the next step of an autoscaler, and records the decision in `history`.
 #[must_use]
-pub fn plan(key: &str, inputs: &Inputs, history: &mut History, context: &Context) -> Plan {
-    let mut plan = Plan::default();
+pub fn plan(key: &str, inputs: &Inputs, history: &mut History, context: &PlanContext) -> ControllerPlan {
+    let mut plan = ControllerPlan::default();
     let Some(scaler) = read(key, context.view, &mut plan) else { return plan };
     plan.wake_at(context.now.plus_seconds(PERIOD_S));
     let mut decision = Decision {
@@ -128,8 +132,8 @@ pub fn plan(key: &str, inputs: &Inputs, history: &mut History, context: &Context
 struct Decision<'a> {
     scaler: &'a Autoscaler,
     inputs: &'a Inputs,
-    context: &'a Context<'a>,
-    plan: Plan,
+    context: &'a PlanContext<'a>,
+    plan: ControllerPlan,
     status: Json,
     conditions: Conditions,
 }
@@ -160,7 +164,7 @@ impl<'a> Decision<'a> {
             None => Smoothed { steady: present, allowed: present },
         };
         let wanted = if present == 0 { 0 } else { self.bound(smoothed) };
-        let (status, reason, message) = match (self.context.refusal, wish.as_ref().map(|wish| wish.replicas)) {
+        let (status, reason, message) = match (self.context.last_refusal, wish.as_ref().map(|wish| wish.replicas)) {
             (Some(refusal), _) if wanted != present => ("False", "FailedUpdateScale", refusal),
             _ if wanted != present => ("True", "SucceededRescale", "the autoscaler has changed the replicas"),
             (_, None) => ("True", "SucceededGetScale", "the workload exists"),
@@ -185,7 +189,7 @@ impl<'a> Decision<'a> {
         history.changes.push((now, present));
         self.status["lastScaleTime"] = json!(now);
         self.plan.events.push(("SuccessfulRescale", format!("New size: {wanted}; reason: {cause}")));
-        self.plan.writes.push(Write::Scale(scale.workload.clone(), i32::try_from(wanted).unwrap_or(i32::MAX)));
+        self.plan.writes.push(PlannedWrite::Scale(scale.workload.clone(), i32::try_from(wanted).unwrap_or(i32::MAX)));
     }
 
     /// The replicas within `minReplicas` and `maxReplicas`. Also sets the condition `ScalingLimited`.

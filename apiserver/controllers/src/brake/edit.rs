@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use minipod_proto::v1::Object;
 use serde_json::Value as Json;
 
-use crate::owner::is_same;
+use crate::owner::is_same_but_for_zeros;
 
 /// Maximum number of fields that a message names.
 const NAMED_FIELDS: usize = 3;
@@ -27,7 +27,7 @@ impl Edit {
     }
 
     fn collect(&mut self, path: &[String], old: &Json, new: &Json) {
-        if is_same(old, new) {
+        if is_same_but_for_zeros(old, new) {
             return;
         }
         let is_map = |value: &Json| value.is_object() || value.is_null();
@@ -43,7 +43,7 @@ impl Edit {
     /// Whether the object has all the new values.
     pub fn is_in(&self, object: &Object) -> bool {
         let json = object.to_json();
-        self.0.iter().all(|(path, value)| is_same(path.iter().fold(&json, |json, key| &json[key]), value))
+        self.0.iter().all(|(path, value)| is_same_but_for_zeros(path.iter().fold(&json, |json, key| &json[key]), value))
     }
 
     /// Is equal for two edits that differ at most in times.

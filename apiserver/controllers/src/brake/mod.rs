@@ -27,7 +27,7 @@ use minipod_proto::{
     v1::{Object, Time},
 };
 
-use crate::{Context, Plan, Write};
+use crate::{ControllerPlan, PlanContext, PlannedWrite};
 
 /// The reason of the warning event about writes that are held back.
 pub const REASON: &str = "WritesHeldBack";
@@ -83,7 +83,7 @@ impl Effect {
         Effect::Updated { target: target(wanted), undone: (!edit.is_in(stored)).then(|| edit.fingerprint()) }
     }
 
-    /// The effect of a [`Write::Scale`]. `stored` is the number of replicas after the write.
+    /// The effect of a [`PlannedWrite::Scale`]. `stored` is the number of replicas after the write.
     #[must_use]
     pub fn of_scale(workload: &crate::ObjectRef, replicas: i32, stored: i32) -> Effect {
         let undone = (stored != replicas).then(|| Edit::of_scale(replicas).fingerprint());
@@ -158,14 +158,14 @@ impl Brake {
         self.needs_dry_run
     }
 
-    /// Why the previous plan could not create objects, for [`Context::refusal`].
+    /// Why the previous plan could not create objects, for [`PlanContext::last_refusal`].
     #[must_use]
     pub fn refusal(&self) -> Option<&str> {
         self.refusal.as_deref()
     }
 
     /// Removes the writes that must wait from a plan for `subject`. Adds a warning and the time of the next attempt.
-    pub fn hold(&mut self, plan: &mut Plan, subject: &Object, context: &Context) {
+    pub fn hold(&mut self, plan: &mut ControllerPlan, subject: &Object, context: &PlanContext) {
         self.updates.retain(|_, undone| undone.same.is_recent(FREE_UPDATES, context.now));
         self.creations.retain(|_, repeats| repeats.is_recent(FREE_CREATIONS, context.now));
         if plan.writes.is_empty() && !self.is_suspect {
@@ -216,7 +216,7 @@ impl Brake {
         }
     }
 
-    fn hold_updates(&self, plan: &mut Plan, context: &Context) -> Vec<Hold> {
+    fn hold_updates(&self, plan: &mut ControllerPlan, context: &PlanContext) -> Vec<Hold> {
         let mut holds = Vec::new();
         if !self.updates.is_empty() {
             plan.writes.retain(|write| {
@@ -228,17 +228,17 @@ impl Brake {
         holds
     }
 
-    fn hold_of_update(&self, write: &Write, context: &Context) -> Option<Hold> {
+    fn hold_of_update(&self, write: &PlannedWrite, context: &PlanContext) -> Option<Hold> {
         let (kind, key) = match write {
-            Write::Update(wanted) | Write::Status(wanted) => target(wanted),
-            Write::Scale(workload, _) => (workload.kind, workload.key.clone()),
+            PlannedWrite::Update(wanted) | PlannedWrite::Status(wanted) => target(wanted),
+            PlannedWrite::Scale(workload, _) => (workload.kind, workload.key.clone()),
             _ => return None,
         };
         let old = context.view.get(kind, &key)?;
         let undone = self.updates.get(&(kind, key))?;
         let edit = match write {
-            Write::Update(wanted) | Write::Status(wanted) => Edit::between(&old, wanted),
-            Write::Scale(_, replicas) => Edit::of_scale(*replicas),
+            PlannedWrite::Update(wanted) | PlannedWrite::Status(wanted) => Edit::between(&old, wanted),
+            PlannedWrite::Scale(_, replicas) => Edit::of_scale(*replicas),
             _ => return None,
         };
         let of_same = undone.same.pause_end(FREE_UPDATES).filter(|_| edit.fingerprint() == undone.fingerprint);
@@ -253,10 +253,10 @@ impl Brake {
         Some(Hold { until, message })
     }
 
-    fn hold_creations(&mut self, plan: &mut Plan, subject: &Object, context: &Context) -> Option<Hold> {
+    fn hold_creations(&mut self, plan: &mut ControllerPlan, subject: &Object, context: &PlanContext) -> Option<Hold> {
         self.planned = None;
         let first = plan.writes.iter().find_map(|write| match write {
-            Write::Create(object) => Some(object),
+            PlannedWrite::Create(object) => Some(object),
             _ => None,
         })?;
         let kind = target(first).0;
@@ -264,7 +264,7 @@ impl Brake {
         self.planned = Some(fingerprint);
         let until = self.creations.get(&fingerprint)?.pause_end(FREE_CREATIONS)?;
         let mut allowed = context.is_past(until);
-        plan.writes.retain(|write| !matches!(write, Write::Create(_)) || std::mem::take(&mut allowed));
+        plan.writes.retain(|write| !matches!(write, PlannedWrite::Create(_)) || std::mem::take(&mut allowed));
         if context.is_past(until) {
             plan.events.clear();
             // The remaining objects need a plan even if this creation triggers none.

@@ -16,10 +16,10 @@ use scaling::{Limits, Size};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Context, ObjectRef, Plan, Propagation, Write,
-    owner::{at_most, created_ms, document, letters, name_with},
+    ControllerPlan, ObjectRef, PlanContext, PlannedWrite, Propagation,
+    owner::{count_to_usize, created_ms, document, hash_for_name, name_with_suffix},
     pods, sleep,
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
 /// The label that tells the pods of different ReplicaSets apart.
@@ -45,9 +45,9 @@ enum NewSet {
     Missing(String),
 }
 
-pub(crate) fn plan(deployment: &Workload<Deployment>, context: &Context, plan: &mut Plan) {
-    let Some(owned) = deployment.claim((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
-    let Some(mut sets) = Workload::<ReplicaSet>::read_all(owned, plan) else { return };
+pub(crate) fn plan(deployment: &ReconciledObject<Deployment>, context: &PlanContext, plan: &mut ControllerPlan) {
+    let Some(owned) = deployment.adopt_children((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
+    let Some(mut sets) = ReconciledObject::<ReplicaSet>::read_all(owned, plan) else { return };
     sets.sort_by_key(|set| created_ms(&set.object));
     let spec = deployment.spec();
     let found = find_new(deployment, &sets, context);
@@ -75,14 +75,14 @@ pub(crate) fn plan(deployment: &Workload<Deployment>, context: &Context, plan: &
     }
     // The next step depends on the counts in the ReplicaSets' statuses. So wait until each status reflects the latest
     // spec of its ReplicaSet.
-    let is_seen = |set: &Workload<ReplicaSet>| set.status().observed_generation >= set.meta().generation;
+    let is_seen = |set: &ReconciledObject<ReplicaSet>| set.status().observed_generation >= set.meta().generation;
     if deployment.is_terminating() || !sets.iter().filter(|set| !set.is_terminating()).all(is_seen) {
         return;
     }
 
     let mut sizes: Vec<Size> = sets.iter().map(size).collect();
     let recreates = spec.strategy.r#type == DeploymentStrategyType::Recreate;
-    let is_rescaled = |set: &Workload<ReplicaSet>| {
+    let is_rescaled = |set: &ReconciledObject<ReplicaSet>| {
         size(set).replicas > 0
             && set.meta().annotations.get(DESIRED).is_some_and(|was| *was != limits.replicas.to_string())
     };
@@ -105,7 +105,11 @@ pub(crate) fn plan(deployment: &Workload<Deployment>, context: &Context, plan: &
 
 /// Finds the new ReplicaSet by its template, by its name, or by the meaning of its template. Without the second way, a
 /// webhook that changes the template of each ReplicaSet would make the Deployment create ever more of them.
-fn find_new(deployment: &Workload<Deployment>, sets: &[Workload<ReplicaSet>], context: &Context) -> NewSet {
+fn find_new(
+    deployment: &ReconciledObject<Deployment>,
+    sets: &[ReconciledObject<ReplicaSet>],
+    context: &PlanContext,
+) -> NewSet {
     let template = deployment.template();
     let wanted = without_hash(template);
     if let Some(index) = sets.iter().position(|set| without_hash(set.template()) == wanted) {
@@ -114,7 +118,7 @@ fn find_new(deployment: &Workload<Deployment>, sets: &[Workload<ReplicaSet>], co
     // A ReplicaSet of another owner may already have the name.
     let mut attempt = 0_u64;
     loop {
-        let hash = letters(&format!("{template}{attempt}"), 10);
+        let hash = hash_for_name(&format!("{template}{attempt}"), 10);
         let name = set_name(deployment, &hash);
         if let Some(index) = sets.iter().position(|set| set.name() == name) {
             return NewSet::Altered(index);
@@ -127,8 +131,8 @@ fn find_new(deployment: &Workload<Deployment>, sets: &[Workload<ReplicaSet>], co
     }
 }
 
-fn set_name(deployment: &Workload<Deployment>, hash: &str) -> String {
-    name_with(deployment.name(), hash, 253)
+fn set_name(deployment: &ReconciledObject<Deployment>, hash: &str) -> String {
+    name_with_suffix(deployment.name(), hash, 253)
 }
 
 /// A Deployment's template has the label too if a user has copied the labels of a pod.
@@ -146,11 +150,11 @@ fn without_hash(template: &Json) -> Json {
 }
 
 /// The number in an annotation; 0 if there is none.
-fn number(set: &Workload<ReplicaSet>, annotation: &str) -> i64 {
+fn number(set: &ReconciledObject<ReplicaSet>, annotation: &str) -> i64 {
     set.meta().annotations.get(annotation).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-fn size(set: &Workload<ReplicaSet>) -> Size {
+fn size(set: &ReconciledObject<ReplicaSet>) -> Size {
     let replicas = set.spec().replicas;
     // The status of a ReplicaSet still counts the pods that it is about to delete.
     let available = set.status().available_replicas.min(replicas);
@@ -158,7 +162,7 @@ fn size(set: &Workload<ReplicaSet>) -> Size {
 }
 
 /// Whether processes of a ReplicaSet may still run.
-fn has_pods(set: &Workload<ReplicaSet>, context: &Context) -> bool {
+fn has_pods(set: &ReconciledObject<ReplicaSet>, context: &PlanContext) -> bool {
     set.children(context.view, Kind::Pod).iter().any(|pod| pod.as_pod().is_some_and(|pod| !pod.is_terminal()))
 }
 
@@ -168,7 +172,7 @@ fn note_size(annotations: &mut BTreeMap<String, String>, limits: &Limits) {
 }
 
 /// Gives the new ReplicaSet its revision, and the user's annotations such as the cause of the change.
-fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Workload<Deployment>, revision: i64) {
+fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &ReconciledObject<Deployment>, revision: i64) {
     let is_copied = |name: &str| !name.starts_with(OURS) && name != "kubectl.kubernetes.io/last-applied-configuration";
     annotations.extend(deployment.meta().annotations.clone().into_iter().filter(|(name, _)| is_copied(name)));
     if let Some(former) = annotations.insert(REVISION.to_owned(), revision.to_string())
@@ -182,19 +186,19 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Worklo
 
 /// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. Sleep is no part of a
 /// revision, so every ReplicaSet has the present settings.
-fn note_sleep(annotations: &mut BTreeMap<String, String>, deployment: &Workload<Deployment>) {
+fn note_sleep(annotations: &mut BTreeMap<String, String>, deployment: &ReconciledObject<Deployment>) {
     annotations.retain(|name, _| !sleep::is_setting(name));
     let present = deployment.meta().annotations.iter().filter(|(name, _)| sleep::is_setting(name));
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
 }
 
 fn create(
-    deployment: &Workload<Deployment>,
+    deployment: &ReconciledObject<Deployment>,
     hash: &str,
     revision: i64,
     replicas: i64,
     limits: &Limits,
-    plan: &mut Plan,
+    plan: &mut ControllerPlan,
 ) {
     let mut template = deployment.template().clone();
     let mut selector = deployment.spec_json()["selector"].clone();
@@ -208,7 +212,7 @@ fn create(
         selector["matchLabels"][HASH] = hash.into();
         labels = hashed;
     }
-    let mut meta = ObjectMeta { name: set_name(deployment, hash), labels, ..deployment.child() };
+    let mut meta = ObjectMeta { name: set_name(deployment, hash), labels, ..deployment.child_metadata() };
     note_revision(&mut meta.annotations, deployment, revision);
     note_size(&mut meta.annotations, limits);
     plan.events.push(("ScalingReplicaSet", format!("created replica set {} with {replicas} replicas", meta.name)));
@@ -216,18 +220,18 @@ fn create(
         "replicas": replicas, "minReadySeconds": deployment.spec().min_ready_seconds,
         "selector": selector, "template": template,
     });
-    plan.writes.push(Write::Create(document(Kind::ReplicaSet, meta, json!({"spec": spec}))));
+    plan.writes.push(PlannedWrite::Create(document(Kind::ReplicaSet, meta, json!({"spec": spec}))));
 }
 
 /// Plans to write the replicas, annotations and `minReadySeconds` of a ReplicaSet, if they have changed. `revision` is
 /// given only for the new ReplicaSet.
 fn update(
-    deployment: &Workload<Deployment>,
-    set: &Workload<ReplicaSet>,
+    deployment: &ReconciledObject<Deployment>,
+    set: &ReconciledObject<ReplicaSet>,
     replicas: i64,
     revision: Option<i64>,
     limits: &Limits,
-    plan: &mut Plan,
+    plan: &mut ControllerPlan,
 ) {
     let (mut meta, before) = (set.meta().clone(), size(set).replicas);
     if replicas != before || replicas > 0 {
@@ -247,16 +251,16 @@ fn update(
     let mut json = set.json().clone();
     json["spec"]["replicas"] = replicas.into();
     json["spec"]["minReadySeconds"] = min_ready_s.into();
-    plan.writes.push(Write::Update(document(Kind::ReplicaSet, meta, json)));
+    plan.writes.push(PlannedWrite::Update(document(Kind::ReplicaSet, meta, json)));
 }
 
 /// Keeps the `limit` newest of the old ReplicaSets, and deletes the others if they have no replicas.
-fn delete_history(mut old: Vec<&Workload<ReplicaSet>>, limit: i64, plan: &mut Plan) {
+fn delete_history(mut old: Vec<&ReconciledObject<ReplicaSet>>, limit: i64, plan: &mut ControllerPlan) {
     old.retain(|set| !set.is_terminating());
     old.sort_by_key(|set| number(set, REVISION));
-    for set in &old[..old.len().saturating_sub(at_most(limit))] {
+    for set in &old[..old.len().saturating_sub(count_to_usize(limit))] {
         if size(set).replicas == 0 && set.status().replicas == 0 {
-            plan.writes.push(Write::Delete(ObjectRef::unchanged(&set.object), Propagation::Background));
+            plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&set.object), Propagation::Background));
         }
     }
 }

@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::{REVISION, scaling::Limits};
 use crate::{
-    Conditions, Context, Plan, Write,
-    owner::{document, is_same},
+    Conditions, ControllerPlan, PlanContext, PlannedWrite,
+    owner::{document, is_same_but_for_zeros},
     sleep::{self, Rollout},
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
 const FAILURE: &str = "ReplicaFailure";
@@ -24,13 +24,13 @@ pub(super) const TEMPLATE_CHANGED: &str = "TemplateChanged";
 /// has the new ReplicaSet's index in `sets`, and its revision. `alteration` is the message for a new ReplicaSet whose
 /// template differs from the Deployment's.
 pub(super) fn write(
-    deployment: &Workload<Deployment>,
-    sets: &[Workload<ReplicaSet>],
+    deployment: &ReconciledObject<Deployment>,
+    sets: &[ReconciledObject<ReplicaSet>],
     new: Option<(usize, i64)>,
     alteration: Option<&str>,
     limits: &Limits,
-    context: &Context,
-    plan: &mut Plan,
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
 ) -> bool {
     let all: i64 = sets.iter().map(|set| set.status().replicas).sum();
     let wanted: i64 = sets.iter().map(|set| set.spec().replicas).sum();
@@ -102,9 +102,9 @@ pub(super) fn write(
     }
     of_sleep.write(&mut conditions);
     status["conditions"] = conditions.into_json();
-    if has_new_revision || !is_same(deployment.status_json(), &status) {
+    if has_new_revision || !is_same_but_for_zeros(deployment.status_json(), &status) {
         let content = json!({"spec": deployment.spec_json(), "status": status});
-        plan.writes.push(Write::Status(document(Kind::Deployment, meta, content)));
+        plan.writes.push(PlannedWrite::Status(document(Kind::Deployment, meta, content)));
     }
     is_complete
 }
@@ -127,12 +127,12 @@ struct Progress {
 
 /// Sets the condition `Progressing`. Its `lastUpdateTime` is the time of the last progress.
 fn note_progress(
-    deployment: &Workload<Deployment>,
+    deployment: &ReconciledObject<Deployment>,
     set: &str,
     progress: Progress,
     conditions: &mut Conditions,
-    context: &Context,
-    plan: &mut Plan,
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
 ) {
     let Progress { is_complete, has_moved, is_only_scaled } = progress;
     let deadline_s = deployment.spec().progress_deadline_seconds();

@@ -5,14 +5,14 @@ use minipod_kube_schema::service_traffic::{self, ZONE};
 use minipod_proto::Kind;
 
 use super::StoredService;
-use crate::View;
+use crate::ClusterView;
 
 /// An endpoint is for its own zone. With `PreferSameNode` it is also for its own node, so that a node without an
 /// endpoint stays in its zone.
-pub(super) fn add(mut endpoint: Endpoint, service: &StoredService, view: &dyn View) -> Endpoint {
+pub(super) fn add(mut endpoint: Endpoint, service: &StoredService, view: &dyn ClusterView) -> Endpoint {
     let distribution = &service.spec().traffic_distribution;
     if matches!(distribution, TrafficDistribution::Unset | TrafficDistribution::Unknown(_))
-        || !service_traffic::is_enforced(service.meta())
+        || !service_traffic::has_traffic_mark(service.meta())
     {
         return endpoint;
     }

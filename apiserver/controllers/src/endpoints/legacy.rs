@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::{Group, Groups, StoredService, group_for, slices};
 use crate::{
-    Plan, Write,
-    owner::{Owner, document, is_same},
+    ControllerPlan, PlannedWrite,
+    owner::{StoredDocument, document, is_same_but_for_zeros},
 };
 
 /// The label of an Endpoints object that this controller writes.
@@ -20,23 +20,28 @@ const MANAGED_BY: (&str, &str) = ("endpoints.kubernetes.io/managed-by", "endpoin
 /// EndpointSlices still have all addresses.
 const MAX_ADDRESSES: usize = 1_000;
 
-pub(super) fn is_ours(endpoints: &Owner) -> bool {
+pub(super) fn is_ours(endpoints: &StoredDocument) -> bool {
     !endpoints.is_terminating() && endpoints.meta().labels.get(MANAGED_BY.0).is_some_and(|value| value == MANAGED_BY.1)
 }
 
-pub(super) fn write(service: &StoredService, stored: Option<&Owner>, groups: &Groups, plan: &mut Plan) {
+pub(super) fn write(
+    service: &StoredService,
+    stored: Option<&StoredDocument>,
+    groups: &Groups,
+    plan: &mut ControllerPlan,
+) {
     let usable = groups.values().filter(|group| !group.ports.is_empty() || service.spec().ports.is_empty());
     let content = json!(Endpoints { subsets: usable.filter_map(subset).collect(), ..Endpoints::default() });
     let mut labels = slices::labels(service);
     labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
     plan.writes.push(match stored {
-        Some(stored) if stored.meta().labels == labels && is_same(stored.json(), &content) => return,
+        Some(stored) if stored.meta().labels == labels && is_same_but_for_zeros(stored.json(), &content) => return,
         Some(stored) => {
-            Write::Update(document(Kind::Endpoints, ObjectMeta { labels, ..stored.meta().clone() }, content))
+            PlannedWrite::Update(document(Kind::Endpoints, ObjectMeta { labels, ..stored.meta().clone() }, content))
         }
         None => {
             let (namespace, name) = (service.meta().namespace.clone(), service.name().to_owned());
-            Write::Create(document(
+            PlannedWrite::Create(document(
                 Kind::Endpoints,
                 ObjectMeta { namespace, name, labels, ..ObjectMeta::default() },
                 content,
@@ -80,7 +85,7 @@ fn slice_port(port: EndpointSubsetPort) -> EndpointPort {
 
 /// Reads the endpoints of an Endpoints object that the user has written. `None` if the object has the label
 /// `skip-mirror`, which asks for no EndpointSlices.
-pub(super) fn read(stored: &Owner) -> Option<Groups> {
+pub(super) fn read(stored: &StoredDocument) -> Option<Groups> {
     if stored.meta().labels.get("endpointslice.kubernetes.io/skip-mirror").is_some_and(|skips| skips == "true") {
         return None;
     }

@@ -24,14 +24,14 @@ use serde_json::json;
 pub(crate) use slices::SERVICE_NAME;
 
 use crate::{
-    Context, Plan,
-    owner::Owner,
+    ControllerPlan, PlanContext,
+    owner::StoredDocument,
     pods,
     sleep::{self, Stopping, ignored},
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
-type StoredService = Workload<Service>;
+type StoredService = ReconciledObject<Service>;
 
 /// The endpoints that have the same ports.
 struct Group {
@@ -47,9 +47,9 @@ fn group_for(groups: &mut Groups, ports: Vec<EndpointPort>) -> &mut Group {
     groups.entry(json!(key).to_string()).or_insert(Group { ports, endpoints: Vec::new() })
 }
 
-pub(crate) fn plan(key: &str, context: &Context) -> Plan {
-    let mut plan = Plan::default();
-    let stored = context.view.get(Kind::Endpoints, key).and_then(Owner::of);
+pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
+    let mut plan = ControllerPlan::default();
+    let stored = context.view.get(Kind::Endpoints, key).and_then(StoredDocument::of);
     let Some(service) = context.view.get(Kind::Service, key) else {
         if let Some(stored) = &stored {
             slices::delete(stored, context, &mut plan);
@@ -59,7 +59,7 @@ pub(crate) fn plan(key: &str, context: &Context) -> Plan {
         }
         return plan;
     };
-    let service = Owner::of(service).filter(|service| !service.is_terminating());
+    let service = StoredDocument::of(service).filter(|service| !service.is_terminating());
     let Some(service) = service.and_then(|service| StoredService::read_leniently(service, &mut plan)) else {
         return plan;
     };

@@ -14,8 +14,8 @@ use serde_json::json;
 
 use super::{Group, Groups, StoredService};
 use crate::{
-    Change, Context, Plan, Write,
-    owner::{Owner, document, is_same},
+    ControllerPlan, MetadataChange, PlanContext, PlannedWrite,
+    owner::{StoredDocument, document, is_same_but_for_zeros},
 };
 
 /// The label of a slice that names its Service.
@@ -31,7 +31,7 @@ pub(super) fn labels(service: &StoredService) -> BTreeMap<String, String> {
 }
 
 /// The value of [`MANAGED_BY`] for the slices of a Service or of an Endpoints object, as in Kubernetes.
-fn manager(owner: &Owner) -> &'static str {
+fn manager(owner: &StoredDocument) -> &'static str {
     if owner.kind == Kind::Service {
         "endpointslice-controller.k8s.io"
     } else {
@@ -40,26 +40,26 @@ fn manager(owner: &Owner) -> &'static str {
 }
 
 /// The slices that this controller has made for an owner.
-fn stored(owner: &Owner, context: &Context) -> Vec<Owner> {
+fn stored(owner: &StoredDocument, context: &PlanContext) -> Vec<StoredDocument> {
     let mut stored = owner.children(context.view, Kind::EndpointSlice);
     stored.retain(|slice| slice.meta().labels.get(MANAGED_BY).is_some_and(|its| its == manager(owner)));
-    stored.into_iter().filter_map(Owner::of).filter(|slice| !slice.is_terminating()).collect()
+    stored.into_iter().filter_map(StoredDocument::of).filter(|slice| !slice.is_terminating()).collect()
 }
 
-pub(super) fn delete(owner: &Owner, context: &Context, plan: &mut Plan) {
+pub(super) fn delete(owner: &StoredDocument, context: &PlanContext, plan: &mut ControllerPlan) {
     stored(owner, context).iter().for_each(|slice| plan.delete(&slice.object));
 }
 
 /// The content of a slice, and the stored object that has it or gets it.
 #[derive(Default)]
 struct Slice {
-    stored: Option<Owner>,
+    stored: Option<StoredDocument>,
     ports: Vec<EndpointPort>,
     endpoints: Vec<Endpoint>,
 }
 
 impl Slice {
-    fn read(stored: Owner) -> Slice {
+    fn read(stored: StoredDocument) -> Slice {
         let EndpointSlice { ports, endpoints, .. } = stored.object.content().cloned().unwrap_or_default();
         Slice { stored: Some(stored), ports, endpoints }
     }
@@ -70,12 +70,12 @@ impl Slice {
 /// which requests are no use.
 pub(super) fn write(
     service: &StoredService,
-    owner: &Owner,
+    owner: &StoredDocument,
     groups: Groups,
     wake_timeout_s: Option<u32>,
     ignored: Option<ServiceSleep>,
-    context: &Context,
-    plan: &mut Plan,
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
 ) {
     let mut unused: Vec<Slice> = stored(owner, context).into_iter().map(Slice::read).collect();
     let mut wanted: Vec<Slice> = Vec::new();
@@ -96,7 +96,7 @@ pub(super) fn write(
         }
     }
     unused.extend(wanted.extract_if(.., |slice| slice.endpoints.is_empty()));
-    let mut unused: Vec<Owner> = unused.into_iter().filter_map(|slice| slice.stored).collect();
+    let mut unused: Vec<StoredDocument> = unused.into_iter().filter_map(|slice| slice.stored).collect();
     // An empty slice shows clients that the Service has no endpoints. Without any slice, the controller might just be
     // late.
     if owner.kind == Kind::Service && wanted.is_empty() {
@@ -104,14 +104,14 @@ pub(super) fn write(
     }
     let mut labels = labels(service);
     labels.extend([(SERVICE_NAME.into(), service.name().into()), (MANAGED_BY.into(), manager(owner).into())]);
-    let waits = Change::Annotate(WAKE_TIMEOUT, wake_timeout_s.map(|seconds| format!("{seconds}s")));
+    let waits = MetadataChange::Annotate(WAKE_TIMEOUT, wake_timeout_s.map(|seconds| format!("{seconds}s")));
     let ignored = ignored.map(|ignored| json!(ignored).to_string());
     for Slice { stored, ports, endpoints } in wanted {
         let content = json!(EndpointSlice { address_type: AddressType::IPv4, ports, endpoints, ..Default::default() });
         let labels = labels.clone();
         let slice_of = |mut meta: ObjectMeta, content| {
             waits.apply(&mut meta);
-            Change::Annotate(OF_SLICE, ignored.clone()).apply(&mut meta);
+            MetadataChange::Annotate(OF_SLICE, ignored.clone()).apply(&mut meta);
             document(Kind::EndpointSlice, meta, content)
         };
         let has_meta = |meta: &ObjectMeta| {
@@ -120,14 +120,16 @@ pub(super) fn write(
                 && meta.annotations.get(OF_SLICE) == ignored.as_ref()
         };
         match stored.or_else(|| unused.pop()) {
-            Some(slice) if has_meta(slice.meta()) && is_same(slice.json(), &content) => {}
+            Some(slice) if has_meta(slice.meta()) && is_same_but_for_zeros(slice.json(), &content) => {}
             Some(slice) => {
-                plan.writes.push(Write::Update(slice_of(ObjectMeta { labels, ..slice.meta().clone() }, content)))
+                plan.writes.push(PlannedWrite::Update(slice_of(ObjectMeta { labels, ..slice.meta().clone() }, content)))
             }
             None => {
                 let generate_name = format!("{}-", service.name());
-                plan.writes
-                    .push(Write::Create(slice_of(ObjectMeta { generate_name, labels, ..owner.child() }, content)));
+                plan.writes.push(PlannedWrite::Create(slice_of(
+                    ObjectMeta { generate_name, labels, ..owner.child_metadata() },
+                    content,
+                )));
             }
         }
     }

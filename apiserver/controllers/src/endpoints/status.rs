@@ -13,9 +13,9 @@ use serde_json::{Value as Json, json};
 
 use super::StoredService;
 use crate::{
-    Conditions, Context, Plan, SharedObject, Write,
+    Conditions, ControllerPlan, PlanContext, PlannedWrite, SharedObject,
     exposure::{self, Exposure, Place},
-    owner::{is_same, letters},
+    owner::{hash_for_name, is_same_but_for_zeros},
 };
 
 /// Maximum number of nodes in the status of a LoadBalancer.
@@ -46,7 +46,7 @@ struct Outcome<'a> {
     gaps: Vec<String>,
 }
 
-pub(super) fn write(service: &StoredService, context: &Context, plan: &mut Plan) {
+pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut ControllerPlan) {
     let mut exposure = Exposure::with_spec(&service.object, service.spec());
     let is_on = exposure::is_balancer_on(context.view);
     let is_classless_balancer = exposure.places.contains(&Place::Nodes);
@@ -89,13 +89,15 @@ pub(super) fn write(service: &StoredService, context: &Context, plan: &mut Plan)
         status["loadBalancer"] = json!({"ingress": ingress});
     }
     status["conditions"] = conditions(service, &outcome, context, plan);
-    if !is_same(service.status_json(), &status) || listed.as_ref() != service.meta().annotations.get(LISTED) {
-        let mut object = service.with(|json| json["status"] = status);
+    if !is_same_but_for_zeros(service.status_json(), &status)
+        || listed.as_ref() != service.meta().annotations.get(LISTED)
+    {
+        let mut object = service.edited_copy(|json| json["status"] = status);
         if let Some(meta) = object.meta_mut() {
             meta.annotations.remove(LISTED);
             meta.annotations.extend(listed.map(|hash| (LISTED.to_owned(), hash)));
         }
-        plan.writes.push(Write::Status(object));
+        plan.writes.push(PlannedWrite::Status(object));
     }
 }
 
@@ -112,7 +114,7 @@ fn is_outside(address: &str, nodes: &[&Node]) -> bool {
 
 fn hash(ingress: &[LoadBalancerIngress]) -> String {
     let names: Vec<&str> = ingress.iter().flat_map(|it| [it.ip.as_str(), it.hostname.as_str()]).collect();
-    letters(&names.join(","), 10)
+    hash_for_name(&names.join(","), 10)
 }
 
 /// Whether a list looks like one of version 0.1.1, which wrote no hash.
@@ -122,7 +124,7 @@ fn are_of_nodes(ingress: &[LoadBalancerIngress], nodes: &[&Node]) -> bool {
 }
 
 /// The time until which nodes may still refuse the newest port of a LoadBalancer; `None` if that time has passed.
-fn end_of_objections(exposure: &Exposure, context: &Context) -> Option<Time> {
+fn end_of_objections(exposure: &Exposure, context: &PlanContext) -> Option<Time> {
     let asked_ms =
         exposure.ports.iter().map(|port| exposure.since_ms(port)).max()?.max(exposure.since_ms(&Place::Nodes));
     // The clock of another API server may be ahead.
@@ -178,7 +180,7 @@ fn judge<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Ou
 }
 
 /// The Service's conditions. Plans an event when the conflicts have changed.
-fn conditions(service: &StoredService, outcome: &Outcome, context: &Context, plan: &mut Plan) -> Json {
+fn conditions(service: &StoredService, outcome: &Outcome, context: &PlanContext, plan: &mut ControllerPlan) -> Json {
     let mut conditions = Conditions::of(service.status_json(), context.now, None);
     let all: Vec<&str> = outcome.lost.iter().chain(&outcome.gaps).map(String::as_str).collect();
     if all.is_empty() {

@@ -1,7 +1,7 @@
 use minipod_proto::{Kind, refused_ports, v1::RefusedPort};
 use serde_json::Value as Json;
 
-use crate::{Plan, Task, Write, fake::Cluster, network};
+use crate::{ControllerPlan, PlannedWrite, Task, fake::Cluster, network};
 
 const BALANCER: &str = "type: LoadBalancer, clusterIP: 10.43.0.9, ports: [{port: 80}]";
 
@@ -20,7 +20,7 @@ fn create(cluster: &mut Cluster, kind: Kind, yaml: &str) {
     let mut json = minipod_proto::manifest::parse_value(yaml).expect("YAML");
     json["kind"] = kind.name().into();
     let object = minipod_proto::v1::Object::from_json(kind, json).expect("an object");
-    cluster.perform(Plan { writes: vec![Write::Create(object)], ..Plan::default() });
+    cluster.perform(ControllerPlan { writes: vec![PlannedWrite::Create(object)], ..ControllerPlan::default() });
 }
 
 fn add(cluster: &mut Cluster, name: &str, spec: &str) {
@@ -49,7 +49,7 @@ fn refuse(cluster: &mut Cluster, node: &str, request: &str, address: &str) {
         ..RefusedPort::default()
     };
     node.status_mut().refused_ports = (!request.is_empty()).then_some(refused).into_iter().collect();
-    cluster.perform(Plan { writes: vec![Write::Status(node.into())], ..Plan::default() });
+    cluster.perform(ControllerPlan { writes: vec![PlannedWrite::Status(node.into())], ..ControllerPlan::default() });
 }
 
 #[test]
@@ -131,9 +131,9 @@ fn the_own_list_follows_the_nodes() {
     let moved = cluster.context().view.list(Kind::Node, "").into_iter().map(|node| {
         let mut node = node.as_node().expect("a node").clone();
         node.status_mut().addresses[0].address.push('0');
-        Write::Status(node.into())
+        PlannedWrite::Status(node.into())
     });
-    let plan = Plan { writes: moved.collect(), ..Plan::default() };
+    let plan = ControllerPlan { writes: moved.collect(), ..ControllerPlan::default() };
     assert_eq!(status(cluster.perform(plan), "web"), "192.0.2.10 192.0.2.20");
     assert_eq!(status(cluster.patch("Service web", "{spec: {type: ClusterIP}}"), "web"), "");
 }

@@ -12,7 +12,7 @@ use minipod_proto::{
 use serde_json::json;
 
 use crate::{
-    Context, SharedObject, Triggers, View,
+    ClusterView, PlanContext, SharedObject, Triggers,
     fake::{Cluster, Objects},
     network,
     owner::document,
@@ -31,8 +31,10 @@ fn a_service_with_a_wrong_field_keeps_its_route_and_gets_a_warning() {
         let route = network::route("a/s", &[], &view).expect("a route");
         assert_eq!((route.cluster_ip.as_str(), route.ports[0].port), ("10.43.0.9", 80));
         assert_eq!(route.external_ips, ["192.0.2.1"]);
-        let plan =
-            super::plan("a/s", &Context { view: &view, now: Time::default(), steady_since_ms: 0, refusal: None });
+        let plan = super::plan(
+            "a/s",
+            &PlanContext { view: &view, now: Time::default(), steady_since_ms: 0, last_refusal: None },
+        );
         assert_eq!(plan.warning.map(|(reason, _)| reason), Some("FailedRead"));
     }
 }
@@ -82,7 +84,7 @@ impl CountingView {
     }
 }
 
-impl View for CountingView {
+impl ClusterView for CountingView {
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
         self.counted(self.objects.get(kind, key).into_iter().collect()).pop()
     }
@@ -118,7 +120,7 @@ fn work_for_a_new_service(kind: &str, count: u16) -> (usize, usize) {
     }
     let new = objects.get(Kind::Service, "a/s1");
     let view = CountingView { objects, reads: Cell::new(0) };
-    let context = Context { view: &view, now: Time::default(), steady_since_ms: 0, refusal: None };
+    let context = PlanContext { view: &view, now: Time::default(), steady_since_ms: 0, last_refusal: None };
     let tasks = Triggers::default().after(&view, None, new.as_deref());
     let writes = tasks.iter().map(|task| crate::plan(task, &context).writes.len()).sum();
     network::route("a/s1", &[], &view).expect("a route");

@@ -9,12 +9,12 @@ use minipod_proto::{
 
 use super::status::{outside, public_address};
 use crate::{
-    Task, View,
+    ClusterView, Task,
     exposure::{self, Exposure},
 };
 
 /// The tasks that follow from a change of an object of this kind.
-pub(crate) fn after(view: &dyn View, kind: Kind, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
+pub(crate) fn after(view: &dyn ClusterView, kind: Kind, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
     let states = || before.into_iter().chain(after);
     let mut keys = Vec::new();
     match kind {
@@ -42,7 +42,7 @@ pub(crate) fn after(view: &dyn View, kind: Kind, before: Option<&Object>, after:
             let [old_zone, new_zone] = [before, after].map(|node| node.and_then(|node| node.meta().labels.get(ZONE)));
             if old_zone != new_zone {
                 let services = view.list(Kind::Service, "");
-                let marked = services.iter().filter(|service| service_traffic::is_enforced(service.meta()));
+                let marked = services.iter().filter(|service| service_traffic::has_traffic_mark(service.meta()));
                 keys.extend(marked.map(|service| service.key()));
             }
         }
@@ -51,7 +51,7 @@ pub(crate) fn after(view: &dyn View, kind: Kind, before: Option<&Object>, after:
     keys.into_iter().map(|key| Task::Control(Kind::Service, key)).collect()
 }
 
-fn with_places(view: &dyn View) -> Vec<String> {
+fn with_places(view: &dyn ClusterView) -> Vec<String> {
     let services = view.list_typed::<Service>("");
     services.iter().filter(|service| exposure::may_have_places(service)).map(|service| service.object().key()).collect()
 }

@@ -19,10 +19,10 @@ use serde_json::{Value as Json, json};
 
 use super::{FAILURE, SUCCESS, indexes, verdict};
 use crate::{
-    Change, Conditions, Context, Plan, SharedObject,
+    Conditions, ControllerPlan, MetadataChange, PlanContext, SharedObject,
     owner::{count, creation_order},
     pods,
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
 /// The finalizer of a pod that is not counted yet.
@@ -80,18 +80,18 @@ pub(super) fn annotation(pod: &Pod, name: &str) -> Option<i64> {
 }
 
 /// Whether a pod that is being deleted must stop before it counts as failed and is replaced.
-pub(super) fn waits_for_stop(job: &Workload<Job>) -> bool {
+pub(super) fn waits_for_stop(job: &ReconciledObject<Job>) -> bool {
     job.spec().pod_replacement_policy == PodReplacementPolicy::Failed
 }
 
 impl<'a> Tally<'a> {
     /// Counts the pods, and plans to remove the finalizer from each pod whose result is stored in the Job's status.
     pub fn of(
-        job: &'a Workload<Job>,
+        job: &'a ReconciledObject<Job>,
         owned: &'a [SharedObject],
         conditions: &Conditions,
-        context: &Context,
-        plan: &mut Plan,
+        context: &PlanContext,
+        plan: &mut ControllerPlan,
     ) -> Self {
         let spec = job.spec();
         let status = job.status();
@@ -144,7 +144,7 @@ impl<'a> Tally<'a> {
                 false
             };
             if is_stored {
-                plan.change(object, Change::RemoveFinalizer(TRACKING));
+                plan.change(object, MetadataChange::RemoveFinalizer(TRACKING));
             }
         }
         tally.failed_indexes.retain(|index| !tally.completed_indexes.contains(index));
@@ -153,7 +153,13 @@ impl<'a> Tally<'a> {
 
     /// Applies the Job's `podFailurePolicy` and `backoffLimitPerIndex` to a failed pod. Returns true if the policy
     /// ignores the failure.
-    fn note_failure(&mut self, job: &Workload<Job>, pod: &Pod, index: Option<i64>, context: &Context) -> bool {
+    fn note_failure(
+        &mut self,
+        job: &ReconciledObject<Job>,
+        pod: &Pod,
+        index: Option<i64>,
+        context: &PlanContext,
+    ) -> bool {
         let complete = context.view.get(Kind::Pod, &pod.key());
         let complete = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod);
         let (action, message) = verdict::action(job.spec().pod_failure_policy(), complete);

@@ -15,10 +15,10 @@ use minipod_proto::{Kind, v1::Time};
 use serde_json::json;
 
 use crate::{
-    Change, Conditions, Context, ObjectRef, Plan, Propagation, SharedObject, Write,
+    Conditions, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, SharedObject,
     owner::count,
     pods::{self, is_ready},
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
 /// Each pair has two condition types. The first announces the Job's result. The second follows when all pods of the Job
@@ -34,14 +34,14 @@ pub(crate) fn end(status: &JobStatus) -> Option<(bool, Time)> {
     Some((last.r#type == SUCCESS.1, last.last_transition_time.unwrap_or_default()))
 }
 
-pub(crate) fn plan(job: &Workload<Job>, context: &Context, plan: &mut Plan) {
+pub(crate) fn plan(job: &ReconciledObject<Job>, context: &PlanContext, plan: &mut ControllerPlan) {
     if let Some((_, ended)) = end(job.status()) {
         return clean_up(job, ended, context, plan);
     }
     if !matches!(job.spec().managed_by(), "" | "kubernetes.io/job-controller") {
         return;
     }
-    let Some(owned) = job.claim((context.view, Kind::Pod), |_| true, plan) else { return };
+    let Some(owned) = job.adopt_children((context.view, Kind::Pod), |_| true, plan) else { return };
     let mut conditions = Conditions::of(job.status_json(), context.now, Some("lastProbeTime"));
     let tally = Tally::of(job, &owned, &conditions, context, plan);
     let is_suspended = job.spec().suspend();
@@ -80,7 +80,7 @@ pub(crate) fn plan(job: &Workload<Job>, context: &Context, plan: &mut Plan) {
 
 /// Deletes the active pods of a Job whose result is decided. When all pods are counted and have stopped, this sets the
 /// final condition.
-fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, plan: &mut Plan) {
+fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, plan: &mut ControllerPlan) {
     let (target, last) = if conditions.is_true(FAILURE.0) { FAILURE } else { SUCCESS };
     plan.delete_pods(tally.active.iter().map(|(pod, _)| *pod), "the job has its result");
     if tally.is_settled() && pods::pods(owned).all(|(_, pod)| pod.is_terminal()) {
@@ -95,15 +95,15 @@ fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, pl
 }
 
 /// Removes the finalizer from the pods of an ended Job, and deletes the Job after its `ttlSecondsAfterFinished`.
-fn clean_up(job: &Workload<Job>, ended: Time, context: &Context, plan: &mut Plan) {
+fn clean_up(job: &ReconciledObject<Job>, ended: Time, context: &PlanContext, plan: &mut ControllerPlan) {
     for pod in job.children(context.view, Kind::Pod).iter().filter(|pod| count::is_tracked(pod)) {
-        plan.change(pod, Change::RemoveFinalizer(TRACKING));
+        plan.change(pod, MetadataChange::RemoveFinalizer(TRACKING));
     }
     let end_of = |seconds| Time::from_unix_ms(context.timers().end_ms(ended.unix_ms(), seconds));
     match job.spec().ttl_seconds_after_finished.map(end_of) {
         Some(due) if !context.is_past(due) => plan.wake_at(due),
         Some(_) if !job.is_terminating() => {
-            plan.writes.push(Write::Delete(ObjectRef::unchanged(&job.object), Propagation::Foreground));
+            plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&job.object), Propagation::Foreground));
         }
         _ => {}
     }

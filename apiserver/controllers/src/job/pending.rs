@@ -10,17 +10,23 @@ use minipod_proto::{
 
 use super::count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, waits_for_stop};
 use crate::{
-    Change, Context, Plan, SharedObject,
-    owner::{at_most, count, creation_order, letters, name_with},
+    ControllerPlan, MetadataChange, PlanContext, SharedObject,
+    owner::{count, count_to_usize, creation_order, hash_for_name, name_with_suffix},
     pods::{self, BURST},
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
 /// The pause after the first failure, and the longest pause. The pause doubles with each failure, as in Kubernetes.
 const PAUSE_S: (i64, i64) = (10, 600);
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
-pub(super) fn adjust(job: &Workload<Job>, owned: &[SharedObject], tally: &Tally, context: &Context, plan: &mut Plan) {
+pub(super) fn adjust(
+    job: &ReconciledObject<Job>,
+    owned: &[SharedObject],
+    tally: &Tally,
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
+) {
     let spec = job.spec();
     let parallelism = if spec.suspend() { 0 } else { spec.parallelism() };
     let active = count(&tally.active);
@@ -33,10 +39,10 @@ pub(super) fn adjust(job: &Workload<Job>, owned: &[SharedObject], tally: &Tally,
     let surplus = surplus(job, tally, wanted);
     if !surplus.is_empty() {
         // Remove the finalizer, so that the surplus pods do not count as failed.
-        surplus.iter().for_each(|pod| plan.change(pod, Change::RemoveFinalizer(TRACKING)));
+        surplus.iter().for_each(|pod| plan.change(pod, MetadataChange::RemoveFinalizer(TRACKING)));
         return plan.delete_pods(surplus, "the job needs fewer pods");
     }
-    let room = at_most(wanted - active - if waits_for_stop(job) { tally.terminating } else { 0 }).min(BURST);
+    let room = count_to_usize(wanted - active - if waits_for_stop(job) { tally.terminating } else { 0 }).min(BURST);
     if room == 0 {
         return;
     }
@@ -52,8 +58,8 @@ pub(super) fn adjust(job: &Workload<Job>, owned: &[SharedObject], tally: &Tally,
     let seed = &name_seed(job, tally);
     let names = |index: Option<i64>, first: i64| {
         let index = index.map(|index| format!("{index}-")).unwrap_or_default();
-        let end = move |serial: i64| format!("{index}{}", letters(&format!("{serial} {index}{seed}"), 5));
-        (first..i64::MAX).map(move |serial| name_with(job.name(), &end(serial), 63)).filter(is_free)
+        let end = move |serial: i64| format!("{index}{}", hash_for_name(&format!("{serial} {index}{seed}"), 5));
+        (first..i64::MAX).map(move |serial| name_with_suffix(job.name(), &end(serial), 63)).filter(is_free)
     };
     let mut new = Vec::new();
     if !spec.is_indexed() {
@@ -84,7 +90,7 @@ pub(super) fn adjust(job: &Workload<Job>, owned: &[SharedObject], tally: &Tally,
 
 /// The text from which the names of new pods are derived. It changes when a pod has to be replaced, because a client
 /// may wait for the old name to go. An ignored failure changes no count, but it changes the Job's status.
-fn name_seed(job: &Workload<Job>, tally: &Tally) -> String {
+fn name_seed(job: &ReconciledObject<Job>, tally: &Tally) -> String {
     let meta = job.meta();
     let ignores_failures =
         job.spec().pod_failure_policy().rules.iter().any(|rule| rule.action == PodFailureAction::Ignore);
@@ -93,7 +99,7 @@ fn name_seed(job: &Workload<Job>, tally: &Tally) -> String {
 }
 
 /// The active pods to delete: those with an invalid or duplicate index, and those beyond the `wanted` number.
-fn surplus<'a>(job: &Workload<Job>, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
+fn surplus<'a>(job: &ReconciledObject<Job>, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
     let (mut active, mut seen) = (tally.active.clone(), BTreeSet::new());
     pods::sort_for_deletion(&mut active);
     let mut is_right = |pod: &Pod| {
@@ -101,11 +107,11 @@ fn surplus<'a>(job: &Workload<Job>, tally: &Tally<'a>, wanted: i64) -> Vec<&'a O
             || annotation(pod, INDEX).is_some_and(|index| index < job.spec().index_count() && seen.insert(index))
     };
     let (right, wrong): (Vec<_>, Vec<_>) = active.into_iter().rev().partition(|(_, pod)| is_right(pod));
-    wrong.into_iter().chain(right.into_iter().skip(at_most(wanted))).map(|(pod, _)| pod).take(BURST).collect()
+    wrong.into_iter().chain(right.into_iter().skip(count_to_usize(wanted))).map(|(pod, _)| pod).take(BURST).collect()
 }
 
 /// The time at which a pod's last container ended, or else the pod's creation time.
-fn ended(pod: &Pod, context: &Context) -> Time {
+fn ended(pod: &Pod, context: &PlanContext) -> Time {
     let complete = context.view.get(Kind::Pod, &pod.key());
     let status = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod).status();
     let containers = status.container_statuses.iter().chain(&status.init_container_statuses);
@@ -117,7 +123,7 @@ fn ended(pod: &Pod, context: &Context) -> Time {
 
 /// The number of failed pods that were created after the newest succeeded pod, and the end time of the newest failed
 /// pod. `None` if there are no such pods.
-fn failures_in_a_row(owned: &[SharedObject], context: &Context) -> Option<(i64, Time)> {
+fn failures_in_a_row(owned: &[SharedObject], context: &PlanContext) -> Option<(i64, Time)> {
     let with = |phase: Phase| pods::pods(owned).filter(move |(_, pod)| pod.phase() == phase);
     let since = with(Phase::Succeeded).map(|(pod, _)| creation_order(pod, context)).max();
     let failed: Vec<_> = with(Phase::Failed).filter(|(pod, _)| Some(creation_order(pod, context)) > since).collect();
@@ -127,7 +133,7 @@ fn failures_in_a_row(owned: &[SharedObject], context: &Context) -> Option<(i64, 
 
 /// Whether the pause after failures still lasts. If so, this asks for a new plan at the end of the pause. `failures`
 /// has their number, and the time of the last failure.
-fn pauses(failures: Option<(i64, Time)>, context: &Context, plan: &mut Plan) -> bool {
+fn pauses(failures: Option<(i64, Time)>, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     let failures = failures.filter(|(count, last)| *count > 0 && !context.is_ahead(*last));
     let due = failures.map(|(count, last)| last.plus_seconds((PAUSE_S.0 << (count - 1).min(10)).min(PAUSE_S.1)));
     due.filter(|due| !context.is_past(*due)).map(|due| plan.wake_at(due)).is_some()
@@ -139,7 +145,7 @@ fn named(model: &Pod, name: String) -> Pod {
     pod
 }
 
-fn with_index(mut pod: Pod, job: &Workload<Job>, index: i64, failures: Option<i64>) -> Pod {
+fn with_index(mut pod: Pod, job: &ReconciledObject<Job>, index: i64, failures: Option<i64>) -> Pod {
     let meta = pod.meta_mut();
     meta.labels.insert(INDEX.to_owned(), index.to_string());
     meta.annotations.insert(INDEX.to_owned(), index.to_string());
@@ -148,7 +154,7 @@ fn with_index(mut pod: Pod, job: &Workload<Job>, index: i64, failures: Option<i6
     let source = EnvVarSource { field_ref: Some(field), ..EnvVarSource::default() };
     let variable = EnvVar { name: INDEX_VARIABLE.to_owned(), value_from: Some(source), ..EnvVar::default() };
     let spec = pod.spec_mut();
-    spec.hostname = name_with(job.name(), &index.to_string(), 63);
+    spec.hostname = name_with_suffix(job.name(), &index.to_string(), 63);
     for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
         if container.env.iter().all(|other| other.name != INDEX_VARIABLE) {
             container.env.push(variable.clone());

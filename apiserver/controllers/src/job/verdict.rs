@@ -10,7 +10,7 @@ use minipod_proto::{
 };
 
 use super::{FAILURE, SUCCESS, count::Tally, indexes};
-use crate::{Context, Plan, owner::count, workload::Workload};
+use crate::{ControllerPlan, PlanContext, owner::count, workload::ReconciledObject};
 
 /// The statuses of a pod's containers without its helpers. Another team's helper must not fail a Job.
 fn own_containers(pod: &Pod) -> impl Iterator<Item = &minipod_proto::v1::ContainerStatus> {
@@ -50,11 +50,11 @@ fn has_condition(wanted: &PodFailurePolicyOnPodConditionsPattern, pod: &Pod) -> 
 /// The type, reason and message of the condition that announces the Job's result. `None` if the Job continues.
 /// `running` is the Job's start time, or `None` while the Job is suspended.
 pub(super) fn decide(
-    job: &Workload<Job>,
+    job: &ReconciledObject<Job>,
     tally: &Tally,
     running: Option<Time>,
-    context: &Context,
-    plan: &mut Plan,
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
 ) -> Option<(&'static str, &'static str, String)> {
     let spec = job.spec();
     let limit = spec.backoff_limit();
@@ -94,7 +94,7 @@ pub(super) fn decide(
 }
 
 /// The total number of restarts of the active pods' containers; `None` unless the `restartPolicy` is `OnFailure`.
-fn restarts(job: &Workload<Job>, tally: &Tally, context: &Context) -> Option<i64> {
+fn restarts(job: &ReconciledObject<Job>, tally: &Tally, context: &PlanContext) -> Option<i64> {
     let of_pod = |pod: &Pod| own_containers(pod).map(|container| i64::from(container.restart_count)).sum::<i64>();
     let complete = tally.active.iter().filter_map(|(pod, _)| context.view.get(Kind::Pod, &pod.key()));
     let restarts = template::restarts_on_failure(job.template());

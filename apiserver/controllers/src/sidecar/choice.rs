@@ -15,7 +15,7 @@ use super::{
     versions::{HelperChange, Obstacle, Reason},
 };
 use crate::{
-    Context, ObjectRef,
+    ObjectRef, PlanContext,
     release_judge::{self as judge, Before, Finding, Hold, Pace, Probes, Seat, seconds_to_fail},
 };
 
@@ -40,7 +40,7 @@ pub(super) struct Choice {
 pub(super) struct Chooser<'a> {
     pub sidecar: &'a Sidecar,
     pub members: &'a [Member<'a>],
-    pub context: &'a Context<'a>,
+    pub context: &'a PlanContext<'a>,
     /// The workloads in which another Sidecar is changing pods that the view does not show yet.
     pub busy: &'a HashSet<String>,
 }

@@ -16,7 +16,7 @@ use super::{
     versions::{self, HelperChange, Obstacle, Reason},
 };
 use crate::{
-    Context, ObjectRef, View,
+    ClusterView, ObjectRef, PlanContext,
     release_judge::{Evidence, Finding},
 };
 
@@ -57,7 +57,7 @@ pub(super) struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    pub fn all(sidecar: &Sidecar, pods: &[&'a Pod], setbacks: &mut Setbacks, context: &Context) -> Vec<Member<'a>> {
+    pub fn all(sidecar: &Sidecar, pods: &[&'a Pod], setbacks: &mut Setbacks, context: &PlanContext) -> Vec<Member<'a>> {
         let source = sidecar.source();
         let wanted = history::wanted(sidecar).map(|revision| versions::of(sidecar, revision, false));
         let mut known = std::mem::take(setbacks);
@@ -189,7 +189,12 @@ impl<'a> Member<'a> {
         // A gap is better than a rollback that waits for room.
         let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
         version.overlaps &= !(goes_back && self.obstacle().is_some_and(|obstacle| obstacle.reason == Reason::NoRoom));
-        if self.pod.spec().helper_from(&source, Role::Predecessor).is_some_and(|old| is_same(self.pod, old, &version)) {
+        if self
+            .pod
+            .spec()
+            .helper_from(&source, Role::Predecessor)
+            .is_some_and(|old| is_same_but_for_zeros(self.pod, old, &version))
+        {
             return (target, HelperChange::GoBack { source, on_trial });
         }
         // A rollback waits for the pods that the release has harmed.
@@ -199,7 +204,7 @@ impl<'a> Member<'a> {
 }
 
 /// The controller of a pod. For a ReplicaSet or a Job, it is the controller of that if there is one.
-pub(super) fn workload_of(pod: &Pod, view: &dyn View) -> Option<OwnerReference> {
+pub(super) fn workload_of(pod: &Pod, view: &dyn ClusterView) -> Option<OwnerReference> {
     let direct = pod.meta().controller()?;
     let kind = Kind::from_name(&direct.kind).filter(|kind| matches!(kind, Kind::ReplicaSet | Kind::Job));
     let object = kind.and_then(|kind| view.get(kind, &format!("{}/{}", pod.namespace(), direct.name)));
@@ -208,7 +213,7 @@ pub(super) fn workload_of(pod: &Pod, view: &dyn View) -> Option<OwnerReference> 
 
 fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, sidecar: &Sidecar) -> State {
     let Some(wanted) = wanted else { return if current.is_some() { State::Outdated } else { State::LeftOut } };
-    if current.is_some_and(|current| is_same(pod, current, wanted)) {
+    if current.is_some_and(|current| is_same_but_for_zeros(pod, current, wanted)) {
         return State::Updated;
     }
     if let Err(obstacle) = versions::check_names(pod, wanted) {
@@ -221,7 +226,7 @@ fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, 
 }
 
 /// Whether a version has the wanted revision and image. It may have got its image before the revision had pinned one.
-fn is_same(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool {
+fn is_same_but_for_zeros(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool {
     let found = pod.status().of_helper(version).and_then(|status| status.image.as_ref());
     let has_other_image = version.pinned_image.is_none()
         && found.zip(wanted.pinned_image.as_ref()).is_some_and(|(found, pinned)| found.contradicts(pinned));
@@ -229,7 +234,7 @@ fn is_same(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool {
 }
 
 /// Why the node of a pod cannot change its helpers now.
-pub(super) fn node_obstacle(pod: &Pod, view: &dyn View) -> Option<Obstacle> {
+pub(super) fn node_obstacle(pod: &Pod, view: &dyn ClusterView) -> Option<Obstacle> {
     let name = pod.node_name()?;
     let object = view.get(Kind::Node, name);
     let Some(node) = object.as_ref().and_then(|object| object.as_node()).filter(|node| node.is_ready()) else {

@@ -39,7 +39,9 @@ use self::{
     versions::HelperChange,
 };
 pub use self::{member::Setbacks, memory::Memory, templates::Tried};
-use crate::{Context, ObjectRef, Plan, SharedObject, Task, View, Write, owner::Owner};
+use crate::{
+    ClusterView, ControllerPlan, ObjectRef, PlanContext, PlannedWrite, SharedObject, Task, owner::StoredDocument,
+};
 
 /// Pause between two looks at the workloads while no pod has proved a revision. Their changes trigger no plan.
 const RECHECK_TEMPLATES_S: i64 = 5;
@@ -48,7 +50,7 @@ const RECHECK_TEMPLATES_S: i64 = 5;
 #[derive(Debug, Default)]
 pub struct SidecarPlan {
     /// The status and the events. They come first, so that no pod changes by a decision that is not stored.
-    pub plan: Plan,
+    pub plan: ControllerPlan,
     /// Changes that are only tried. If admission blames the revision for one of them, no pod changes.
     pub trials: Vec<(ObjectRef, HelperChange)>,
     /// The changes of pods.
@@ -61,10 +63,15 @@ pub struct SidecarPlan {
 
 /// Plans for the Sidecar with this key. If it is gone, the plan removes its helpers. `busy` has the
 /// [`SidecarPlan::workloads`] of the plans that are being performed.
-pub fn plan((kind, key): (Kind, &str), memory: &mut Memory, busy: &HashSet<String>, context: &Context) -> SidecarPlan {
+pub fn plan(
+    (kind, key): (Kind, &str),
+    memory: &mut Memory,
+    busy: &HashSet<String>,
+    context: &PlanContext,
+) -> SidecarPlan {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
     let source = format!("{kind}/{name}");
-    let owner = context.view.get(kind, key).and_then(Owner::of).filter(|owner| !owner.is_terminating());
+    let owner = context.view.get(kind, key).and_then(StoredDocument::of).filter(|owner| !owner.is_terminating());
     let mut out = SidecarPlan::default();
     let mut selection = None;
     if let Some(owner) = owner {
@@ -98,12 +105,12 @@ fn live_pod(object: &Object) -> Option<&Pod> {
 }
 
 fn plan_release(
-    owner: &Owner,
+    owner: &StoredDocument,
     sidecar: Sidecar,
     selected: &[SharedObject],
     memory: &mut Memory,
     busy: &HashSet<String>,
-    context: &Context,
+    context: &PlanContext,
 ) -> SidecarPlan {
     let pods: Vec<&Pod> = selected.iter().filter_map(|object| live_pod(object)).collect();
     let mut members = Member::all(&sidecar, &pods, &mut memory.setbacks, context);
@@ -144,7 +151,7 @@ fn plan_release(
         }
     }
     if status != *before {
-        plan.writes.push(Write::Status(owner.with(|json| json["status"] = serde_json::json!(status))));
+        plan.writes.push(PlannedWrite::Status(owner.edited_copy(|json| json["status"] = serde_json::json!(status))));
     }
     SidecarPlan { plan, trials, changes: choice.changes, workloads: choice.workloads, templates: survey.due }
 }
@@ -170,6 +177,6 @@ pub fn task_of_source(source: &str, namespace: &str) -> Option<Task> {
 }
 
 /// The tasks after a namespace's labels have changed.
-pub(crate) fn tasks_of_namespaces(view: &dyn View) -> impl Iterator<Item = Task> {
+pub(crate) fn tasks_of_namespaces(view: &dyn ClusterView) -> impl Iterator<Item = Task> {
     view.list(Kind::ClusterSidecar, "").into_iter().map(|object| Task::Control(Kind::ClusterSidecar, object.key()))
 }

@@ -15,8 +15,8 @@ use super::{
     member::{Member, workload_of},
 };
 use crate::{
-    Context, SharedObject, View,
-    owner::Owner,
+    ClusterView, PlanContext, SharedObject,
+    owner::StoredDocument,
     release_judge::{Before, Evidence, Finding, Probes, State, seconds_to_fail},
 };
 
@@ -57,7 +57,7 @@ pub(super) type Sightings = HashMap<String, Seen>;
 
 pub(super) struct Observer<'a> {
     pub sidecar: &'a Sidecar,
-    pub context: &'a Context<'a>,
+    pub context: &'a PlanContext<'a>,
     /// Whether a pod has run to its end with the newest revision.
     pub has_success: bool,
     /// The result of [`failing_jobs`].
@@ -65,7 +65,7 @@ pub(super) struct Observer<'a> {
 }
 
 /// The uids of the Jobs and CronJobs whose last pod has failed, among those with the stable revision or no helper.
-pub(super) fn failing_jobs(sidecar: &Sidecar, selected: &[SharedObject], view: &dyn View) -> HashSet<String> {
+pub(super) fn failing_jobs(sidecar: &Sidecar, selected: &[SharedObject], view: &dyn ClusterView) -> HashSet<String> {
     let (source, status) = (sidecar.source(), &sidecar.status);
     let is_earlier = |it: &PodHelper| it.revision == status.stable_revision && it.revision != status.revision;
     let mut ended: Vec<&Pod> = selected.iter().filter_map(|it| it.as_pod()).filter(|pod| pod.is_terminal()).collect();
@@ -192,7 +192,7 @@ impl Observer<'_> {
         let revision = self.sidecar.status.find(member.current?.revision).filter(|revision| !revision.released)?;
         let owner = member.workload.as_ref()?;
         let key = format!("{}/{}", pod.namespace(), owner.name);
-        let workload = Owner::of(self.context.view.get(Kind::from_name(&owner.kind)?, &key)?)?;
+        let workload = StoredDocument::of(self.context.view.get(Kind::from_name(&owner.kind)?, &key)?)?;
         let Sleeping { state, since, .. } = Sleeping::of(workload.status_json())?;
         let is_news = revision.created_at.is_none_or(|at| at.seconds <= since.seconds || self.context.is_ahead(at));
         (state == sleep::State::Waking || (state == sleep::State::WakeFailed && is_news)).then_some(state)

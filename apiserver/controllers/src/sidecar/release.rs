@@ -21,7 +21,7 @@ use super::{
     versions::HelperChange,
 };
 use crate::{
-    ObjectRef, Plan,
+    ControllerPlan, ObjectRef,
     release_judge::{self as judge, Before, Evidence, Finding, Rules, Verdict},
 };
 
@@ -43,7 +43,7 @@ pub(super) struct Release<'a> {
     rules: Rules,
     now: Time,
     pub status: Status,
-    pub plan: Plan,
+    pub plan: ControllerPlan,
     pub trials: Vec<(ObjectRef, HelperChange)>,
     pub choice: Choice,
 }
@@ -69,7 +69,7 @@ impl<'a> Release<'a> {
             rules: steps::rules(sidecar),
             now: context.now,
             status: Status { watch_until: None, ..sidecar.status.clone() },
-            plan: Plan::default(),
+            plan: ControllerPlan::default(),
             trials: Vec::new(),
             choice: Choice::default(),
         };

@@ -18,7 +18,7 @@ use super::{
     selection::{Injectors, Selection},
     versions,
 };
-use crate::{Context, View, needed_config};
+use crate::{ClusterView, PlanContext, needed_config};
 
 #[derive(Debug)]
 enum Outcome {
@@ -69,7 +69,7 @@ impl Tried {
         self.outcomes.is_empty()
     }
 
-    pub(super) fn survey(&mut self, sidecar: &Sidecar, members: &[Member], context: &Context) -> Survey {
+    pub(super) fn survey(&mut self, sidecar: &Sidecar, members: &[Member], context: &PlanContext) -> Survey {
         let view = context.view;
         let (mut known, mut survey) = (std::mem::take(&mut self.outcomes), Survey::default());
         let Some(revision) = history::unproved(&sidecar.status) else {
@@ -185,7 +185,7 @@ fn workloads<'a>(members: &[&'a Member]) -> HashSet<&'a str> {
 struct Fitter<'a> {
     sidecar: &'a Sidecar,
     revision: &'a Revision,
-    view: &'a dyn View,
+    view: &'a dyn ClusterView,
     selection: Selection,
     /// The other Sidecars, by namespace.
     others: HashMap<String, Injectors>,

@@ -1,6 +1,6 @@
 //! Decides whether a workload may sleep. It may not if some of its clients could not wake it.
 
-use minipod_api_types::{Ingress, IngressClass, NetworkPolicy, Protocol, Service, TrafficPolicy, Typed};
+use minipod_api_types::{Ingress, IngressClass, NetworkPolicy, Protocol, Service, TrafficPolicy, TypedObject};
 use minipod_kube_schema::{
     elements,
     selection::{POD_INDEX, POD_NAME},
@@ -18,11 +18,16 @@ use minipod_routing::{
 };
 
 use super::{has_labels, selects, services_of};
-use crate::{View, owner::Owner, pods, policies::NamespacePolicies, users};
+use crate::{ClusterView, owner::StoredDocument, pods, policies::NamespacePolicies, users};
 
 /// The message for a workload that stays awake. `present` has its pods, which a webhook or an operator may have
 /// changed.
-pub(super) fn refusal(workload: &Owner, depth: Depth, present: &[&Pod], view: &dyn View) -> Option<String> {
+pub(super) fn refusal(
+    workload: &StoredDocument,
+    depth: Depth,
+    present: &[&Pod],
+    view: &dyn ClusterView,
+) -> Option<String> {
     let pod = users::first_pod_of(&workload.object, view)?;
     let all = || present.iter().copied().chain([&pod]);
     if all().any(|pod| pod.spec().host_network) {
@@ -51,7 +56,7 @@ pub(super) fn refusal(workload: &Owner, depth: Depth, present: &[&Pod], view: &d
 }
 
 /// A stopped workload has only the labels of its `next` pod, so nothing may depend on others.
-fn of_added_labels(workload: &Owner, next: &Pod, present: &[&Pod], view: &dyn View) -> Option<String> {
+fn of_added_labels(workload: &StoredDocument, next: &Pod, present: &[&Pod], view: &dyn ClusterView) -> Option<String> {
     let labels = present.iter().flat_map(|pod| &pod.meta().labels);
     let mut added: Vec<&str> = labels
         .filter(|(key, value)| next.meta().labels.get(*key) != Some(value))
@@ -85,7 +90,12 @@ fn tests_any(selector: &LabelSelector, labels: &[&str]) -> bool {
 }
 
 /// NetworkPolicies need the number of a port to judge a connection.
-fn of_added_ports(services: &[Typed<Service>], next: &Pod, present: &[&Pod], view: &dyn View) -> Option<String> {
+fn of_added_ports(
+    services: &[TypedObject<Service>],
+    next: &Pod,
+    present: &[&Pod],
+    view: &dyn ClusterView,
+) -> Option<String> {
     let pod = present.first()?;
     let service = services.iter().find(|service| {
         let ports = &service.spec.ports;
@@ -98,10 +108,10 @@ fn of_added_ports(services: &[Typed<Service>], next: &Pod, present: &[&Pod], vie
 
 /// The label by which the nodes leave a Service to another proxy, if it has an effect.
 pub(super) fn other_proxy(service: &ObjectMeta) -> Option<&'static str> {
-    service_traffic::other_proxy_label(service).filter(|_| service_traffic::is_enforced(service))
+    service_traffic::other_proxy_label(service).filter(|_| service_traffic::has_traffic_mark(service))
 }
 
-fn of_service(service: &Typed<Service>) -> Option<String> {
+fn of_service(service: &TypedObject<Service>) -> Option<String> {
     let spec = &service.spec;
     let property = if spec.is_headless() {
         "is headless".to_owned()
@@ -119,7 +129,7 @@ fn of_service(service: &Typed<Service>) -> Option<String> {
 }
 
 /// Other controllers call the endpoints, and not the Service.
-fn of_ingresses(service: &Typed<Service>, view: &dyn View) -> Option<String> {
+fn of_ingresses(service: &TypedObject<Service>, view: &dyn ClusterView) -> Option<String> {
     let mut ingresses = view.list_typed::<Ingress>(&service.meta().namespace);
     ingresses.retain(|ingress| ingress.spec.leads_to(service.name()));
     let mut classes = Classes::default();
@@ -130,18 +140,20 @@ fn of_ingresses(service: &Typed<Service>, view: &dyn View) -> Option<String> {
     Some(format!("the Ingress {} belongs to another ingress controller", foreign.meta().name))
 }
 
-fn of_routes(service: &Typed<Service>, view: &dyn View) -> Option<String> {
+fn of_routes(service: &TypedObject<Service>, view: &dyn ClusterView) -> Option<String> {
     ApiKind::ROUTES.into_iter().find_map(|kind| {
         let routes = view.custom_resources(&format!("{GROUP}/{}/", kind.plural()), &service.meta().namespace);
-        let foreign =
-            routes.into_iter().filter_map(Owner::of).find(|route| is_foreign_route_to(route, service.name()))?;
+        let foreign = routes
+            .into_iter()
+            .filter_map(StoredDocument::of)
+            .find(|route| is_foreign_route_to(route, service.name()))?;
         Some(format!("the {} {} belongs to another ingress controller", kind.name(), foreign.name()))
     })
 }
 
 /// The cache keeps no parsed form of a custom resource, and a namespace may have hundreds of routes. So a search in the
 /// stored text comes first.
-fn is_foreign_route_to(route: &Owner, service: &str) -> bool {
+fn is_foreign_route_to(route: &StoredDocument, service: &str) -> bool {
     if !route.object.as_document().is_some_and(|document| document.content.contains(&format!("\"{service}\""))) {
         return false;
     }

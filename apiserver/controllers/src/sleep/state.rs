@@ -6,7 +6,7 @@ use minipod_proto::{
 };
 
 use super::{SleepStatus, name_of, refusal::refusal, settings_of};
-use crate::{Context, Plan, SharedObject, owner::Owner, owner::count, pods};
+use crate::{ControllerPlan, PlanContext, SharedObject, owner::StoredDocument, owner::count, pods};
 
 /// The time from the removal of the endpoints to the deletion of the pods. All nodes hold new connections by then, and
 /// a pod that has still got one has reported it. The stored time is rounded down, so at least 2 s remain.
@@ -31,11 +31,11 @@ pub(crate) struct Rollout {
 
 /// The conditions that a workload should have. `owned` gives its pods.
 pub(crate) fn next_status(
-    workload: &Owner,
+    workload: &StoredDocument,
     rollout: Rollout,
     owned: impl FnOnce() -> Vec<SharedObject>,
-    context: &Context,
-    plan: &mut Plan,
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
 ) -> SleepStatus {
     let Some(settings) = settings_of(workload.meta()) else { return SleepStatus::default() };
     let owned = owned();
@@ -68,14 +68,19 @@ pub(crate) fn next_status(
 }
 
 /// Whether the pods of a stopped workload may still be starting. They have the time of a wake for that.
-pub(crate) fn is_waking(workload: &Owner, sleeping: &Sleeping, context: &Context, plan: &mut Plan) -> bool {
+pub(crate) fn is_waking(
+    workload: &StoredDocument,
+    sleeping: &Sleeping,
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
+) -> bool {
     let Some(settings) = settings_of(workload.meta()).filter(|it| it.depth == Depth::Stop) else { return false };
     let end = sleeping.since.plus_seconds(settings.wake_timeout_s.into());
     sleeping.state == State::Waking || (sleeping.state == State::Woken && !has_come(end, context, plan))
 }
 
 /// Asks for a plan at that time if it has not come.
-fn has_come(time: Time, context: &Context, plan: &mut Plan) -> bool {
+fn has_come(time: Time, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     if !context.is_past(time) {
         plan.wake_at(time);
     }
@@ -83,7 +88,7 @@ fn has_come(time: Time, context: &Context, plan: &mut Plan) -> bool {
 }
 
 struct Facts<'a> {
-    workload: &'a Owner,
+    workload: &'a StoredDocument,
     settings: Settings,
     rollout: Rollout,
     /// The pods that are neither deleted nor ended.
@@ -92,12 +97,12 @@ struct Facts<'a> {
     /// `None` also if the stored one is over.
     hold: Option<Hold>,
     cannot_wake: Option<CannotWake>,
-    context: &'a Context<'a>,
+    context: &'a PlanContext<'a>,
 }
 
 impl Facts<'_> {
     /// The next state, with its message.
-    fn next(&self, plan: &mut Plan) -> (State, String) {
+    fn next(&self, plan: &mut ControllerPlan) -> (State, String) {
         let state = self.stored.map(|stored| stored.state);
         let has_settled = !matches!(state, None | Some(State::RollingOut | State::Refused));
         // The pods matter only for the next stop, and a wake must be quick.
@@ -123,7 +128,7 @@ impl Facts<'_> {
         }
     }
 
-    fn next_with_stop(&self, stored: &Sleeping, plan: &mut Plan) -> (State, String) {
+    fn next_with_stop(&self, stored: &Sleeping, plan: &mut ControllerPlan) -> (State, String) {
         let kept = || (stored.state, stored.message.clone());
         let mut has_lasted = |seconds: i64| has_come(stored.since.plus_seconds(seconds), self.context, plan);
         let timeout_s = self.settings.wake_timeout_s;

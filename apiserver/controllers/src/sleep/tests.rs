@@ -9,7 +9,7 @@ use minipod_proto::{
 
 use super::{Wake, decide_wake, woken};
 use crate::{
-    Plan, Write, autoscaler,
+    ControllerPlan, PlannedWrite, autoscaler,
     fake::{Cluster, TEMPLATE},
 };
 
@@ -70,7 +70,10 @@ pub(crate) fn status(cluster: &Cluster) -> serde_json::Value {
 pub(crate) fn create<'a>(cluster: &'a mut Cluster, document: &str) -> &'a mut Cluster {
     let json = minipod_proto::manifest::parse_value(document).expect("YAML");
     let object = minipod_proto::v1::Object::from_json(Kind::from_name(text(&json["kind"])).expect("a kind"), json);
-    cluster.perform(Plan { writes: vec![Write::Create(object.expect("an object"))], ..Plan::default() })
+    cluster.perform(ControllerPlan {
+        writes: vec![PlannedWrite::Create(object.expect("an object"))],
+        ..ControllerPlan::default()
+    })
 }
 
 pub(crate) fn state(cluster: &Cluster) -> &'static str {
@@ -96,7 +99,7 @@ pub(crate) fn wake(cluster: &mut Cluster) -> &mut Cluster {
         panic!("no wake")
     };
     let written = keys.iter().filter_map(|(kind, key)| woken(&*context.view.get(*kind, key)?, &message, context.now));
-    let plan = Plan { writes: written.map(Write::Status).collect(), ..Plan::default() };
+    let plan = ControllerPlan { writes: written.map(PlannedWrite::Status).collect(), ..ControllerPlan::default() };
     cluster.perform(plan)
 }
 
@@ -161,7 +164,10 @@ fn the_gateway_may_answer_for_a_workload_only_while_that_sleeps_and_can_wake() {
     ignore(&mut cluster, "paths", "/healthz");
     let mut node = minipod_proto::v1::Node::default();
     node.status_mut().gateway.get_or_insert_default().address = "10.42.0.2".into();
-    assert!(!is_asleep(cluster.perform(Plan { writes: vec![Write::Create(node.into())], ..Plan::default() })));
+    assert!(!is_asleep(
+        cluster
+            .perform(ControllerPlan { writes: vec![PlannedWrite::Create(node.into())], ..ControllerPlan::default() })
+    ));
     cluster.patch("NetworkPolicy p", "spec: {ingress: [{ports: [{port: 8080}]}]}");
     assert!(is_asleep(&cluster) && is_asleep(wake(&mut cluster)));
     assert_eq!((is_asleep(cluster.pass(62)), state(&cluster)), (false, "WakeFailed"));
@@ -327,7 +333,10 @@ fn policies_judge_a_connection_by_the_labels_of_the_template() {
         let pod = format!("{{metadata: {{name: {name}, labels: {{{labels}}}}}, spec: {{nodeName: n}}}}");
         let pod =
             minipod_proto::v1::Object::from_json(Kind::Pod, minipod_proto::manifest::parse_value(&pod).expect("YAML"));
-        cluster.perform(Plan { writes: vec![Write::Create(pod.expect("a pod"))], ..Plan::default() });
+        cluster.perform(ControllerPlan {
+            writes: vec![PlannedWrite::Create(pod.expect("a pod"))],
+            ..ControllerPlan::default()
+        });
     }
     let of_pod = |name: &str| WakeRequest { pod: format!("default/{name}"), ..request("10.42.0.9") };
     for (request, node, want) in [

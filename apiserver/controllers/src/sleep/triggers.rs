@@ -1,17 +1,17 @@
 //! Says which objects need a new plan because of a workload that sleeps.
 
-use minipod_api_types::Typed;
+use minipod_api_types::TypedObject;
 use minipod_proto::{
     Kind, sidecars::Sidecar, sleep::AFTER, sleep_ignore::OF_SLICE, templates::SLEEPING_KINDS as KINDS, v1::Object,
 };
 use minipod_routing::{NAMESPACE, gateway_api::GROUP};
 
 use super::{services_of, workloads_of};
-use crate::{SharedObject, Task, View, owner::Owner, policies::address_of_gateway};
+use crate::{ClusterView, SharedObject, Task, owner::StoredDocument, policies::address_of_gateway};
 
 /// The tasks that follow from a change of an object of this kind.
 pub(crate) fn after(
-    view: &dyn View,
+    view: &dyn ClusterView,
     kind: Kind,
     before: Option<&Object>,
     after: Option<&Object>,
@@ -35,7 +35,7 @@ pub(crate) fn after(
             }
         }
         Kind::Service if has_new_spec || before.and_then(other_proxy) != after.and_then(other_proxy) => {
-            let services = states().filter_map(|state| Typed::of(state.clone().into()));
+            let services = states().filter_map(|state| TypedObject::of(state.clone().into()));
             for workload in services.flat_map(|service| workloads_of(&service, view)) {
                 tasks.push(Task::Control(workload.kind, workload.object.key()));
                 tasks.extend(replica_sets(&workload, view));
@@ -65,7 +65,7 @@ pub(crate) fn after(
 }
 
 /// The gateway answers the ignored requests of these Services only while NetworkPolicies let it wake their workloads.
-fn ignoring_services(namespace: &str, view: &dyn View) -> Vec<Task> {
+fn ignoring_services(namespace: &str, view: &dyn ClusterView) -> Vec<Task> {
     let slices = view.list(Kind::EndpointSlice, namespace);
     let ignoring = slices.iter().map(|it| it.meta()).filter(|meta| meta.annotations.contains_key(OF_SLICE));
     let keys = ignoring.filter_map(|meta| Some(format!("{}/{}", meta.namespace, meta.controller()?.name)));
@@ -81,19 +81,19 @@ fn asks_for_sleep(workload: &Object) -> bool {
 }
 
 /// A former state of an object is not in the view any more.
-fn copied(object: &Object) -> Option<Owner> {
-    Owner::of(SharedObject::from(object.clone()))
+fn copied(object: &Object) -> Option<StoredDocument> {
+    StoredDocument::of(SharedObject::from(object.clone()))
 }
 
-fn replica_sets(workload: &Owner, view: &dyn View) -> impl Iterator<Item = Task> {
+fn replica_sets(workload: &StoredDocument, view: &dyn ClusterView) -> impl Iterator<Item = Task> {
     workload.children(view, Kind::ReplicaSet).into_iter().map(|set| Task::Control(Kind::ReplicaSet, set.key()))
 }
 
 /// ReplicaSets tell their pods the ports of the Services, which may be those of a helper.
-fn with_replica_sets(mut workloads: Vec<Task>, view: &dyn View) -> Vec<Task> {
+fn with_replica_sets(mut workloads: Vec<Task>, view: &dyn ClusterView) -> Vec<Task> {
     let mut sets = Vec::new();
     for Task::Control(kind, key) | Task::Collect(kind, key) in &workloads {
-        if let Some(workload) = view.get(*kind, key).and_then(Owner::of) {
+        if let Some(workload) = view.get(*kind, key).and_then(StoredDocument::of) {
             sets.extend(replica_sets(&workload, view));
         }
     }
@@ -101,7 +101,7 @@ fn with_replica_sets(mut workloads: Vec<Task>, view: &dyn View) -> Vec<Task> {
     workloads
 }
 
-fn all_in(namespace: &str, view: &dyn View) -> Vec<Task> {
+fn all_in(namespace: &str, view: &dyn ClusterView) -> Vec<Task> {
     let of_kind = |kind| {
         let sleepers = view.list(kind, namespace).into_iter().filter(|it| asks_for_sleep(it));
         sleepers.map(move |it| Task::Control(kind, it.key()))

@@ -14,7 +14,7 @@ use super::{
     },
     with_denial,
 };
-use crate::{Plan, Write, fake::Cluster};
+use crate::{ControllerPlan, PlannedWrite, fake::Cluster};
 
 const SIDECAR: &str = "kind: Sidecar\nmetadata: {name: proxy}\nspec: {selector: {matchLabels: {app: a}}}\n\
     status: {revision: 1, stableRevision: 1, revisions: [{number: 1, released: true, template: {container: \
@@ -25,7 +25,7 @@ fn write(cluster: &mut Cluster, change: impl Fn(&Object, Time) -> Option<Object>
     let context = cluster.context();
     let stored = SLEEPING_KINDS.into_iter().find_map(|kind| context.view.get(kind, "default/a")).expect("a workload");
     let Some(changed) = change(&stored, context.now) else { return false };
-    cluster.perform(Plan { writes: vec![Write::Status(changed)], ..Plan::default() });
+    cluster.perform(ControllerPlan { writes: vec![PlannedWrite::Status(changed)], ..ControllerPlan::default() });
     true
 }
 

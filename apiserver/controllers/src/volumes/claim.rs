@@ -3,8 +3,8 @@
 use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim as Claim};
 use minipod_volume_binding::{StorageIndex, volume::Volume};
 
-use super::{Step, get_class, get_volume, reserved_volumes, to_object};
-use crate::View;
+use super::{Step, get_class, reserved_volumes, to_object, volume_by_name};
+use crate::ClusterView;
 
 /// Annotation of a claim that has had its volume. Without the volume it is `Lost`, and not `Pending`.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
@@ -16,19 +16,19 @@ const PROVISIONER_ANNOTATIONS: [&str; 2] =
 pub(super) fn best_free(
     claim: &Claim,
     index: &StorageIndex,
-    view: &dyn View,
+    view: &dyn ClusterView,
     is_allowed: impl Fn(&Volume) -> bool,
 ) -> Option<Volume> {
-    let mut free = index.free_volumes_for(claim).filter_map(|name| get_volume(view, name));
+    let mut free = index.free_volumes_for(claim).filter_map(|name| volume_by_name(view, name));
     // The view may be newer than the index, and show that another server has just reserved the volume for this claim.
     free.find(|volume| volume.is_promised_to(claim) || (volume.is_offered_to(claim) && is_allowed(volume)))
 }
 
-pub(super) fn next_step(claim: &Claim, index: &StorageIndex, view: &dyn View) -> Option<Step> {
+pub(super) fn next_step(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Step> {
     if claim.volume_name().is_empty() { find_volume(claim, index, view) } else { follow_volume(claim, view) }
 }
 
-fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn View) -> Option<Step> {
+fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Step> {
     let mut next = claim.clone();
     set_unbound(&mut next, claims::PENDING);
     if let Some(volume) = reserved_volumes(claim, index, view).iter().find(|volume| volume.is_promised_to(claim)) {
@@ -45,7 +45,7 @@ fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn View) -> Option<S
 }
 
 /// Returns a free volume for the claim, or changes the claim so that a provisioner or a scheduler acts.
-fn take_or_order(claim: &mut Claim, index: &StorageIndex, view: &dyn View) -> Option<Volume> {
+fn take_or_order(claim: &mut Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Volume> {
     let class = get_class(view, claim.class());
     let node = claim.selected_node().and_then(|name| view.get(Kind::Node, name));
     let is_ordered = claim.meta().annotations.contains_key(PROVISIONER_ANNOTATIONS[0]);
@@ -75,10 +75,10 @@ fn set_unbound(claim: &mut Claim, phase: &str) {
     status.capacity.clear();
 }
 
-fn follow_volume(claim: &Claim, view: &dyn View) -> Option<Step> {
+fn follow_volume(claim: &Claim, view: &dyn ClusterView) -> Option<Step> {
     let was_bound = claim.meta().annotations.contains_key(BIND_COMPLETED);
     let mut next = claim.clone();
-    match get_volume(view, claim.volume_name()) {
+    match volume_by_name(view, claim.volume_name()) {
         Some(volume) if volume.is_bound_to(claim) => {
             next.meta_mut().annotations.insert(BIND_COMPLETED.to_owned(), "yes".to_owned());
             let status = next.status.get_or_insert_default();

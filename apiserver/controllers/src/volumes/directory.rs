@@ -12,12 +12,12 @@ use minipod_volume_binding::{
     volume::{PROVISIONED_BY, Volume, reference_to},
 };
 
-use super::{Step, get_class, get_volume, to_object};
-use crate::View;
+use super::{Step, get_class, to_object, volume_by_name};
+use crate::ClusterView;
 
-pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
+pub(super) fn next_step(claim: &Claim, view: &dyn ClusterView) -> Option<Step> {
     let Directory::At(path) = claim.directory() else { return None };
-    let stored = get_volume(view, &claim.own_volume_name());
+    let stored = volume_by_name(view, &claim.own_volume_name());
     let mut volume = stored.clone().or_else(|| new_volume(claim, view))?;
     volume.spec.capacity = [(claims::STORAGE.to_owned(), claim.capacity()?)].into();
     (volume.spec.csi, volume.spec.host_path, volume.spec.nfs) = (None, None, None);
@@ -37,7 +37,7 @@ pub(super) fn next_step(claim: &Claim, view: &dyn View) -> Option<Step> {
 }
 
 /// Lets a waiting claim have a directory, if its class has the built-in provisioner and was created after the claim.
-pub(super) fn adopt(claim: &Claim, view: &dyn View) -> Option<Step> {
+pub(super) fn adopt(claim: &Claim, view: &dyn ClusterView) -> Option<Step> {
     if claim.is_directory() || claim.is_barred_from_directory() || !claim.volume_name().is_empty() {
         return None;
     }
@@ -49,7 +49,7 @@ pub(super) fn adopt(claim: &Claim, view: &dyn View) -> Option<Step> {
 
 /// The reclaim policy of a directory that has no volume. If a user has removed the volume by force, its policy is
 /// unknown, so the data stays.
-pub(super) fn first_policy(claim: &Claim, view: &dyn View) -> ReclaimPolicy {
+pub(super) fn first_policy(claim: &Claim, view: &dyn ClusterView) -> ReclaimPolicy {
     let had_volume = claim.volume_name() == claim.own_volume_name();
     if had_volume || get_class(view, claim.class()).reclaim_policy == StorageClassReclaimPolicy::Retain {
         ReclaimPolicy::Retain
@@ -68,7 +68,7 @@ fn affinity_to(node: &str) -> VolumeNodeAffinity {
     VolumeNodeAffinity { required: Some(NodeSelector { node_selector_terms }), ..VolumeNodeAffinity::default() }
 }
 
-fn new_volume(claim: &Claim, view: &dyn View) -> Option<Volume> {
+fn new_volume(claim: &Claim, view: &dyn ClusterView) -> Option<Volume> {
     let mut volume = Volume::default();
     volume.meta.name = claim.own_volume_name();
     volume.meta.annotations.insert(PROVISIONED_BY.to_owned(), claims::PROVISIONER.to_owned());

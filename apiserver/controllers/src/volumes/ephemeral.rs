@@ -5,7 +5,7 @@ use minipod_proto::{
     v1::{ObjectMeta, OwnerReference, PersistentVolumeClaim as Claim, PersistentVolumeClaimTemplate, Pod},
 };
 
-use crate::View;
+use crate::ClusterView;
 
 /// The next step for one ephemeral volume.
 #[derive(Debug, Clone, PartialEq)]
@@ -20,7 +20,7 @@ pub enum Step {
 
 /// The next steps for a pod.
 #[must_use]
-pub fn plan(pod: &Pod, view: &dyn View) -> Vec<Step> {
+pub fn plan(pod: &Pod, view: &dyn ClusterView) -> Vec<Step> {
     if pod.is_terminating() || pod.is_terminal() {
         return Vec::new();
     }

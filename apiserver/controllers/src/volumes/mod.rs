@@ -24,7 +24,7 @@ pub use minipod_volume_binding::StorageQuery;
 use minipod_volume_binding::{StorageIndex, volume::BOUND_BY_CONTROLLER};
 
 pub use self::{notices::Notice, triggers::binding_tasks_after};
-use crate::View;
+use crate::ClusterView;
 
 /// One write of the binder.
 #[derive(Debug, Clone, PartialEq)]
@@ -48,7 +48,7 @@ pub struct BindingPlan {
 
 /// The plan for the volume with this name.
 #[must_use]
-pub fn plan_volume(name: &str, view: &dyn View, now: Time) -> BindingPlan {
+pub fn plan_volume(name: &str, view: &dyn ClusterView, now: Time) -> BindingPlan {
     let Some(volume) = get_stored_volume(view, name) else { return BindingPlan::default() };
     BindingPlan { step: volume::next_step(&volume, view, now), notice: notices::of_volume(&volume) }
 }
@@ -56,7 +56,7 @@ pub fn plan_volume(name: &str, view: &dyn View, now: Time) -> BindingPlan {
 /// The plan for a claim. `index` must be at least as new as `claim`: one transaction gives a claim its node and
 /// reserves its volume, and a plan that saw only the node would ask for a second volume.
 #[must_use]
-pub fn plan_claim(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn View) -> BindingPlan {
+pub fn plan_claim(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dyn ClusterView) -> BindingPlan {
     // A deleted claim gets the volume of its directory too, so that a user can still retain the data.
     let step = if claim.node().is_some() {
         directory::next_step(claim, view)
@@ -70,7 +70,7 @@ pub fn plan_claim(claim: &PersistentVolumeClaim, index: &StorageIndex, view: &dy
 
 /// Whether the directory of a deleted claim must stay. `volume` is the PersistentVolume of that directory.
 #[must_use]
-pub fn keeps_directory(claim: &PersistentVolumeClaim, volume: Option<&Object>, view: &dyn View) -> bool {
+pub fn keeps_directory(claim: &PersistentVolumeClaim, volume: Option<&Object>, view: &dyn ClusterView) -> bool {
     let Some(volume) = volume else { return directory::first_policy(claim, view) == ReclaimPolicy::Retain };
     read(volume).is_none_or(|volume| volume.spec.persistent_volume_reclaim_policy != ReclaimPolicy::Delete)
 }

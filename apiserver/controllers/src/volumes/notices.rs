@@ -8,7 +8,7 @@ use minipod_proto::{
 use minipod_volume_binding::{Inventory, StorageIndex, StorageQuery, Wait, volume::Volume};
 
 use super::{claim::best_free, get_stored_volume, reserved_volumes};
-use crate::View;
+use crate::ClusterView;
 
 /// A state of an object. It becomes an event when it begins.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ pub(super) fn of_volume(volume: &Volume) -> Option<Notice> {
 }
 
 /// Says that a claim lacks a usable volume.
-pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn View) -> Option<Notice> {
+pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Notice> {
     if claim.is_directory() || claim.meta().deletion_timestamp.is_some() {
         return None;
     }
@@ -70,7 +70,7 @@ pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn View) -> 
 }
 
 /// The few objects that give [`Inventory::wait_of`] the same result as all objects would.
-pub(super) fn deciding_storage(claim: &Claim, index: &StorageIndex, view: &dyn View) -> Inventory {
+pub(super) fn deciding_storage(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Inventory {
     let mut inventory = Inventory::default();
     if !claim.volume_name().is_empty() {
         inventory.set_volume(claim.volume_name(), get_stored_volume(view, claim.volume_name()));

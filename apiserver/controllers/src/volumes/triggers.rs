@@ -7,14 +7,14 @@ use minipod_proto::{Kind, v1::Object};
 use minipod_volume_binding::{StorageIndex, StorageQuery};
 
 use super::{get_class, read};
-use crate::View;
+use crate::ClusterView;
 
 /// The volumes and claims, by kind and key, whose plans depend on a change. `after` is `None` for a removed object.
 #[must_use]
 pub fn binding_tasks_after(
     (before, after): (Option<&Object>, Option<&Object>),
     index: &StorageIndex,
-    view: &dyn View,
+    view: &dyn ClusterView,
 ) -> BTreeSet<(Kind, String)> {
     let claims = |group, name: &str| index.keys(group, name).map(claim_task).collect::<Vec<_>>();
     let mut tasks = BTreeSet::new();

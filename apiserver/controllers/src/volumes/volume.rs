@@ -5,7 +5,7 @@ use minipod_proto::{Kind, Resource, claims, v1::Time};
 use minipod_volume_binding::volume::{PROTECTION, PROVISIONED_BY, Volume};
 
 use super::{BOUND_BY_CONTROLLER, Step, to_object};
-use crate::View;
+use crate::ClusterView;
 
 const NOT_RECLAIMED: &str = "minipod deletes no data of this volume, whatever its reclaim policy. Remove the data \
     yourself, and then delete the PersistentVolume";
@@ -25,7 +25,7 @@ enum Holder {
     Elsewhere,
 }
 
-fn holder(volume: &Volume, view: &dyn View) -> Holder {
+fn holder(volume: &Volume, view: &dyn ClusterView) -> Holder {
     let Some(named) = volume.spec.claim_ref.as_ref().filter(|named| !named.uid.is_empty()) else {
         return Holder::Nobody;
     };
@@ -38,7 +38,7 @@ fn holder(volume: &Volume, view: &dyn View) -> Holder {
     }
 }
 
-pub(super) fn next_step(volume: &Volume, view: &dyn View, now: Time) -> Option<Step> {
+pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> Option<Step> {
     let holder = if volume.is_dormant() { Holder::Nobody } else { holder(volume, view) };
     let mut next = volume.clone();
     let is_free = !matches!(holder, Holder::Bound | Holder::Undecided);

@@ -17,10 +17,10 @@ use minipod_proto::{
 pub use place::HasRoom;
 
 use crate::{
-    Context, Plan, SharedObject, View, Write, needed_config,
-    owner::{Owner, name_with},
+    ClusterView, ControllerPlan, PlanContext, PlannedWrite, SharedObject, needed_config,
+    owner::{StoredDocument, name_with_suffix},
     pods, quota, sleep, stateful_set,
-    workload::Workload,
+    workload::ReconciledObject,
 };
 
 /// The pods of a StatefulSet that are checked. Each of them passes the webhooks.
@@ -31,7 +31,7 @@ pub type Finding = (Obstacle, String);
 
 /// A workload that needs the check: it is stopped, is about to stop, or has a finding that may have gone.
 pub struct Subject {
-    workload: Owner,
+    workload: StoredDocument,
     state: State,
     stored: Option<CannotWake>,
 }
@@ -41,7 +41,7 @@ impl Subject {
     #[must_use]
     pub fn of(object: SharedObject) -> Option<Subject> {
         sleep::settings_of(object.meta()).filter(|settings| settings.depth == Depth::Stop)?;
-        let workload = Owner::of(object).filter(|workload| !workload.is_terminating())?;
+        let workload = StoredDocument::of(object).filter(|workload| !workload.is_terminating())?;
         let (state, stored) = (Sleeping::of(workload.status_json())?.state, CannotWake::of(workload.status_json()));
         (state.is_stopping() || stored.is_some()).then_some(Subject { workload, state, stored })
     }
@@ -60,18 +60,19 @@ impl Subject {
 
     /// The pods as their controller would send them. One pod stands for all of a Deployment.
     #[must_use]
-    pub fn next_pods(&self, context: &Context) -> Vec<Pod> {
-        let unused = &mut Plan::default();
+    pub fn next_pods(&self, context: &PlanContext) -> Vec<Pod> {
+        let unused = &mut ControllerPlan::default();
         if self.workload.kind == Kind::StatefulSet {
-            let set =
-                Owner::of(self.workload.object.clone()).and_then(|set| Workload::<StatefulSet>::read(set, unused));
+            let set = StoredDocument::of(self.workload.object.clone())
+                .and_then(|set| ReconciledObject::<StatefulSet>::read(set, unused));
             return set.map(|set| stateful_set::first_pods(&set, MAX_PODS, context)).unwrap_or_default();
         }
-        let sets = Workload::<ReplicaSet>::read_all(self.workload.children(context.view, Kind::ReplicaSet), unused);
-        let of_set = |set: &Workload<ReplicaSet>| {
+        let sets =
+            ReconciledObject::<ReplicaSet>::read_all(self.workload.children(context.view, Kind::ReplicaSet), unused);
+        let of_set = |set: &ReconciledObject<ReplicaSet>| {
             let mut pod = pods::from_template(set, set.template(), unused)?;
             // Refusals name the pod, and a random name would change them each time.
-            pod.meta_mut().name = name_with(set.name(), "xxxxx", 63);
+            pod.meta_mut().name = name_with_suffix(set.name(), "xxxxx", 63);
             Some(pod)
         };
         sets.iter().flatten().filter(|set| set.spec().replicas > 0).filter_map(of_set).collect()
@@ -79,7 +80,7 @@ impl Subject {
 
     /// The first obstacle for the pods that admission has made of [`Subject::next_pods`].
     #[must_use]
-    pub fn find(&self, admitted: &[Pod], view: &dyn View, has_room: HasRoom<'_>) -> Option<Finding> {
+    pub fn find(&self, admitted: &[Pod], view: &dyn ClusterView, has_room: HasRoom<'_>) -> Option<Finding> {
         let present = self.present_pods(view);
         let quotas = view.list(Kind::ResourceQuota, &self.workload.meta().namespace);
         let first = admitted.first()?;
@@ -103,8 +104,8 @@ impl Subject {
 
     /// The write and the event for a finding. The plan is empty if the status has the finding already.
     #[must_use]
-    pub fn plan(&self, finding: Option<Finding>, now: Time) -> Plan {
-        let mut plan = Plan::default();
+    pub fn plan(&self, finding: Option<Finding>, now: Time) -> ControllerPlan {
+        let mut plan = ControllerPlan::default();
         // Only a ready pod ends that cause, which is the controller's.
         let stored = self.stored.as_ref().filter(|it| it.cause != Obstacle::NoReadyPod);
         if stored.map(|it| (it.cause, it.message.clone())) == finding {
@@ -114,12 +115,12 @@ impl Subject {
         let effect = if self.state.is_down() { "it cannot wake" } else { "it stays awake, because it could not wake" };
         plan.warning = found.as_ref().map(|it| (CannotWake::CONDITION, format!("{effect}: {}", it.message)));
         let changed = sleep::with_conditions(&self.workload, now, |all| sleep::set_cannot_wake(all, found.as_ref()));
-        plan.writes.push(Write::Status(changed));
+        plan.writes.push(PlannedWrite::Status(changed));
         plan
     }
 
     /// The pods whose room and quota the next ones get.
-    fn present_pods(&self, view: &dyn View) -> Vec<SharedObject> {
+    fn present_pods(&self, view: &dyn ClusterView) -> Vec<SharedObject> {
         let mut all = view.dependents(&self.workload.meta().uid);
         let of_sets: Vec<SharedObject> = all.iter().flat_map(|set| view.dependents(&set.meta().uid)).collect();
         all.extend(of_sets);
@@ -127,7 +128,7 @@ impl Subject {
         all
     }
 
-    fn missing_claim(&self, pod: &Pod, view: &dyn View) -> Option<Finding> {
+    fn missing_claim(&self, pod: &Pod, view: &dyn ClusterView) -> Option<Finding> {
         // A StatefulSet makes the claims `TEMPLATE-POD` again.
         let is_made = |name: &str| name.strip_suffix(pod.name()).is_some_and(|stem| stem.ends_with('-'));
         let exists = |name: &str| view.get(Kind::PersistentVolumeClaim, &self.workload.key_of(name)).is_some();

@@ -8,7 +8,7 @@ use minipod_proto::{
 use minipod_volume_binding::volume::Volume;
 
 use super::Finding;
-use crate::{SharedObject, View, pods};
+use crate::{ClusterView, SharedObject, pods};
 
 /// A node lists at most so many images, so a full list proves no lack.
 const MAX_LISTED_IMAGES: usize = 50;
@@ -25,7 +25,7 @@ pub(super) struct Search<'a> {
     /// The pods that the workload still has.
     pub present: &'a [SharedObject],
     pub is_down: bool,
-    pub view: &'a dyn View,
+    pub view: &'a dyn ClusterView,
     pub has_room: HasRoom<'a>,
 }
 

@@ -15,7 +15,7 @@ use minipod_proto::{
 };
 
 use super::{address_of, gateway};
-use crate::View;
+use crate::ClusterView;
 
 type Labels = BTreeMap<String, String>;
 
@@ -121,7 +121,7 @@ impl Group {
     }
 
     /// Finds all members again.
-    fn fill(&mut self, view: &dyn View, changed: &mut BTreeMap<u64, bool>) {
+    fn fill(&mut self, view: &dyn ClusterView, changed: &mut BTreeMap<u64, bool>) {
         let mut found: HashMap<String, Vec<u64>> = self.by_pod.keys().map(|key| (key.clone(), Vec::new())).collect();
         for peer in &self.query.peers {
             let namespaces = match &peer.namespaces {
@@ -161,7 +161,7 @@ pub(super) struct Groups {
 
 impl Groups {
     /// The id of the group for a query. The group stays until [`Groups::release`].
-    pub fn acquire(&mut self, query: Query, view: &dyn View) -> u64 {
+    pub fn acquire(&mut self, query: Query, view: &dyn ClusterView) -> u64 {
         if let Some(id) = self.ids.get(&query)
             && let Some(group) = self.by_id.get_mut(id)
         {
@@ -197,16 +197,16 @@ impl Groups {
         self.removed.push(id);
     }
 
-    pub fn refresh_pod(&mut self, key: &str, view: &dyn View) {
+    pub fn refresh_pod(&mut self, key: &str, view: &dyn ClusterView) {
         self.refresh_member(key, view.get(Kind::Pod, key).as_deref(), view);
     }
 
-    pub fn refresh_gateway(&mut self, node: &str, view: &dyn View) {
+    pub fn refresh_gateway(&mut self, node: &str, view: &dyn ClusterView) {
         let pod = view.get(Kind::Node, node).and_then(|node| gateway::as_pod(&node));
         self.refresh_member(&gateway::key(node), pod.as_ref(), view);
     }
 
-    fn refresh_member(&mut self, key: &str, pod: Option<&Object>, view: &dyn View) {
+    fn refresh_member(&mut self, key: &str, pod: Option<&Object>, view: &dyn ClusterView) {
         let namespace = key.split_once('/').map_or("", |(namespace, _)| namespace);
         let mut ids = [namespace, ""].into_iter().filter_map(|scope| self.by_scope.get(scope)).flatten().peekable();
         if ids.peek().is_none() {
@@ -233,7 +233,7 @@ impl Groups {
         }
     }
 
-    pub fn refresh_namespace(&mut self, name: &str, view: &dyn View) {
+    pub fn refresh_namespace(&mut self, name: &str, view: &dyn ClusterView) {
         if self.by_scope.contains_key("") {
             for pod in view.list(Kind::Pod, name) {
                 self.refresh_pod(&pod.key(), view);
@@ -246,7 +246,7 @@ impl Groups {
         }
     }
 
-    pub fn refresh_all(&mut self, view: &dyn View) {
+    pub fn refresh_all(&mut self, view: &dyn ClusterView) {
         for (id, group) in &mut self.by_id {
             group.fill(view, self.changed.entry(*id).or_default());
         }

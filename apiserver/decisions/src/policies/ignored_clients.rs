@@ -15,7 +15,7 @@ use minipod_proto::{
 use minipod_routing::{NAMESPACE, POD_LABEL};
 
 use super::groups::{Groups, Namespaces, Peer, Query};
-use crate::View;
+use crate::ClusterView;
 
 #[derive(Default)]
 pub(super) struct IgnoredClients {
@@ -32,7 +32,7 @@ impl IgnoredClients {
         self.uses.is_empty()
     }
 
-    pub fn refresh(&mut self, kind: Kind, key: &str, groups: &mut Groups, view: &dyn View) {
+    pub fn refresh(&mut self, kind: Kind, key: &str, groups: &mut Groups, view: &dyn ClusterView) {
         let ignored = view.get(kind, key).map(|workload| Ignored::of(workload.meta())).unwrap_or_default();
         let gateways = (!ignored.is_empty()).then(|| GATEWAYS.to_owned());
         let mut new = Vec::new();
@@ -55,7 +55,7 @@ impl IgnoredClients {
         }
     }
 
-    pub fn refresh_all(&mut self, groups: &mut Groups, view: &dyn View) {
+    pub fn refresh_all(&mut self, groups: &mut Groups, view: &dyn ClusterView) {
         let mut keys: BTreeSet<(Kind, String)> = self.of_workloads.keys().cloned().collect();
         for kind in SLEEPING_KINDS {
             keys.extend(view.list(kind, "").iter().map(|workload| (kind, workload.key())));

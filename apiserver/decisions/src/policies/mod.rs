@@ -32,7 +32,7 @@ use minipod_proto::{
 pub use resolved::resolved;
 pub use verdict::{Connection, End, NamespacePolicies};
 
-use crate::View;
+use crate::ClusterView;
 
 /// The address by which policies know a pod. A pod has none if it has ended or uses the network of its node.
 #[must_use]
@@ -53,7 +53,7 @@ pub struct Resolver {
 
 impl Resolver {
     /// Reads an object again that may have changed.
-    pub fn refresh(&mut self, kind: Kind, key: &str, view: &dyn View) {
+    pub fn refresh(&mut self, kind: Kind, key: &str, view: &dyn ClusterView) {
         match kind {
             Kind::NetworkPolicy => self.refresh_policy(key, view),
             Kind::Pod => self.groups.refresh_pod(key, view),
@@ -65,7 +65,7 @@ impl Resolver {
     }
 
     /// Reads everything again, after changes were missed.
-    pub fn refresh_all(&mut self, view: &dyn View) {
+    pub fn refresh_all(&mut self, view: &dyn ClusterView) {
         self.groups.refresh_all(view);
         self.ignored.refresh_all(&mut self.groups, view);
         let mut keys: Vec<String> = self.policies.keys().cloned().collect();
@@ -94,7 +94,7 @@ impl Resolver {
         changes
     }
 
-    fn refresh_policy(&mut self, key: &str, view: &dyn View) {
+    fn refresh_policy(&mut self, key: &str, view: &dyn ClusterView) {
         let stored = view.get(Kind::NetworkPolicy, key);
         // The new state takes its groups before the old one gives them up, so that common groups stay.
         let new = stored.map(|stored| spec::read(stored, &mut |query| self.groups.acquire(query, view)));

@@ -3,7 +3,9 @@
 //! A part that cannot be read never allows traffic. Such a rule or peer allows nothing. If the selector of the policy
 //! cannot be read, the policy isolates its whole namespace.
 
-use minipod_api_types::{IntOrString, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicyType, Parsed};
+use minipod_api_types::{
+    IntOrString, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicyType, ParsedContent,
+};
 use minipod_proto::{
     selector::LabelSelector,
     v1::{
@@ -59,12 +61,12 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
     message
 }
 
-fn is_readable(policy: &Parsed<NetworkPolicy>, path: &str) -> bool {
+fn is_readable(policy: &ParsedContent<NetworkPolicy>, path: &str) -> bool {
     !policy.faults.iter().any(|fault| fault.is_within(path))
 }
 
 /// Whether the policy limits the traffic in a direction. Validation accepts the empty word, which names no direction.
-fn isolates(policy: &Parsed<NetworkPolicy>, direction: &NetworkPolicyType) -> bool {
+fn isolates(policy: &ParsedContent<NetworkPolicy>, direction: &NetworkPolicyType) -> bool {
     let spec = &policy.value.spec;
     let has_unknown_word = spec.policy_types.iter().any(|word| matches!(word, NetworkPolicyType::Unknown(_)));
     match spec.policy_types.as_slice() {
@@ -78,7 +80,7 @@ fn isolates(policy: &Parsed<NetworkPolicy>, direction: &NetworkPolicyType) -> bo
 
 /// The place of a rule in its policy.
 struct RulePlace<'a> {
-    policy: &'a Parsed<NetworkPolicy>,
+    policy: &'a ParsedContent<NetworkPolicy>,
     namespace: &'a str,
     path: String,
     peers_field: &'static str,

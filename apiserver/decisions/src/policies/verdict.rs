@@ -10,7 +10,7 @@ use minipod_proto::{
 };
 
 use super::{gateway, groups::Query, spec};
-use crate::View;
+use crate::ClusterView;
 
 /// The number of TCP in IP.
 const TCP: u8 = 6;
@@ -33,7 +33,7 @@ pub struct End {
 impl End {
     /// An end without labels and ports of its own.
     #[must_use]
-    pub fn in_namespace(view: &dyn View, namespace: &str, address: Ipv4Addr) -> End {
+    pub fn in_namespace(view: &dyn ClusterView, namespace: &str, address: Ipv4Addr) -> End {
         let stored = view.get(Kind::Namespace, namespace);
         End {
             address,
@@ -46,7 +46,7 @@ impl End {
 
     /// The gateway that has this address.
     #[must_use]
-    pub fn of_gateway(view: &dyn View, address: Ipv4Addr) -> End {
+    pub fn of_gateway(view: &dyn ClusterView, address: Ipv4Addr) -> End {
         End { labels: gateway::labels(), ..End::in_namespace(view, gateway::NAMESPACE, address) }
     }
 }
@@ -71,7 +71,7 @@ pub struct NamespacePolicies {
 
 impl NamespacePolicies {
     /// Reads the policies in the same way as for the nodes.
-    pub fn read(view: &dyn View, namespace: &str) -> NamespacePolicies {
+    pub fn read(view: &dyn ClusterView, namespace: &str) -> NamespacePolicies {
         let mut groups = Vec::new();
         let mut policies = Vec::new();
         for stored in view.list(Kind::NetworkPolicy, namespace) {

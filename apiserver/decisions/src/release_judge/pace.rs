@@ -10,7 +10,7 @@ use minipod_proto::{
     v1::Pod,
 };
 
-use crate::{View, owner::at_most};
+use crate::{ClusterView, owner::count_to_usize};
 
 const DEFAULT_LIMIT: Amount = Amount::Percent(25);
 
@@ -49,7 +49,7 @@ struct Budget {
 
 /// The room for changes in one plan.
 pub struct Pace<'a> {
-    view: &'a dyn View,
+    view: &'a dyn ClusterView,
     limit: Amount,
     workloads: HashMap<&'a str, Load>,
     /// By namespace, read at the first use.
@@ -58,7 +58,11 @@ pub struct Pace<'a> {
 
 impl<'a> Pace<'a> {
     /// `limit` is for each workload, and is a quarter by default. `pods` has the workload and the seat of each pod.
-    pub fn new(view: &'a dyn View, limit: Option<Amount>, pods: impl IntoIterator<Item = (&'a str, Seat)>) -> Pace<'a> {
+    pub fn new(
+        view: &'a dyn ClusterView,
+        limit: Option<Amount>,
+        pods: impl IntoIterator<Item = (&'a str, Seat)>,
+    ) -> Pace<'a> {
         let mut workloads = HashMap::<&str, Load>::new();
         for (workload, seat) in pods {
             let load = workloads.entry(workload).or_default();
@@ -98,8 +102,8 @@ impl<'a> Pace<'a> {
     /// A percentage is rounded down, as the `maxUnavailable` of a Deployment is.
     fn limit_of(&self, pods: usize) -> usize {
         let limit = match self.limit {
-            Amount::Count(count) => at_most(count.into()),
-            Amount::Percent(percent) => pods * at_most(percent.into()) / 100,
+            Amount::Count(count) => count_to_usize(count.into()),
+            Amount::Percent(percent) => pods * count_to_usize(percent.into()) / 100,
         };
         limit.max(1)
     }
@@ -111,7 +115,7 @@ impl<'a> Pace<'a> {
     }
 }
 
-fn read_budgets(view: &dyn View, namespace: &str) -> Vec<Budget> {
+fn read_budgets(view: &dyn ClusterView, namespace: &str) -> Vec<Budget> {
     let objects = view.list(Kind::PodDisruptionBudget, namespace);
     let budgets = objects.iter().filter_map(|object| {
         let budget = object.as_budget()?;

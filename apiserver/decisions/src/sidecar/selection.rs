@@ -8,7 +8,7 @@ use minipod_proto::{
 };
 
 use super::{history, steps, versions};
-use crate::{SharedObject, View};
+use crate::{ClusterView, SharedObject};
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 const SYSTEM_NAMESPACE: &str = "kube-system";
@@ -35,12 +35,12 @@ impl Selection {
     }
 
     /// Whether the Sidecar selects a pod.
-    pub fn has(&self, pod: &Pod, view: &dyn View) -> bool {
+    pub fn has(&self, pod: &Pod, view: &dyn ClusterView) -> bool {
         self.pods.as_ref().is_some_and(|selector| selector.matches(&pod.meta().labels))
             && self.has_namespace(pod.namespace(), view)
     }
 
-    fn has_namespace(&self, name: &str, view: &dyn View) -> bool {
+    fn has_namespace(&self, name: &str, view: &dyn ClusterView) -> bool {
         if !self.namespace.is_empty() {
             return self.namespace == name;
         }
@@ -51,7 +51,7 @@ impl Selection {
     }
 
     /// The pods that the Sidecar selects.
-    pub fn pods(&self, view: &dyn View) -> Vec<SharedObject> {
+    pub fn pods(&self, view: &dyn ClusterView) -> Vec<SharedObject> {
         let Some(labels) = &self.pods else { return Vec::new() };
         if !self.namespace.is_empty() {
             return view.select(Kind::Pod, &self.namespace, labels);
@@ -90,7 +90,7 @@ impl Injector {
     ///
     /// # Errors
     /// The warning for the pod's author, when the pod is skipped.
-    pub fn inject(&self, pod: &mut Pod, view: &dyn View, now: Time) -> Result<(), String> {
+    pub fn inject(&self, pod: &mut Pod, view: &dyn ClusterView, now: Time) -> Result<(), String> {
         let Some(helper) = self.helper.as_ref().filter(|_| self.selection.has(pod, view)) else { return Ok(()) };
         *pod = versions::new_pod_with(pod, PodHelper { since: Some(now), ..helper.clone() })
             .map_err(|obstacle| format!("the pod gets no helper from {}: {}", helper.source, obstacle.message))?;
@@ -104,7 +104,7 @@ pub struct Injectors(Vec<Injector>);
 
 impl Injectors {
     /// Reads the ClusterSidecars, and the Sidecars of the namespace.
-    pub fn of(view: &dyn View, namespace: &str) -> Injectors {
+    pub fn of(view: &dyn ClusterView, namespace: &str) -> Injectors {
         let mut objects = view.list(Kind::ClusterSidecar, "");
         objects.extend(view.list(Kind::Sidecar, namespace));
         sort_by_precedence(&mut objects);
@@ -118,7 +118,7 @@ impl Injectors {
     }
 
     /// Gives a pod the helpers that it would get if it were created now.
-    pub fn add_helpers(&self, pod: &mut Pod, view: &dyn View) {
+    pub fn add_helpers(&self, pod: &mut Pod, view: &dyn ClusterView) {
         for injector in &self.0 {
             // A skipped pod starts without that helper.
             _ = injector.inject(pod, view, Time::default());

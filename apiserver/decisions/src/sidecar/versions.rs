@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 
 use super::steps;
-use crate::owner::{letters, name_with};
+use crate::owner::{hash_for_name, name_with_suffix};
 
 /// The longest name of a container or a volume.
 const MAX_NAME_CHARS: usize = 63;
@@ -248,12 +248,16 @@ fn install(list: &mut Vec<PodHelper>, mut version: PodHelper, pod: &Pod) {
     let predecessor = current.filter(is_ready).or(serving).or(current);
     // A store that is restored from a snapshot repeats generations, but not times.
     let seed = format!("{} {} {:?}", pod.meta().uid, pod.meta().generation, version.since);
-    let suffix = letters(&seed, SUFFIX_CHARS);
-    version.run_name = name_with(version.name(), &suffix, MAX_NAME_CHARS);
+    let suffix = hash_for_name(&seed, SUFFIX_CHARS);
+    version.run_name = name_with_suffix(version.name(), &suffix, MAX_NAME_CHARS);
     for volume in &version.volumes {
         let unchanged = predecessor.filter(|old| old.volumes.contains(volume));
         let run_name = unchanged.map(|old| old.volume_run_name(&volume.name).to_owned()).unwrap_or_else(|| {
-            name_with(&volume.name, &letters(&format!("{seed} {}", volume.name), SUFFIX_CHARS), MAX_NAME_CHARS)
+            name_with_suffix(
+                &volume.name,
+                &hash_for_name(&format!("{seed} {}", volume.name), SUFFIX_CHARS),
+                MAX_NAME_CHARS,
+            )
         });
         version.volume_run_names.insert(volume.name.clone(), run_name);
     }

@@ -7,21 +7,21 @@ use minipod_proto::{
     v1::{Node, PodClient},
 };
 
-use crate::{View, pods, policies};
+use crate::{ClusterView, pods, policies};
 
 /// Fills in the name of a client of a pod in `namespace`. A client without a known name gets its address.
-pub fn name_client(client: &mut PodClient, namespace: &str, view: &dyn View) {
+pub fn name_client(client: &mut PodClient, namespace: &str, view: &dyn ClusterView) {
     let named = client.address.parse().ok().and_then(|address| find(address, namespace, view));
     (client.name, client.is_gateway) = named.unwrap_or_else(|| (client.address.clone(), false));
 }
 
 /// The pod, the gateway or the node with this address.
-pub fn name_of(address: Ipv4Addr, namespace: &str, view: &dyn View) -> Option<String> {
+pub fn name_of(address: Ipv4Addr, namespace: &str, view: &dyn ClusterView) -> Option<String> {
     find(address, namespace, view).map(|(name, _)| name)
 }
 
 /// The name, and whether it is that of a gateway.
-fn find(address: Ipv4Addr, namespace: &str, view: &dyn View) -> Option<(String, bool)> {
+fn find(address: Ipv4Addr, namespace: &str, view: &dyn ClusterView) -> Option<(String, bool)> {
     let neighbours = view.list(Kind::Pod, namespace);
     if let Some((_, pod)) = pods::pods(&neighbours).find(|(_, pod)| policies::address_of(pod) == Some(address)) {
         return Some((format!("the pod {}", pod.name()), false));

@@ -11,10 +11,15 @@ use minipod_proto::{
 };
 
 use super::services::Stopping;
-use crate::{SharedObject, View, owner::Owner, pods, users};
+use crate::{ClusterView, SharedObject, owner::StoredDocument, pods, users};
 
 /// Whether a connection that a node holds is no use of the workload.
-pub(super) fn is_ignored(request: &WakeRequest, workload: &Owner, service: &Service, view: &dyn View) -> bool {
+pub(super) fn is_ignored(
+    request: &WakeRequest,
+    workload: &StoredDocument,
+    service: &Service,
+    view: &dyn ClusterView,
+) -> bool {
     let ignored = Ignored::of(workload.meta());
     let is_client = |client: Client| match &client {
         Client::Range(..) => {
@@ -30,7 +35,7 @@ pub(super) fn is_ignored(request: &WakeRequest, workload: &Owner, service: &Serv
 }
 
 /// The requests that all `workloads` of a Service ignore. `None` without any.
-pub fn common_to(workloads: &[Owner], service: &Service, view: &dyn View) -> Option<ServiceSleep> {
+pub fn common_to(workloads: &[StoredDocument], service: &Service, view: &dyn ClusterView) -> Option<ServiceSleep> {
     let each = workloads.iter().map(|workload| {
         let mut ignored = Ignored::of(workload.meta());
         ignored.clients.retain(|client| matches!(Client::parse(client), Some(Client::Range(..))));
@@ -59,7 +64,7 @@ pub fn is_asleep(stopping: &[Stopping], selected: &[SharedObject]) -> bool {
 }
 
 /// The TCP ports of a Service that lead to ignored ports of the workload or of its helpers.
-fn service_ports(ignored: &Ignored, workload: &Owner, service: &Service, view: &dyn View) -> Vec<u16> {
+fn service_ports(ignored: &Ignored, workload: &StoredDocument, service: &Service, view: &dyn ClusterView) -> Vec<u16> {
     if ignored.ports.is_empty() {
         return Vec::new();
     }

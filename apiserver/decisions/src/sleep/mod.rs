@@ -34,7 +34,7 @@ pub use status::{SleepStatus, set_cannot_wake};
 pub use wake::denies_gateways;
 pub use wake::{Wake, decide as decide_wake, decide_for_gateway};
 
-use crate::{Change, Plan, SharedObject, View, owner::Owner, pods};
+use crate::{ClusterView, ControllerPlan, MetadataChange, SharedObject, owner::StoredDocument, pods};
 
 /// The annotation of a pod that sleep has deleted, and that must be gone before its successor starts.
 const SUCCESSOR_WAITS: &str = "minipod.dev/successor-waits";
@@ -50,7 +50,7 @@ pub fn is_setting(annotation: &str) -> bool {
 }
 
 /// Whether a workload lacks running pods only because of its sleep.
-pub fn rests(workload: &Owner) -> bool {
+pub fn rests(workload: &StoredDocument) -> bool {
     let state = settings_of(workload.meta()).and_then(|_| Sleeping::of(workload.status_json())).map(|it| it.state);
     matches!(state, Some(State::Frozen | State::FallingAsleep | State::Stopped | State::Waking))
 }
@@ -62,7 +62,7 @@ pub fn awaits_predecessor(owned: &[SharedObject]) -> bool {
 
 /// Whether a Service lacks endpoints only because its workload sleeps, or is about to wake.
 #[must_use]
-pub fn explains_lack_of_pods(service: &str, view: &dyn View) -> bool {
+pub fn explains_lack_of_pods(service: &str, view: &dyn ClusterView) -> bool {
     let is_asleep = |it: &Stopping| {
         matches!(it.state, State::FallingAsleep | State::Stopped | State::Waking)
             && CannotWake::while_down(it.workload.status_json()).is_none()
@@ -85,7 +85,7 @@ pub struct Order {
 
 impl Order {
     /// The order for the pods of a Deployment or a StatefulSet.
-    pub fn of(workload: &Owner, view: &dyn View) -> Order {
+    pub fn of(workload: &StoredDocument, view: &dyn ClusterView) -> Order {
         let Some(Settings { after_s, depth, .. }) = settings_of(workload.meta()) else { return Order::default() };
         let state = Sleeping::of(workload.status_json()).map_or(State::RollingOut, |it| it.state);
         if state == State::Refused {
@@ -110,28 +110,28 @@ impl Order {
     }
 
     /// A ReplicaSet follows its Deployment without a write between them, so that a wake takes less time.
-    pub fn of_replica_set(set: &Owner, view: &dyn View) -> Order {
+    pub fn of_replica_set(set: &StoredDocument, view: &dyn ClusterView) -> Order {
         let deployment = set.meta().controller().and_then(|owner| {
             let found = view.get(Kind::Deployment, &set.key_of(&owner.name))?;
             (found.meta().uid == owner.uid && settings_of(found.meta()).is_some()).then_some(found)
         });
-        deployment.and_then(Owner::of).map(|deployment| Order::of(&deployment, view)).unwrap_or_default()
+        deployment.and_then(StoredDocument::of).map(|deployment| Order::of(&deployment, view)).unwrap_or_default()
     }
 
     /// Gives a new pod its annotation.
     pub fn mark(&self, mut pod: Pod) -> Pod {
-        Change::Annotate(OF_POD, self.annotation.clone()).apply(pod.meta_mut());
+        MetadataChange::Annotate(OF_POD, self.annotation.clone()).apply(pod.meta_mut());
         pod
     }
 
     /// Plans to correct the annotations of the pods. The plan's deletions come after that.
-    pub fn mark_all(&self, owned: &[SharedObject], plan: &mut Plan) {
+    pub fn mark_all(&self, owned: &[SharedObject], plan: &mut ControllerPlan) {
         let is_outdated = |pod: &Object| pod.meta().annotations.get(OF_POD) != self.annotation.as_ref();
         for (object, pod) in pods::pods(owned) {
             if pods::is_active(pod) && self.is_exclusive && !object.meta().annotations.contains_key(SUCCESSOR_WAITS) {
-                plan.change(object, Change::Annotate(SUCCESSOR_WAITS, Some("true".to_owned())));
+                plan.change(object, MetadataChange::Annotate(SUCCESSOR_WAITS, Some("true".to_owned())));
             } else if pods::is_active(pod) && !self.is_stopped && is_outdated(object) {
-                plan.change(object, Change::Annotate(OF_POD, self.annotation.clone()));
+                plan.change(object, MetadataChange::Annotate(OF_POD, self.annotation.clone()));
             }
         }
     }

@@ -7,7 +7,7 @@ use minipod_proto::{
 };
 
 use super::{settings_of, status::set_hold};
-use crate::{conditions::Conditions, owner::Owner};
+use crate::{conditions::Conditions, owner::StoredDocument};
 
 /// A client that the policies keep out causes at most one write in this time.
 const DENIAL_INTERVAL_S: i64 = 60;
@@ -15,9 +15,9 @@ const DENIAL_INTERVAL_S: i64 = 60;
 /// A workload in the state `Waking`.
 #[must_use]
 pub fn woken(workload: &Object, message: &str, now: Time) -> Option<Object> {
-    let workload = Owner::of(workload.clone().into())?;
+    let workload = StoredDocument::of(workload.clone().into())?;
     let conditions = Sleeping::conditions_after_wake(workload.status_json(), message, now)?;
-    Some(workload.with(|json| json["status"]["conditions"] = conditions))
+    Some(workload.edited_copy(|json| json["status"]["conditions"] = conditions))
 }
 
 /// A workload that wakes from either depth, and then stays awake for at least `seconds`.
@@ -25,7 +25,7 @@ pub fn woken(workload: &Object, message: &str, now: Time) -> Option<Object> {
 pub fn kept_awake(workload: &Object, by: &str, seconds: u32, now: Time) -> Option<Object> {
     settings_of(workload.meta())?;
     let waking = woken(workload, &format!("{WOKEN_BY}{by}"), now);
-    let workload = Owner::of(waking.as_ref().unwrap_or(workload).clone().into())?;
+    let workload = StoredDocument::of(waking.as_ref().unwrap_or(workload).clone().into())?;
     let new = Hold { since: Time::from_unix(now.unix_ms() / 1000, 0), seconds, by: by.to_owned() };
     let has_begun = !state_of(&workload).is_some_and(State::is_down);
     let covers_new = |old: Hold| {
@@ -42,19 +42,20 @@ pub fn kept_awake(workload: &Object, by: &str, seconds: u32, now: Time) -> Optio
 /// A stopped workload with the trace of a connection that was not allowed to wake it.
 #[must_use]
 pub fn with_denial(workload: &Object, message: &str, now: Time) -> Option<Object> {
-    let workload = Owner::of(workload.clone().into()).filter(|it| state_of(it).is_some_and(State::is_stopping))?;
+    let workload =
+        StoredDocument::of(workload.clone().into()).filter(|it| state_of(it).is_some_and(State::is_stopping))?;
     let is_old = |last: DeniedWake| (now.unix_ms() - last.since.unix_ms()).abs() >= DENIAL_INTERVAL_S * 1000;
     let note = |all: &mut Conditions| all.set_since(DeniedWake::CONDITION, "True", "NetworkPolicy", message, now);
     DeniedWake::of(workload.status_json()).is_none_or(is_old).then(|| with_conditions(&workload, now, note))
 }
 
 /// A copy of a workload with changed conditions.
-pub fn with_conditions(workload: &Owner, now: Time, change: impl FnOnce(&mut Conditions)) -> Object {
+pub fn with_conditions(workload: &StoredDocument, now: Time, change: impl FnOnce(&mut Conditions)) -> Object {
     let mut conditions = Conditions::of(workload.status_json(), now, None);
     change(&mut conditions);
-    workload.with(|json| json["status"]["conditions"] = conditions.into_json())
+    workload.edited_copy(|json| json["status"]["conditions"] = conditions.into_json())
 }
 
-fn state_of(workload: &Owner) -> Option<State> {
+fn state_of(workload: &StoredDocument) -> Option<State> {
     Some(Sleeping::of(workload.status_json())?.state)
 }

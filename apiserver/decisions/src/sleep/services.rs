@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use minipod_api_types::{Protocol, Service, Typed};
+use minipod_api_types::{Protocol, Service, TypedObject};
 use minipod_kube_schema::selection;
 use minipod_proto::{
     Resource,
@@ -12,12 +12,12 @@ use minipod_proto::{
 };
 
 use super::{KINDS, settings_of};
-use crate::{View, owner::Owner, pods, users};
+use crate::{ClusterView, owner::StoredDocument, pods, users};
 
 /// A workload with the depth `Stop` that a connection can wake.
 pub struct Stopping {
     /// The Deployment or the StatefulSet.
-    pub workload: Owner,
+    pub workload: StoredDocument,
     /// From its annotations.
     pub settings: Settings,
     /// From its status.
@@ -26,16 +26,16 @@ pub struct Stopping {
 
 impl Stopping {
     /// The workloads behind a Service.
-    pub fn behind(service: &Typed<Service>, view: &dyn View) -> Vec<Stopping> {
+    pub fn behind(service: &TypedObject<Service>, view: &dyn ClusterView) -> Vec<Stopping> {
         Stopping::among(workloads_of(service, view))
     }
 
     /// Those of these workloads.
-    pub fn among(workloads: Vec<Owner>) -> Vec<Stopping> {
-        let read = |workload: Owner| {
+    pub fn among(workloads: Vec<StoredDocument>) -> Vec<Stopping> {
+        let read = |workload: StoredDocument| {
             let settings = settings_of(workload.meta()).filter(|settings| settings.depth == Depth::Stop)?;
             let state = Sleeping::of(workload.status_json())?.state;
-            let has_replicas = workload.common()?.replicas > 0;
+            let has_replicas = workload.workload_fields()?.replicas > 0;
             (has_replicas && state != State::Refused && !workload.is_terminating()).then_some(Stopping {
                 workload,
                 settings,
@@ -53,24 +53,24 @@ impl Stopping {
 }
 
 /// The workloads that ask for sleep, and whose pods a Service selects.
-pub fn workloads_of(service: &Typed<Service>, view: &dyn View) -> Vec<Owner> {
+pub fn workloads_of(service: &TypedObject<Service>, view: &dyn ClusterView) -> Vec<StoredDocument> {
     if service.spec.selected_labels().is_none() {
         return Vec::new();
     }
     let all = KINDS.into_iter().flat_map(|kind| view.list(kind, &service.meta().namespace));
-    let sleepers = all.filter(|workload| settings_of(workload.meta()).is_some()).filter_map(Owner::of);
+    let sleepers = all.filter(|workload| settings_of(workload.meta()).is_some()).filter_map(StoredDocument::of);
     sleepers.filter(|workload| selects(service, workload)).collect()
 }
 
 /// The Services that select the pods of a workload.
-pub fn services_of(workload: &Owner, view: &dyn View) -> Vec<Typed<Service>> {
+pub fn services_of(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<TypedObject<Service>> {
     let mut services = view.list_typed::<Service>(&workload.meta().namespace);
     services.retain(|service| selects(service, workload));
     services
 }
 
 /// The TCP ports of a workload's pods that its Services lead to.
-pub(super) fn target_ports(workload: &Owner, view: &dyn View) -> Vec<u16> {
+pub(super) fn target_ports(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<u16> {
     let Some(pod) = users::first_pod_of(&workload.object, view) else { return Vec::new() };
     let services = services_of(workload, view);
     let ports = services.iter().flat_map(|service| &service.spec.ports);
@@ -87,7 +87,7 @@ pub fn has_labels(pod: &Pod, service: &Service) -> bool {
 }
 
 /// Whether a Service selects the pods that a workload would make.
-pub fn selects(service: &Service, workload: &Owner) -> bool {
+pub fn selects(service: &Service, workload: &StoredDocument) -> bool {
     let fits = |labels| selection::selects(labels, workload.kind, workload.name(), workload.template());
     service.spec.selected_labels().is_some_and(fits)
 }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use minipod_api_types::{Service, Typed};
+use minipod_api_types::{Service, TypedObject};
 use minipod_proto::{
     Kind, Resource,
     policies::NamedPort,
@@ -13,7 +13,7 @@ use minipod_proto::{
 
 use super::{Stopping, ignored::is_ignored, services::has_labels};
 use crate::{
-    View, pods,
+    ClusterView, pods,
     policies::{Connection, End, NamespacePolicies, address_of_gateway},
     users,
 };
@@ -50,7 +50,7 @@ struct Client {
 
 /// Judges a request that `node` has sent.
 #[must_use]
-pub fn decide(request: &WakeRequest, node: &str, view: &dyn View) -> Wake {
+pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake {
     let Some(service) = view.get_typed::<Service>(&request.service) else { return Wake::Nothing };
     let mut asleep = Stopping::behind(&service, view);
     let ignoring = asleep.extract_if(.., |it| is_ignored(request, &it.workload, &service, view)).count();
@@ -97,7 +97,7 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn View) -> Wake {
 }
 
 /// Whether NetworkPolicies keep all gateways from waking the workloads of a Service, at all ports that count as use.
-pub fn denies_gateways(service: &Typed<Service>, view: &dyn View) -> bool {
+pub fn denies_gateways(service: &TypedObject<Service>, view: &dyn ClusterView) -> bool {
     /// Few policies tell the gateways apart, so these stand for all.
     const MAX_GATEWAYS: usize = 4;
     let key = service.object().key();
@@ -118,7 +118,7 @@ pub fn denies_gateways(service: &Typed<Service>, view: &dyn View) -> bool {
 
 /// The decision that a visitor of the gateway with this address would meet.
 #[must_use]
-pub fn decide_for_gateway(gateway: Ipv4Addr, service: &str, port: u16, view: &dyn View) -> Wake {
+pub fn decide_for_gateway(gateway: Ipv4Addr, service: &str, port: u16, view: &dyn ClusterView) -> Wake {
     let request = WakeRequest {
         service: service.to_owned(),
         port: port.into(),
@@ -130,7 +130,7 @@ pub fn decide_for_gateway(gateway: Ipv4Addr, service: &str, port: u16, view: &dy
     decide(&request, "", view)
 }
 
-fn client_of(request: &WakeRequest, node: &str, bridge: Ipv4Addr, view: &dyn View) -> Option<Client> {
+fn client_of(request: &WakeRequest, node: &str, bridge: Ipv4Addr, view: &dyn ClusterView) -> Option<Client> {
     let address: Ipv4Addr = request.client.parse().ok()?;
     if request.is_node {
         return Some(Client { ends: Vec::new(), name: format!("the node {node}") });
@@ -150,6 +150,6 @@ fn client_of(request: &WakeRequest, node: &str, bridge: Ipv4Addr, view: &dyn Vie
     Some(Client { ends: vec![end(view, address, pod.namespace(), pod.meta().labels.clone())], name })
 }
 
-fn end(view: &dyn View, address: Ipv4Addr, namespace: &str, labels: BTreeMap<String, String>) -> End {
+fn end(view: &dyn ClusterView, address: Ipv4Addr, namespace: &str, labels: BTreeMap<String, String>) -> End {
     End { labels, ..End::in_namespace(view, namespace, address) }
 }

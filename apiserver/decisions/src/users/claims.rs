@@ -7,11 +7,11 @@ use minipod_proto::{
 };
 
 use super::pods::{complete, sleepers};
-use crate::{SharedObject, View};
+use crate::{ClusterView, SharedObject};
 
 /// The users of the claims of one namespace: the pods that have not ended, and the stand-ins.
 pub struct ClaimUsers<'a> {
-    view: &'a dyn View,
+    view: &'a dyn ClusterView,
     listed: Vec<SharedObject>,
     /// The users that no call has taken yet.
     rest: Vec<Pod>,
@@ -22,7 +22,7 @@ pub struct ClaimUsers<'a> {
 impl<'a> ClaimUsers<'a> {
     /// Reads no template yet.
     #[must_use]
-    pub fn new(view: &'a dyn View, namespace: &str) -> Self {
+    pub fn new(view: &'a dyn ClusterView, namespace: &str) -> Self {
         let listed = view.list(Kind::Pod, namespace);
         let pods = listed.iter().filter_map(|object| object.as_pod());
         let rest = pods.filter(|pod| !pod.is_terminal() && !claims::of_pod(pod).is_empty()).cloned().collect();
@@ -44,7 +44,7 @@ impl<'a> ClaimUsers<'a> {
 /// The pod of each workload whose template names one of these claims of a namespace. Such a workload need not be a
 /// user: it may be scaled down, or wait for its schedule.
 #[must_use]
-pub fn idle_templates(view: &dyn View, claims: &[Claim]) -> Vec<Pod> {
+pub fn idle_templates(view: &dyn ClusterView, claims: &[Claim]) -> Vec<Pod> {
     let namespace = claims.first().map_or("", Resource::namespace);
     let workloads = templates::KINDS.into_iter().flat_map(|kind| view.list(kind, namespace));
     let pod_of = |workload: SharedObject| {
@@ -57,7 +57,7 @@ pub fn idle_templates(view: &dyn View, claims: &[Claim]) -> Vec<Pod> {
 /// The workload with the depth `Stop` that keeps a claim after its deletion, as `KIND/NAME`. It does so in every state,
 /// so that no visitor and no rollout ends the wait. A claim without data has nothing to protect.
 #[must_use]
-pub fn stopped_holder(view: &dyn View, claim: &Claim) -> Option<String> {
+pub fn stopped_holder(view: &dyn ClusterView, claim: &Claim) -> Option<String> {
     claim.status.as_ref().filter(|status| status.phase == claims::BOUND)?;
     let holder = sleepers(view, claim.namespace()).into_iter().find(|workload| {
         may_use(workload, claim.name())
@@ -69,7 +69,7 @@ pub fn stopped_holder(view: &dyn View, claim: &Claim) -> Option<String> {
 
 /// The only node on which a stand-in can run, because of its template or its data.
 #[must_use]
-pub fn node_of(view: &dyn View, stand_in: &Pod) -> Option<String> {
+pub fn node_of(view: &dyn ClusterView, stand_in: &Pod) -> Option<String> {
     let of_claim = |name: &str| {
         let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", stand_in.namespace()))?;
         stored.as_claim().filter(|claim| !claim.is_lost())?.node().map(str::to_owned)

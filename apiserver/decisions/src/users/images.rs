@@ -13,18 +13,18 @@ use super::{
     claims::node_of,
     pods::{complete, sleepers},
 };
-use crate::View;
+use crate::ClusterView;
 
 /// The references that an object of the cluster names. Old ReplicaSets count, because a rollback needs their images.
 #[must_use]
-pub fn named_among(view: &dyn View, references: Vec<String>) -> Vec<String> {
+pub fn named_among(view: &dyn ClusterView, references: Vec<String>) -> Vec<String> {
     let kinds = templates::KINDS.into_iter().chain(sidecars::KINDS).chain([Kind::Pod]);
     among(references, kinds.flat_map(|kind| view.list(kind, "")).flat_map(|object| images::keys_in(&object)))
 }
 
 /// The references that a workload needs to wake on this node, or that a Sidecar's release needs to go back.
 #[must_use]
-pub fn needed_among(view: &dyn View, node: &str, references: Vec<String>) -> Vec<String> {
+pub fn needed_among(view: &dyn ClusterView, node: &str, references: Vec<String>) -> Vec<String> {
     let labels = view.get(Kind::Node, node).map(|node| node.meta().labels.clone()).unwrap_or_default();
     let may_run_here = |pod: &Pod| {
         scheduling::node_matches(pod.spec(), &labels, node)
@@ -44,7 +44,7 @@ pub fn needed_among(view: &dyn View, node: &str, references: Vec<String>) -> Vec
     among(references, of_stopped.chain(of_releases.flatten()))
 }
 
-fn has_standby_on(view: &dyn View, pod: &Pod, node: &str) -> bool {
+fn has_standby_on(view: &dyn ClusterView, pod: &Pod, node: &str) -> bool {
     claims::of_pod(pod).into_iter().any(|name| {
         let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
         stored.and_then(|object| object.as_claim()?.data().standby).is_some_and(|copy| copy.node == node)

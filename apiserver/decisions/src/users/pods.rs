@@ -1,29 +1,29 @@
 //! Makes the stand-ins of workloads.
 
-use minipod_api_types::{Content, ControllerRevision, StatefulSet};
+use minipod_api_types::{ControllerRevision, KindContent, StatefulSet};
 use minipod_proto::{
     Kind, Resource, sleep, templates,
     v1::{Object, Pod},
 };
 use serde_json::json;
 
-use crate::{SharedObject, View, owner::at_most, sidecar::Injectors};
+use crate::{ClusterView, SharedObject, owner::count_to_usize, sidecar::Injectors};
 
 /// As [`templates::pods_of`], with helpers.
 #[must_use]
-pub fn pods_of(workload: &Object, view: &dyn View) -> Vec<Pod> {
+pub fn pods_of(workload: &Object, view: &dyn ClusterView) -> Vec<Pod> {
     complete(templates::pods_of(workload), view)
 }
 
 /// The first of [`pods_of`].
 #[must_use]
-pub fn first_pod_of(workload: &Object, view: &dyn View) -> Option<Pod> {
+pub fn first_pod_of(workload: &Object, view: &dyn ClusterView) -> Option<Pod> {
     complete(Vec::from_iter(templates::first_pod_of(workload)), view).pop()
 }
 
 /// The workloads that ask for sleep, in any state. The empty namespace stands for all.
 #[must_use]
-pub fn sleepers(view: &dyn View, namespace: &str) -> Vec<SharedObject> {
+pub fn sleepers(view: &dyn ClusterView, namespace: &str) -> Vec<SharedObject> {
     let all = templates::SLEEPING_KINDS.into_iter().flat_map(|kind| view.list(kind, namespace));
     all.filter(|workload| workload.meta().annotations.contains_key(sleep::AFTER) && templates::is_current(workload))
         .collect()
@@ -31,7 +31,7 @@ pub fn sleepers(view: &dyn View, namespace: &str) -> Vec<SharedObject> {
 
 /// The pods that the stopped and waking workloads of a namespace lack. The empty namespace stands for all.
 #[must_use]
-pub fn stand_ins(view: &dyn View, namespace: &str) -> Vec<Pod> {
+pub fn stand_ins(view: &dyn ClusterView, namespace: &str) -> Vec<Pod> {
     let workloads = sleepers(view, namespace);
     let listed = if workloads.is_empty() { Vec::new() } else { view.list(Kind::Pod, namespace) };
     let real: Vec<&Pod> = listed.iter().filter_map(|object| object.as_pod()).collect();
@@ -39,7 +39,7 @@ pub fn stand_ins(view: &dyn View, namespace: &str) -> Vec<Pod> {
 }
 
 /// Adds to stand-ins the parts that come from other objects than their workloads.
-pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn View) -> Vec<Pod> {
+pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn ClusterView) -> Vec<Pod> {
     for neighbours in pods.chunk_by_mut(|left, right| left.namespace() == right.namespace()) {
         for siblings in neighbours.chunk_by_mut(|left, right| left.meta().controller() == right.meta().controller()) {
             for former in below_partition(&siblings[0], view).unwrap_or_default() {
@@ -57,7 +57,7 @@ pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn View) -> Vec<Pod> {
 }
 
 /// The pods of a stand-in's StatefulSet that keep the template from before its update.
-fn below_partition(stand_in: &Pod, view: &dyn View) -> Option<Vec<Pod>> {
+fn below_partition(stand_in: &Pod, view: &dyn ClusterView) -> Option<Vec<Pod>> {
     let (_, name) = templates::workload_of(stand_in).filter(|(kind, _)| *kind == Kind::StatefulSet)?;
     let key_of = |name: &str| format!("{}/{name}", stand_in.namespace());
     let set = view.get_typed::<StatefulSet>(&key_of(name))?;
@@ -68,6 +68,6 @@ fn below_partition(stand_in: &Pod, view: &dyn View) -> Option<Vec<Pod>> {
     let mut former = StatefulSet::clone(&set);
     former.spec.template = json!({"metadata": template["metadata"], "spec": template["spec"]});
     let mut pods = templates::pods_of(&former.to_document(set.meta().clone()).into());
-    pods.truncate(at_most(partition));
+    pods.truncate(count_to_usize(partition));
     Some(pods)
 }

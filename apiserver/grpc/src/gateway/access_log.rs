@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_apiserver_nodes::gateway::GatewayTable;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
@@ -33,7 +33,7 @@ pub(super) struct GatewayNode {
     is_ready: bool,
 }
 
-pub(super) fn nodes(view: &dyn View, table: &GatewayTable) -> Vec<GatewayNode> {
+pub(super) fn nodes(view: &dyn ClusterView, table: &GatewayTable) -> Vec<GatewayNode> {
     let all = view.list(Kind::Node, "");
     let chosen = all.iter().filter_map(|node| node.as_node()).filter(|node| table.is_for(node.name()));
     let running = chosen.filter(|node| node.status().gateway.as_ref().is_some_and(|it| !it.address.is_empty()));

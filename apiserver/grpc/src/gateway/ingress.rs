@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minipod_api_types::{Ingress, IngressClass, SharedObject, View};
+use minipod_api_types::{ClusterView, Ingress, IngressClass, SharedObject};
 use minipod_routing::CLASS;
 use minipod_routing::class::Classes;
 
@@ -28,7 +28,7 @@ impl IngressSummary {
     }
 
     /// Why the Ingress is not one for the gateway.
-    pub fn class_problem(&self, view: &dyn View) -> Option<String> {
+    pub fn class_problem(&self, view: &dyn ClusterView) -> Option<String> {
         let mut classes = Classes::default();
         for class in view.list_typed::<IngressClass>("") {
             classes.add(class.name(), &class.meta().annotations, &class.spec.controller);

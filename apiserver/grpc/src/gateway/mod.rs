@@ -12,7 +12,7 @@ mod ingress;
 
 use std::sync::Arc;
 
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_auth::{caller::Caller, table::Right};
 use minipod_apiserver_nodes::gateway::{GatewayTable, GatewayTables};
 use minipod_apiserver_storage::{error::ApiError, keys};
@@ -52,7 +52,7 @@ impl GatewayApi {
 
     fn ingress(&self, namespace: &str, name: &str) -> Result<SharedObject, ApiError> {
         let key = keys::object_key(Kind::Ingress, namespace, name)?;
-        let stored = View::get(&*self.chain.registry.cache, Kind::Ingress, &key);
+        let stored = ClusterView::get(&*self.chain.registry.cache, Kind::Ingress, &key);
         stored.ok_or(ApiError::NotFound { kind: Kind::Ingress, key })
     }
 

@@ -10,7 +10,7 @@ use minipod_proto::{
 };
 
 use super::{read, spec_problems};
-use crate::{Draft, KindFacts, WriteContext, storage::name, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
 
 /// A longer name would not fit into that of the Secret with the password.
 const MAX_DESTINATION_CHARS: usize = 63;
@@ -20,27 +20,27 @@ const MIN_LIMIT_BYTES: i64 = 64 << 10;
 pub struct BackupDestinationStrategy;
 
 impl Strategy for BackupDestinationStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { record_annotations: &[CARE], ..KindFacts::DEFAULT };
 
-    fn prepare_create(&self, new: &mut Draft, _: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, _: &WriteContext) {
         new.meta_mut().annotations.remove(CARE);
         default_verify(new, true);
     }
 
     /// Reading from S3 can cost money, so a destination of an earlier release gets no check without a request.
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, _: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, _: &WriteContext) {
         if let Some(verify) = read::<DestinationSpec>(old).ok().and_then(|spec| spec.verify) {
             default_verify(new, verify);
         }
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         spec_problems(old, new, |spec| problems(&new.meta().name, spec))
     }
 }
 
-fn default_verify(destination: &mut Draft, verify: bool) {
+fn default_verify(destination: &mut ObjectDraft, verify: bool) {
     destination.edit_content(|content| {
         if let Some(spec) = content.get_mut("spec").filter(|spec| spec.is_object() && spec["verify"].is_null()) {
             spec["verify"] = verify.into();

@@ -9,7 +9,7 @@ use minipod_proto::{
 };
 
 use super::{optional_name, optional_namespace, read, set_author, spec_problems};
-use crate::{Draft, Generation, KindFacts, MetadataField, WriteContext, storage::name, strategy::Strategy};
+use crate::{Generation, KindFacts, MetadataField, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
 
 const MAX_EXCLUSIONS: usize = 1_000;
 const MAX_PATTERN_BYTES: usize = 1_024;
@@ -18,7 +18,7 @@ const ONLY_OF_CLUSTER: &str = "only a ClusterBackupPlan has this field";
 pub struct BackupPlanStrategy;
 
 impl Strategy for BackupPlanStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         generation: Generation::CountsSpec,
         // An annotation says whose rights a backup has.
@@ -26,15 +26,15 @@ impl Strategy for BackupPlanStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         set_author(None, new, context);
     }
 
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         set_author(Some(old), new, context);
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let stored = old.and_then(|old| read(old).ok()).unwrap_or_default();
         spec_problems(old, new, |spec| problems(new, spec, &stored))
     }
@@ -42,7 +42,7 @@ impl Strategy for BackupPlanStrategy {
 
 /// `stored` is the spec before an update, or an empty one. Earlier releases had no upper limits, so a number may stay
 /// as high as it is there.
-fn problems(plan: &Draft, spec: &PlanSpec, stored: &PlanSpec) -> Vec<Problem> {
+fn problems(plan: &ObjectDraft, spec: &PlanSpec, stored: &PlanSpec) -> Vec<Problem> {
     let is_of_cluster = plan.meta().namespace.is_empty();
     let mut found = Vec::from_iter(name("metadata.name", &plan.meta().name, dns_label));
     found.extend(name("spec.destination", &spec.destination, dns_subdomain));

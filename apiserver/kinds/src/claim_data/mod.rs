@@ -15,12 +15,12 @@ use minipod_proto::{
 };
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::{Draft, WriteContext, storage::name};
+use crate::{ObjectDraft, WriteContext, storage::name};
 
 /// The problems that `find` finds in a new or changed spec.
 fn spec_problems<Spec: DeserializeOwned + Default>(
-    old: Option<&Draft>,
-    new: &Draft,
+    old: Option<&ObjectDraft>,
+    new: &ObjectDraft,
     find: impl FnOnce(&Spec) -> Vec<Problem>,
 ) -> Vec<Problem> {
     if old.is_some_and(|old| old.content()["spec"] == new.content()["spec"]) {
@@ -32,8 +32,8 @@ fn spec_problems<Spec: DeserializeOwned + Default>(
 
 /// As [`spec_problems`], for a spec that never changes.
 fn fixed_spec_problems<Spec: DeserializeOwned + Default>(
-    old: Option<&Draft>,
-    new: &Draft,
+    old: Option<&ObjectDraft>,
+    new: &ObjectDraft,
     find: fn(&Spec) -> Vec<Problem>,
 ) -> Vec<Problem> {
     match old {
@@ -44,7 +44,7 @@ fn fixed_spec_problems<Spec: DeserializeOwned + Default>(
     }
 }
 
-fn read<Spec: DeserializeOwned + Default>(document: &Draft) -> serde_json::Result<Spec> {
+fn read<Spec: DeserializeOwned + Default>(document: &ObjectDraft) -> serde_json::Result<Spec> {
     document.read::<Typed<Spec, IgnoredAny>>().map(|typed| typed.spec)
 }
 
@@ -55,7 +55,7 @@ fn author_of(context: &WriteContext) -> Option<String> {
 }
 
 /// The author is the last user who has changed what the object does. A user who only stops a plan lends no rights.
-fn set_author(old: Option<&Draft>, new: &mut Draft, context: &WriteContext) {
+fn set_author(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
     let author = match old {
         Some(old) if has_same_work(old, new) => old.meta().annotations.get(AUTHOR).cloned(),
         _ => author_of(context),
@@ -65,7 +65,7 @@ fn set_author(old: Option<&Draft>, new: &mut Draft, context: &WriteContext) {
     annotations.extend(author.map(|author| (AUTHOR.to_owned(), author)));
 }
 
-fn has_same_work(old: &Draft, new: &Draft) -> bool {
+fn has_same_work(old: &ObjectDraft, new: &ObjectDraft) -> bool {
     let (mut before, after) = (old.content()["spec"].clone(), &new.content()["spec"]);
     if before.is_object() && after["suspend"] == true {
         before["suspend"] = true.into();

@@ -7,15 +7,15 @@ use minipod_proto::{
 };
 
 use super::{fixed_spec_problems, optional_name};
-use crate::{Draft, KindFacts, storage::name, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, storage::name, strategy::Strategy};
 
 pub struct VolumeMoveStrategy;
 
 impl Strategy for VolumeMoveStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { record_labels: &[CAUSE], ..KindFacts::DEFAULT };
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         fixed_spec_problems(old, new, problems)
     }
 }

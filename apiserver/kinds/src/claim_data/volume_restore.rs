@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minipod_proto::{data_kinds::RestoreSpec, names::dns_subdomain, problem::Problem};
 
 use super::{fixed_spec_problems, optional_name, optional_namespace, set_author};
-use crate::{Draft, KindFacts, MetadataField, WriteContext, storage::name, strategy::Strategy};
+use crate::{KindFacts, MetadataField, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
 
 /// All claims of a restore change in one transaction of the store, which has at most 128 operations.
 const MAX_CLAIMS: usize = 100;
@@ -13,22 +13,22 @@ const MAX_CLAIMS: usize = 100;
 pub struct VolumeRestoreStrategy;
 
 impl Strategy for VolumeRestoreStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         // An annotation says whose rights a restore has.
         status_metadata: &[MetadataField::Labels, MetadataField::Finalizers],
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         set_author(None, new, context);
     }
 
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         set_author(Some(old), new, context);
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         fixed_spec_problems(old, new, problems)
     }
 }

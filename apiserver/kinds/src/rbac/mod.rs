@@ -8,21 +8,21 @@ use std::marker::PhantomData;
 use minipod_proto::problem::Problem;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{Draft, KindFacts, WriteContext, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct RbacStrategy<T>(pub PhantomData<T>);
 
 impl<T: RbacObject> Strategy for RbacStrategy<T> {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { is_created_by_update: true, ..KindFacts::DEFAULT };
 
-    fn set_defaults(&self, document: &mut Draft, _: &WriteContext) {
+    fn set_defaults(&self, document: &mut ObjectDraft, _: &WriteContext) {
         let Ok(mut typed) = document.read::<T>() else { return };
         typed.fill_defaults();
         document.set_unsorted_content(serde_json::to_value(typed).unwrap_or_default());
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         match new.read::<T>() {
             Ok(new) => new.problems(old.and_then(|old| old.read().ok()).as_ref()),
             Err(error) => vec![Problem::new("", error.to_string())],

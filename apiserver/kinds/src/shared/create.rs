@@ -5,7 +5,7 @@ use minipod_proto::{problem::Problem, v1::ObjectMeta};
 use serde_json::Value as Json;
 
 use super::{managed_fields, records};
-use crate::{Draft, Generation, Subresource, WriteContext, facts_of, kind_of, strategy_of};
+use crate::{Generation, ObjectDraft, Subresource, WriteContext, facts_of, kind_of, strategy_of};
 
 /// Characters of generated names. There are no vowels, so that no words appear, and no characters that are easily
 /// confused.
@@ -20,8 +20,8 @@ const STEM_LIMIT: usize = 63 - SUFFIX_LENGTH;
 ///
 /// # Errors
 /// When the object is of an unknown kind, or has a resourceVersion.
-pub fn prepare_create(new: &mut Draft, context: &WriteContext) -> Result<(), RuleError> {
-    let kind = kind_of(new.shell())?;
+pub fn prepare_create(new: &mut ObjectDraft, context: &WriteContext) -> Result<(), RuleError> {
+    let kind = kind_of(new.maybe_without_text())?;
     let meta = new.meta_mut();
     if !meta.resource_version.is_empty() {
         let message = format!("{:?}, but a new object has none; leave it empty", meta.resource_version);
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn a_namespace_has_its_name_as_a_label_also_when_that_was_made() {
-        let mut object = Draft::from(Object::empty(Kind::Namespace));
+        let mut object = ObjectDraft::from(Object::empty(Kind::Namespace));
         object.meta_mut().generate_name = "team-".into();
         prepare_create(&mut object, &WriteContext::default()).expect("it may be created");
         let meta = object.meta();

@@ -8,13 +8,13 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use crate::Draft;
+use crate::ObjectDraft;
 
 /// A document keeps `apiVersion`, `kind` and `metadata` apart from its JSON content.
 ///
 /// # Errors
 /// When the content repeats one of them: a check could read one value while the store uses the other.
-pub fn check_content(new: &Draft) -> Result<(), RuleError> {
+pub fn check_content(new: &ObjectDraft) -> Result<(), RuleError> {
     match ["apiVersion", "kind", "metadata"].into_iter().find(|name| new.content().get(name).is_some()) {
         Some(name) => {
             Err(Problem::new("content", format!("found {name:?}: want it in the document's own field")).into())
@@ -23,7 +23,7 @@ pub fn check_content(new: &Draft) -> Result<(), RuleError> {
     }
 }
 
-pub(crate) fn set_defaults(kind: Kind, new: &mut Draft) {
+pub(crate) fn set_defaults(kind: Kind, new: &mut ObjectDraft) {
     if kind.is_open() {
         new.set_schema_defaults();
     } else if kind.is_document() {
@@ -33,13 +33,13 @@ pub(crate) fn set_defaults(kind: Kind, new: &mut Draft) {
 
 /// Replaces the status of a document outside of the write chain. Null removes the status.
 pub fn set_status(document: &mut Document, status: Json) {
-    let mut draft = Draft::from(Object::from(std::mem::take(document)));
+    let mut draft = ObjectDraft::from(Object::from(std::mem::take(document)));
     draft.set_status(status);
     *document = Document::try_from(draft.into_object()).unwrap_or_default();
 }
 
 /// Copies the status, if the objects are documents of a built-in kind with the subresource `status`.
-pub(crate) fn copy_status(from: &Draft, to: &mut Draft) {
+pub(crate) fn copy_status(from: &ObjectDraft, to: &mut ObjectDraft) {
     if from.kind_of().is_some_and(Kind::has_status) {
         to.set_status(from.content()["status"].clone());
     }

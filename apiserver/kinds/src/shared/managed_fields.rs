@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Draft, Subresource, facts_of};
+use crate::{ObjectDraft, Subresource, facts_of};
 
 /// The schema by which objects of a kind are merged. `custom` is the version of a custom kind.
 pub fn schema(kind: Kind, custom: Option<&Version>) -> Schema<'_> {
@@ -45,8 +45,8 @@ pub fn keep_writable(json: &mut Json, kind: Kind, subresource: Subresource, cust
 /// Records that a writer owns the fields that differ between `old` and `new`. `old` is `None` for a new object. `new`
 /// must have its defaults.
 pub fn record_update(
-    old: Option<&Draft>,
-    new: &mut Draft,
+    old: Option<&ObjectDraft>,
+    new: &mut ObjectDraft,
     subresource: Subresource,
     custom: Option<&Version>,
     writer: impl FnOnce() -> Writer,
@@ -58,7 +58,7 @@ pub fn record_update(
     };
     let mut record = String::new();
     if let Some(mut owners) = owners {
-        let mut before = old.map_or_else(|| json!({}), Draft::to_json);
+        let mut before = old.map_or_else(|| json!({}), ObjectDraft::to_json);
         let mut after = new.to_json();
         keep_writable(&mut before, kind, subresource, custom);
         keep_writable(&mut after, kind, subresource, custom);

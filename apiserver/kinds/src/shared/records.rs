@@ -13,7 +13,7 @@ pub(crate) const COPIED_ANNOTATIONS: &str = "minipod.dev/copied-annotations";
 /// These marks give an object its effect. They follow from a write of the whole object, and never of its status.
 const MARKS: [&str; 5] = [
     dormant::ENFORCED,
-    service_traffic::ENFORCED,
+    service_traffic::TRAFFIC_MARK,
     sleep_ignore::ENFORCED,
     "minipod.dev/enforced-scope",
     "minipod.dev/counts-custom-resources",

@@ -8,13 +8,13 @@ use minipod_proto::{
     templates::SLEEPING_KINDS,
 };
 
-use crate::{Draft, WriteContext};
+use crate::{ObjectDraft, WriteContext};
 
 const ANNOTATIONS: [&str; 6] = [AFTER, DEPTH, WAKE_TIMEOUT, PORTS, PATHS, CLIENTS];
 
 /// The write of a client gives the annotations their effect. An earlier release may have stored them, and an
 /// upgrade must not end a pod.
-pub(crate) fn enforce(new: &mut Draft, context: &WriteContext) {
+pub(crate) fn enforce(new: &mut ObjectDraft, context: &WriteContext) {
     if context.client.is_none() {
         return;
     }
@@ -31,7 +31,7 @@ pub(crate) fn enforce(new: &mut Draft, context: &WriteContext) {
 
 /// A warning for each annotation of a workload whose name is nearly one of those for sleep.
 #[must_use]
-pub fn misspelled_sleep_annotations(object: &Draft) -> Vec<String> {
+pub fn misspelled_sleep_annotations(object: &ObjectDraft) -> Vec<String> {
     let names =
         object.meta().annotations.keys().filter(|name| can_sleep(object) && !ANNOTATIONS.contains(&name.as_str()));
     let warning = |name: &String| {
@@ -41,16 +41,16 @@ pub fn misspelled_sleep_annotations(object: &Draft) -> Vec<String> {
     names.filter_map(warning).collect()
 }
 
-fn can_sleep(object: &Draft) -> bool {
+fn can_sleep(object: &ObjectDraft) -> bool {
     object.kind_of().is_some_and(|kind| SLEEPING_KINDS.contains(&kind))
 }
 
 /// A wrong value that is stored already is no problem, so that the workload can still be changed.
-pub(crate) fn problems(old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+pub(crate) fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
     if !can_sleep(new) {
         return Vec::new();
     }
-    let problem_of = |workload: &Draft| Settings::read(&workload.meta().annotations).err();
+    let problem_of = |workload: &ObjectDraft| Settings::read(&workload.meta().annotations).err();
     let mut problems: Vec<Problem> =
         problem_of(new).filter(|problem| old.and_then(problem_of).as_ref() != Some(problem)).into_iter().collect();
     let stored = old.map(|old| Ignored::problems(&old.meta().annotations)).unwrap_or_default();
@@ -62,7 +62,7 @@ pub(crate) fn problems(old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
     problems
 }
 
-fn in_template(workload: &Draft) -> Option<&'static str> {
+fn in_template(workload: &ObjectDraft) -> Option<&'static str> {
     let annotations = &workload.content()["spec"]["template"]["metadata"]["annotations"];
     ANNOTATIONS.into_iter().find(|name| !annotations[name].is_null())
 }

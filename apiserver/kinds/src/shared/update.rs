@@ -7,7 +7,7 @@ use minipod_proto::{
 };
 
 use super::{document, managed_fields, records};
-use crate::{Draft, Generation, Subresource, WriteContext, facts_of, kind_of, strategy::PartWrite, strategy_of};
+use crate::{Generation, ObjectDraft, Subresource, WriteContext, facts_of, kind_of, strategy::PartWrite, strategy_of};
 
 /// Turns `new`, the object as it was sent, into the object that replaces `old`. The fields that a write of this
 /// subresource cannot change get their stored values. `new` must have its defaults.
@@ -15,17 +15,17 @@ use crate::{Draft, Generation, Subresource, WriteContext, facts_of, kind_of, str
 /// # Errors
 /// When the kind lacks the subresource, or the object's state does not allow the write.
 pub fn prepare_update(
-    old: &Draft,
-    new: &mut Draft,
+    old: &ObjectDraft,
+    new: &mut ObjectDraft,
     subresource: Subresource,
     context: &WriteContext,
 ) -> Result<(), RuleError> {
-    let kind = kind_of(old.shell())?;
+    let kind = kind_of(old.maybe_without_text())?;
     subresource.check_writable(kind)?;
     let owners = managed_fields::sent_or_stored(old.meta(), new.meta()).to_owned();
     if subresource.writes_whole_object() || subresource == Subresource::Resize {
         keep_server_metadata(old.meta(), new.meta_mut());
-        validate::carry_over(old.shell(), new.shell_mut());
+        validate::carry_over(old.maybe_without_text(), new.maybe_without_text_mut());
     }
     if subresource.writes_whole_object() {
         records::keep(kind, old.meta(), new.meta_mut(), subresource, context);
@@ -52,7 +52,7 @@ pub fn prepare_update(
     Ok(())
 }
 
-fn next_generation(counted: Generation, old: &Draft, new: &Draft) -> i64 {
+fn next_generation(counted: Generation, old: &ObjectDraft, new: &ObjectDraft) -> i64 {
     let generation = old.meta().generation;
     let has_changed = match counted {
         Generation::Absent if generation == 0 => false,

@@ -10,7 +10,7 @@ use minipod_kube_schema::{
 use minipod_proto::{Kind, problem::Problem, v1::Object, validate};
 
 use super::{finalizers, sleep};
-use crate::{Draft, Subresource, facts_of, kind_of, service, strategy_of};
+use crate::{ObjectDraft, Subresource, facts_of, kind_of, service, strategy_of};
 
 /// Validates a prepared object. `old` is the stored object, if the write is an update. The caller checks a custom
 /// resource against its definition too, on a thread that may block.
@@ -18,28 +18,33 @@ use crate::{Draft, Subresource, facts_of, kind_of, service, strategy_of};
 /// # Errors
 /// [`RuleError::Invalid`] with all problems of the first stage that finds any: the rules of minipod-proto, Kubernetes'
 /// schema, and the kind's strategy. Each stage relies on those before it.
-pub fn validate(old: Option<&Draft>, new: &Draft, subresource: Subresource) -> Result<(), RuleError> {
+pub fn validate(old: Option<&ObjectDraft>, new: &ObjectDraft, subresource: Subresource) -> Result<(), RuleError> {
     validate_with(Rules::All, old, new, subresource)?;
     RuleError::unless_valid(sleep::problems(old, new))?;
     RuleError::unless_valid(service::annotation_problems(old, new))?;
-    RuleError::unless_valid(finalizers::problems(old.map(Draft::shell), new.shell()))
+    RuleError::unless_valid(finalizers::problems(old.map(ObjectDraft::maybe_without_text), new.maybe_without_text()))
 }
 
 /// As [`validate()`], for a write of the cluster itself. See [`Rules::Basic`].
 ///
 /// # Errors
 /// As [`validate()`].
-pub fn validate_own(old: Option<&Draft>, new: &Draft, subresource: Subresource) -> Result<(), RuleError> {
+pub fn validate_own(old: Option<&ObjectDraft>, new: &ObjectDraft, subresource: Subresource) -> Result<(), RuleError> {
     validate_with(Rules::Basic, old, new, subresource)
 }
 
-fn validate_with(rules: Rules, old: Option<&Draft>, new: &Draft, subresource: Subresource) -> Result<(), RuleError> {
-    let kind = kind_of(new.shell())?;
+fn validate_with(
+    rules: Rules,
+    old: Option<&ObjectDraft>,
+    new: &ObjectDraft,
+    subresource: Subresource,
+) -> Result<(), RuleError> {
+    let kind = kind_of(new.maybe_without_text())?;
     // minipod-proto parses the text of a document. It needs the text only to report a problem of the content.
     let needs_text =
         kind.is_document() && (new.content().is_null() || !validate::content(kind, new.content()).is_empty());
-    let as_object: fn(&Draft) -> Cow<'_, Object> =
-        if needs_text { |draft| Cow::Owned(draft.to_object()) } else { Draft::without_content };
+    let as_object: fn(&ObjectDraft) -> Cow<'_, Object> =
+        if needs_text { |draft| Cow::Owned(draft.to_object()) } else { ObjectDraft::without_content };
     RuleError::unless_valid(match old {
         Some(old) => update_problems(&as_object(old), &as_object(new), subresource),
         None => validate::create(&as_object(new)),
@@ -58,8 +63,8 @@ fn validate_with(rules: Rules, old: Option<&Draft>, new: &Draft, subresource: Su
 }
 
 /// Checks a document by its schema, its immutable fields, and the rules of minipod-kube-schema.
-pub(crate) fn check_by_schema(rules: Rules, old: Option<&Draft>, new: &Draft) -> Result<(), RuleError> {
-    let kind = kind_of(new.shell())?;
+pub(crate) fn check_by_schema(rules: Rules, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), RuleError> {
+    let kind = kind_of(new.maybe_without_text())?;
     let (old, new) = (old.map(|old| old.with_schema_defaults().to_json()), new.to_json());
     RuleError::unless_valid(rules::schema_problems(kind, old.as_ref(), &new))?;
     let mut problems = Vec::new();

@@ -3,12 +3,12 @@
 use minipod_proto::problem::Problem;
 
 use super::{drivers, problems};
-use crate::{Draft, Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct CsiDriverStrategy;
 
 impl Strategy for CsiDriverStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         generation: Generation::CountsSpec,
         put_needs_version: true,
@@ -16,7 +16,7 @@ impl Strategy for CsiDriverStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         problems(old, new, drivers::driver, &["spec.attachRequired", "spec.volumeLifecycleModes"])
     }
 }

@@ -25,15 +25,15 @@ use minipod_proto::{
 };
 use serde::de::DeserializeOwned;
 
-use crate::Draft;
+use crate::ObjectDraft;
 
 /// Finds the problems of one document.
 type Finder = fn(&Document) -> Vec<Problem>;
 
 /// The problems of `new` that `old` does not have, and the changes at the `immutable` paths.
-fn problems(old: Option<&Draft>, new: &Draft, find: Finder, immutable: &[&str]) -> Vec<Problem> {
+fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft, find: Finder, immutable: &[&str]) -> Vec<Problem> {
     let mut found = find(&new.to_document());
-    let Some(old) = old.map(Draft::with_schema_defaults) else { return found };
+    let Some(old) = old.map(ObjectDraft::with_schema_defaults) else { return found };
     let before = old.to_json();
     let after = new.to_json();
     ratchet(&mut found, &find(&old.to_document()), &before, &after);

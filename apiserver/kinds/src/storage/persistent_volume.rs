@@ -6,12 +6,12 @@ use minipod_volume_binding::volume::{ENFORCED, PROTECTION, Volume};
 use serde_json::json;
 
 use super::{drivers::driver_name, name, problems, protect};
-use crate::{Draft, KindFacts, MetadataField, WriteContext, strategy::Strategy};
+use crate::{KindFacts, MetadataField, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct VolumeStrategy;
 
 impl Strategy for VolumeStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         // An annotation says whether a volume has an effect, and a finalizer protects it while it is bound.
         status_metadata: &[MetadataField::Labels],
@@ -19,19 +19,19 @@ impl Strategy for VolumeStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         new.set_status(json!({"phase": "Pending", "lastPhaseTransitionTime": context.now}));
         enforce(new);
     }
 
     /// The write of a controller gives no effect to a volume of an earlier release, because nobody has looked at it.
-    fn prepare_update(&self, old: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() || old.meta().annotations.contains_key(ENFORCED) {
             enforce(new);
         }
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let stored = old.and_then(|old| Volume::read(&old.to_document()));
         let has_affinity = stored.as_ref().is_some_and(|old| old.spec.node_affinity.is_some());
         let immutable: &[&str] =
@@ -47,7 +47,7 @@ impl Strategy for VolumeStrategy {
     }
 }
 
-fn enforce(volume: &mut Draft) {
+fn enforce(volume: &mut ObjectDraft) {
     volume.meta_mut().annotations.insert(ENFORCED.to_owned(), "true".to_owned());
     protect(volume.meta_mut(), PROTECTION);
 }

@@ -3,14 +3,14 @@
 use minipod_proto::problem::Problem;
 
 use super::{devices, problems};
-use crate::{Draft, strategy::Strategy};
+use crate::{ObjectDraft, strategy::Strategy};
 
 pub struct ResourceClaimTemplateStrategy;
 
 impl Strategy for ResourceClaimTemplateStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         problems(old, new, devices::template, &["spec"])
     }
 }

@@ -6,12 +6,12 @@ use minipod_volume_binding::{class::displaces_built_in, volume::ENFORCED};
 use serde_json::Value as Json;
 
 use super::{drivers, problems};
-use crate::{Draft, KindFacts, WriteContext, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct StorageClassStrategy;
 
 impl Strategy for StorageClassStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         immutable: &["provisioner", "parameters", "reclaimPolicy", "volumeBindingMode"],
         is_shown_when_gone: true,
@@ -20,13 +20,13 @@ impl Strategy for StorageClassStrategy {
 
     /// Earlier releases gave claims a directory whatever the classes said. So a class takes such claims only after a
     /// client has written it.
-    fn prepare_create(&self, new: &mut Draft, context: &WriteContext) {
+    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() && takes_claims_of_directories(&new.to_document()) {
             new.meta_mut().annotations.insert(ENFORCED.to_owned(), "true".to_owned());
         }
     }
 
-    fn prepare_update(&self, _: &Draft, new: &mut Draft, context: &WriteContext) {
+    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         self.prepare_create(new, context);
     }
 
@@ -36,7 +36,7 @@ impl Strategy for StorageClassStrategy {
         (!replaces_built_in).then(|| Problem::immutable(path, &new[path]))
     }
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         problems(old, new, drivers::class, &[])
     }
 }

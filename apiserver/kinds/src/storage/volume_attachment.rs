@@ -3,12 +3,12 @@
 use minipod_proto::problem::Problem;
 
 use super::{drivers, problems};
-use crate::{Draft, KindFacts, strategy::Strategy};
+use crate::{KindFacts, ObjectDraft, strategy::Strategy};
 
 pub struct VolumeAttachmentStrategy;
 
 impl Strategy for VolumeAttachmentStrategy {
-    type Resource = Draft;
+    type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts {
         status_metadata: &[],
         record_annotations: &["minipod.dev/volume-handle"],
@@ -17,7 +17,7 @@ impl Strategy for VolumeAttachmentStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn validate(&self, old: Option<&Draft>, new: &Draft) -> Vec<Problem> {
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         problems(old, new, drivers::attachment, &["spec"])
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{
-    CSIDriver, CSIPersistentVolumeSource, CSITokenRequest, FsGroupPolicy, PersistentVolumeSpec, SecretReference, View,
+    CSIDriver, CSIPersistentVolumeSource, CSITokenRequest, ClusterView, FsGroupPolicy, PersistentVolumeSpec,
+    SecretReference,
 };
 use minipod_proto::v1::{
     CsiVolumeSource, DriverVolume, NfsVolumeSource, PersistentVolumeClaim, Pod, Volume, VolumeDescription, object,
@@ -34,7 +35,7 @@ pub struct Described {
 ///
 /// # Errors
 /// The message for users, if the volume cannot be mounted now.
-pub fn describe(view: &dyn View, pod: &Pod, name: &str) -> Result<Described, String> {
+pub fn describe(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<Described, String> {
     let volume = pod.spec().volumes.iter().find(|volume| volume.name == name);
     let volume = volume.ok_or_else(|| format!("pod {} has no volume {name:?}", pod.key()))?;
     let inline = VolumeDescription { name: name.to_owned(), ..VolumeDescription::default() };
@@ -46,7 +47,7 @@ pub fn describe(view: &dyn View, pod: &Pod, name: &str) -> Result<Described, Str
     }
 }
 
-fn of_claim(view: &dyn View, pod: &Pod, name: &str) -> Result<Described, String> {
+fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<Described, String> {
     let object = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
     let claim = object.as_ref().and_then(|object| object.as_claim());
     let claim = claim.ok_or_else(|| format!("persistentvolumeclaim {name:?} not found"))?;
@@ -92,7 +93,7 @@ fn of_claim(view: &dyn View, pod: &Pod, name: &str) -> Result<Described, String>
 }
 
 /// Anybody can write a volume's name into a claim. So the volume must name the claim too.
-fn bound_volume(view: &dyn View, pod: &Pod, claim: &PersistentVolumeClaim) -> Result<PersistentVolume, String> {
+fn bound_volume(view: &dyn ClusterView, pod: &Pod, claim: &PersistentVolumeClaim) -> Result<PersistentVolume, String> {
     let object = view.get(Kind::PersistentVolume, claim.volume_name());
     let volume = object.as_ref().and_then(|object| PersistentVolume::read(object.as_document()?));
     let Some(volume) = volume.filter(|volume| claim.is_bound() && volume.is_bound_to(claim) && !volume.is_dormant())
@@ -144,7 +145,7 @@ fn inline_source(pod: &Pod, name: &str, csi: &CsiVolumeSource) -> CSIPersistentV
 }
 
 fn with_driver(
-    view: &dyn View,
+    view: &dyn ClusterView,
     pod: &Pod,
     volume: VolumeDescription,
     source: &CSIPersistentVolumeSource,
@@ -195,7 +196,7 @@ fn with_driver(
     })
 }
 
-fn secret(view: &dyn View, reference: Option<&SecretReference>) -> Result<BTreeMap<String, String>, String> {
+fn secret(view: &dyn ClusterView, reference: Option<&SecretReference>) -> Result<BTreeMap<String, String>, String> {
     let Some(SecretReference { namespace, name, .. }) = reference else { return Ok(BTreeMap::new()) };
     let found = view.get(Kind::Secret, &format!("{namespace}/{name}"));
     let Some(object::Kind::Secret(secret)) = found.as_ref().and_then(|object| object.kind.as_ref()) else {

@@ -1,4 +1,4 @@
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::selector::LabelSelector;
 use minipod_proto::v1::{ExpansionReport, Node, NodeDriver, NodeVolumesReport, Object, Time, VolumeDescription};
 use minipod_proto::{Kind, Resource, manifest};
@@ -38,7 +38,7 @@ impl Objects {
     }
 }
 
-impl View for Objects {
+impl ClusterView for Objects {
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
         let found = self.0.iter().find(|object| object.kind_of() == Some(kind) && object.key() == key)?;
         Some(SharedObject::from(found.clone()))

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::{
@@ -48,7 +48,7 @@ impl Checker {
     ///
     /// # Errors
     /// When the node does not answer, or a claim cannot be written.
-    pub async fn check(&self, node: &str, reach: Reach, entries: &[Arc<Entry>]) -> Result<bool, ApiError> {
+    pub async fn check(&self, node: &str, reach: Reach, entries: &[Arc<CachedObject>]) -> Result<bool, ApiError> {
         let all: Vec<&PersistentVolumeClaim> = entries.iter().filter_map(|entry| entry.object.as_claim()).collect();
         let users = self.users(node, &all);
         let mut paths = BTreeMap::new();

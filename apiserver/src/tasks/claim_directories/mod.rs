@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::{Delivery, Filter, entry::Entry};
+use minipod_apiserver_cache::{Delivery, Filter, entry::CachedObject};
 use minipod_apiserver_nodes::copies::AGENT;
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_proto::{
@@ -64,7 +64,7 @@ impl NodeFacts {
 #[derive(Default)]
 struct Home {
     /// By `namespace/name`.
-    claims: BTreeMap<String, Arc<Entry>>,
+    claims: BTreeMap<String, Arc<CachedObject>>,
     /// The revision of the Node object that `facts` is from; 0 if there is none.
     node_revision: i64,
     facts: Option<NodeFacts>,
@@ -79,7 +79,7 @@ struct Home {
 
 impl Home {
     /// Takes the present state of the node.
-    fn observe(&mut self, node: Option<&Entry>, has_session_here: bool) {
+    fn observe(&mut self, node: Option<&CachedObject>, has_session_here: bool) {
         let revision = node.map_or(0, |entry| entry.revision);
         if std::mem::replace(&mut self.node_revision, revision) != revision {
             let facts = node.and_then(|entry| entry.object.as_node()).map(NodeFacts::of);
@@ -182,7 +182,7 @@ fn start_checks(
         home.is_being_checked = true;
         let checker = Arc::clone(checker);
         let node = node.clone();
-        let claims: Vec<Arc<Entry>> = home.claims.values().cloned().collect();
+        let claims: Vec<Arc<CachedObject>> = home.claims.values().cloned().collect();
         checks.spawn(async move {
             let is_settled = checker.check(&node, reach, &claims).await.unwrap_or_else(|error| {
                 tracing::debug!(node, %error, "the claims of a node are checked again soon");

@@ -4,7 +4,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_cache::{Cache, Filter, entry::Entry};
+use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::sessions::Sessions;
 use minipod_apiserver_write::registry::Verdict;
@@ -53,7 +53,7 @@ async fn until_claim_exists(cache: &Arc<Cache>) {
 }
 
 /// The claims in `by_uid` may be stale. They only select the directories, and the write decides again.
-async fn search(checker: &Checker, node: &str, by_uid: &HashMap<String, Arc<Entry>>) -> Result<(), ApiError> {
+async fn search(checker: &Checker, node: &str, by_uid: &HashMap<String, Arc<CachedObject>>) -> Result<(), ApiError> {
     let facts = checker.registry.cache.get(Kind::Node, node).and_then(|it| it.object.as_node().map(NodeFacts::of));
     if !facts.is_some_and(|facts| facts.lists_directories) {
         return Ok(());

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
@@ -50,7 +50,7 @@ impl Controller for CredentialController {
         RunsOn::EveryServerWithControllers
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<Entry>>, _: &mut Queue<Self::Key>) {
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut Queue<Self::Key>) {
         self.token_secrets().clear();
         listed.retain(|entry| entry.object.stored_kind() != Kind::ServiceAccount);
     }
@@ -64,7 +64,7 @@ impl Controller for CredentialController {
                 queue.extend(secrets.map(|(_, secret)| (Kind::Secret, secret.clone())));
             }
             Kind::Secret => {
-                let account_of = |secret: &Arc<Entry>| token_secrets::account_key(&secret.object.peek());
+                let account_of = |secret: &Arc<CachedObject>| token_secrets::account_key(&secret.object.peek());
                 if let Some(account) = change.before.and_then(account_of) {
                     known.remove(&(account, key.clone()));
                 }

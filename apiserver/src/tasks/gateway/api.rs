@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_api_types::EndpointSlice;
-use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_ingress::objects::content;
 use minipod_apiserver_ingress::{
     gateway_api::{
@@ -28,7 +28,7 @@ use minipod_routing::{
 use super::{api_writes::ApiWrite, records::data_of, writer::MANAGER};
 
 struct Known {
-    entry: Arc<Entry>,
+    entry: Arc<CachedObject>,
     object: ApiObject,
     status: Status,
 }
@@ -44,7 +44,7 @@ pub(super) struct GatewayApi {
 
 impl GatewayApi {
     /// Follows the present state of an object. Returns whether more than its status or its metadata has changed.
-    pub fn set(&mut self, source: Source, entry: Option<Arc<Entry>>) -> bool {
+    pub fn set(&mut self, source: Source, entry: Option<Arc<CachedObject>>) -> bool {
         let old = self.all.remove(&source).map(|old| old.object);
         let Some(entry) = entry else { return old.is_some() };
         let stored = entry.object.peek();
@@ -59,7 +59,7 @@ impl GatewayApi {
     }
 
     /// Follows the present state of the ConfigMap with the inner ports.
-    pub fn set_inner_ports(&mut self, entry: Option<&Entry>) {
+    pub fn set_inner_ports(&mut self, entry: Option<&CachedObject>) {
         self.inner_ports = entry.map(|entry| InnerPorts::read(data_of(&entry.object))).unwrap_or_default();
         self.inner_ports_meta = entry.map(|entry| entry.object.meta().clone());
     }
@@ -85,7 +85,7 @@ impl GatewayApi {
         self.all.values().any(|known| self.controller_of(&known.object) == Some(CONTROLLER))
     }
 
-    pub fn entry(&self, source: &Source) -> Option<&Entry> {
+    pub fn entry(&self, source: &Source) -> Option<&CachedObject> {
         self.all.get(source).map(|known| &*known.entry)
     }
 

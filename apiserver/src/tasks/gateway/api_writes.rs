@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_ingress::gateway_api::status::Status;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
@@ -25,13 +25,13 @@ use crate::tasks::retry::retry;
 
 pub(super) enum ApiWrite {
     /// The status for this state of an object.
-    Status(Arc<Entry>, Box<Status>),
+    Status(Arc<CachedObject>, Box<Status>),
     /// The ConfigMap with the inner ports, or a part of the gateway's own Service.
     Own(Kind, Box<Object>),
     /// The Service or the EndpointSlice of a Gateway.
-    Part { kind: Kind, object: Box<Object>, gateway: Arc<Entry> },
+    Part { kind: Kind, object: Box<Object>, gateway: Arc<CachedObject> },
     /// Such an object that its Gateway needs no longer.
-    Delete { part: Arc<Entry>, gateway: Arc<Entry> },
+    Delete { part: Arc<CachedObject>, gateway: Arc<CachedObject> },
 }
 
 impl Write for ApiWrite {
@@ -89,7 +89,7 @@ pub(super) async fn create_class(chain: &WriteChain) {
     let follower = cache.follow(|kind, _| matches!(kind, Kind::CustomResourceDefinition | Kind::Custom));
     loop {
         let changes = follower.next().await;
-        let is_concerned = |entry: &Arc<Entry>| entry.key == definition || entry.key == key;
+        let is_concerned = |entry: &Arc<CachedObject>| entry.key == definition || entry.key == key;
         let is_new = changes
             .is_none_or(|all| all.iter().flat_map(|(before, after)| before.iter().chain(after)).any(is_concerned));
         if is_new && cache.has(Kind::CustomResourceDefinition, &definition) && !cache.has(Kind::Custom, &key) {

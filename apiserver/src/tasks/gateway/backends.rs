@@ -7,8 +7,8 @@ use std::{
     ops::Bound,
 };
 
-use minipod_api_types::View;
-use minipod_apiserver_cache::{Cache, States, entry::Entry};
+use minipod_api_types::ClusterView;
+use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
 use minipod_apiserver_ingress::{
     endpoints::{BackendRef, Holder, Network, Source},
     key_pair::{EncodedRow, encode},
@@ -66,7 +66,7 @@ impl Backends {
     }
 
     /// Notes that a state of an EndpointSlice has come or gone.
-    pub fn follow_slice(&mut self, slice: &Entry, has_come: bool) {
+    pub fn follow_slice(&mut self, slice: &CachedObject, has_come: bool) {
         let Some(service) = service_of(&slice.object.peek()) else { return };
         self.mark_stale(&service);
         if has_come {
@@ -166,7 +166,7 @@ impl Holders<'_> {
                 self.checked.extend(pod.and_then(|pod| held_by(&pod.object.peek())));
             }
             None => {
-                let pods = View::list(self.cache, Kind::Pod, self.namespace);
+                let pods = ClusterView::list(self.cache, Kind::Pod, self.namespace);
                 self.checked.extend(pods.iter().filter_map(|pod| held_by(pod)));
                 self.has_all = true;
             }

@@ -1,6 +1,6 @@
 //! Records the new notes as events. Equal events of several API servers are counted in one object.
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_ingress::{endpoints::NO_ENDPOINTS, note::Note, sites::HOST_PENDING};
 use minipod_apiserver_nodes::gateway::GatewayTable;
 use minipod_apiserver_write::events::Recorder;
@@ -14,7 +14,7 @@ const PASSING: [&str; 2] = [NO_ENDPOINTS, HOST_PENDING];
 /// Records the notes of `new` that `old` lacks. `find` returns the object for a key of the notes.
 pub(super) fn of_notes<'a>(
     recorder: &Recorder,
-    find: impl Fn(&str) -> Option<&'a Entry>,
+    find: impl Fn(&str) -> Option<&'a CachedObject>,
     old: Option<&GatewayTable>,
     new: &GatewayTable,
 ) {

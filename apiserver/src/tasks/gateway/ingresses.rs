@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_ingress::{
     annotations::WRITTEN,
     ingress::{self, Ingress},
@@ -18,7 +18,7 @@ use super::status::IngressStatusRecord;
 
 /// An Ingress of any class.
 pub(super) struct Known {
-    pub entry: Arc<Entry>,
+    pub entry: Arc<CachedObject>,
     pub class: Option<String>,
     /// Set while the gateway serves its class.
     pub ours: Option<Ingress>,
@@ -44,7 +44,7 @@ pub(super) struct Ingresses {
 
 impl Ingresses {
     /// Follows the present state of an Ingress.
-    pub fn set(&mut self, key: &str, entry: Option<Arc<Entry>>) {
+    pub fn set(&mut self, key: &str, entry: Option<Arc<CachedObject>>) {
         let old = self.all.remove(key);
         let Some(entry) = entry else {
             self.has_changed |= old.is_some_and(|old| old.shapes_routes());

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_certificates::{
     CHAIN_KEY, CHALLENGE_KEY, HOST_ANNOTATION, PRIVATE_KEY, SECRET_PREFIX, machine_roots, secret_name,
 };
@@ -116,7 +116,7 @@ impl Lookups {
     }
 
     /// As [`Lookups::forget_service`], for the state of a Secret before or after a change.
-    pub fn forget_secret(&mut self, secret: &Entry) -> bool {
+    pub fn forget_secret(&mut self, secret: &CachedObject) -> bool {
         let key = &secret.key;
         let is_of_cluster = key
             .split_once('/')

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_ingress::{gateway_api::service::NodeGateway, settings::NodeChoice};
 use minipod_proto::{Kind, features, v1::Node};
 use minipod_routing::table::Range;
@@ -73,7 +73,7 @@ impl Nodes {
     }
 
     /// Follows the present state of a node.
-    pub fn set(&mut self, name: &str, entry: Option<&Entry>) -> NodeChange {
+    pub fn set(&mut self, name: &str, entry: Option<&CachedObject>) -> NodeChange {
         let new = entry.and_then(|entry| {
             let object = entry.object.peek();
             Some(Facts::of(object.as_node()?, self.choice.selects(&object.meta().labels)))

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::{States, entry::Entry};
+use minipod_apiserver_cache::{States, entry::CachedObject};
 use minipod_apiserver_ingress::{
     endpoints::Network,
     gateway_api::service,
@@ -231,7 +231,7 @@ impl State {
         }
     }
 
-    fn set_records(&mut self, entry: Option<&Entry>) {
+    fn set_records(&mut self, entry: Option<&CachedObject>) {
         self.stored = entry.map(|entry| Stored::read(&entry.object)).unwrap_or_default();
         if let Some(entry) = entry {
             let problems = self.stored.records.problems();
@@ -240,7 +240,7 @@ impl State {
         self.stale.routes = true;
     }
 
-    fn set_settings(&mut self, entry: Option<&Entry>) {
+    fn set_settings(&mut self, entry: Option<&CachedObject>) {
         let (settings, problems) = entry.map(|it| Settings::read(records::data_of(&it.object))).unwrap_or_default();
         if let Some(entry) = entry {
             self.setting_mistakes.set(&self.chain.recorder, entry.object.meta(), "InvalidSetting", problems);

@@ -6,7 +6,7 @@ use std::{
 };
 
 use minipod_api_types::{Ingress, IngressLoadBalancerIngress};
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
 use serde_json::{Value as Json, json};
@@ -31,7 +31,11 @@ pub(super) fn digest(list: &[IngressLoadBalancerIngress]) -> u64 {
 }
 
 impl IngressStatusRecord {
-    pub fn read(ingress: &Entry, content: &Ingress, before: Option<&IngressStatusRecord>) -> IngressStatusRecord {
+    pub fn read(
+        ingress: &CachedObject,
+        content: &Ingress,
+        before: Option<&IngressStatusRecord>,
+    ) -> IngressStatusRecord {
         let list = &content.status.load_balancer.ingress;
         let is_ours = |owner: &Json| {
             owner["manager"] == MANAGER && owner.pointer("/fieldsV1/f:status/f:loadBalancer/f:ingress").is_some()
@@ -58,7 +62,7 @@ impl IngressStatusRecord {
 
 /// A state of an Ingress, and the list that it should have.
 pub(super) struct StatusWrite {
-    pub ingress: Arc<Entry>,
+    pub ingress: Arc<CachedObject>,
     pub list: Arc<[IngressLoadBalancerIngress]>,
 }
 

@@ -4,7 +4,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
@@ -78,12 +78,12 @@ pub(super) async fn run<T: Write>(chain: &WriteChain, mut wanted: watch::Receive
 }
 
 /// Names one state of an object.
-pub(super) fn state_of(entry: &Entry) -> String {
+pub(super) fn state_of(entry: &CachedObject) -> String {
     format!("{} {}", entry.outline.uid, entry.revision)
 }
 
 /// Whether the cache has no newer state of the object.
-pub(super) fn is_current(chain: &WriteChain, entry: &Entry) -> bool {
+pub(super) fn is_current(chain: &WriteChain, entry: &CachedObject) -> bool {
     let now = chain.registry.cache.get(entry.object.stored_kind(), &entry.key);
     now.is_some_and(|now| now.revision == entry.revision)
 }
@@ -104,7 +104,7 @@ pub(super) fn unless_outdated<T>(result: Result<T, ApiError>) -> Result<(), ApiE
 }
 
 /// Replaces the status of this state of an object.
-pub(super) async fn set_status(chain: &WriteChain, entry: &Entry, status: Json) -> Result<(), ApiError> {
+pub(super) async fn set_status(chain: &WriteChain, entry: &CachedObject, status: Json) -> Result<(), ApiError> {
     let kind = entry.object.stored_kind();
     if !is_current(chain, entry) {
         return Ok(());

@@ -10,7 +10,7 @@ mod waiting_definitions;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
-use minipod_apiserver_cache::{Cache, Filter, entry::Entry};
+use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
 use minipod_apiserver_kinds::needs_cleanup;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
@@ -62,7 +62,7 @@ impl Controller for NamespaceController {
 
     /// Only the mark triggers the task, which then repeats itself. Its own writes of the status must not hurry it.
     fn on_change(&self, change: &ObjectChange, queue: &mut Queue<Self::Key>) {
-        let is_marked = |state: Option<&Arc<Entry>>| state.is_some_and(|entry| entry.outline.is_terminating);
+        let is_marked = |state: Option<&Arc<CachedObject>>| state.is_some_and(|entry| entry.outline.is_terminating);
         if is_marked(change.after) && !is_marked(change.before) {
             queue.push((change.kind, change.last.key.clone()));
         }
@@ -81,7 +81,7 @@ impl Controller for NamespaceController {
 }
 
 /// The objects in the namespace `name`, or the custom resources of the definition `name`.
-fn contents(cache: &Cache, kind: Kind, name: &str) -> Result<Vec<Arc<Entry>>, ApiError> {
+fn contents(cache: &Cache, kind: Kind, name: &str) -> Result<Vec<Arc<CachedObject>>, ApiError> {
     if kind == Kind::CustomResourceDefinition {
         let (plural, group) = name.split_once('.').unwrap_or_default();
         let filter = Filter { collection: format!("{group}/{plural}/"), ..Filter::everything(Kind::Custom)? };
@@ -98,8 +98,8 @@ fn goes_first(pod: &Object) -> bool {
 }
 
 /// The objects that are deleted now: the pods, or all objects when no pod has to go first.
-fn next_to_go(mut left: Vec<Arc<Entry>>) -> Vec<Arc<Entry>> {
-    let is_pod = |entry: &Arc<Entry>| entry.object.stored_kind() == Kind::Pod;
+fn next_to_go(mut left: Vec<Arc<CachedObject>>) -> Vec<Arc<CachedObject>> {
+    let is_pod = |entry: &Arc<CachedObject>| entry.object.stored_kind() == Kind::Pod;
     if left.iter().any(|entry| is_pod(entry) && goes_first(&entry.object.peek())) {
         left.retain(is_pod);
     }
@@ -115,7 +115,7 @@ async fn delete_contents(chain: &WriteChain, kind: Kind, name: &str) -> Result<(
         if next.is_empty() {
             return Ok(());
         }
-        let delete = |entry: Arc<Entry>| {
+        let delete = |entry: Arc<CachedObject>| {
             let resource = chain.extensions.resource_of(entry.object.stored_kind(), &entry.key);
             chain.delete_entry(WriteRequest::by_controller(Operation::Delete, resource), entry)
         };
@@ -128,7 +128,7 @@ async fn delete_contents(chain: &WriteChain, kind: Kind, name: &str) -> Result<(
     }
 }
 
-async fn empty(chain: &WriteChain, kind: Kind, marked: &Entry) -> Result<(), ApiError> {
+async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<(), ApiError> {
     // The creation of an object fails if its namespace has changed meanwhile, so no object appears after the namespace
     // is marked for deletion. A cache that shows the mark therefore shows all objects of the namespace.
     chain.registry.cache.reach(marked.revision).await?;

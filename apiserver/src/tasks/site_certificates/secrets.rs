@@ -6,7 +6,7 @@ use std::{
 };
 
 use minipod_api_types::Ingress;
-use minipod_apiserver_cache::{Cache, Filter, entry::Entry};
+use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
 use minipod_apiserver_certificates::{HOST_ANNOTATION, Record, SECRET_PREFIX, secret_name};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
@@ -50,16 +50,16 @@ pub(super) struct Secrets {
     named: HashSet<String>,
 }
 
-fn in_namespace(cache: &Cache, kind: Kind) -> Vec<Arc<Entry>> {
+fn in_namespace(cache: &Cache, kind: Kind) -> Vec<Arc<CachedObject>> {
     Filter::parse(kind, NAMESPACE, "", "").map(|filter| cache.list(kind, &filter).0).unwrap_or_default()
 }
 
-fn name_of(entry: &Entry) -> &str {
+fn name_of(entry: &CachedObject) -> &str {
     entry.key.split_once('/').map_or("", |(_, name)| name)
 }
 
 /// The Secrets whose names are like ours.
-pub(super) fn candidates(cache: &Cache) -> Vec<Arc<Entry>> {
+pub(super) fn candidates(cache: &Cache) -> Vec<Arc<CachedObject>> {
     let mut entries = in_namespace(cache, Kind::Secret);
     entries.retain(|entry| name_of(entry).starts_with(SECRET_PREFIX));
     entries

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, Outcome as Transaction, Part, Write, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -56,7 +56,7 @@ impl Controller for AttachmentController {
         RunsOn::EveryServerWithControllers
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<Entry>>, queue: &mut Queue<AttachmentTask>) {
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut Queue<AttachmentTask>) {
         let mut deleted_nodes = self.deleted_nodes();
         for node in deleted_nodes.ready().iter().filter(|node| !self.chain.registry.cache.has(Kind::Node, node)) {
             deleted_nodes.note_deletion(node, Instant::now());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
 use minipod_controllers::volumes::{self, BindingPlan, Step};
@@ -50,7 +50,7 @@ impl Controller for VolumeBindingController {
         RunsOn::EveryServerWithControllers
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<Entry>>, queue: &mut Queue<Self::Key>) {
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut Queue<Self::Key>) {
         let all = listed.drain(..).map(|entry| (entry.object.stored_kind(), entry.key.clone()));
         queue.extend(all.filter(|(kind, _)| matches!(kind, Kind::PersistentVolume | Kind::PersistentVolumeClaim)));
         queue.extend(self.reporter.tasks());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -31,7 +31,7 @@ impl EphemeralClaimController {
         EphemeralClaimController { chain, reporter: Reporter::new() }
     }
 
-    fn pod_with_volumes(&self, key: &str) -> Option<Arc<Entry>> {
+    fn pod_with_volumes(&self, key: &str) -> Option<Arc<CachedObject>> {
         self.chain.registry.cache.get(Kind::Pod, key).filter(|pod| pod.outline.has_ephemeral_volumes)
     }
 
@@ -60,7 +60,7 @@ impl Controller for EphemeralClaimController {
         RunsOn::EveryServerWithControllers
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<Entry>>, queue: &mut Queue<String>) {
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut Queue<String>) {
         listed.retain(|entry| entry.outline.has_ephemeral_volumes);
         queue.extend(self.reporter.tasks());
     }

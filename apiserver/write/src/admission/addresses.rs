@@ -62,7 +62,7 @@ pub async fn assign(registry: &Registry, old: Option<&Object>, service: &mut Obj
             check_node_port(registry, &field, &requested).await?;
         }
     }
-    if service_traffic::is_enforced(service.meta()) && service_traffic::needs_health_port(spec) {
+    if service_traffic::has_traffic_mark(service.meta()) && service_traffic::needs_health_port(spec) {
         let is_exposed = |port: &Json| {
             port.as_u64().is_some_and(|port| exposure::is_exposed(registry, &Exposure::of(service), port))
         };
@@ -115,7 +115,7 @@ async fn check_health_port(
 
 /// Whether the `healthCheckNodePort` of `spec` comes from a stored Service that lacks the mark.
 fn has_unreserved_health_port(old: Option<&Object>, spec: &Json) -> bool {
-    let unmarked = old.filter(|old| !service_traffic::is_enforced(old.meta()));
+    let unmarked = old.filter(|old| !service_traffic::has_traffic_mark(old.meta()));
     unmarked.is_some_and(|old| old.to_json()["spec"][HEALTH_PORT] == spec[HEALTH_PORT])
 }
 

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::Subresource;
@@ -41,8 +41,8 @@ impl Injectors {
         if !cache.has(Kind::Namespace, pod.namespace()) {
             Box::pin(registry.catch_up()).await?;
         }
-        let mut objects = View::list(cache, Kind::ClusterSidecar, "");
-        objects.extend(View::list(cache, Kind::Sidecar, pod.namespace()));
+        let mut objects = ClusterView::list(cache, Kind::ClusterSidecar, "");
+        objects.extend(ClusterView::list(cache, Kind::Sidecar, pod.namespace()));
         sort_by_precedence(&mut objects);
         for injector in objects.iter().filter_map(|object| self.parsed(cache, object)) {
             if let Err(warning) = injector.inject(pod, cache, now) {

@@ -1,6 +1,6 @@
 //! Applies the LimitRanges of a namespace to pods and claims. The crate minipod-controllers has their rules.
 
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::limits;
@@ -27,7 +27,9 @@ pub fn check_update(cache: &Cache, old: &Object, new: &Object) -> Result<(), Api
 
 fn ranges_for(cache: &Cache, object: &Object) -> Vec<SharedObject> {
     match object.kind_of() {
-        Some(Kind::Pod | Kind::PersistentVolumeClaim) => View::list(cache, Kind::LimitRange, &object.meta().namespace),
+        Some(Kind::Pod | Kind::PersistentVolumeClaim) => {
+            ClusterView::list(cache, Kind::LimitRange, &object.meta().namespace)
+        }
         _ => Vec::new(),
     }
 }

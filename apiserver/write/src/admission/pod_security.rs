@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_http::notes::{self, Violation};
-use minipod_apiserver_kinds::Draft;
+use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::users;
 use minipod_proto::{
@@ -31,7 +31,7 @@ fn default_level(registry: &Registry) -> Level {
 ///
 /// # Errors
 /// [`ApiError::Forbidden`] for a pod that its namespace does not allow, [`ApiError::Invalid`] for wrong labels.
-pub async fn check_create(registry: &Registry, object: &Draft) -> Result<(), ApiError> {
+pub async fn check_create(registry: &Registry, object: &ObjectDraft) -> Result<(), ApiError> {
     if object.kind_of() == Some(Kind::Namespace) {
         return ApiError::unless_valid(Policy::of(&object.meta().labels, default_level(registry)).1);
     }
@@ -61,9 +61,9 @@ pub async fn check_create(registry: &Registry, object: &Draft) -> Result<(), Api
 ///
 /// # Errors
 /// As [`check_create`]. Wrong labels that the namespace had before are no error.
-pub fn check_update(registry: &Registry, old: &Draft, new: &Draft) -> Result<(), ApiError> {
+pub fn check_update(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft) -> Result<(), ApiError> {
     if new.kind_of() == Some(Kind::Namespace) {
-        let wrong = |object: &Draft| Policy::of(&object.meta().labels, default_level(registry)).1;
+        let wrong = |object: &ObjectDraft| Policy::of(&object.meta().labels, default_level(registry)).1;
         let known: Vec<String> = wrong(old).iter().map(ToString::to_string).collect();
         let added: Vec<String> = wrong(new).iter().map(ToString::to_string).collect();
         ApiError::unless_valid(added.into_iter().filter(|wrong| !known.contains(wrong)).collect::<Vec<_>>())?;
@@ -85,8 +85,8 @@ pub fn check_update(registry: &Registry, old: &Draft, new: &Draft) -> Result<(),
 
 /// Warns of the pods that violate the standard which a namespace begins to enforce. These pods run on, so their
 /// users would otherwise learn of it only when a controller cannot replace one.
-fn check_existing_pods(registry: &Registry, old: &Draft, new: &Draft) -> Result<(), ApiError> {
-    let enforced_by = |namespace: &Draft| Policy::of(&namespace.meta().labels, default_level(registry)).0.enforce;
+fn check_existing_pods(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft) -> Result<(), ApiError> {
+    let enforced_by = |namespace: &ObjectDraft| Policy::of(&namespace.meta().labels, default_level(registry)).0.enforce;
     let enforced = enforced_by(new);
     if enforced.level == Level::Privileged || enforced == enforced_by(old) {
         return Ok(());
@@ -110,9 +110,9 @@ fn check_existing_pods(registry: &Registry, old: &Draft, new: &Draft) -> Result<
 fn check_template(
     registry: &Registry,
     namespace: &Object,
-    workload: &Draft,
+    workload: &ObjectDraft,
     example: &Pod,
-    old: Option<&Draft>,
+    old: Option<&ObjectDraft>,
 ) -> Result<(), ApiError> {
     let (policy, _) = Policy::of(&namespace.meta().labels, default_level(registry));
     let mut stored = calls_of_owner(registry, workload, example);
@@ -133,7 +133,7 @@ fn check_template(
 
 /// The calls to other hosts in the template of an object's controller. `pod` is the object or its template. If that
 /// makes no such call, the controller is not read.
-fn calls_of_owner(registry: &Registry, object: &Draft, pod: &Pod) -> BTreeSet<HostCall> {
+fn calls_of_owner(registry: &Registry, object: &ObjectDraft, pod: &Pod) -> BTreeSet<HostCall> {
     if host_calls(pod.spec()).is_empty() {
         return BTreeSet::new();
     }
@@ -142,7 +142,7 @@ fn calls_of_owner(registry: &Registry, object: &Draft, pod: &Pod) -> BTreeSet<Ho
         let key = format!("{}/{}", meta.namespace, owner.name);
         registry.cache.get(Kind::from_name(&owner.kind)?, &key).filter(|stored| stored.object.meta().uid == owner.uid)
     });
-    owner.map(|owner| calls_of_template(&Draft::from(Object::clone(&owner.object)))).unwrap_or_default()
+    owner.map(|owner| calls_of_template(&ObjectDraft::from(Object::clone(&owner.object)))).unwrap_or_default()
 }
 
 fn check_in(registry: &Registry, namespace: &Object, pod: &Pod, stored: &BTreeSet<HostCall>) -> Result<(), ApiError> {
@@ -157,14 +157,14 @@ fn check_in(registry: &Registry, namespace: &Object, pod: &Pod, stored: &BTreeSe
 }
 
 /// A pod as a workload would make it; `None` for other objects.
-fn template_of(object: &Draft) -> Option<Box<Pod>> {
+fn template_of(object: &ObjectDraft) -> Option<Box<Pod>> {
     // A Service has no template, and its content is text again after the choice of its addresses.
     object.kind_of().filter(|kind| kind.is_in_all() && *kind != Kind::Service)?;
     let example = minipod_kube_schema::rules::example_pod(&object.content()["spec"])?;
     Pod::try_from(example).ok().map(Box::new)
 }
 
-fn calls_of_template(workload: &Draft) -> BTreeSet<HostCall> {
+fn calls_of_template(workload: &ObjectDraft) -> BTreeSet<HostCall> {
     template_of(workload).map(|example| host_calls(example.spec())).unwrap_or_default()
 }
 

@@ -1,6 +1,6 @@
 //! Charges writes to the ResourceQuotas of their namespace. The crate minipod-controllers has the rules.
 
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::quota;
@@ -11,7 +11,7 @@ use crate::registry::{Registry, Verdict};
 /// The quotas that may limit the objects of a kind in a namespace.
 pub fn quotas_for(cache: &Cache, kind: Kind, namespace: &str) -> Vec<SharedObject> {
     if kind.namespaced() && !namespace.is_empty() {
-        View::list(cache, Kind::ResourceQuota, namespace)
+        ClusterView::list(cache, Kind::ResourceQuota, namespace)
     } else {
         Vec::new()
     }

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use minipod_apiserver_cache::{Filter, entry::Entry};
+use minipod_apiserver_cache::{Filter, entry::CachedObject};
 use minipod_apiserver_storage::{Guard, StoreError, error::ApiError, keys};
 use minipod_decisions::volumes;
 use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim};
@@ -202,7 +202,7 @@ impl Binder {
             detail: error.to_string(),
         })?;
         let (pods, _) = self.registry.cache.list(Kind::Pod, &filter);
-        let as_user = |entry: &Arc<Entry>| {
+        let as_user = |entry: &Arc<CachedObject>| {
             let pod = entry.object.as_pod().filter(|pod| pod.node_name().is_some() && !pod.is_terminal())?;
             let user = || User { uid: pod.uid().to_owned(), name: pod.name().to_owned() };
             claims::all_of_pod(pod).contains(name).then(user)

@@ -6,7 +6,7 @@
 //! resources of the node and refuses the pod at once. Only a taken host port gives a failed pod, as in Kubernetes: the
 //! pod that has the port may be about to end, and controllers replace a failed pod.
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
 use minipod_proto::{
     Kind, Resource, claims, scheduling,
@@ -51,7 +51,7 @@ impl Binder {
         };
         let charge = needs.charge.clone();
         let candidate =
-            Candidate::new(Entry::decode(kind, &key, &encode(kind, &key, object)?, 0)?, node, needs, namespace);
+            Candidate::new(CachedObject::decode(kind, &key, &encode(kind, &key, object)?, 0)?, node, needs, namespace);
         let conflict_keys = self.conflict_keys_for(&self.registry.cache.rule_keys(), &candidate);
         let results = self.bind_lane(Lane { batches: vec![vec![candidate]], conflict_keys }, false).await;
         let Some((_, result)) = results.into_iter().next() else {

@@ -167,7 +167,7 @@ fn refusals_say_what_is_short() {
     }
 }
 
-fn pod_entry(change: impl FnOnce(&mut Pod)) -> Entry {
+fn pod_entry(change: impl FnOnce(&mut Pod)) -> CachedObject {
     let mut pod = Pod::default();
     let meta = pod.metadata.get_or_insert_default();
     meta.name = "p".into();
@@ -183,13 +183,13 @@ fn pod_entry(change: impl FnOnce(&mut Pod)) -> Entry {
     });
     change(&mut pod);
     let bytes = Object::from(pod).encode_inner();
-    Entry::decode(Kind::Pod, "d/p", &bytes, 20).expect("it decodes")
+    CachedObject::decode(Kind::Pod, "d/p", &bytes, 20).expect("it decodes")
 }
 
 #[test]
 fn pods_are_judged_by_their_newest_state() {
     let item = |revision| Item { namespace: "d".into(), pod: "p".into(), uid: "u".into(), revision, node: "n".into() };
-    let judge = |revision, entry: Option<Entry>| match judge_pod(&item(revision), entry.as_ref()) {
+    let judge = |revision, entry: Option<CachedObject>| match judge_pod(&item(revision), entry.as_ref()) {
         Ok(needs) => format!("{}m {} port", needs.charge.requests.cpu_milli, needs.charge.ports.len()),
         Err(result) => format!("{:?} {}", result.code(), result.node),
     };

@@ -17,7 +17,7 @@ use std::{
 use futures_util::{StreamExt, stream};
 use minipod_apiserver_cache::{
     DecodedValue, WriteNote,
-    entry::Entry,
+    entry::CachedObject,
     rules::registered_rules::{self, ConflictKeys},
 };
 use minipod_apiserver_storage::{
@@ -64,7 +64,7 @@ pub(super) struct Candidate {
     index: usize,
     item: Arc<Item>,
     /// The pod's state in the store. A pod that does not exist yet has the revision 0.
-    pub(super) pod: Arc<Entry>,
+    pub(super) pod: Arc<CachedObject>,
     pub(super) needs: PodNeeds,
     /// For a new pod: a guard that fails the transaction if the namespace has been deleted meanwhile.
     namespace: Option<Guard>,
@@ -72,7 +72,7 @@ pub(super) struct Candidate {
 
 impl Candidate {
     /// A new pod that names its node.
-    pub(super) fn new(pod: Entry, node: &str, needs: PodNeeds, namespace: Option<Guard>) -> Candidate {
+    pub(super) fn new(pod: CachedObject, node: &str, needs: PodNeeds, namespace: Option<Guard>) -> Candidate {
         let meta = pod.object.meta();
         let (uid, name) = (meta.uid.clone(), meta.name.clone());
         let item = Item { namespace: meta.namespace.clone(), pod: name, uid, revision: 0, node: node.to_owned() };
@@ -150,7 +150,7 @@ impl Binder {
         let reads = to_reread.iter().map(|(_, _, key, _)| keys::object(Kind::Pod, key)).collect();
         let reads = self.registry.storage.get_many(reads).await?;
         for ((index, item, key, cached), read) in to_reread.into_iter().zip(reads) {
-            let read = read.map(|read| Entry::decode(Kind::Pod, key, &read.value, read.revision)).transpose()?;
+            let read = read.map(|read| CachedObject::decode(Kind::Pod, key, &read.value, read.revision)).transpose()?;
             let fresh = read.map(|read| Arc::new(with_known_spec_revision(read, cached.as_deref())));
             match (decide::judge_pod(item, fresh.as_deref()), fresh) {
                 (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
@@ -420,8 +420,8 @@ impl Binder {
                 let newer = plan.granted.iter().zip(fresh).filter_map(|(position, item)| {
                     let known = &batch.get(*position)?.pod;
                     let changed = item.as_ref().map_or(0, |item| item.revision) != known.revision;
-                    let read =
-                        item.and_then(|item| Entry::decode(Kind::Pod, &known.key, &item.value, item.revision).ok());
+                    let read = item
+                        .and_then(|item| CachedObject::decode(Kind::Pod, &known.key, &item.value, item.revision).ok());
                     changed.then(|| (*position, read.map(|read| Arc::new(with_known_spec_revision(read, Some(known))))))
                 });
                 let newer = newer.collect();
@@ -466,7 +466,7 @@ impl Binder {
 
     /// The pods that have a newer revision in the cache, each with its position in the batch. A transaction of unknown
     /// outcome may have bound such a pod, and the rules would then count the pod against itself.
-    fn newer_cached_pods(&self, batch: &[Candidate]) -> Vec<(usize, Option<Arc<Entry>>)> {
+    fn newer_cached_pods(&self, batch: &[Candidate]) -> Vec<(usize, Option<Arc<CachedObject>>)> {
         let keys = batch.iter().map(|candidate| candidate.pod.key.as_str());
         let cached = self.registry.cache.get_many(Kind::Pod, keys).into_iter().enumerate();
         let known = |position: usize| batch.get(position).map_or(0, |candidate| candidate.pod.revision);
@@ -517,7 +517,7 @@ impl Binder {
     fn recheck_pods(
         &self,
         batch: &mut Vec<Candidate>,
-        newer: Vec<(usize, Option<Arc<Entry>>)>,
+        newer: Vec<(usize, Option<Arc<CachedObject>>)>,
         done: &mut Results,
         all_or_none: bool,
     ) {
@@ -574,7 +574,7 @@ fn load(candidate: &Candidate) -> Load<'_> {
 /// Sets `spec_revision`, the revision of the last change of the spec, in a pod that was just read. The store only knows
 /// the last write of any field. If `known` has the same uid and generation, the spec is unchanged, so
 /// `known.spec_revision` is still correct.
-fn with_known_spec_revision(mut read: Entry, known: Option<&Entry>) -> Entry {
+fn with_known_spec_revision(mut read: CachedObject, known: Option<&CachedObject>) -> CachedObject {
     if let Some(known) = known {
         let (old, new) = (known.object.meta(), read.object.meta());
         if old.uid == new.uid && old.generation == new.generation {

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use minipod_apiserver_cache::{Cache, entry::Entry};
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_storage::{Guard, Part, Write, error::ApiError, keys};
 use minipod_decisions::volumes::{self, to_object};
 use minipod_proto::{
@@ -24,7 +24,7 @@ use crate::registry::{Registry, encode};
 pub(super) struct Volumes {
     inventory: Inventory,
     /// The pods of the batch, each with the keys of its claims.
-    pods: Vec<(Arc<Entry>, Vec<String>)>,
+    pods: Vec<(Arc<CachedObject>, Vec<String>)>,
     claims: BTreeMap<String, Claim>,
     /// The proposed nodes, each with the claims of its pods. A binding compares the node's ledger, so it fails if the
     /// node has got another pod.

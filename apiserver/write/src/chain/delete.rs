@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Instant};
 
 use futures_util::future::BoxFuture;
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
@@ -70,7 +70,7 @@ impl WriteChain {
     ///
     /// # Errors
     /// When a step refuses the deletion, or the store cannot be written.
-    pub async fn delete_entry(&self, request: WriteRequest<'_>, entry: Arc<Entry>) -> Result<(), ApiError> {
+    pub async fn delete_entry(&self, request: WriteRequest<'_>, entry: Arc<CachedObject>) -> Result<(), ApiError> {
         let options = DeleteOptions { uid: entry.object.peek_head().meta().uid.clone(), ..DeleteOptions::default() };
         match self.delete(&request, &entry.key, &options).await {
             Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Precondition(_)) => Ok(()),

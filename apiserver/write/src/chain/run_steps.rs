@@ -4,7 +4,7 @@
 //! that they do not enlarge the future of every write.
 
 use minipod_apiserver_http::notes;
-use minipod_apiserver_kinds::{self as kinds, Draft, WriteContext, managed_fields};
+use minipod_apiserver_kinds::{self as kinds, ObjectDraft, WriteContext, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::ineffective;
 use minipod_proto::{
@@ -57,7 +57,7 @@ impl<'a> Admission<'a> {
     /// Turns `new`, the object as it was sent, into the object to store. `old` is the stored object of an update. Both
     /// have the request's version at first.
     pub async fn run_steps(&mut self, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
-        let mut draft = Draft::from(std::mem::take(new));
+        let mut draft = ObjectDraft::from(std::mem::take(new));
         let result = self.run_steps_on_draft(old, &mut draft).await;
         *new = draft.into_object();
         if !self.request.is_apply {
@@ -68,8 +68,8 @@ impl<'a> Admission<'a> {
 
     /// The steps share the parsed content of both objects. A step that takes `printed_mut` makes the next step parse
     /// again, so it does that only for the kinds that it changes.
-    async fn run_steps_on_draft(&mut self, old: Option<&Object>, new: &mut Draft) -> Result<(), ApiError> {
-        let stored = old.cloned().map(Draft::from);
+    async fn run_steps_on_draft(&mut self, old: Option<&Object>, new: &mut ObjectDraft) -> Result<(), ApiError> {
+        let stored = old.cloned().map(ObjectDraft::from);
         let stored = stored.as_ref();
         let Admission { chain, request, .. } = *self;
         let registry = &*chain.registry;
@@ -104,10 +104,10 @@ impl<'a> Admission<'a> {
                 }
                 (Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks, _)
                     if !self.has_admission_rules => {}
-                (Step::MutatingWebhooks, _) => Box::pin(self.mutate(old, new.printed_mut())).await?,
+                (Step::MutatingWebhooks, _) => Box::pin(self.mutate(old, new.with_text_mut())).await?,
                 (Step::IngressClass, _) => {
                     if request.resource.kind() == Kind::Ingress {
-                        ingress_class::set_default(&registry.cache, new.printed_mut());
+                        ingress_class::set_default(&registry.cache, new.with_text_mut());
                     }
                 }
                 (Step::StorageClass, _) => {
@@ -167,26 +167,26 @@ impl<'a> Admission<'a> {
                         kinds::pod::check_pod_of_client(pod).map_err(|problems| ApiError::invalid([problems]))?;
                     }
                     if request.resource.kind() == Kind::CustomResourceDefinition {
-                        chain.extensions.accept_names(old, new.printed_mut());
+                        chain.extensions.accept_names(old, new.with_text_mut());
                     }
                 }
                 // An update that changes nothing grants nothing, and takes no address.
-                (Step::Escalation | Step::Addresses, Some(old)) if old == new.printed() => {}
-                (Step::Escalation, _) => chain.access.may_write(request.user, old, new.printed())?,
+                (Step::Escalation | Step::Addresses, Some(old)) if old == new.with_text() => {}
+                (Step::Escalation, _) => chain.access.may_write(request.user, old, new.with_text())?,
                 (Step::Signers, _) => {
                     if request.resource.kind() == Kind::CertificateSigningRequest {
-                        signers::admit(&chain.access, request, old, new.printed_mut())?;
+                        signers::admit(&chain.access, request, old, new.with_text_mut())?;
                     }
                 }
                 (Step::Addresses, _) => {
-                    exposure::check(registry, old, new.printed())?;
+                    exposure::check(registry, old, new.with_text())?;
                     if request.resource.kind() == Kind::Service {
-                        Box::pin(addresses::assign(registry, old, new.printed_mut())).await?;
+                        Box::pin(addresses::assign(registry, old, new.with_text_mut())).await?;
                     }
                 }
                 (Step::LimitBounds | Step::Expansion, None) => {}
-                (Step::Expansion, Some(old)) => storage_class::check_expansion(registry, old, new.printed()).await?,
-                (Step::LimitBounds, Some(old)) => limit_range::check_update(&registry.cache, old, new.printed())?,
+                (Step::Expansion, Some(old)) => storage_class::check_expansion(registry, old, new.with_text()).await?,
+                (Step::LimitBounds, Some(old)) => limit_range::check_update(&registry.cache, old, new.with_text())?,
                 (Step::PodSecurity, _) => match stored {
                     None => pod_security::check_create(registry, new).await?,
                     Some(stored) => pod_security::check_update(registry, stored, new)?,
@@ -194,28 +194,30 @@ impl<'a> Admission<'a> {
                 (Step::TypeChecking, _) => {
                     if request.resource.kind() == Kind::ValidatingAdmissionPolicy
                         && old.is_none_or(|old| old.meta().generation != new.meta().generation)
-                        && let Some(policy) = new.printed_mut().as_document_mut()
+                        && let Some(policy) = new.with_text_mut().as_document_mut()
                     {
                         Box::pin(chain.extensions.check_types(policy)).await?;
                     }
                 }
                 (Step::IngressAnnotations, _) => match (request.resource.kind(), request.subresource) {
                     (Kind::Ingress, kinds::Subresource::None) => {
-                        ingress::admit(&registry.cache, new.printed_mut(), request.dry_run)
+                        ingress::admit(&registry.cache, new.with_text_mut(), request.dry_run)
                     }
-                    (Kind::IngressClass, _) => ingress_class::check(&registry.cache, old, new.printed())?,
+                    (Kind::IngressClass, _) => ingress_class::check(&registry.cache, old, new.with_text())?,
                     _ => {}
                 },
                 (Step::SleepAnnotations, _) => {
                     notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)));
                 }
                 (Step::Policies, _) => {
-                    Box::pin(chain.extensions.check_policies(request, Payload::Object { old, new: new.printed() }))
+                    Box::pin(chain.extensions.check_policies(request, Payload::Object { old, new: new.with_text() }))
                         .await?
                 }
                 (Step::ValidatingWebhooks, _) => {
                     Box::pin(
-                        chain.extensions.ask_validating_webhooks(request, Payload::Object { old, new: new.printed() }),
+                        chain
+                            .extensions
+                            .ask_validating_webhooks(request, Payload::Object { old, new: new.with_text() }),
                     )
                     .await?;
                 }
@@ -223,12 +225,12 @@ impl<'a> Admission<'a> {
                     if let Some(custom) = request.resource.custom() {
                         chain
                             .extensions
-                            .convert(&custom.storage_version(), std::slice::from_mut(new.printed_mut()))
+                            .convert(&custom.storage_version(), std::slice::from_mut(new.with_text_mut()))
                             .await?;
                     }
                 }
                 (Step::Quota, _) if self.skips_quotas => {}
-                (Step::Quota, _) => self.charge_quotas(old, new.printed()).await?,
+                (Step::Quota, _) => self.charge_quotas(old, new.with_text()).await?,
             }
         }
         Ok(())
@@ -251,7 +253,7 @@ impl<'a> Admission<'a> {
     fn keep_helpers(
         &self,
         old: Option<&Object>,
-        new: &mut Draft,
+        new: &mut ObjectDraft,
         mut injected: Vec<PodHelper>,
     ) -> Result<(), ApiError> {
         let Some(pod) = new.as_pod_mut() else { return Ok(()) };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minipod_apiserver_auth::tokens::{WantedToken, ends_tokens};
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_identity::{
@@ -85,7 +85,7 @@ impl WriteChain {
     ///
     /// # Errors
     /// When the deletion of the object has ended its tokens.
-    pub fn check_not_deleted(&self, kind: Kind, entry: &Entry) -> Result<(), ApiError> {
+    pub fn check_not_deleted(&self, kind: Kind, entry: &CachedObject) -> Result<(), ApiError> {
         if ends_tokens(&entry.object, self.registry.now()) {
             return Err(ApiError::Precondition(format!("{kind} {} was deleted, and gets no new tokens", entry.key)));
         }

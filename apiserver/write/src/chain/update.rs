@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::{self as kinds, Subresource, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::backoff::Backoff;
@@ -102,7 +102,7 @@ impl Update<'_> {
     }
 
     /// The object that replaces `stored`; `None` if the update changes nothing.
-    async fn admit(&mut self, stored: &Entry) -> Result<Option<Object>, ApiError> {
+    async fn admit(&mut self, stored: &CachedObject) -> Result<Option<Object>, ApiError> {
         let Update { request, key, .. } = *self;
         let old = match request.resource.custom() {
             None => Cow::Borrowed(&*stored.object),
@@ -125,7 +125,7 @@ impl Update<'_> {
     }
 
     /// Returns the written object; `None` after a conflict.
-    async fn commit(&self, stored: &Entry, mut new: Object) -> Result<Option<Object>, ApiError> {
+    async fn commit(&self, stored: &CachedObject, mut new: Object) -> Result<Option<Object>, ApiError> {
         let registry = &self.chain.registry;
         let revision = if self.request.subresource == Subresource::Resize {
             Box::pin(registry.replace_resized(stored, &mut new, self.request.dry_run)).await?

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_custom::{Converter, Definition, definition, is_undecodable, metadata_problems};
-use minipod_apiserver_kinds::Draft;
+use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::{defaults, elements, text};
 use minipod_proto::{
@@ -24,12 +24,16 @@ const CONVERSION_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// [`ApiError::Invalid`] with the problems, or a refusal if Go clients could not read the object.
-pub(crate) async fn validate_custom(custom: &CustomVersion, old: Option<&Draft>, new: &Draft) -> Result<(), ApiError> {
+pub(crate) async fn validate_custom(
+    custom: &CustomVersion,
+    old: Option<&ObjectDraft>,
+    new: &ObjectDraft,
+) -> Result<(), ApiError> {
     // A stored object stays valid, so that a client can always change its metadata.
     if old.is_some_and(|old| old.has_same_content(new)) {
         return Ok(());
     }
-    let old = old.map(Draft::to_json);
+    let old = old.map(ObjectDraft::to_json);
     let new = new.to_json();
     let custom = custom.clone();
     let problems = run_blocking(move || custom.version().problems(old.as_ref(), &new)).await?;
@@ -48,7 +52,7 @@ impl Extensions {
     }
 
     /// The other definitions in the group of the definition `name`.
-    fn rivals(&self, name: &str) -> Vec<Arc<Entry>> {
+    fn rivals(&self, name: &str) -> Vec<Arc<CachedObject>> {
         let group = |name: &str| name.split_once('.').map(|(_, group)| group.to_owned());
         let own_group = group(name);
         let all = self.registry.cache.all(Kind::CustomResourceDefinition);
@@ -69,7 +73,7 @@ impl Extensions {
 
     /// The names of the definitions in the group of the definition `name` that lack one of their names.
     pub fn waiting_definitions(&self, name: &str) -> Vec<String> {
-        let waits = |entry: &Arc<Entry>| definition::waits_for_names(&entry.object.to_json());
+        let waits = |entry: &Arc<CachedObject>| definition::waits_for_names(&entry.object.to_json());
         self.rivals(name).into_iter().filter(waits).map(|entry| entry.key.clone()).collect()
     }
 

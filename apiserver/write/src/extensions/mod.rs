@@ -40,7 +40,7 @@ use std::{
 };
 
 use minipod_apiserver_auth::Access;
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_custom::Definition;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_policies::{Binding, Policy};
@@ -145,7 +145,7 @@ impl<T> Default for Parsed<T> {
 }
 
 impl<T> Parsed<T> {
-    fn of(&self, entry: &Entry, parse: impl Fn(&serde_json::Value) -> Option<T>) -> Option<Arc<T>> {
+    fn of(&self, entry: &CachedObject, parse: impl Fn(&serde_json::Value) -> Option<T>) -> Option<Arc<T>> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.get(&entry.key).is_none_or(|(revision, _)| *revision != entry.revision) {
             known.insert(entry.key.clone(), (entry.revision, parse(&entry.object.to_json()).map(Arc::new)));
@@ -154,7 +154,7 @@ impl<T> Parsed<T> {
     }
 
     /// The forms of all objects, which are sorted by key. It forgets those of deleted objects.
-    fn of_all(&self, entries: &[Arc<Entry>], parse: impl Fn(&serde_json::Value) -> Option<T>) -> Vec<Arc<T>> {
+    fn of_all(&self, entries: &[Arc<CachedObject>], parse: impl Fn(&serde_json::Value) -> Option<T>) -> Vec<Arc<T>> {
         let exists = |key: &String| entries.binary_search_by(|entry| entry.key.cmp(key)).is_ok();
         self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|key, _| exists(key));
         entries.iter().filter_map(|entry| self.of(entry, &parse)).collect()

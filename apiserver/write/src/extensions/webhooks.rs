@@ -217,6 +217,6 @@ fn patched(request: &WriteRequest, object: &Object, allowed: Allowed) -> Result<
         meta.managed_fields_json.clone_from(&object.meta().managed_fields_json);
     }
     let context = WriteContext { custom_version: resource.custom_schema(), ..WriteContext::default() };
-    kinds::Draft::edit(&mut new, |new| kinds::set_defaults(new, &context));
+    kinds::ObjectDraft::edit(&mut new, |new| kinds::set_defaults(new, &context));
     Ok(Some(new))
 }

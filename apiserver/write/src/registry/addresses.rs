@@ -27,7 +27,7 @@ fn spec_of(service: &Object) -> Json {
 /// `healthCheckNodePort` without a key, so that port counts only in a Service with the mark.
 pub(crate) fn addresses_of(service: Option<&Object>) -> BTreeSet<String> {
     let spec = service.map(spec_of).unwrap_or_default();
-    let is_enforced = service.is_some_and(|service| service_traffic::is_enforced(service.meta()));
+    let is_enforced = service.is_some_and(|service| service_traffic::has_traffic_mark(service.meta()));
     let node_ports = elements(&spec["ports"]).iter().map(|port| &port["nodePort"]);
     let numbers = node_ports.chain(is_enforced.then(|| &spec["healthCheckNodePort"]));
     let ports = numbers.filter_map(|number| Some(number.as_u64()?.to_string()));

@@ -6,7 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_apiserver_cache::{DecodedValue, NodeIdentity, entry::Entry};
+use minipod_apiserver_cache::{DecodedValue, NodeIdentity, entry::CachedObject};
 use minipod_apiserver_storage::{
     Guard, Item, Outcome, Part, Write,
     error::ApiError,
@@ -67,17 +67,17 @@ impl Transaction {
 
 /// The present state of an object.
 struct CurrentState {
-    entry: Arc<Entry>,
+    entry: Arc<CachedObject>,
     /// Whether the state comes from the cache, which may be behind the store.
     is_cached: bool,
 }
 
 impl CurrentState {
-    fn from_cache(cached: Arc<Entry>) -> CurrentState {
+    fn from_cache(cached: Arc<CachedObject>) -> CurrentState {
         CurrentState { entry: cached, is_cached: true }
     }
 
-    fn from_store(entry: Entry) -> CurrentState {
+    fn from_store(entry: CachedObject) -> CurrentState {
         CurrentState { entry: Arc::new(entry), is_cached: false }
     }
 }
@@ -159,7 +159,12 @@ impl Registry {
                         )));
                     }
                     let object = object.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?;
-                    base = Some(CurrentState::from_store(Entry::decode(kind, key, &object.value, object.revision)?));
+                    base = Some(CurrentState::from_store(CachedObject::decode(
+                        kind,
+                        key,
+                        &object.value,
+                        object.revision,
+                    )?));
                     ledger_hint = present.next();
                 }
             }
@@ -173,7 +178,7 @@ impl Registry {
 
     /// Replaces `old` with `new`, or removes it if `new` is `None`. Returns the revision of the write, or `None` if the
     /// object has changed meanwhile, or an address of a Service was taken.
-    pub(crate) async fn replace(&self, old: &Entry, new: Option<&Object>) -> Result<Option<i64>, ApiError> {
+    pub(crate) async fn replace(&self, old: &CachedObject, new: Option<&Object>) -> Result<Option<i64>, ApiError> {
         let kind = old.object.stored_kind();
         let mut ledger_hint = None;
         for _ in 0..ATTEMPTS {
@@ -270,7 +275,7 @@ impl Registry {
         &self,
         kind: Kind,
         key: &str,
-        old: Option<&Entry>,
+        old: Option<&CachedObject>,
         new: Option<&Object>,
         extra: Option<Guard>,
         ledger_hint: Option<Option<Item>>,
@@ -284,7 +289,7 @@ impl Registry {
         &self,
         kind: Kind,
         key: &str,
-        old: Option<&Entry>,
+        old: Option<&CachedObject>,
         new: Option<&Object>,
         extra: Option<Guard>,
         ledger_hint: Option<Option<Item>>,

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds as kinds;
 use minipod_apiserver_storage::{Guard, error::ApiError, keys};
 use minipod_decisions::{FOREGROUND, ORPHAN, Propagation};
@@ -73,7 +73,7 @@ impl Registry {
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub async fn remove_without_node(&self, pod: &Entry) -> Result<(), ApiError> {
+    pub async fn remove_without_node(&self, pod: &CachedObject) -> Result<(), ApiError> {
         let now = self.now();
         let decide_deletion = |object: &Object, lacks_node: bool| {
             let is_the_same = lacks_node && object.meta().uid == pod.object.meta().uid;

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use minipod_apiserver_cache::{Budgeted, entry::Entry};
+use minipod_apiserver_cache::{Budgeted, entry::CachedObject};
 use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
@@ -115,7 +115,12 @@ impl Registry {
     }
 
     /// Writes or removes a pod, in one transaction with its budgets.
-    async fn write_charged(&self, old: &Entry, new: Option<&Object>, charge: &Charge) -> Result<Outcome, ApiError> {
+    async fn write_charged(
+        &self,
+        old: &CachedObject,
+        new: Option<&Object>,
+        charge: &Charge,
+    ) -> Result<Outcome, ApiError> {
         let budget = |key: &str| keys::object(Kind::PodDisruptionBudget, key);
         let mut transaction = self.transaction(Kind::Pod, &old.key, Some(old), new, None, None).await?;
         for (key, revision) in &charge.budget_revisions {
@@ -258,11 +263,11 @@ mod tests {
     };
 
     use super::*;
-    use minipod_apiserver_cache::entry::Entry;
+    use minipod_apiserver_cache::entry::CachedObject;
 
-    fn entry(kind: Kind, object: Object, revision: i64) -> Arc<Entry> {
+    fn entry(kind: Kind, object: Object, revision: i64) -> Arc<CachedObject> {
         let key = object.key();
-        Arc::new(Entry::decode(kind, &key, &object.encode_inner(), revision).expect("it decodes"))
+        Arc::new(CachedObject::decode(kind, &key, &object.encode_inner(), revision).expect("it decodes"))
     }
 
     fn pod(name: &str, app: &str, phase: &str, ready: &str) -> Object {
@@ -276,7 +281,7 @@ mod tests {
         pod.into()
     }
 
-    fn budget(name: &str, app: &str, least: i32) -> Arc<Entry> {
+    fn budget(name: &str, app: &str, least: i32) -> Arc<CachedObject> {
         let mut budget = PodDisruptionBudget::default();
         let meta = budget.meta_mut();
         (meta.name, meta.namespace) = (name.into(), "d".into());
@@ -291,9 +296,9 @@ mod tests {
     fn budgets_have_their_say() {
         let now = Time::from_unix(1_000, 0);
         let web = |name: &str| pod(name, "web", "Running", "True");
-        let pods: Vec<Arc<Entry>> =
+        let pods: Vec<Arc<CachedObject>> =
             [web("a"), web("b"), pod("c", "db", "Running", "True")].map(|pod| entry(Kind::Pod, pod, 5)).into();
-        type Case = (&'static str, Object, Vec<Arc<Entry>>, Result<&'static str, &'static str>);
+        type Case = (&'static str, Object, Vec<Arc<CachedObject>>, Result<&'static str, &'static str>);
         let cases: [Case; 7] = [
             ("none", web("a"), vec![], Ok("at 1030, compared [], taken []")),
             ("room", web("a"), vec![budget("x", "web", 1)], Ok("at 1030, compared [d/x@7], taken [d/x allows 0]")),
@@ -330,7 +335,7 @@ mod tests {
             ),
         ];
         for (name, pod, budgets, want) in cases {
-            let counted = |budget: &Arc<Entry>| {
+            let counted = |budget: &Arc<CachedObject>| {
                 let scope = Scope::of(budget.object.as_budget().expect("a budget")).expect("a selector");
                 let all = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| scope.has(pod));
                 (Arc::clone(budget), Counted::of(all))

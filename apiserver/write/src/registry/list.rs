@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minipod_apiserver_cache::{
     Filter, Subscription,
-    entry::Entry,
+    entry::CachedObject,
     wire::{self, EncodedList},
 };
 use minipod_apiserver_storage::{self as storage, StoreError, error::ApiError, keys, planted::Bug};
@@ -85,7 +85,7 @@ impl Registry {
             let last = read.items.last().map(|item| item.key.clone());
             for (position, item) in (0..).zip(&read.items) {
                 let keys::Parsed::Object(_, key) = keys::parse(&item.key) else { continue };
-                let entry = Arc::new(Entry::decode(kind, key, &item.value, item.revision)?);
+                let entry = Arc::new(CachedObject::decode(kind, key, &item.value, item.revision)?);
                 if filter.matches(&entry) {
                     page.take(entry);
                 }
@@ -138,7 +138,7 @@ impl Registry {
 
 /// A page of a list while it is filled.
 struct PageBuilder {
-    items: Vec<Arc<Entry>>,
+    items: Vec<Arc<CachedObject>>,
     limit: usize,
     bytes_left: usize,
     /// Whether the page has rejected an item, which means that another page follows.
@@ -146,7 +146,7 @@ struct PageBuilder {
 }
 
 impl PageBuilder {
-    fn take(&mut self, entry: Arc<Entry>) {
+    fn take(&mut self, entry: Arc<CachedObject>) {
         let size = wire::listed_len(&entry);
         if self.items.len() >= self.limit || (!self.items.is_empty() && size > self.bytes_left) {
             self.full = true;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::{self as kinds, WriteContext};
 use minipod_apiserver_storage::{Guard, Outcome, error::ApiError};
 use minipod_component_base::trace::{PodName, Span};
@@ -20,7 +20,7 @@ impl Registry {
     /// Replaces a pod with a new one that has no node, and frees its resources on the old node. A pod that is being
     /// deleted gets no successor, unless [`returns_after_eviction`].
     /// Returns the change that was written.
-    pub async fn move_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
+    pub async fn move_pod(&self, entry: &Arc<CachedObject>, guards: &[Guard]) -> Result<Verdict, ApiError> {
         let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating() || returns_after_eviction(pod)) else {
             return self.attempt(entry, delete::decide(&entry.object, Some(0), self.now())?, guards).await;
         };
@@ -35,17 +35,22 @@ impl Registry {
     }
 
     /// Removes a pod of a lost node, so that its controller makes another one. Returns what was written.
-    pub async fn give_up_pod(&self, entry: &Arc<Entry>, guards: &[Guard]) -> Result<Verdict, ApiError> {
+    pub async fn give_up_pod(&self, entry: &Arc<CachedObject>, guards: &[Guard]) -> Result<Verdict, ApiError> {
         self.attempt(entry, delete::give_up(&entry.object, Some("its node is lost"), self.now()), guards).await
     }
 
     /// Deletes a pod with its grace period, because of a taint. Returns what was written.
-    pub async fn end_tainted(&self, entry: &Arc<Entry>, message: &str, node: Guard) -> Result<Verdict, ApiError> {
+    pub async fn end_tainted(
+        &self,
+        entry: &Arc<CachedObject>,
+        message: &str,
+        node: Guard,
+    ) -> Result<Verdict, ApiError> {
         let verdict = evict::delete_with_reason(&entry.object, false, ("DeletionByTaintManager", message), self.now())?;
         self.attempt(entry, verdict, &[node]).await
     }
 
-    async fn attempt(&self, entry: &Entry, verdict: Verdict, guards: &[Guard]) -> Result<Verdict, ApiError> {
+    async fn attempt(&self, entry: &CachedObject, verdict: Verdict, guards: &[Guard]) -> Result<Verdict, ApiError> {
         let new = match &verdict {
             Verdict::Keep => return Ok(verdict),
             Verdict::Put(object) => Some(&**object),
@@ -78,7 +83,7 @@ pub fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
         helper.earlier_restarts = 0;
         helper.previous_run_name.clear();
     }
-    let mut object = kinds::Draft::from(Object::from(pod));
+    let mut object = kinds::ObjectDraft::from(Object::from(pod));
     let context = WriteContext { now, ..WriteContext::default() };
     kinds::set_defaults(&mut object, &context);
     kinds::prepare_create(&mut object, &context)?;

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minipod_apiserver_cache::{
     Cache,
-    entry::{self, Entry},
+    entry::{self, CachedObject},
 };
 use minipod_apiserver_storage::{
     Outcome, Part, Storage, StoreError, error::ApiError, keys, ledger::writers::WriteLocks, space::Space,
@@ -201,9 +201,9 @@ impl Registry {
     }
 
     /// Reads an object from the store.
-    pub async fn read(&self, kind: Kind, key: &str) -> Result<Option<Entry>, ApiError> {
+    pub async fn read(&self, kind: Kind, key: &str) -> Result<Option<CachedObject>, ApiError> {
         let (item, _) = self.storage.get(keys::object(kind, key)).await?;
-        item.map(|item| Entry::decode(kind, key, &item.value, item.revision)).transpose()
+        item.map(|item| CachedObject::decode(kind, key, &item.value, item.revision)).transpose()
     }
 }
 

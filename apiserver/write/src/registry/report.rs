@@ -6,7 +6,7 @@
 
 use minipod_apiserver_cache::{
     DecodedValue,
-    entry::{Entry, Outline, Standing, pod_bytes},
+    entry::{CachedObject, Outline, Standing, pod_bytes},
 };
 use minipod_apiserver_kinds::pod::merge_report;
 use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
@@ -27,7 +27,7 @@ pub struct UsualReport {
 
 impl UsualReport {
     /// Merges a reported status into a pod. `None` if the report is not usual, or changes nothing.
-    pub fn new(entry: &Entry, reported: PodStatus) -> Option<UsualReport> {
+    pub fn new(entry: &CachedObject, reported: PodStatus) -> Option<UsualReport> {
         entry.outline.standing?;
         let expected = cfg!(debug_assertions).then(|| merged_completely(entry, reported.clone()));
         let mut pod = pod_bytes::decode(&entry.inner, pod_bytes::for_report).ok()?;
@@ -46,7 +46,7 @@ impl UsualReport {
 }
 
 /// The pod after a report, with all fields decoded. Debug builds compare each [`UsualReport`] with it.
-fn merged_completely(entry: &Entry, reported: PodStatus) -> Object {
+fn merged_completely(entry: &CachedObject, reported: PodStatus) -> Object {
     let object = Object::decode_inner(Kind::Pod, &entry.inner).ok();
     let mut pod = object.as_ref().and_then(Object::as_pod).cloned().unwrap_or_default();
     pod.metadata.get_or_insert_default().resource_version.clear();
@@ -104,7 +104,7 @@ mod tests {
         pod.spec_mut().containers = vec![Container { name: "app".into(), resources: cpu("1"), ..Default::default() }];
         pod.status_mut().set_condition("PodScheduled", "True", "", "", Time::default());
         let report = |pod: &Pod, status| {
-            UsualReport::new(&Entry::decode(Kind::Pod, "d/web", &pod.encode_to_vec(), 5).expect("a pod"), status)
+            UsualReport::new(&CachedObject::decode(Kind::Pod, "d/web", &pod.encode_to_vec(), 5).expect("a pod"), status)
         };
 
         let usual = report(&pod, status("Running", "1")).expect("a usual report");

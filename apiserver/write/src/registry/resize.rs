@@ -4,7 +4,7 @@
 //! when the node has enough free resources.
 
 use futures_util::future::BoxFuture;
-use minipod_apiserver_cache::entry::Entry;
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     Kind, Resource, resize,
@@ -18,7 +18,7 @@ impl Registry {
     /// resources do not fit, that is no error: the pod gets a condition. A dry run assumes that they fit.
     pub(crate) async fn replace_resized(
         &self,
-        old: &Entry,
+        old: &CachedObject,
         new: &mut Object,
         dry_run: bool,
     ) -> Result<Option<i64>, ApiError> {
@@ -45,7 +45,7 @@ impl Registry {
         self.replace_unless_equal(old, new).await
     }
 
-    async fn replace_unless_equal(&self, old: &Entry, new: &Object) -> Result<Option<i64>, ApiError> {
+    async fn replace_unless_equal(&self, old: &CachedObject, new: &Object) -> Result<Option<i64>, ApiError> {
         if *old.object == *new { Ok(Some(old.revision)) } else { self.replace(old, Some(new)).await }
     }
 

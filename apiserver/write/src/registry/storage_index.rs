@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use minipod_apiserver_cache::{Cache, Follower, entry::Entry};
+use minipod_apiserver_cache::{Cache, Follower, entry::CachedObject};
 use minipod_proto::{Kind, references::Reference};
 use minipod_volume_binding::StorageIndex;
 
@@ -51,7 +51,7 @@ impl Registry {
 }
 
 /// False for a pod that is not bound or has no claim. The test decodes nothing.
-pub fn concerns_storage(entry: &Entry) -> bool {
+pub fn concerns_storage(entry: &CachedObject) -> bool {
     entry.object.stored_kind() != Kind::Pod
         || entry.outline.references.iter().any(|reference| matches!(reference, Reference::Claim(_)))
 }

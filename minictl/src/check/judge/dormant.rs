@@ -25,9 +25,9 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
         }
     }
     for service in
-        facts.objects_of(Kind::Service).iter().filter(|service| !service_traffic::is_enforced(service.meta()))
+        facts.objects_of(Kind::Service).iter().filter(|service| !service_traffic::has_traffic_mark(service.meta()))
     {
-        let wishes = service_traffic::wishes(service.meta(), &service.to_json()["spec"]);
+        let wishes = service_traffic::rules_needing_mark(service.meta(), &service.to_json()["spec"]);
         if !wishes.is_empty() {
             let lack = format!("works without {}", wishes.join(" and "));
             let advice = "Clients may then lose their access, and the nodes may open a port for health checks";
@@ -80,7 +80,7 @@ mod tests {
             let mut written = stored.clone();
             let meta = written.meta_mut().expect("metadata");
             match kind {
-                Kind::Service => drop(meta.annotations.insert(service_traffic::ENFORCED.into(), "true".into())),
+                Kind::Service => drop(meta.annotations.insert(service_traffic::TRAFFIC_MARK.into(), "true".into())),
                 _ => enforce(meta),
             }
             let mut facts = Facts::default();

@@ -1,6 +1,6 @@
 //! The Service of `expose`: makes a new one, or checks that an existing one fits.
 
-use minipod_api_types::{IntOrString, Protocol, Service, ServicePort, ServiceSpec, ServiceType, Value, template};
+use minipod_api_types::{IntOrString, JsonField, Protocol, Service, ServicePort, ServiceSpec, ServiceType, template};
 use minipod_kube_schema::elements;
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;

@@ -198,7 +198,7 @@ mod tests {
         let metadata = Metadata { namespace: "a", name: "shop", created_ms: 0, annotations: &BTreeMap::new() };
         let ingress = Ingress::read(
             metadata,
-            &minipod_api_types::Parsed::of_json(serde_json::json!({"spec": {"rules": [{"host": "no host"}]}})),
+            &minipod_api_types::ParsedContent::of_json(serde_json::json!({"spec": {"rules": [{"host": "no host"}]}})),
         );
         let of_grant = vec![Note::fatal(Stage::Guard, "InvalidGuard", "no grant".to_owned())];
         for (notes, sees_all, want) in

@@ -1,6 +1,6 @@
 //! Finds the port of a pod to which a port of a Service leads.
 
-use minipod_api_types::{IntOrString, Parsed, Protocol, Service, ServicePort};
+use minipod_api_types::{IntOrString, ParsedContent, Protocol, Service, ServicePort};
 use minipod_proto::v1::Document;
 
 use super::ports::RemotePort;
@@ -18,8 +18,11 @@ pub struct Port {
 
 /// The port of the Service that has the wanted number or name.
 pub fn port(service: &Document, wanted: &RemotePort) -> Result<Port, CliError> {
-    let mut ports =
-        Parsed::<Service>::of_document(service).into_checked(service.meta()).map_err(objects::unreadable)?.spec.ports;
+    let mut ports = ParsedContent::<Service>::of_document(service)
+        .into_checked(service.meta())
+        .map_err(objects::unreadable)?
+        .spec
+        .ports;
     ports.retain(|port| port.protocol == Protocol::TCP);
     let (found, shown) = match wanted {
         RemotePort::Number(number) => (ports.iter().find(|port| port.port == i64::from(*number)), number.to_string()),

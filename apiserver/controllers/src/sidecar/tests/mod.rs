@@ -125,7 +125,7 @@ impl World {
         let (others, key) = (others.into_iter().chain(self.others.clone()), format!("n/{}", metadata.name));
         let entry = |it: Object| ((it.kind_of().expect("a kind"), it.key()), SharedObject::from(it));
         let view = Objects(self.pods.iter().cloned().map(Object::from).chain(others).map(entry).collect());
-        let context = Context { view: &view, now: self.now, steady_since_ms: 0, refusal: None };
+        let context = PlanContext { view: &view, now: self.now, steady_since_ms: 0, last_refusal: None };
         let SidecarPlan { plan, changes, templates, .. } =
             plan((Kind::Sidecar, &key), &mut self.memory, &self.busy, &context);
         let is_idle = plan.writes.is_empty() && changes.is_empty() && templates.is_empty();
@@ -133,7 +133,7 @@ impl World {
             let refusal = (image_of(&trial.with) == "refused").then(|| "no".to_owned());
             self.memory.templates.note(trial, refusal);
         }
-        if let [Write::Status(written)] = &plan.writes[..] {
+        if let [PlannedWrite::Status(written)] = &plan.writes[..] {
             self.sidecar = written.as_document().and_then(Sidecar::read).expect("a Sidecar");
             self.counts.push(self.sidecar.status.updated_pods);
             self.counts.dedup();

@@ -17,8 +17,8 @@ use minipod_volume_binding::{
 use serde_json::json;
 
 pub use self::triggers::{AttachmentTask, attachment_tasks_after};
-use super::{Notice, attachment_name, get_volume, is_out_of_service};
-use crate::{SharedObject, View};
+use super::{Notice, attachment_name, is_out_of_service, volume_by_name};
+use crate::{ClusterView, SharedObject};
 
 /// The beginning of a CSI volume's name in the status of a node.
 const PREFIX: &str = "kubernetes.io/csi/";
@@ -63,13 +63,13 @@ type Attachments = BTreeMap<CsiVolume, Vec<Attachment>>;
 
 /// Plans for the volume with this handle. Several PersistentVolumes may stand for it.
 #[must_use]
-pub fn plan(handle: &str, index: &StorageIndex, view: &dyn View) -> AttachmentPlan {
+pub fn plan(handle: &str, index: &StorageIndex, view: &dyn ClusterView) -> AttachmentPlan {
     let names: Vec<&str> = index.keys(StorageQuery::VolumesOfHandle, handle).collect();
     let of_volumes = names.iter().flat_map(|name| index.keys(StorageQuery::AttachmentsOfVolume, name));
     let keys: BTreeSet<&str> = of_volumes.chain(index.keys(StorageQuery::AttachmentsOfHandle, handle)).collect();
     let mut attachments = read_attachments(keys, view);
     attachments.retain(|csi, _| csi.volume_handle == handle);
-    let volumes: Vec<Volume> = names.iter().filter_map(|name| get_volume(view, name)).collect();
+    let volumes: Vec<Volume> = names.iter().filter_map(|name| volume_by_name(view, name)).collect();
     let mut plan = AttachmentPlan::default();
     let mut needed = BTreeSet::new();
     for volume in &volumes {
@@ -99,7 +99,7 @@ pub fn plan(handle: &str, index: &StorageIndex, view: &dyn View) -> AttachmentPl
 
 /// The new `status.volumesAttached` of a node. `None` if the stored one is right, or the node is gone.
 #[must_use]
-pub fn attached_volumes(node: &str, index: &StorageIndex, view: &dyn View) -> Option<Vec<AttachedVolume>> {
+pub fn attached_volumes(node: &str, index: &StorageIndex, view: &dyn ClusterView) -> Option<Vec<AttachedVolume>> {
     let object = view.get(Kind::Node, node)?;
     let stored = &object.as_node()?.status().volumes_attached;
     let mut next: Vec<AttachedVolume> =
@@ -152,7 +152,7 @@ impl AttachmentPlan {
     }
 }
 
-fn read_attachments<'a>(keys: impl IntoIterator<Item = &'a str>, view: &dyn View) -> Attachments {
+fn read_attachments<'a>(keys: impl IntoIterator<Item = &'a str>, view: &dyn ClusterView) -> Attachments {
     let mut all = Attachments::new();
     for object in keys.into_iter().filter_map(|key| view.get(Kind::VolumeAttachment, key)) {
         if let Some((Some(csi), attachment)) = read_attachment(&object, view) {
@@ -163,10 +163,10 @@ fn read_attachments<'a>(keys: impl IntoIterator<Item = &'a str>, view: &dyn View
 }
 
 /// The attachment, after its volume if the handle is known.
-fn read_attachment(object: &Object, view: &dyn View) -> Option<(Option<CsiVolume>, Attachment)> {
+fn read_attachment(object: &Object, view: &dyn ClusterView) -> Option<(Option<CsiVolume>, Attachment)> {
     let VolumeAttachment { spec, status, .. } = VolumeAttachment::of_document(object.as_document()?);
     let meta = object.meta().clone();
-    let volume = get_volume(view, spec.source.persistent_volume_name());
+    let volume = volume_by_name(view, spec.source.persistent_volume_name());
     let handle = meta.annotations.get(HANDLE).cloned().or_else(|| Some(volume.as_ref()?.csi()?.volume_handle));
     let csi = handle.map(|volume_handle| CsiVolume { driver: spec.attacher, volume_handle });
     let is_for_many_nodes = volume.is_some_and(|volume| volume.is_for_many_nodes());
@@ -174,7 +174,7 @@ fn read_attachment(object: &Object, view: &dyn View) -> Option<(Option<CsiVolume
 }
 
 /// The bound pods that use a volume and have not ended.
-fn users_of(volume: &Volume, index: &StorageIndex, view: &dyn View) -> Vec<SharedObject> {
+fn users_of(volume: &Volume, index: &StorageIndex, view: &dyn ClusterView) -> Vec<SharedObject> {
     let mut users = Vec::new();
     for key in index.keys(StorageQuery::ClaimsOfVolume, &volume.meta.name) {
         let stored = view.get(Kind::PersistentVolumeClaim, key);
@@ -190,7 +190,7 @@ fn users_of(volume: &Volume, index: &StorageIndex, view: &dyn View) -> Vec<Share
     users
 }
 
-fn is_attach_required(driver: &str, view: &dyn View) -> bool {
+fn is_attach_required(driver: &str, view: &dyn ClusterView) -> bool {
     let stated = view.get_typed::<CSIDriver>(driver).and_then(|driver| driver.spec.attach_required);
     stated.unwrap_or(true)
 }

@@ -8,8 +8,8 @@ use minipod_proto::{
 };
 use minipod_volume_binding::{HANDLE, StorageIndex, StorageQuery, volume::Volume};
 
-use super::{get_volume, is_out_of_service, read_attachment};
-use crate::{View, volumes::read};
+use super::{is_out_of_service, read_attachment, volume_by_name};
+use crate::{ClusterView, volumes::read};
 
 /// The subject of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ pub enum AttachmentTask {
 pub fn attachment_tasks_after(
     (before, after): (Option<&Object>, Option<&Object>),
     index: &StorageIndex,
-    view: &dyn View,
+    view: &dyn ClusterView,
 ) -> BTreeSet<AttachmentTask> {
     let mut found = Found { index, view, tasks: BTreeSet::new() };
     match after.or(before).map(|object| (object.kind_of(), &object.meta().name)) {
@@ -45,7 +45,7 @@ pub fn attachment_tasks_after(
 /// Each method adds the tasks that depend on one object.
 struct Found<'a> {
     index: &'a StorageIndex,
-    view: &'a dyn View,
+    view: &'a dyn ClusterView,
     tasks: BTreeSet<AttachmentTask>,
 }
 
@@ -75,7 +75,7 @@ impl Found<'_> {
 
     fn claim(&mut self, object: &Object) {
         let claim = object.as_claim().filter(|claim| !claim.is_directory());
-        self.volume(claim.and_then(|claim| get_volume(self.view, claim.volume_name())));
+        self.volume(claim.and_then(|claim| volume_by_name(self.view, claim.volume_name())));
     }
 
     fn pod(&mut self, pod: &Pod) {

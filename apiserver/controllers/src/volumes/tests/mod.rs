@@ -34,7 +34,7 @@ enum Task {
     Attach(AttachmentTask),
 }
 
-impl View for Cluster {
+impl ClusterView for Cluster {
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
         self.reads.set(self.reads.get() + 1);
         self.objects.get(&(kind, key.to_owned())).cloned().map(SharedObject::from)

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use minipod_api_types::View;
+use minipod_api_types::ClusterView;
 use minipod_apiserver_ingress::note::{Note, Stage};
 use minipod_apiserver_nodes::gateway::GatewayTable;
 use minipod_proto::{
@@ -20,7 +20,7 @@ const MAX_NAMES: usize = 5;
 
 /// All that an explanation may use.
 pub(crate) struct Facts<'a> {
-    pub view: &'a dyn View,
+    pub view: &'a dyn ClusterView,
     pub table: &'a GatewayTable,
     pub now: Time,
     /// Whether the caller may read the object with this key. For [`Kind::Custom`] the key is the text of a source. No

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::{SharedObject, View};
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_certificates::{PROBLEM_ANNOTATION, secret_name};
 use minipod_apiserver_nodes::gateway::GatewayTable;
 use minipod_proto::{
@@ -33,7 +33,7 @@ struct World {
     home: Option<&'static str>,
 }
 
-impl View for World {
+impl ClusterView for World {
     fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
         self.objects.get(&(kind, key.to_owned())).cloned()
     }

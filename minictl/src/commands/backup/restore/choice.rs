@@ -11,7 +11,7 @@ use minipod_proto::{Kind, Resource};
 use minipod_volume_binding::volume::Volume;
 
 /// The ConfigMap with the cluster's CA, which the API server creates in each namespace.
-const AUTHORITY: &str = "kube-root-ca.crt";
+const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
 /// The labels of the Endpoints and EndpointSlices that the API server makes for Services.
 const MANAGED: [(&str, &str); 3] = [
     ("endpoints.kubernetes.io/managed-by", "endpoint-controller"),
@@ -113,7 +113,7 @@ pub fn is_wanted(object: &Object) -> bool {
         Some(Kind::Endpoints | Kind::EndpointSlice) => {
             !MANAGED.iter().any(|(key, value)| meta.labels.get(*key).is_some_and(|found| found == value))
         }
-        Some(Kind::ConfigMap) => meta.name != AUTHORITY,
+        Some(Kind::ConfigMap) => meta.name != ROOT_CA_CONFIG_MAP,
         Some(Kind::Secret) => !matches!(&object.kind, Some(object::Kind::Secret(it)) if it.r#type == TOKEN_SECRET),
         Some(Kind::Pod) => object.as_pod().is_some_and(|pod| !pod.is_terminal()),
         Some(Kind::Job) => {

@@ -106,7 +106,7 @@ fn clean_content(kind: Kind, document: &mut Document) {
         remove_field(&mut json, &["spec", "clusterIP"]);
         remove_field(&mut json, &["spec", "clusterIPs"]);
     }
-    if kind == Kind::Service && !service_traffic::is_enforced(document.meta()) {
+    if kind == Kind::Service && !service_traffic::has_traffic_mark(document.meta()) {
         remove_field(&mut json, &["spec", "healthCheckNodePort"]);
         keep_valid_ranges(document);
     }
