@@ -27,13 +27,8 @@ impl CacheChange {
 
     /// A deletion.
     pub(crate) fn deletion(revision: i64, before: Arc<CachedObject>) -> CacheChange {
-        CacheChange {
-            revision,
-            before: Some(Arc::clone(&before)),
-            after: None,
-            last: before,
-            departed: OnceLock::new(),
-        }
+        let last = Arc::clone(&before);
+        CacheChange { revision, before: Some(before), after: None, last, departed: OnceLock::new() }
     }
 
     /// If a write replaces an object by one with the same name and another uid, splits the change into a deletion and a

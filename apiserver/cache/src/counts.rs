@@ -12,7 +12,7 @@ use minipod_proto::{
 
 /// The counts of all budgets, by namespace and key.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct BudgetCounts {
     budgets: HashMap<String, BTreeMap<String, Count>>,
 }
 
@@ -77,7 +77,7 @@ impl Count {
     }
 }
 
-impl Counts {
+impl BudgetCounts {
     /// The counts of a budget's pods; `None` if there is no such budget or its selector is invalid, which validation
     /// refuses. `get` finds an object by its kind and key.
     pub fn of<'a>(

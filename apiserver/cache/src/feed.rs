@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use minipod_apiserver_storage::{PREFIX, Storage, StoreError};
 use minipod_component_base::{backoff::Backoff, shutdown::Shutdown};
 
-use crate::{Cache, listing::Listing};
+use crate::{Cache, listing::ListDecoder};
 
 /// After its start, the server lists the store as it was up to this many revisions ago, and gets the changes since then
 /// as events. So it knows these changes, and clients can resume the watches that they had before the restart.
@@ -30,21 +30,17 @@ enum Step {
 
 /// Keeps the cache equal to the store until the shutdown.
 pub async fn follow(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
-    let bookmarks = Arc::clone(&cache);
-    let end = shutdown.clone();
-    tokio::spawn(async move {
+    let bookmarks = async {
         let mut tick = tokio::time::interval(BOOKMARK);
         loop {
-            // Both arms are cancel safe: a tick that is not consumed comes again.
-            tokio::select! {
-                _ = tick.tick() => bookmarks.bookmark(),
-                () = end.asked() => return,
-            }
+            tick.tick().await;
+            cache.bookmark();
         }
-    });
+    };
     // `run` may be dropped anywhere, because each change of the cache happens under its lock.
     tokio::select! {
         () = run(&cache, &storage) => {}
+        () = bookmarks => {}
         () = shutdown.asked() => {}
     }
 }
@@ -103,7 +99,7 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
 }
 
 async fn list_at(cache: &Cache, storage: &Storage, revision: i64) -> Result<(), StoreError> {
-    let mut listing = Listing::new(cache.read().limits.decoded);
+    let mut listing = ListDecoder::new(cache.read().limits.decoded);
     let revision = storage.each_page(PREFIX, revision, |page| listing.add(page)).await?;
     let ended = || StoreError::Unavailable { operation: "list", detail: "this server is going down".to_owned() };
     let listed = listing.finish().await.ok_or_else(ended)?;
@@ -123,7 +119,8 @@ fn first_revision(now: i64, mut last_writes: Vec<i64>) -> i64 {
 async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Result<(), StoreError> {
     storage.cluster().await?;
     let locked = cache.locked();
-    cache.set_replayed_until(storage.revision().await?);
+    let now = storage.revision().await?;
+    cache.write().replayed_until = now;
     let mut feed = storage.feed(cache.revision() + 1).await?;
     loop {
         let trouble = cache.trouble().is_some();

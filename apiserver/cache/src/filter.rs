@@ -6,7 +6,7 @@ use minipod_proto::{
     selector::{FieldSelector, LabelSelector, SelectorError},
 };
 
-use crate::entry::CachedObject;
+use crate::{entry::CachedObject, state::key_prefix};
 
 /// Selects objects.
 #[derive(Debug, Clone)]
@@ -48,8 +48,7 @@ impl Filter {
 
     /// The beginning of the keys of all objects that the filter can select.
     pub fn prefix(&self) -> String {
-        let slash = if self.namespace.is_empty() { "" } else { "/" };
-        format!("{}{}{slash}", self.collection, self.namespace)
+        format!("{}{}", self.collection, key_prefix(&self.namespace))
     }
 
     /// Selects all objects of a kind.

@@ -1,22 +1,21 @@
 //! Passes the changes of all kinds to tasks of this server, each with the state before it. A watch has neither.
 
 use std::sync::{
-    Arc, Mutex, PoisonError,
+    Arc, Mutex,
     atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
 };
 
+use minipod_component_base::lock;
 use minipod_proto::Kind;
 use tokio::sync::Notify;
 
-use crate::entry::CachedObject;
-use crate::{Cache, CacheChange};
+use crate::{Cache, CacheChange, entry::CachedObject};
 
 /// Maximum number of changes that wait for a follower. Beyond that, it has to read all objects again.
 const MAX_WAITING: usize = 50_000;
 
-/// Says whether a follower wants the changes of a kind. The second argument says whether a NetworkPolicy exists, or
-/// [`Follower::need_peers`] holds.
-pub type Interest = fn(Kind, bool) -> bool;
+/// See [`Cache::follow`].
+type Interest = Box<dyn Fn(Kind, bool) -> bool + Send + Sync>;
 
 /// The states of an object before and after a change.
 pub type States = (Option<Arc<CachedObject>>, Option<Arc<CachedObject>>);
@@ -35,7 +34,7 @@ pub struct Follower {
 impl Follower {
     pub(super) fn offer(&self, kind: Kind, change: &CacheChange, has_policies: bool) {
         if (self.wants)(kind, has_policies || self.needs_peers.load(SeqCst)) {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = lock(&self.waiting);
             waiting.iter_mut().for_each(|waiting| waiting.push((change.before.clone(), change.after.clone())));
             self.policy_changes.fetch_add(u64::from(kind == Kind::NetworkPolicy), SeqCst);
             waiting.take_if(|waiting| waiting.len() > MAX_WAITING);
@@ -44,7 +43,7 @@ impl Follower {
     }
 
     pub(super) fn miss(&self) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.waiting);
         *waiting = None;
         self.policy_changes.fetch_add(1, SeqCst);
         self.more.notify_one();
@@ -65,13 +64,13 @@ impl Follower {
     /// As [`Follower::next`], with the value of [`Follower::policy_changes`] that these changes lead to.
     pub async fn next_counted(&self) -> (Option<Vec<States>>, u64) {
         self.more.notified().await;
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.waiting);
         (waiting.replace(Vec::new()), self.policy_changes())
     }
 
     /// As [`Follower::next`], without waiting.
     pub fn take(&self) -> Option<Vec<States>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).replace(Vec::new())
+        lock(&self.waiting).replace(Vec::new())
     }
 
     /// Waits until [`Follower::take`] may have something new.
@@ -86,10 +85,11 @@ impl Follower {
 }
 
 impl Cache {
-    /// Adds a follower for the life of the cache.
-    pub fn follow(&self, wants: Interest) -> Arc<Follower> {
+    /// Adds a follower for the life of the cache. `wants` says whether it gets a change of a kind, and must not use the
+    /// cache. Its second argument says whether a NetworkPolicy exists, or [`Follower::need_peers`] holds.
+    pub fn follow(&self, wants: impl Fn(Kind, bool) -> bool + Send + Sync + 'static) -> Arc<Follower> {
         let follower = Arc::new(Follower {
-            wants,
+            wants: Box::new(wants),
             waiting: Mutex::default(),
             policy_changes: AtomicU64::new(0),
             needs_peers: AtomicBool::new(false),

@@ -115,21 +115,21 @@ impl Changes {
 
 /// The past changes of all kinds, with one limit on their memory.
 #[derive(Debug)]
-pub struct History {
+pub struct ChangeHistory {
     kinds: [Changes; Kind::COUNT],
     bytes: usize,
 }
 
-impl Default for History {
-    fn default() -> History {
-        History { kinds: std::array::from_fn(|_| Changes::default()), bytes: 0 }
+impl Default for ChangeHistory {
+    fn default() -> ChangeHistory {
+        ChangeHistory { kinds: std::array::from_fn(|_| Changes::default()), bytes: 0 }
     }
 }
 
-impl History {
+impl ChangeHistory {
     /// Drops all changes. From now on it keeps those after `revision`.
     pub fn restart(&mut self, revision: i64) {
-        *self = History::default();
+        *self = ChangeHistory::default();
         for changes in &mut self.kinds {
             changes.oldest = revision;
         }

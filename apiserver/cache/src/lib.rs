@@ -11,6 +11,7 @@
 //! - [`feed`] is the only task and the only writer. It follows the store in the order of the revisions.
 //! - [`entry`] has the state of one object. Readers share it through an `Arc`. Only objects that were written or read
 //!   lately are decoded in memory; the indexes use each object's [`entry::Outline`].
+//! - `groups` finds objects by a label, an owner or a port, without a pass over their kind.
 //! - [`wire`] builds gRPC messages from the stored bytes, so that no object is encoded again for a client.
 //! - [`rules`] counts pods for the rules between pods, such as anti-affinity.
 //!
@@ -27,6 +28,7 @@ pub mod feed;
 mod field_numbers;
 mod filter;
 mod followers;
+mod groups;
 mod history;
 mod leases;
 mod listing;
@@ -35,7 +37,6 @@ mod node_identity;
 mod pending_writes;
 mod records;
 pub mod rules;
-mod service_ports;
 mod skipping;
 mod state;
 mod subscription;
@@ -61,14 +62,14 @@ pub use change::CacheChange;
 pub use filter::Filter;
 pub use followers::{Follower, States};
 pub use leases::{LeaseRecord, LeaseSeen};
-use listing::Listed;
+use listing::DecodedList;
 pub use locked::Locked;
 pub use node_identity::NodeIdentity;
 use pending_writes::PendingWrites;
 pub use pending_writes::{DecodedValue, WriteNote};
 pub use records::{ReplicaSummary, SessionRecord};
 pub use skipping::Skipping;
-use state::State;
+use state::{CacheState, key_prefix};
 pub use subscription::Subscription;
 pub use view::{LeaderSeen, uid_digest};
 pub use watcher::{Cut, Delivery};
@@ -121,7 +122,7 @@ pub struct SessionSeen {
 /// The store keys that protect rules between pods, such as anti-affinity, as of one revision. Two bindings that could
 /// break a rule together use the same *conflict key*, so that one of their transactions fails. See
 /// [`crate::rules::registered_rules`].
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct RuleKeys {
     /// The revision of the cache when the keys were read.
     pub revision: i64,
@@ -173,7 +174,7 @@ impl Default for Limits {
 
 /// The cache. All parts of the server share it.
 pub struct Cache {
-    state: RwLock<State>,
+    state: RwLock<CacheState>,
     revision: watch::Sender<i64>,
     /// Why the feed from the store is broken; `None` while it runs.
     trouble: RwLock<Option<String>>,
@@ -206,7 +207,7 @@ impl Cache {
             relists: registry.counter("minipod_cache_lists_total", &[], "Times that the cache was filled by a list."),
         };
         Arc::new(Cache {
-            state: RwLock::new(State::new(limits)),
+            state: RwLock::new(CacheState::new(limits)),
             revision: watch::Sender::new(0),
             trouble: RwLock::new(Some("the first list of the store is not done yet".into())),
             is_left: watch::Sender::new(false),
@@ -218,11 +219,11 @@ impl Cache {
         })
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, State> {
+    fn read(&self) -> RwLockReadGuard<'_, CacheState> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, State> {
+    fn write(&self) -> RwLockWriteGuard<'_, CacheState> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -234,10 +235,6 @@ impl Cache {
     /// Why the feed from the store is broken; `None` when it runs.
     pub fn trouble(&self) -> Option<String> {
         self.trouble.read().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn set_replayed_until(&self, revision: i64) {
-        self.write().replayed_until = revision;
     }
 
     fn set_trouble(&self, trouble: Option<String>) {
@@ -321,7 +318,7 @@ impl Cache {
     /// The nodes that have a `NoExecute` taint or are marked as silent, in the order of their names.
     pub fn troubled_nodes(&self) -> Vec<Arc<CachedObject>> {
         let state = self.read();
-        state.troubled_nodes.iter().filter_map(|name| state.kind(Kind::Node).objects.get(name).cloned()).collect()
+        state.troubled_nodes.iter().filter_map(|name| state.kind(Kind::Node).get(name).cloned()).collect()
     }
 
     /// Frees the decoded objects of each kind that has many of them. Readers decode those again that they need.
@@ -368,9 +365,8 @@ impl Cache {
     /// the same revision.
     pub fn budgeted(&self, namespace: &str, pod: &str) -> (Vec<Budgeted>, Option<Arc<CachedObject>>) {
         let (state, prefix) = (self.read(), format!("{namespace}/"));
-        let budgets = state.kind(Kind::PodDisruptionBudget).objects.range(prefix.clone()..);
-        let budgets = budgets.take_while(|(key, _)| key.starts_with(&prefix));
-        let counted = budgets.filter_map(|(key, entry)| Some((Arc::clone(entry), state.counted(namespace, key)?)));
+        let budgets = state.kind(Kind::PodDisruptionBudget).with_prefix(&prefix);
+        let counted = budgets.filter_map(|entry| Some((Arc::clone(entry), state.counted(namespace, &entry.key)?)));
         (counted.collect(), state.kind(Kind::Pod).objects.get(pod).cloned())
     }
 
@@ -391,14 +387,11 @@ impl Cache {
 
     /// The objects of all kinds in a namespace. For the empty name, these are all objects of the cluster.
     pub fn in_namespace(&self, namespace: &str) -> Vec<OfKind> {
-        let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
+        let (state, prefix) = (self.read(), key_prefix(namespace));
         let of_kind = |kind: Kind| {
             // The key of a custom resource does not begin with its namespace.
-            let prefix = if kind == Kind::Custom { "" } else { &prefix };
-            let entries =
-                state.kind(kind).objects.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
-            let entries =
-                entries.map(|(_, entry)| entry).filter(|entry| namespace.is_empty() || entry.namespace() == namespace);
+            let entries = state.kind(kind).with_prefix(if kind == Kind::Custom { "" } else { &prefix });
+            let entries = entries.filter(|entry| namespace.is_empty() || entry.namespace() == namespace);
             (kind, entries.cloned().collect())
         };
         [Kind::Custom].into_iter().chain(Kind::ALL).map(of_kind).collect()
@@ -419,14 +412,7 @@ impl Cache {
     /// The keys that protect rules between pods.
     pub fn rule_keys(&self) -> RuleKeys {
         let state = self.read();
-        let (registered_rules, announced_at) = &state.registered_rules;
-        RuleKeys {
-            revision: state.revision,
-            registered_rules: Arc::clone(registered_rules),
-            announced_at: *announced_at,
-            conflict_keys: state.conflict_keys,
-            held: state.held.clone(),
-        }
+        RuleKeys { revision: state.revision, ..state.rule_keys.clone() }
     }
 
     /// The changes of a kind's objects after a revision. If the cache does not keep all of these changes any more, it
@@ -482,8 +468,7 @@ impl Cache {
     /// Names of nodes that have a session record but do not exist, each with the revision of the record.
     pub fn orphaned_sessions(&self) -> Vec<(String, i64)> {
         let state = self.read();
-        let nodes = &state.kind(Kind::Node).objects;
-        let orphaned = state.sessions.iter().filter(|(node, _)| !nodes.contains_key(*node));
+        let orphaned = state.sessions.iter().filter(|(node, _)| state.kind(Kind::Node).get(node).is_none());
         orphaned.map(|(node, seen)| (node.clone(), seen.revision)).collect()
     }
 
@@ -500,7 +485,7 @@ impl Cache {
     }
 
     fn unsubscribe(&self, kind: Kind, id: u64) {
-        self.write().unsubscribe(kind, id);
+        self.write().kinds[kind as usize].remove(id);
         self.metrics.watchers.add(-1);
     }
 
@@ -517,7 +502,7 @@ impl Cache {
 
     /// Replaces the content by that of a list. The changes in between are unknown, so all watches end and their clients
     /// have to list again.
-    fn replace(&self, Listed { records, locked }: Listed, revision: i64) {
+    fn replace(&self, DecodedList { records, locked }: DecodedList, revision: i64) {
         self.pending_writes.clear();
         let mut state = self.write();
         state.replace(records, revision);

@@ -6,28 +6,28 @@ use tokio::task::JoinHandle;
 
 use crate::{
     Locked,
-    records::{self, Decoded},
+    records::{self, DecodedChange},
 };
 
 /// A list whose pages are being decoded.
-pub(super) struct Listing {
+pub(super) struct ListDecoder {
     /// The objects of the first so many items stay decoded.
     max_decoded: usize,
     items: usize,
     locked: Vec<String>,
-    pages: Vec<JoinHandle<Vec<Decoded>>>,
+    pages: Vec<JoinHandle<Vec<DecodedChange>>>,
 }
 
 /// A decoded list.
 #[derive(Default)]
-pub(super) struct Listed {
-    pub records: Vec<Decoded>,
+pub(super) struct DecodedList {
+    pub records: Vec<DecodedChange>,
     pub locked: Locked,
 }
 
-impl Listing {
-    pub fn new(max_decoded: usize) -> Listing {
-        Listing { max_decoded, items: 0, locked: Vec::new(), pages: Vec::new() }
+impl ListDecoder {
+    pub fn new(max_decoded: usize) -> ListDecoder {
+        ListDecoder { max_decoded, items: 0, locked: Vec::new(), pages: Vec::new() }
     }
 
     /// Begins to decode the next page.
@@ -39,11 +39,11 @@ impl Listing {
     }
 
     /// Waits for all pages. `None` if the runtime is shutting down.
-    pub async fn finish(self) -> Option<Listed> {
+    pub async fn finish(self) -> Option<DecodedList> {
         let mut records = Vec::with_capacity(self.items);
         for page in self.pages {
             records.extend(page.await.ok()?);
         }
-        Some(Listed { records, locked: self.locked.into_iter().collect() })
+        Some(DecodedList { records, locked: self.locked.into_iter().collect() })
     }
 }

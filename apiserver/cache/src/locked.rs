@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use minipod_apiserver_storage::{Item, RawEvent, SECRETS, StoreError, error::ApiError, is_locked};
 use minipod_proto::Kind;
 
-use crate::Cache;
+use crate::{Cache, state::key_prefix};
 
 /// The Secrets that this server cannot decrypt, as `namespace/name`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Locked {
 
     /// The first locked Secret in `namespace`, or in any namespace if `namespace` is empty.
     pub fn first_in(&self, namespace: &str) -> Option<&str> {
-        let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
+        let prefix = key_prefix(namespace);
         self.0.range(prefix.clone()..).next().map(String::as_str).filter(|secret| secret.starts_with(&prefix))
     }
 }

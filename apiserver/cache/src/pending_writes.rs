@@ -9,10 +9,11 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use minipod_apiserver_storage::ledger::Ledger;
+use minipod_component_base::lock;
 use minipod_proto::v1::Object;
 
 use crate::entry::{Outline, SUFFIX_BYTES};
@@ -63,7 +64,7 @@ pub struct WriteNote {
 
 impl PendingWrites {
     pub fn note(self: &Arc<PendingWrites>, key: Vec<u8>, value: &[u8], decoded: DecodedValue) -> WriteNote {
-        let mut writes = self.writes();
+        let mut writes = lock(&self.writes);
         let number = writes.next;
         writes.next += 1;
         if writes.by_key.len() >= LIMIT {
@@ -78,7 +79,7 @@ impl PendingWrites {
     /// Removes the note of a value. Returns the decoded form, and the value with spare capacity for its
     /// resourceVersion.
     pub fn take(&self, key: &[u8], value: &[u8]) -> Option<(DecodedValue, Vec<u8>)> {
-        let mut writes = self.writes();
+        let mut writes = lock(&self.writes);
         if writes.by_key.get(key)?.value != value {
             return None;
         }
@@ -87,11 +88,7 @@ impl PendingWrites {
 
     /// Removes all notes. After a list of the store, the watch does not report earlier writes.
     pub fn clear(&self) {
-        self.writes().by_key.clear();
-    }
-
-    fn writes(&self) -> MutexGuard<'_, Writes> {
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.writes).by_key.clear();
     }
 }
 
@@ -105,7 +102,7 @@ impl WriteNote {
 impl Drop for WriteNote {
     fn drop(&mut self) {
         let Some(key) = self.key.take() else { return };
-        let mut writes = self.pending.writes();
+        let mut writes = lock(&self.pending.writes);
         if writes.by_key.get(&key).is_some_and(|write| write.number == self.number) {
             writes.by_key.remove(&key);
         }
@@ -151,7 +148,7 @@ mod tests {
         for index in 0..=LIMIT {
             pending.note(index.to_string().into_bytes(), b"", ledger()).written();
         }
-        assert_eq!(pending.writes().by_key.len(), LIMIT);
+        assert_eq!(lock(&pending.writes).by_key.len(), LIMIT);
         assert!(pending.take(LIMIT.to_string().as_bytes(), b"").is_none());
         assert!(pending.take(b"0", b"").is_some());
     }

@@ -61,14 +61,14 @@ pub struct SessionRecord {
 }
 
 /// A change with its value decoded.
-pub(super) struct Decoded {
+pub(super) struct DecodedChange {
     pub revision: i64,
-    pub content: Record,
+    pub content: StoreRecord,
 }
 
 /// The key and the value of a change; `None` as the value stands for a deletion.
-pub(super) enum Record {
-    Object(Kind, String, Option<Arc<CachedObject>>),
+pub(super) enum StoreRecord {
+    Object(Kind, Arc<str>, Option<Arc<CachedObject>>),
     Ledger(String, Option<Arc<Ledger>>),
     Replica(String, Option<ReplicaSummary>),
     Session(String, Option<SessionRecord>),
@@ -76,13 +76,13 @@ pub(super) enum Record {
     NodeIdentity(String, Option<NodeIdentity>),
     RegisteredRules(Option<RegisteredRules>),
     Leader(Option<String>),
-    /// The number of a conflict key, and its value: the id of the server that holds it, or empty. `None`: the key is
-    /// deleted.
+    /// The number of a conflict key, below [`CONFLICT_KEYS`], and its value: the id of the server that holds it, or
+    /// empty. `None`: the key is deleted.
     ConflictKey(usize, Option<Vec<u8>>),
 }
 
 /// Decodes a page of a list. Without `keeps_decoded`, the entries keep only their bytes.
-pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<Decoded> {
+pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<DecodedChange> {
     let entry: MakeEntry = if keeps_decoded { CachedObject::decode } else { CachedObject::undecoded_from };
     // Each item is freed at once, so that the next objects can use its memory.
     items.into_iter().filter_map(|item| decode(&item.key, Some(&item.value), item.revision, entry)).collect()
@@ -91,7 +91,7 @@ pub(super) fn decode_items(items: Vec<Item>, keeps_decoded: bool) -> Vec<Decoded
 /// Makes the entry of an object from its kind, key, value and revision.
 type MakeEntry = fn(Kind, &str, &[u8], i64) -> Result<CachedObject, ApiError>;
 
-pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<Decoded> {
+pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> Vec<DecodedChange> {
     let decoded = |event: &RawEvent| {
         take_own_write(event, pending)
             .or_else(|| decode(&event.key, event.value.as_deref(), event.revision, CachedObject::decode))
@@ -100,69 +100,61 @@ pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> V
 }
 
 /// Takes the decoded form of an event's value, if this server wrote the value itself.
-fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<Decoded> {
+fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<DecodedChange> {
     let (decoded, value) = pending.take(&event.key, event.value.as_deref()?)?;
     let content = match (keys::parse(&event.key), decoded) {
         (Parsed::Object(kind, key), DecodedValue::Object(object)) => {
             let entry = CachedObject::from_decoded(kind, key, *object, value, event.revision);
-            Record::Object(kind, key.to_owned(), Some(Arc::new(entry)))
+            StoreRecord::Object(kind, key.into(), Some(Arc::new(entry)))
         }
         (Parsed::Object(kind, key), DecodedValue::Outline(outline)) => {
             let entry = CachedObject::from_outline(kind, key, outline, value, event.revision);
-            Record::Object(kind, key.to_owned(), Some(Arc::new(entry)))
+            StoreRecord::Object(kind, key.into(), Some(Arc::new(entry)))
         }
-        (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => Record::Ledger(node.to_owned(), Some(ledger)),
+        (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => StoreRecord::Ledger(node.to_owned(), Some(ledger)),
         _ => return None,
     };
-    Some(Decoded { revision: event.revision, content })
+    Some(DecodedChange { revision: event.revision, content })
 }
 
-fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> Option<Decoded> {
+fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> Option<DecodedChange> {
     let content = match keys::parse(key) {
         Parsed::Object(kind, key) => {
             let entry = value.map(|value| entry(kind, key, value, revision)).transpose();
             // The cache skips a damaged value: it keeps the earlier state of the object, or has no such object.
             let entry = entry.inspect_err(|error| tracing::error!(%error, "an object is not served")).ok()?;
-            Record::Object(kind, key.to_owned(), entry.map(Arc::new))
+            StoreRecord::Object(kind, key.into(), entry.map(Arc::new))
         }
         Parsed::Ledger(node) => {
             let ledger = value.map(|value| Ledger::decode(value).map(Arc::new)).transpose();
-            Record::Ledger(node.to_owned(), ledger.inspect_err(|error| tracing::error!(node, %error, "ledger")).ok()?)
-        }
-        Parsed::Replica(id) => {
-            let summary = value.map(ReplicaSummary::decode).transpose();
-            Record::Replica(id.to_owned(), summary.inspect_err(|error| tracing::warn!(id, %error, "replica")).ok()?)
-        }
-        Parsed::Session(node) => {
-            let record = value.map(SessionRecord::decode).transpose();
-            Record::Session(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "session")).ok()?)
-        }
-        Parsed::NodeLease(node) => {
-            let record = value.map(LeaseRecord::decode).transpose();
-            Record::NodeLease(node.to_owned(), record.inspect_err(|error| tracing::warn!(node, %error, "lease")).ok()?)
-        }
-        Parsed::NodeIdentity(node) => {
-            let record = value.map(NodeIdentity::decode).transpose();
-            Record::NodeIdentity(
+            StoreRecord::Ledger(
                 node.to_owned(),
-                record.inspect_err(|error| tracing::warn!(node, %error, "identity")).ok()?,
+                ledger.inspect_err(|error| tracing::error!(node, %error, "ledger")).ok()?,
             )
         }
+        Parsed::Replica(id) => StoreRecord::Replica(id.to_owned(), decode_message(key, value)?),
+        Parsed::Session(node) => StoreRecord::Session(node.to_owned(), decode_message(key, value)?),
+        Parsed::NodeLease(node) => StoreRecord::NodeLease(node.to_owned(), decode_message(key, value)?),
+        Parsed::NodeIdentity(node) => StoreRecord::NodeIdentity(node.to_owned(), decode_message(key, value)?),
         // If the registered rules cannot be decoded, the safe assumption is that they match every pod.
-        Parsed::RegisteredRules => Record::RegisteredRules(value.map(|value| {
+        Parsed::RegisteredRules => StoreRecord::RegisteredRules(value.map(|value| {
             RegisteredRules::decode(value).unwrap_or_else(|error| {
-                tracing::error!(%error, "the announcements of rules cannot be read: every binding writes the same conflict key");
+                tracing::error!(%error, "the registered rules are damaged: every binding writes the same conflict key");
                 RegisteredRules::everything()
             })
         })),
-        Parsed::ConflictKey(number) => {
-            Record::ConflictKey(
-                number.parse().ok().filter(|number| *number < CONFLICT_KEYS)?,
-                value.map(<[u8]>::to_vec),
-            )
-        }
-        Parsed::Leader => Record::Leader(value.map(|holder| String::from_utf8_lossy(holder).into_owned())),
+        Parsed::ConflictKey(number) => StoreRecord::ConflictKey(
+            number.parse().ok().filter(|number| *number < CONFLICT_KEYS)?,
+            value.map(<[u8]>::to_vec),
+        ),
+        Parsed::Leader => StoreRecord::Leader(value.map(|holder| String::from_utf8_lossy(holder).into_owned())),
         Parsed::PodCidr(_) | Parsed::Unknown => return None,
     };
-    Some(Decoded { revision, content })
+    Some(DecodedChange { revision, content })
+}
+
+/// The outer `None` stands for a damaged value, and the inner one for a deletion.
+fn decode_message<M: Message + Default>(key: &[u8], value: Option<&[u8]>) -> Option<Option<M>> {
+    let decoded = value.map(M::decode).transpose();
+    decoded.inspect_err(|error| tracing::warn!(key = %key.escape_ascii(), %error, "a record is damaged")).ok()
 }

@@ -1,4 +1,4 @@
-//! Leaves the [routine](crate::entry::Entry::follows_routinely) changes of pods out of a watch. In a large cluster,
+//! Leaves the [routine](crate::entry::CachedObject::is_routine) changes of pods out of a watch. In a large cluster,
 //! nearly all changes are routine, and a scheduler would decode them for nothing.
 
 use minipod_proto::v1::watch_event::Type;
@@ -20,7 +20,8 @@ impl Skipping {
     /// Removes the routine changes from the events of one transaction, and may add a bookmark.
     pub fn thin_out(&mut self, deliveries: &mut Vec<Delivery>) {
         let (Some(revision), count) = (deliveries.last().map(|last| last.revision), deliveries.len()) else { return };
-        deliveries.retain(|one| one.kind != Type::Modified || !one.entry.as_ref().is_some_and(|it| it.is_routine));
+        deliveries
+            .retain(|event| event.kind != Type::Modified || event.entry.as_ref().is_none_or(|pod| !pod.is_routine));
         self.skipped += count - deliveries.len();
         if self.skipped >= BOOKMARK_AFTER {
             self.skipped = 0;

@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque, btree_map},
+    ops::Bound,
     sync::{Arc, Mutex, Weak},
     time::Instant,
 };
@@ -12,35 +13,35 @@ use minipod_proto::{
     Kind,
     disruption::Counted,
     node_loss,
-    v1::{Pod, object, watch_event::Type},
+    selector::LabelSelector,
+    v1::{Pod, watch_event::Type},
 };
 use tokio::sync::mpsc;
 
 use crate::{
-    Cache, Follower, LeaderSeen, Limits, Locked, ReplicaSeen, Reservation, SessionSeen,
+    Cache, Follower, LeaderSeen, Limits, Locked, ReplicaSeen, Reservation, RuleKeys, SessionSeen,
     change::CacheChange,
-    counts::Counts,
+    counts::BudgetCounts,
     entry::CachedObject,
     filter::Filter,
-    history::{History, Recent},
+    groups::{GroupIndex, ObjectGroup},
+    history::{ChangeHistory, Recent},
     leases::LeaseSeen,
     node_identity::NodeIdentity,
-    records::{Decoded, Record, ReplicaSummary},
-    rules::{
-        counter::ChangesSince,
-        registered_rules::{CONFLICT_KEYS, RegisteredRules},
-    },
-    service_ports::ServicePorts,
+    records::{DecodedChange, ReplicaSummary, StoreRecord},
+    rules::counter::ChangesSince,
     subscription::Subscription,
-    view::Dependents,
-    watcher::{self, Cut, Delivery, Watcher},
+    watcher::{self, Cut, Delivery, WatchSender},
 };
 
 /// The objects of one kind, and the watchers of that kind.
+#[derive(Default)]
 pub(super) struct KindState {
-    pub objects: BTreeMap<String, Arc<CachedObject>>,
+    /// The indexes share these keys.
+    pub objects: BTreeMap<Arc<str>, Arc<CachedObject>>,
+    groups: GroupIndex,
     recent: Recent,
-    watchers: HashMap<u64, Watcher>,
+    watchers: HashMap<u64, WatchSender>,
     /// Ids of the watchers that watch only the pods of one node, by node.
     by_node: HashMap<String, HashSet<u64>>,
     /// Ids of the other watchers that watch only one namespace, by namespace.
@@ -49,14 +50,16 @@ pub(super) struct KindState {
     unindexed: HashSet<u64>,
 }
 
-pub(super) struct State {
+#[derive(Default)]
+pub(super) struct CacheState {
     pub revision: i64,
     /// The store's revision when the cache began its present watch. Changes up to it arrive late, so the time of their
     /// arrival says nothing.
     pub replayed_until: i64,
     pub limits: Limits,
-    kinds: [KindState; Kind::COUNT],
-    pub history: History,
+    /// By the number of the kind.
+    pub kinds: Vec<KindState>,
+    pub history: ChangeHistory,
     /// The entries that were written last, oldest first. They stay decoded, because they are often written again soon.
     decoded: VecDeque<(Kind, Weak<CachedObject>)>,
     /// Names of the nodes that have a `NoExecute` taint or are marked as silent.
@@ -64,7 +67,7 @@ pub(super) struct State {
     /// When this server last saw each node return from silence.
     pub node_returns: HashMap<String, Instant>,
     /// Keys of the bound pods, by node.
-    pub pods_by_node: HashMap<String, BTreeSet<String>>,
+    pub pods_by_node: HashMap<String, BTreeSet<Arc<str>>>,
     pub ledgers: HashMap<String, (Arc<Ledger>, i64)>,
     pub replicas: HashMap<String, ReplicaSeen>,
     /// The API server that each node's agent is connected to, by node name.
@@ -74,18 +77,12 @@ pub(super) struct State {
     /// The machine and the revoked certificates of each node, by node name.
     pub identities: HashMap<String, NodeIdentity>,
     /// Counts of the pods of disruption budgets.
-    pub counts: Counts,
-    /// The selectors of the rules between pods, such as anti-affinity, and the revision of their last write.
-    pub registered_rules: (Arc<RegisteredRules>, i64),
-    /// The revision of each conflict key's last write; 0: never. See [`super::RuleKeys`] for conflict keys.
-    pub conflict_keys: [i64; CONFLICT_KEYS],
-    /// The API server that has reserved each conflict key, if any.
-    pub held: [Option<Reservation>; CONFLICT_KEYS],
+    pub counts: BudgetCounts,
+    /// Its `revision` is not kept up to date.
+    pub rule_keys: RuleKeys,
     /// The revision at which the labels of any namespace changed last.
     pub namespaces_relabelled: i64,
     pub locked: Locked,
-    pub dependents: Dependents,
-    pub service_ports: ServicePorts,
     /// See [`Cache::set_old_dependents`].
     pub old_dependents: Option<HashSet<[u8; 8]>>,
     pub leader: Option<LeaderSeen>,
@@ -93,15 +90,32 @@ pub(super) struct State {
     next_watcher: u64,
 }
 
+/// The beginning of the keys in a namespace. The empty namespace stands for all namespaces.
+pub(super) fn key_prefix(namespace: &str) -> String {
+    if namespace.is_empty() { String::new() } else { format!("{namespace}/") }
+}
+
 impl KindState {
-    fn new() -> KindState {
-        KindState {
-            objects: BTreeMap::new(),
-            recent: Recent::default(),
-            watchers: HashMap::new(),
-            by_node: HashMap::new(),
-            by_namespace: HashMap::new(),
-            unindexed: HashSet::new(),
+    pub fn get(&self, key: &str) -> Option<&Arc<CachedObject>> {
+        self.objects.get(key)
+    }
+
+    /// The objects whose keys begin with `prefix`.
+    pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<CachedObject>> {
+        let later = self.objects.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        later.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, entry)| entry)
+    }
+
+    /// The objects in a group whose keys begin with `prefix`.
+    pub fn in_group<'a>(&'a self, group: ObjectGroup, prefix: &'a str) -> impl Iterator<Item = &'a Arc<CachedObject>> {
+        self.groups.keys(group, prefix).filter_map(|key| self.get(key))
+    }
+
+    /// The objects whose keys begin with `prefix`, and which may have these labels.
+    pub fn candidates(&self, prefix: &str, labels: &LabelSelector) -> Vec<Arc<CachedObject>> {
+        match self.groups.candidates(labels, prefix) {
+            Some(keys) => keys.filter_map(|key| self.get(key)).cloned().collect(),
+            None => self.with_prefix(prefix).cloned().collect(),
         }
     }
 
@@ -118,7 +132,7 @@ impl KindState {
         }
     }
 
-    fn remove(&mut self, id: u64) {
+    pub fn remove(&mut self, id: u64) {
         let Some(watcher) = self.watchers.remove(&id) else { return };
         let ids = self.index_of(&watcher.filter);
         ids.remove(&id);
@@ -143,36 +157,9 @@ impl KindState {
     }
 }
 
-impl State {
-    pub fn new(limits: Limits) -> State {
-        State {
-            revision: 0,
-            replayed_until: 0,
-            limits,
-            kinds: std::array::from_fn(|_| KindState::new()),
-            history: History::default(),
-            decoded: VecDeque::new(),
-            troubled_nodes: BTreeSet::new(),
-            node_returns: HashMap::new(),
-            pods_by_node: HashMap::new(),
-            ledgers: HashMap::new(),
-            replicas: HashMap::new(),
-            sessions: HashMap::new(),
-            leases: HashMap::new(),
-            identities: HashMap::new(),
-            counts: Counts::default(),
-            registered_rules: (Arc::default(), 0),
-            conflict_keys: [0; CONFLICT_KEYS],
-            held: Default::default(),
-            namespaces_relabelled: 0,
-            locked: Locked::default(),
-            dependents: Dependents::default(),
-            service_ports: ServicePorts::default(),
-            old_dependents: None,
-            leader: None,
-            followers: Vec::new(),
-            next_watcher: 0,
-        }
+impl CacheState {
+    pub fn new(limits: Limits) -> CacheState {
+        CacheState { limits, kinds: (0..Kind::COUNT).map(|_| KindState::default()).collect(), ..CacheState::default() }
     }
 
     pub fn kind(&self, kind: Kind) -> &KindState {
@@ -181,7 +168,7 @@ impl State {
 
     pub fn pods_of(&self, node: &str) -> Vec<Arc<CachedObject>> {
         let keys = self.pods_by_node.get(node).into_iter().flatten();
-        keys.filter_map(|key| self.kind(Kind::Pod).objects.get(key).cloned()).collect()
+        keys.filter_map(|key| self.kind(Kind::Pod).get(key).cloned()).collect()
     }
 
     /// See [`Cache::changes_since`].
@@ -190,13 +177,8 @@ impl State {
         if let Some(changes) = state.recent.after(since) {
             return ChangesSince::Changes(changes, self.revision);
         }
-        let all: Vec<Arc<CachedObject>> = if kind == Kind::Pod {
-            let keys = self.pods_by_node.values().flatten();
-            keys.filter_map(|key| state.objects.get(key).cloned()).collect()
-        } else {
-            state.objects.values().cloned().collect()
-        };
-        ChangesSince::All(all, self.revision)
+        let all = state.objects.values().filter(|entry| kind != Kind::Pod || !entry.node().is_empty());
+        ChangesSince::All(all.cloned().collect(), self.revision)
     }
 
     /// The objects that a filter may select, by the indexes alone. [`Filter::selects_entry`] decides about each.
@@ -206,9 +188,7 @@ impl State {
             entries.retain(|entry| filter.has_key(&entry.key));
             return entries;
         }
-        let prefix = filter.prefix();
-        let range = self.kind(kind).objects.range(prefix.clone()..);
-        range.take_while(|(key, _)| key.starts_with(&prefix)).map(|(_, entry)| Arc::clone(entry)).collect()
+        self.kind(kind).candidates(&filter.prefix(), &filter.labels)
     }
 
     pub fn subscribe(
@@ -240,7 +220,7 @@ impl State {
         let state = &mut self.kinds[kind as usize];
         state.index_of(&filter).insert(id);
         let start = revision.max(from);
-        let watcher = Watcher {
+        let watcher = WatchSender {
             filter: filter.clone(),
             from: start,
             delivered: start,
@@ -250,10 +230,6 @@ impl State {
         };
         state.watchers.insert(id, watcher);
         Ok(Subscription { cache: Arc::clone(cache), kind, id, filter, backlog, past, queue, end, revision })
-    }
-
-    pub fn unsubscribe(&mut self, kind: Kind, id: u64) {
-        self.kinds[kind as usize].remove(id);
     }
 
     pub fn stop_bookmarks(&mut self, kind: Kind, id: u64) {
@@ -279,37 +255,31 @@ impl State {
         }
     }
 
-    pub fn replace(&mut self, decoded: Vec<Decoded>, revision: i64) {
-        for state in &mut self.kinds {
-            for watcher in state.watchers.values() {
-                watcher.cut(Cut::Relisted { oldest: revision });
-            }
-            *state = KindState::new();
-            state.recent.restart(revision);
+    pub fn replace(&mut self, decoded: Vec<DecodedChange>, revision: i64) {
+        for watcher in self.kinds.iter().flat_map(|state| state.watchers.values()) {
+            watcher.cut(Cut::Relisted { oldest: revision });
         }
-        self.history.restart(revision);
         self.followers.iter().for_each(|follower| follower.miss());
-        (self.dependents, self.service_ports, self.leader) = Default::default();
-        self.pods_by_node.clear();
-        self.troubled_nodes.clear();
-        self.node_returns.clear();
-        self.counts = Counts::default();
-        self.ledgers.clear();
-        self.replicas.clear();
-        self.sessions.clear();
-        self.leases.clear();
-        self.registered_rules = (Arc::default(), 0);
-        self.conflict_keys = [0; CONFLICT_KEYS];
-        self.held = Default::default();
-        self.namespaces_relabelled = revision;
-        self.revision = revision;
-        for one in decoded {
-            match one.content {
-                Record::Object(kind, key, Some(entry)) => {
+        *self = CacheState {
+            revision,
+            namespaces_relabelled: revision,
+            identities: std::mem::take(&mut self.identities),
+            locked: self.locked.clone(),
+            old_dependents: self.old_dependents.take(),
+            followers: std::mem::take(&mut self.followers),
+            replayed_until: self.replayed_until,
+            next_watcher: self.next_watcher,
+            ..CacheState::new(self.limits)
+        };
+        self.kinds.iter_mut().for_each(|state| state.recent.restart(revision));
+        self.history.restart(revision);
+        for record in decoded {
+            match record.content {
+                StoreRecord::Object(kind, key, Some(entry)) => {
                     self.index(kind, &key, None, Some(&entry));
                     self.kinds[kind as usize].objects.insert(key, entry);
                 }
-                other => self.apply_internal_record(other, one.revision),
+                other => self.apply_internal_record(other, record.revision),
             }
         }
         // Count the pods of the disruption budgets only now, because the list may have a budget before its pods.
@@ -319,7 +289,7 @@ impl State {
 
     /// Applies changes and sends their events. Returns the number of watches that it has ended, because their clients
     /// were too slow or gone.
-    pub fn apply(&mut self, decoded: Vec<Decoded>, revision: i64) -> u64 {
+    pub fn apply(&mut self, decoded: Vec<DecodedChange>, revision: i64) -> u64 {
         let (mut cut, now_us) = (0, minipod_component_base::clock::wall_us());
         let mut decoded = decoded.into_iter().peekable();
         while let Some(first) = decoded.next() {
@@ -340,10 +310,10 @@ impl State {
     }
 
     /// `seen_us` is the time of the transaction for [`CachedObject::committed_us`].
-    fn apply_transaction(&mut self, group: Vec<Record>, revision: i64, seen_us: u64) -> u64 {
+    fn apply_transaction(&mut self, group: Vec<StoreRecord>, revision: i64, seen_us: u64) -> u64 {
         let mut pending: HashMap<(Kind, u64), Vec<Delivery>> = HashMap::new();
         for content in group {
-            let Record::Object(kind, key, entry) = content else {
+            let StoreRecord::Object(kind, key, entry) = content else {
                 self.apply_internal_record(content, revision);
                 continue;
             };
@@ -381,7 +351,7 @@ impl State {
     fn change_object(
         &mut self,
         kind: Kind,
-        key: String,
+        key: Arc<str>,
         entry: Option<Arc<CachedObject>>,
         (revision, seen_us): (i64, u64),
     ) -> Option<CacheChange> {
@@ -398,7 +368,9 @@ impl State {
         let kept =
             |entry: &Arc<CachedObject>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
         // One lookup for reading and writing: with many objects, comparing keys is a large part of a change's cost.
-        let before = match objects.entry(key) {
+        let place = objects.entry(key);
+        let key = Arc::clone(place.key());
+        let before = match place {
             btree_map::Entry::Occupied(mut present) => {
                 let (before, after) = (present.get(), &entry);
                 let (old, new) = (&before.outline, &after.outline);
@@ -425,7 +397,7 @@ impl State {
         if kind == Kind::Namespace && old_labels() != Some(&entry.object.meta().labels) {
             self.namespaces_relabelled = revision;
         }
-        self.index(kind, &entry.key, before.as_deref(), Some(&entry));
+        self.index(kind, &key, before.as_deref(), Some(&entry));
         self.count(before.as_deref(), Some(&entry));
         if !keeps_bytes {
             self.decoded.push_back((kind, Arc::downgrade(&entry)));
@@ -443,7 +415,7 @@ impl State {
     /// Replaces an entry by one without the decoded object, unless the object has changed since. The memory is freed
     /// when the last user of `entry` drops it.
     pub fn drop_decoded(&mut self, kind: Kind, entry: &Arc<CachedObject>) {
-        let present = self.kinds[kind as usize].objects.get_mut(&entry.key);
+        let present = self.kinds[kind as usize].objects.get_mut(entry.key.as_str());
         if let Some(present) = present.filter(|present| Arc::ptr_eq(present, entry)) {
             *present = Arc::new(entry.undecoded());
         }
@@ -451,24 +423,23 @@ impl State {
 
     /// The counts of a disruption budget's pods.
     pub fn counted(&self, namespace: &str, key: &str) -> Option<Counted> {
-        self.counts.of(namespace, key, |kind, key| Some(self.kind(kind).objects.get(key)?.object.decoded()))
+        self.counts.of(namespace, key, |kind, key| Some(self.kind(kind).get(key)?.object.decoded()))
     }
 
     /// Updates the counts of the disruption budgets.
     fn count(&mut self, before: Option<&CachedObject>, after: Option<&CachedObject>) {
-        let Some(one) = after.or(before) else { return };
-        let namespace = one.namespace();
-        match one.object.stored_kind() {
+        let Some(last) = after.or(before) else { return };
+        let namespace = last.namespace();
+        match last.object.stored_kind() {
             Kind::Pod if self.counts.has_budgets(namespace) => {
                 self.counts.pod(namespace, pod_of(before), pod_of(after))
             }
-            Kind::PodDisruptionBudget if after.is_none() => self.counts.forget(namespace, &one.key),
-            Kind::PodDisruptionBudget if before.is_none_or(|before| before.spec_revision != one.spec_revision) => {
-                let Some(object::Kind::PodDisruptionBudget(budget)) = &one.object.kind else { return };
-                let prefix = format!("{namespace}/");
-                let pods = self.kinds[Kind::Pod as usize].objects.range(prefix.clone()..);
-                let pods = pods.take_while(|(key, _)| key.starts_with(&prefix));
-                self.counts.budget(&one.key, budget, pods.filter_map(|(_, entry)| entry.object.as_pod()));
+            Kind::PodDisruptionBudget if after.is_none() => self.counts.forget(namespace, &last.key),
+            Kind::PodDisruptionBudget if before.is_none_or(|before| before.spec_revision != last.spec_revision) => {
+                let Some(budget) = last.object.as_budget() else { return };
+                let prefix = key_prefix(namespace);
+                let pods = self.kinds[Kind::Pod as usize].with_prefix(&prefix);
+                self.counts.budget(&last.key, budget, pods.filter_map(|entry| entry.object.as_pod()));
             }
             _ => {}
         }
@@ -488,12 +459,10 @@ impl State {
         }
     }
 
-    /// Updates the indexes by owner, by port and by node.
-    fn index(&mut self, kind: Kind, key: &str, before: Option<&CachedObject>, after: Option<&CachedObject>) {
-        self.dependents.change(kind, before, after);
-        if kind == Kind::Service {
-            self.service_ports.change(key, before.map(|entry| &*entry.outline), after.map(|entry| &*entry.outline));
-        }
+    /// Updates the indexes by group and by node.
+    fn index(&mut self, kind: Kind, key: &Arc<str>, before: Option<&CachedObject>, after: Option<&CachedObject>) {
+        let [old, new] = [before, after].map(|state| state.map_or(&[][..], |entry| &*entry.outline.groups));
+        self.kinds[kind as usize].groups.change(key, old, new);
         if kind == Kind::Node {
             self.index_node(key, before, after);
         }
@@ -508,59 +477,50 @@ impl State {
             }
         }
         if !new.is_empty() {
-            self.pods_by_node.entry(new.to_owned()).or_default().insert(key.to_owned());
+            self.pods_by_node.entry(new.to_owned()).or_default().insert(Arc::clone(key));
         }
     }
 
-    fn apply_internal_record(&mut self, content: Record, revision: i64) {
+    fn apply_internal_record(&mut self, content: StoreRecord, revision: i64) {
+        let at = Instant::now();
         match content {
-            Record::Ledger(node, Some(ledger)) => drop(self.ledgers.insert(node, (ledger, revision))),
-            Record::Ledger(node, None) => drop(self.ledgers.remove(&node)),
-            Record::Replica(id, Some(summary)) => {
-                let ReplicaSummary { address, nodes, relay, key, secure, flags, knows_additions } = summary;
-                let seen = ReplicaSeen {
-                    address,
-                    nodes: nodes.into(),
-                    relay,
-                    key,
-                    secure,
-                    flags,
-                    knows_additions,
-                    at: Instant::now(),
-                    revision,
-                };
-                drop(self.replicas.insert(id, seen));
+            StoreRecord::Ledger(node, ledger) => set(&mut self.ledgers, node, ledger.map(|ledger| (ledger, revision))),
+            StoreRecord::Replica(id, summary) => {
+                let seen =
+                    summary.map(|ReplicaSummary { address, nodes, relay, key, secure, flags, knows_additions }| {
+                        let nodes = nodes.into();
+                        ReplicaSeen { address, nodes, relay, key, secure, flags, knows_additions, at, revision }
+                    });
+                set(&mut self.replicas, id, seen);
             }
-            Record::Replica(id, None) => drop(self.replicas.remove(&id)),
-            Record::Session(node, Some(record)) => {
-                drop(
-                    self.sessions.insert(node, SessionSeen { record: Arc::new(record), revision, at: Instant::now() }),
-                );
+            StoreRecord::Session(node, record) => {
+                set(&mut self.sessions, node, record.map(|record| SessionSeen { record: record.into(), revision, at }));
             }
-            Record::Session(node, None) => drop(self.sessions.remove(&node)),
-            Record::NodeLease(node, Some(record)) => drop(self.leases.insert(node, LeaseSeen::new(record, revision))),
-            Record::NodeLease(node, None) => drop(self.leases.remove(&node)),
-            Record::NodeIdentity(node, Some(record)) => drop(self.identities.insert(node, record)),
-            Record::NodeIdentity(node, None) => drop(self.identities.remove(&node)),
-            Record::RegisteredRules(Some(registered_rules)) => {
-                self.registered_rules = (Arc::new(registered_rules), revision)
+            StoreRecord::NodeLease(node, record) => {
+                set(&mut self.leases, node, record.map(|record| LeaseSeen::new(record, revision)));
             }
-            Record::RegisteredRules(None) => self.registered_rules = (Arc::default(), 0),
-            Record::ConflictKey(number, holder) => {
-                if let (Some(conflict_key), Some(held)) =
-                    (self.conflict_keys.get_mut(number), self.held.get_mut(number))
-                {
-                    *conflict_key = if holder.is_some() { revision } else { 0 };
-                    let holder = holder.filter(|holder| !holder.is_empty());
-                    *held = holder.map(|by| Reservation { by: by.into(), seen: Instant::now() });
-                }
+            StoreRecord::NodeIdentity(node, record) => set(&mut self.identities, node, record),
+            StoreRecord::RegisteredRules(rules) => {
+                self.rule_keys.announced_at = if rules.is_some() { revision } else { 0 };
+                self.rule_keys.registered_rules = Arc::new(rules.unwrap_or_default());
             }
-            Record::Leader(holder) => {
-                self.leader = holder.map(|holder| LeaderSeen { holder, revision, at: Instant::now() });
+            StoreRecord::ConflictKey(number, holder) => {
+                self.rule_keys.conflict_keys[number] = if holder.is_some() { revision } else { 0 };
+                let holder = holder.filter(|holder| !holder.is_empty());
+                self.rule_keys.held[number] = holder.map(|by| Reservation { by: by.into(), seen: at });
             }
-            Record::Object(..) => {}
+            StoreRecord::Leader(holder) => self.leader = holder.map(|holder| LeaderSeen { holder, revision, at }),
+            StoreRecord::Object(..) => {}
         }
     }
+}
+
+/// Sets or removes a record.
+fn set<T>(records: &mut HashMap<String, T>, name: String, record: Option<T>) {
+    match record {
+        Some(record) => records.insert(name, record),
+        None => records.remove(&name),
+    };
 }
 
 fn pod_of(entry: Option<&CachedObject>) -> Option<&Pod> {

@@ -9,7 +9,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 fn cache(limits: Limits) -> Arc<Cache> {
     let cache = Cache::new(limits, &Registry::default());
-    cache.replace(Listed::default(), 10);
+    cache.replace(DecodedList::default(), 10);
     cache
 }
 
@@ -157,7 +157,7 @@ async fn a_pod_with_a_damaged_container_is_not_served() {
     let image = value.windows(4).position(|bytes| bytes == b"####").expect("the image");
     value[image] = 0xff;
     for max_decoded in [0, 10] {
-        let mut listing = listing::Listing::new(max_decoded);
+        let mut listing = listing::ListDecoder::new(max_decoded);
         listing.add(vec![
             Item { key: gone(0, "a").key, value: value.clone(), revision: 11 },
             Item { key: gone(0, "b").key, value: pod_bytes("b", "n", "x"), revision: 11 },
@@ -197,7 +197,7 @@ async fn what_is_forgotten_cannot_be_resumed() {
     let mut oldest = cache.subscribe(Kind::Pod, pods("", "", ""), 13).expect("opens");
     assert_eq!(next(&mut oldest).await, "~a@14>14");
     // After a gap the cache is filled by a list, and the changes in between are unknown.
-    cache.replace(Listed::default(), 40);
+    cache.replace(DecodedList::default(), 40);
     assert_eq!(next(&mut oldest).await, "~a@15>15");
     assert_eq!(oldest.next().await.expect_err("cut"), Cut::Relisted { oldest: 40 });
     assert!(cache.subscribe(Kind::Pod, pods("", "", ""), 39).is_err());
@@ -427,7 +427,7 @@ fn budgets_are_counted_as_if_anew() {
                 cache.all(kind).into_iter().map(item).collect::<Vec<_>>()
             });
             let records = records::decode_items(all.collect(), test_rng.one_in(2));
-            cache.replace(Listed { records, ..Listed::default() }, revision);
+            cache.replace(DecodedList { records, ..DecodedList::default() }, revision);
             seen[2] += 1;
         }
         for entry in cache.all(Kind::PodDisruptionBudget) {
@@ -446,7 +446,7 @@ fn budgets_are_counted_as_if_anew() {
 fn a_pod_keeps_the_time_of_its_creation_unless_the_store_replays_it() {
     let cache = cache(Limits::default());
     let committed_us = |name: &str| cache.get(Kind::Pod, &format!("d/{name}")).expect("in the cache").committed_us;
-    cache.set_replayed_until(11);
+    cache.write().replayed_until = 11;
     cache.apply(vec![put(11, "old", "", "a"), put(12, "new", "", "a")], 12);
     let first_us = committed_us("new");
     assert!(first_us > 0);
@@ -501,7 +501,7 @@ async fn a_large_list_is_indexed_and_sent_to_nodes_without_staying_decoded() {
         pod.meta_mut().expect("metadata").owner_references.push(owner);
         Item { key: gone(0, name).key, value: pod.encode_inner(), revision: 11 }
     };
-    let (cache, mut listing) = (cache(Limits::default()), listing::Listing::new(1));
+    let (cache, mut listing) = (cache(Limits::default()), listing::ListDecoder::new(1));
     listing.add(vec![item("a", "n")]);
     listing.add(vec![item("b", "m"), Item { value: vec![0xff], ..item("damaged", "n") }, item("c", "n")]);
     cache.replace(listing.finish().await.expect("a list"), 11);
@@ -620,4 +620,19 @@ fn the_end_of_a_nodes_silence_counts_as_a_contact() {
         cache.apply(vec![RawEvent { value: None, ..put_node(13, after) }], 13);
         assert_eq!(cache.contact_elsewhere("n", "own"), None);
     }
+}
+
+#[test]
+fn a_label_selector_follows_changes_and_reads_only_its_objects() {
+    use minipod_api_types::ClusterView;
+    let cache = cache(Limits::default());
+    cache.apply((0..100).map(|number| put(11, &format!("p{number}"), "", &format!("a{number}"))).collect(), 11);
+    cache.apply(vec![put(12, "p1", "", "a2"), put(12, "p3", "", "a2"), gone(13, "p3")], 13);
+    for (labels, want) in [("app=a1", &[][..]), ("app=a2", &["d/p1", "d/p2"]), ("app=a3", &[])] {
+        let filter = pods("d", labels, "");
+        let keys: Vec<String> = cache.select(Kind::Pod, "d", &filter.labels).iter().map(|pod| pod.key()).collect();
+        assert_eq!(keys, want, "{labels}");
+        assert_eq!(cache.read().candidates(Kind::Pod, &filter).len(), want.len(), "{labels}");
+    }
+    assert!(cache.list(Kind::Pod, &pods("other", "app=a2", "")).0.is_empty());
 }

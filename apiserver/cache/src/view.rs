@@ -1,10 +1,6 @@
 //! The cache as the controllers read it.
 
-use std::{
-    collections::{BTreeSet, HashMap, HashSet},
-    sync::Arc,
-    time::Instant,
-};
+use std::{collections::HashSet, sync::Arc, time::Instant};
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::{
@@ -15,8 +11,7 @@ use minipod_proto::{
 };
 use sha2::{Digest, Sha256};
 
-use crate::Cache;
-use crate::entry::CachedObject;
+use crate::{Cache, entry::CachedObject, groups::ObjectGroup, state::key_prefix};
 
 /// The record that says which API server runs the controllers.
 #[derive(Debug, Clone)]
@@ -29,44 +24,24 @@ pub struct LeaderSeen {
     pub at: Instant,
 }
 
-/// The kinds and keys of the objects that name an owner, by the owner's uid.
-#[derive(Default)]
-pub(super) struct Dependents(HashMap<String, BTreeSet<(Kind, String)>>);
-
-impl Dependents {
-    pub fn change(&mut self, kind: Kind, before: Option<&CachedObject>, after: Option<&CachedObject>) {
-        fn owners(entry: Option<&CachedObject>) -> impl Iterator<Item = &str> {
-            entry.into_iter().flat_map(|entry| &entry.outline.owners).map(|uid| &**uid)
-        }
-        let Some(entry) = before.or(after).filter(|_| !owners(before).eq(owners(after))) else { return };
-        let key = (kind, entry.key.clone());
-        for uid in owners(before) {
-            if self.0.get_mut(uid).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
-                self.0.remove(uid);
-            }
-        }
-        for uid in owners(after) {
-            self.0.entry(uid.to_owned()).or_default().insert(key.clone());
-        }
-    }
-}
-
 /// A short form of a uid, for the list of the objects whose owners have no effect.
 pub fn uid_digest(uid: &str) -> [u8; 8] {
     Sha256::digest(uid).first_chunk().copied().unwrap_or_default()
 }
 
+fn shared<'a>(entries: impl Iterator<Item = &'a Arc<CachedObject>>) -> Vec<SharedObject> {
+    entries.map(|entry| SharedObject(Arc::<CachedObject>::clone(entry))).collect()
+}
+
 impl Cache {
-    fn shared_where(
-        &self,
-        kind: Kind,
-        namespace: &str,
-        is_wanted: impl Fn(&CachedObject) -> bool,
-    ) -> Vec<SharedObject> {
-        let (state, prefix) = (self.read(), if namespace.is_empty() { String::new() } else { format!("{namespace}/") });
-        let entries = state.kind(kind).objects.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
-        let wanted = entries.filter(|(_, entry)| is_wanted(entry));
-        wanted.map(|(_, entry)| SharedObject(Arc::<CachedObject>::clone(entry))).collect()
+    /// The claims whose directory is on a node.
+    pub fn claims_on(&self, node: &str) -> Vec<Arc<CachedObject>> {
+        self.read().kind(Kind::PersistentVolumeClaim).in_group(ObjectGroup::ClaimsOn(node), "").cloned().collect()
+    }
+
+    /// The Ingresses that have a rule for this host, in the order of their keys. The host may be empty.
+    pub fn ingresses_with_host(&self, host: &str) -> Vec<Arc<CachedObject>> {
+        self.read().kind(Kind::Ingress).in_group(ObjectGroup::WithHost(host), "").cloned().collect()
     }
 
     /// The API server that has run the controllers last.
@@ -84,7 +59,7 @@ impl Cache {
     pub fn owned_where(&self, is_wanted: impl Fn(&Object) -> bool) -> Option<Vec<Arc<CachedObject>>> {
         self.read().old_dependents.as_ref()?;
         let all = self.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
-        let owned = all.filter(|entry| !entry.outline.owners.is_empty());
+        let owned = all.filter(|entry| entry.outline.has_owners);
         Some(owned.filter(|entry| is_wanted(&entry.object.peek_head())).collect())
     }
 }
@@ -95,19 +70,27 @@ impl ClusterView for Cache {
     }
 
     fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject> {
-        self.shared_where(kind, namespace, |entry| labels.matches(&entry.object.labels()))
+        let mut entries = self.read().kind(kind).candidates(&key_prefix(namespace), labels);
+        entries.retain(|entry| labels.is_everything() || labels.matches(&entry.object.labels()));
+        entries.into_iter().map(|entry| SharedObject(entry)).collect()
     }
 
     fn pods_with_helper(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
-        self.shared_where(Kind::Pod, namespace, |entry| {
+        shared(self.read().kind(Kind::Pod).with_prefix(&key_prefix(namespace)).filter(|entry| {
             entry.outline.helpers.iter().flat_map(|helpers| &helpers.sources).any(|other| other == source)
-        })
+        }))
+    }
+
+    fn asking_for_sleep(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
+        shared(self.read().kind(kind).in_group(ObjectGroup::AskingForSleep, &key_prefix(namespace)))
     }
 
     fn services_with_port(&self, number: u64) -> Vec<SharedObject> {
-        let state = self.read();
-        let entries = state.service_ports.keys(number).filter_map(|key| state.kind(Kind::Service).objects.get(key));
-        entries.map(|entry| SharedObject(Arc::<CachedObject>::clone(entry))).collect()
+        shared(self.read().kind(Kind::Service).in_group(ObjectGroup::WithOuterPort(number), ""))
+    }
+
+    fn exposed_services(&self) -> Vec<SharedObject> {
+        shared(self.read().kind(Kind::Service).in_group(ObjectGroup::Exposed, ""))
     }
 
     fn pods_of_budget(&self, budget: &PodDisruptionBudget) -> Option<Counted> {
@@ -115,16 +98,13 @@ impl ClusterView for Cache {
     }
 
     fn custom_resources(&self, collection: &str, namespace: &str) -> Vec<SharedObject> {
-        self.shared_where(Kind::Custom, &format!("{collection}{namespace}"), |_| true)
+        shared(self.read().kind(Kind::Custom).with_prefix(&format!("{collection}{namespace}/")))
     }
 
     fn dependents(&self, uid: &str) -> Vec<SharedObject> {
         let state = self.read();
-        let keys = state.dependents.0.get(uid).into_iter().flatten();
-        keys.filter_map(|(kind, key)| {
-            Some(SharedObject(Arc::<CachedObject>::clone(state.kind(*kind).objects.get(key)?)))
-        })
-        .collect()
+        let kinds = state.kinds.iter().filter(|kind| !kind.objects.is_empty());
+        shared(kinds.flat_map(|kind| kind.in_group(ObjectGroup::OwnedBy(uid), "")))
     }
 
     fn obeys_owners(&self, uid: &str) -> bool {

@@ -79,7 +79,7 @@ pub(super) fn seal(deliveries: &mut [Delivery], revision: i64) {
 }
 
 /// The side of the watch that the cache writes to.
-pub(super) struct Watcher {
+pub(super) struct WatchSender {
     pub filter: Filter,
     /// The watcher gets only changes after this revision.
     pub from: i64,
@@ -90,7 +90,7 @@ pub(super) struct Watcher {
     pub wants_bookmarks: bool,
 }
 
-impl Watcher {
+impl WatchSender {
     /// Queues the events of one transaction. Returns false if the watcher has to be removed.
     pub fn offer(&mut self, deliveries: Vec<Delivery>, revision: i64) -> bool {
         match self.queue.try_send(deliveries) {

@@ -40,7 +40,7 @@ pub struct CachedObject {
     /// The time at which the store reported the object's creation to the cache, in microseconds since 1970. 0 if the
     /// cache did not follow the store at that time.
     pub committed_us: u64,
-    /// Whether the change that led to this state is known to be [routine](Entry::follows_routinely).
+    /// Whether the change that led to this state is known to be [routine](CachedObject::follows_routinely).
     pub is_routine: bool,
 }
 
@@ -78,17 +78,8 @@ impl CachedObject {
     }
 
     fn from_parts(key: &str, object: LazyObject, outline: Outline, inner: Bytes, revision: i64) -> CachedObject {
-        let (key, outline) = (key.to_owned(), Arc::new(outline));
-        CachedObject {
-            object,
-            outline,
-            key,
-            inner,
-            revision,
-            spec_revision: revision,
-            committed_us: 0,
-            is_routine: false,
-        }
+        let (key, outline, spec_revision) = (key.to_owned(), Arc::new(outline), revision);
+        CachedObject { object, outline, key, inner, revision, spec_revision, committed_us: 0, is_routine: false }
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
@@ -161,11 +152,7 @@ fn decode_object(kind: Kind, key: &str, value: &[u8]) -> Result<Object, ApiError
     if kind == Kind::Secret && is_encrypted(value) {
         return Err(StoreError::locked(key).into());
     }
-    Object::decode_inner(kind, value).map_err(|source| corrupt(kind, key, source))
-}
-
-fn corrupt(kind: Kind, key: &str, source: prost::DecodeError) -> ApiError {
-    ApiError::Corrupt { kind: kind.name(), key: key.to_owned(), source }
+    Object::decode_inner(kind, value).map_err(|source| ApiError::Corrupt { kind: kind.name(), key: key.into(), source })
 }
 
 /// Appends `metadata.resourceVersion` to an encoded object. Protobuf merges a message field that appears twice, and the

@@ -3,15 +3,15 @@
 //! After a restart, the server indexes every object and sends every pod to its node. With the outlines it need not keep
 //! the decoded objects for that, which would take ten times the memory of their bytes.
 
-use minipod_api_types::Service;
 use minipod_proto::{
-    Kind,
     node_loss::is_marked_silent,
     references::{Reference, references},
     resize,
     scheduling::NO_EXECUTE,
-    v1::{Document, Node, Object, Pod, Time},
+    v1::{Node, Object, Pod, Time},
 };
+
+use crate::groups::ObjectGroup;
 
 /// Facts about one state of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,8 +20,10 @@ pub struct Outline {
     pub uid: Box<str>,
     /// `metadata.generation`.
     pub generation: i64,
-    /// The uids of the object's owners.
-    pub owners: Box<[Box<str>]>,
+    /// The digests of the groups in which the cache finds the object, for example by an owner or a label.
+    pub groups: Box<[u64]>,
+    /// Whether the object has `ownerReferences`.
+    pub has_owners: bool,
     /// Whether the object has a `deletionTimestamp`.
     pub is_terminating: bool,
     /// The node of a bound pod; empty for everything else.
@@ -38,8 +40,6 @@ pub struct Outline {
     pub waiting_resize_priority: Option<i32>,
     /// Whether the object is a node that has a `NoExecute` taint or is marked as silent.
     pub is_troubled_node: bool,
-    /// The [outer ports](minipod_api_types::ServiceSpec::outer_ports) of a Service.
-    pub outer_ports: Box<[u64]>,
     /// `None` if the object is no settled pod.
     pub standing: Option<Standing>,
 }
@@ -87,7 +87,8 @@ impl Outline {
         Outline {
             uid: meta.uid.as_str().into(),
             generation: meta.generation,
-            owners: meta.owner_references.iter().map(|owner| owner.uid.as_str().into()).collect(),
+            groups: ObjectGroup::digests_of(object),
+            has_owners: !meta.owner_references.is_empty(),
             is_terminating: meta.deletion_timestamp.is_some(),
             node: bound.and_then(|pod| pod.node_name()).unwrap_or_default().into(),
             has_container_statuses: object.as_pod().is_some_and(|pod| !pod.status().container_statuses.is_empty()),
@@ -98,10 +99,6 @@ impl Outline {
             helpers: object.as_pod().and_then(HelperOutline::of),
             waiting_resize_priority: resizing.map(|pod| pod.spec().priority.unwrap_or(0)),
             is_troubled_node: object.as_node().is_some_and(is_troubled),
-            outer_ports: match object.as_document().and_then(Document::kind_of) {
-                Some(Kind::Service) => Service::of(object).spec.outer_ports().into_iter().collect(),
-                _ => Box::default(),
-            },
             standing: bound.and_then(Standing::of),
         }
     }

@@ -3,7 +3,7 @@
 //! transaction.
 //!
 //! Each rule limits the number of certain pods in a topology *domain*, which is the set of nodes with the same value of
-//! a label, for example a zone. This module does no I/O; `minipod_apiserver_write::binding` reads and writes the store.
+//! a label, for example a zone. This module does no I/O; `minipod_apiserver_binding` reads and writes the store.
 //!
 //! | module | what it does |
 //! |---|---|

@@ -1,0 +1,159 @@
+//! The *groups* by which the cache finds objects, such as all objects with one label. With them, a reader need not pass
+//! over all objects of a kind.
+
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher, RandomState},
+    sync::{Arc, LazyLock},
+};
+
+use minipod_api_types::{Ingress, Service};
+use minipod_proto::{
+    Kind,
+    selector::{LabelSelector, Operator},
+    sleep,
+    v1::{Document, Object},
+};
+
+/// A set of objects.
+#[derive(Clone, Copy, Hash)]
+pub(crate) enum ObjectGroup<'a> {
+    /// The objects that name this uid as an owner.
+    OwnedBy(&'a str),
+    /// The objects that have a label with this key and value.
+    Labelled(&'a str, &'a str),
+    /// The objects with the annotation [`sleep::AFTER`].
+    AskingForSleep,
+    /// The Services with this number among their [outer ports](minipod_api_types::ServiceSpec::outer_ports).
+    WithOuterPort(u64),
+    /// The Services that [may have outer addresses](minipod_api_types::ServiceSpec::may_have_outer_addresses).
+    Exposed,
+    /// The Ingresses that have a rule for this host, which may be empty.
+    WithHost(&'a str),
+    /// The claims whose directory is on this node.
+    ClaimsOn(&'a str),
+}
+
+impl ObjectGroup<'_> {
+    /// The digest stands for the group, and needs less memory than its texts. Its key is random, so no user can make
+    /// two groups with the same digest.
+    fn digest(self) -> u64 {
+        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        HASHER.hash_one(self)
+    }
+
+    /// The digests of the groups that an object belongs to.
+    pub fn digests_of(object: &Object) -> Box<[u64]> {
+        let meta = object.meta();
+        let mut groups: Vec<_> = meta.labels.iter().map(|(key, value)| ObjectGroup::Labelled(key, value)).collect();
+        groups.extend(meta.owner_references.iter().map(|owner| ObjectGroup::OwnedBy(&owner.uid)));
+        groups.extend(meta.annotations.get(sleep::AFTER).map(|_| ObjectGroup::AskingForSleep));
+        groups.extend(object.as_claim().and_then(|claim| claim.node()).map(ObjectGroup::ClaimsOn));
+        let kind = object.as_document().and_then(Document::kind_of);
+        let rules = if kind == Some(Kind::Ingress) { Ingress::of(object).spec.rules } else { Vec::new() };
+        groups.extend(rules.iter().map(|rule| ObjectGroup::WithHost(&rule.host)));
+        if kind == Some(Kind::Service) {
+            let spec = Service::of(object).spec;
+            groups.extend(spec.outer_ports().into_iter().map(ObjectGroup::WithOuterPort));
+            groups.extend(spec.may_have_outer_addresses().then_some(ObjectGroup::Exposed));
+        }
+        groups.iter().map(|group| group.digest()).collect()
+    }
+}
+
+/// The keys of one kind's objects, each after the digest of a group that the object belongs to.
+#[derive(Default)]
+pub(crate) struct GroupIndex(BTreeSet<(u64, Arc<str>)>);
+
+impl GroupIndex {
+    /// Applies the change of an object, which is given by the digests of its groups.
+    pub fn change(&mut self, key: &Arc<str>, before: &[u64], after: &[u64]) {
+        if before != after {
+            for digest in before {
+                self.0.remove(&(*digest, Arc::clone(key)));
+            }
+            self.0.extend(after.iter().map(|digest| (*digest, Arc::clone(key))));
+        }
+    }
+
+    /// The keys in a group that begin with `prefix`, in their order.
+    pub fn keys<'a>(&'a self, group: ObjectGroup, prefix: &'a str) -> impl Iterator<Item = &'a str> + Clone + use<'a> {
+        let wanted = group.digest();
+        let later = self.0.range((wanted, Arc::from(prefix))..);
+        later.take_while(move |(digest, key)| *digest == wanted && key.starts_with(prefix)).map(|(_, key)| &**key)
+    }
+
+    /// The keys that have the rarest of the labels which a selector demands. `None` if it demands no single value.
+    pub fn candidates<'a>(
+        &'a self,
+        selector: &LabelSelector,
+        prefix: &'a str,
+    ) -> Option<impl Iterator<Item = &'a str> + use<'a>> {
+        let demands =
+            selector.requirements().iter().filter(|rule| rule.operator == Operator::In && rule.values.len() == 1);
+        let mut groups: Vec<_> =
+            demands.map(|rule| self.keys(ObjectGroup::Labelled(&rule.key, &rule.values[0]), prefix)).collect();
+        // All groups advance in step until one ends, so the size of the larger groups costs nothing.
+        let mut rests = groups.clone();
+        while groups.len() > 1 {
+            if let Some(smallest) = rests.iter_mut().position(|rest| rest.next().is_none()) {
+                return Some(groups.swap_remove(smallest));
+            }
+        }
+        groups.pop()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+
+    use super::*;
+
+    fn digests(kind: Kind, metadata: &str, spec: &str) -> Box<[u64]> {
+        let yaml = format!("{{kind: {kind}, metadata: {{name: a, {metadata}}}, spec: {{{spec}}}}}");
+        let object = Object::from_json(kind, manifest::parse_value(&yaml).expect("YAML")).expect("an object");
+        ObjectGroup::digests_of(&object)
+    }
+
+    #[test]
+    fn a_service_is_found_only_by_its_present_ports() {
+        let (mut index, mut before, key) = (GroupIndex::default(), Box::<[u64]>::default(), Arc::<str>::from("n/a"));
+        for (spec, want, is_exposed) in [
+            ("type: LoadBalancer, ports: [{port: 80, nodePort: 30001}]", &[80, 30_001][..], true),
+            ("type: NodePort, ports: [{port: 80, nodePort: 30002}]", &[30_002], false),
+            ("ports: [{port: 80}]", &[], false),
+            ("externalIPs: [192.0.2.1], ports: [{port: 80}]", &[80], true),
+        ] {
+            let after = digests(Kind::Service, "", spec);
+            index.change(&key, &before, &after);
+            before = after;
+            let has = |group: ObjectGroup| index.keys(group, "").eq(["n/a"]);
+            let found = [80, 30_001, 30_002].into_iter().filter(|number| has(ObjectGroup::WithOuterPort(*number)));
+            assert_eq!(found.collect::<Vec<_>>(), want, "{spec}");
+            assert_eq!(has(ObjectGroup::Exposed), is_exposed, "{spec}");
+        }
+        index.change(&key, &before, &[]);
+        assert!(index.0.is_empty());
+    }
+
+    #[test]
+    fn a_selector_passes_only_the_objects_with_its_rarest_label() {
+        let mut index = GroupIndex::default();
+        for (namespace, number) in ["m", "n"].into_iter().flat_map(|name| (0..50).map(move |number| (name, number))) {
+            let labels = format!("labels: {{a: common, instance: i{number}, z: common}}");
+            index.change(&format!("{namespace}/{number}").into(), &[], &digests(Kind::ReplicaSet, &labels, ""));
+        }
+        for (selector, prefix, want) in [
+            ("a=common,instance=i7,z=common", "n/", Some(1)),
+            ("a=common,instance=i7,z!=other", "", Some(2)),
+            ("a=common,instance=none", "n/", Some(0)),
+            ("a=common", "m/", Some(50)),
+            ("instance in (i1,i2),a", "n/", None),
+            ("", "", None),
+        ] {
+            let candidates = index.candidates(&LabelSelector::parse(selector).expect("a selector"), prefix);
+            assert_eq!(candidates.map(Iterator::count), want, "{selector}");
+        }
+    }
+}
