@@ -6,7 +6,7 @@ use std::{
     net::Ipv4Addr,
 };
 
-use minipod_api_types::Service;
+use minipod_api_types::{Service, TypedObject};
 use minipod_proto::{
     Resource,
     v1::{ConfigMap, Time},
@@ -84,7 +84,7 @@ impl Balancer {
 /// They are in the order of their newest ports. So a Service that adds the port of another one is the one to leave.
 fn balancers(view: &dyn ClusterView, pool: &Pool) -> Vec<Balancer> {
     let mut all = Vec::new();
-    for service in view.list_typed::<Service>("").iter().filter(|service| exposure::may_have_places(service)) {
+    for service in view.exposed_services().into_iter().filter_map(TypedObject::<Service>::of) {
         let exposure = Exposure::with_spec(service.object(), &service.spec);
         let shown = service.status.load_balancer.ingress.first().and_then(|it| it.ip.parse().ok());
         let shown = shown.filter(|address| pool.addresses.contains(address));
@@ -174,7 +174,7 @@ mod tests {
             let name = words.split(MARKS).next().expect("a name");
             let mut annotations = json!({"metallb.io/allow-shared-ip": part('+').unwrap_or_default()});
             if name != "old" {
-                annotations[minipod_kube_schema::dormant::ENFORCED] = "true".into();
+                annotations[minipod_api_types::dormant::ENFORCED] = "true".into();
             }
             let port: u16 = part(':').map_or(80, |port| port.parse().expect("a port"));
             let json = json!({

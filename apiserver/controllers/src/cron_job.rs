@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use minipod_api_types::{ConcurrencyPolicy, CronJob, Job};
+use minipod_api_types::{ConcurrencyPolicy, CronJob};
 use minipod_decisions::timetable::{FORMER_TIME, Timetable};
 use minipod_proto::{
     Kind,
@@ -12,17 +12,20 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    ControllerPlan, MetadataChange, PlanContext, PlannedWrite, job,
+    ControllerPlan, MetadataChange, PlanContext, PlannedWrite,
+    job::{self, StoredJob},
     owner::{count_to_usize, creation_order, document, name_with_suffix},
     workload::ReconciledObject,
 };
+
+type StoredCronJob = ReconciledObject<CronJob>;
 
 /// The annotation that holds a Job's scheduled time.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// A Job from the future is deleted in the last seconds in which it counts as such. Several plans fall into this span.
 const MAKE_WAY_S: i64 = 300;
 
-fn job_name(cron: &ReconciledObject<CronJob>, due: Time) -> String {
+fn job_name(cron: &StoredCronJob, due: Time) -> String {
     name_with_suffix(cron.name(), &(due.seconds / 60).to_string(), 63)
 }
 
@@ -31,13 +34,13 @@ fn time_in(meta: &ObjectMeta, annotation: &str) -> Option<Time> {
 }
 
 /// Whether an ended Job comes from a clock that was ahead, and the real Job of its time will soon need its name.
-fn is_in_the_way(job: &ReconciledObject<Job>, context: &PlanContext) -> bool {
+fn is_in_the_way(job: &StoredJob, context: &PlanContext) -> bool {
     let is_near = |time: Time| context.is_ahead(time) && !context.is_ahead(time.plus_seconds(-MAKE_WAY_S));
     !job.is_terminating() && job::end(job.status()).is_some() && time_in(job.meta(), SCHEDULED).is_some_and(is_near)
 }
 
 /// The event for a Job that the status lists as active; `None` if it still is.
-fn end_event(name: &str, jobs: &HashMap<&str, &ReconciledObject<Job>>) -> Option<(&'static str, String)> {
+fn end_event(name: &str, jobs: &HashMap<&str, &StoredJob>) -> Option<(&'static str, String)> {
     let Some(found) = jobs.get(name) else {
         return Some(("MissingJob", format!("the active job {name} is gone")));
     };
@@ -45,13 +48,13 @@ fn end_event(name: &str, jobs: &HashMap<&str, &ReconciledObject<Job>>) -> Option
     Some(("SawCompletedJob", format!("job {name} has {result}")))
 }
 
-pub(crate) fn plan(cron: &ReconciledObject<CronJob>, context: &PlanContext, plan: &mut ControllerPlan) {
-    let Some(mut jobs) = ReconciledObject::<Job>::read_all(cron.children(context.view, Kind::Job), plan) else {
+pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut ControllerPlan) {
+    let Some(mut jobs) = StoredJob::read_all(cron.children(context.view, Kind::Job), plan) else {
         return;
     };
     jobs.sort_by_key(|job| creation_order(&job.object, context));
-    let active: Vec<&ReconciledObject<Job>> = jobs.iter().filter(|job| job::end(job.status()).is_none()).collect();
-    let latest = |stored: Option<Time>, of_job: &dyn Fn(&ReconciledObject<Job>) -> Option<Time>| {
+    let active: Vec<&StoredJob> = jobs.iter().filter(|job| job::end(job.status()).is_none()).collect();
+    let latest = |stored: Option<Time>, of_job: &dyn Fn(&StoredJob) -> Option<Time>| {
         let of_jobs = jobs.iter().filter_map(of_job).filter(|time| !context.is_ahead(*time));
         of_jobs.chain(stored.map(|time| context.corrected(time))).max_by_key(Time::unix_ms)
     };
@@ -68,7 +71,7 @@ pub(crate) fn plan(cron: &ReconciledObject<CronJob>, context: &PlanContext, plan
     let due = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms()));
     // The name shows that a time has its Job, even if a webhook has removed the Job's annotation or owner.
     let started = due.filter(|due| context.view.get(Kind::Job, &cron.key_of(&job_name(cron, *due))).is_some());
-    let reference = |job: &&ReconciledObject<Job>| {
+    let reference = |job: &&StoredJob| {
         let meta = job.meta();
         json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": meta.namespace, "name": meta.name, "uid": meta.uid})
     };
@@ -81,7 +84,7 @@ pub(crate) fn plan(cron: &ReconciledObject<CronJob>, context: &PlanContext, plan
     if let Some(replaced) = stored.filter(|time| context.is_ahead(*time)) {
         plan.change(&cron.object, MetadataChange::Annotate(FORMER_TIME, Some(replaced.to_string())));
     }
-    let by_name: HashMap<&str, &ReconciledObject<Job>> = jobs.iter().map(|job| (job.name(), job)).collect();
+    let by_name: HashMap<&str, &StoredJob> = jobs.iter().map(|job| (job.name(), job)).collect();
     plan.events.extend(cron.status().active.iter().filter_map(|listed| end_event(&listed.name, &by_name)));
     // Write the status first. A Job may be deleted only after the status has recorded its scheduled time.
     if !plan.writes.is_empty() || cron.is_terminating() {
@@ -114,13 +117,7 @@ pub(crate) fn plan(cron: &ReconciledObject<CronJob>, context: &PlanContext, plan
 }
 
 /// Starts the Job for the most recent scheduled time, if the spec allows it. Missed times before it get no Job.
-fn start(
-    cron: &ReconciledObject<CronJob>,
-    due: Time,
-    active: &[&ReconciledObject<Job>],
-    context: &PlanContext,
-    plan: &mut ControllerPlan,
-) {
+fn start(cron: &StoredCronJob, due: Time, active: &[&StoredJob], context: &PlanContext, plan: &mut ControllerPlan) {
     let template = &cron.spec().job_template;
     if cron.spec().starting_deadline_seconds.is_some_and(|seconds| context.now.seconds - due.seconds > seconds) {
         return plan.warning =

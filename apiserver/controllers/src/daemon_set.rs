@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::{DaemonSet, UpdateStrategyType};
+use minipod_api_types::{DaemonSet, DaemonSetStatus, UpdateStrategyType};
 use minipod_proto::{
     Kind, Resource,
     scheduling::{self, FIELD_NODE_NAME, NO_EXECUTE, NO_SCHEDULE},
@@ -68,17 +68,19 @@ pub(crate) fn plan(set: &ReconciledObject<DaemonSet>, context: &PlanContext, pla
     unwanted.extend(by_node.into_values().flatten().map(|(pod, _)| pod));
 
     let available = count(places.iter().filter(|place| place.is_available()));
-    let status = json!({
-        "observedGeneration": set.meta().generation,
-        "desiredNumberScheduled": places.len(),
-        "currentNumberScheduled": count(places.iter().filter(|place| place.new.or(place.old).is_some() || place.is_clearing)),
-        "updatedNumberScheduled": count(places.iter().filter(|place| place.new.is_some() && place.old.is_none())),
-        "numberMisscheduled": misplaced,
-        "numberReady": ready,
-        "numberAvailable": available,
-        "numberUnavailable": count(&places) - available,
-    });
-    set.set_status(status, plan);
+    let scheduled = places.iter().filter(|place| place.new.or(place.old).is_some() || place.is_clearing);
+    let status = DaemonSetStatus {
+        observed_generation: set.meta().generation,
+        desired_number_scheduled: count(&places),
+        current_number_scheduled: count(scheduled),
+        updated_number_scheduled: count(places.iter().filter(|place| place.new.is_some() && place.old.is_none())),
+        number_misscheduled: misplaced,
+        number_ready: ready,
+        number_available: available,
+        number_unavailable: count(&places) - available,
+        ..DaemonSetStatus::default()
+    };
+    set.set_status(json!(status), plan);
     if set.is_terminating() {
         return;
     }

@@ -11,8 +11,9 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    ClusterView, ControllerPlan, ObjectRef, PlanContext, PlannedWrite, Propagation, SharedObject, Task, Triggers,
-    brake::{Brake, Counting, Effect},
+    ClusterView, ControllerPlan, ControllerTask, ObjectRef, PlanContext, PlannedWrite, Propagation, SharedObject,
+    Triggers,
+    brake::{Brake, Counting, WriteEffect},
     collector::FOREGROUND,
 };
 
@@ -28,15 +29,15 @@ pub type Webhook = Box<dyn FnMut(&mut Object)>;
 struct Results {
     has_losses: bool,
     refusal: Option<String>,
-    effects: Vec<Effect>,
+    effects: Vec<WriteEffect>,
 }
 
 #[derive(Default)]
 pub struct Cluster {
     objects: Objects,
     triggers: Triggers,
-    due: BTreeSet<Task>,
-    timers: BTreeMap<Task, Time>,
+    due: BTreeSet<ControllerTask>,
+    timers: BTreeMap<ControllerTask, Time>,
     now: Time,
     steady_since_ms: i64,
     /// Three counters: the generated names, the revisions, and the planned writes so far.
@@ -48,8 +49,8 @@ pub struct Cluster {
     pub reasons: Vec<&'static str>,
     /// The messages of the warning events.
     pub warnings: Vec<String>,
-    brakes: BTreeMap<Task, Brake>,
-    refusals: BTreeMap<Task, String>,
+    brakes: BTreeMap<ControllerTask, Brake>,
+    refusals: BTreeMap<ControllerTask, String>,
     created: BTreeMap<Kind, usize>,
 }
 
@@ -134,7 +135,7 @@ impl Cluster {
         let stored = self.mutated(wanted);
         results.refusal = counting.check(wanted, &stored).err();
         if results.refusal.is_none() || !brake.needs_dry_run() {
-            results.effects.push(Effect::of_creation(wanted, &stored, counting));
+            results.effects.push(WriteEffect::of_creation(wanted, &stored, counting));
             *self.created.entry(wanted.kind_of().expect("a kind")).or_default() += 1;
             self.create(stored);
         }
@@ -145,7 +146,7 @@ impl Cluster {
         let mut stored = self.mutated(wanted);
         // An update cannot rename an object.
         stored.meta_mut().expect("metadata").name.clone_from(&wanted.meta().name);
-        results.effects.push(Effect::of_update(&old, wanted, &stored));
+        results.effects.push(WriteEffect::of_update(&old, wanted, &stored));
         self.put(stored);
     }
 
@@ -154,7 +155,7 @@ impl Cluster {
         let patch = serde_json::json!({"spec": {"replicas": replicas}}).to_string();
         let stored = self.mutated(&manifest::merge_patch(&old, patch.as_bytes()).expect("a patch"));
         let stored_replicas = stored.to_json()["spec"]["replicas"].as_i64().unwrap_or(0) as i32;
-        results.effects.push(Effect::of_scale(workload, replicas, stored_replicas));
+        results.effects.push(WriteEffect::of_scale(workload, replicas, stored_replicas));
         self.put(stored);
     }
 
@@ -196,17 +197,17 @@ impl Cluster {
         panic!("the controllers do not come to rest: {:?}", self.due);
     }
 
-    fn step(&mut self, task: Task) {
+    fn step(&mut self, task: ControllerTask) {
         let mut brake = self.brakes.remove(&task).unwrap_or_default();
         let refusal = self.refusals.remove(&task).or(brake.refusal().map(str::to_owned));
         let context = PlanContext { last_refusal: refusal.as_deref(), ..self.context() };
         let mut plan = crate::plan(&task, &context);
         let mut counting = Counting::default();
-        if let Task::Control(kind, key) = &task
+        if let ControllerTask::Control(kind, key) = &task
             && let Some(subject) = self.objects.get(*kind, key)
         {
             brake.hold(&mut plan, &subject, &context);
-            counting = Counting::of(&subject);
+            counting = Counting::of(subject.decoded());
         }
         self.timers.extend(plan.again_at.map(|time| (task.clone(), time)));
         self.reasons.extend(plan.events.iter().map(|(reason, _)| *reason));

@@ -30,6 +30,8 @@ pub mod address_pool;
 pub mod autoscaler;
 pub mod brake;
 pub mod collector;
+#[cfg(test)]
+mod cost_tests;
 mod cron_job;
 mod daemon_set;
 mod deployment;
@@ -46,6 +48,7 @@ mod quota;
 mod quota_tests;
 mod replica_set;
 mod revisions;
+mod selector_index;
 pub mod sidecar;
 mod sleep;
 mod stateful_set;
@@ -63,7 +66,7 @@ use minipod_decisions::{
     pods, policies, release_judge, users,
 };
 use minipod_proto::Kind;
-pub use triggers::{Task, Triggers};
+pub use triggers::{ControllerTask, Triggers};
 
 use owner::StoredDocument;
 use workload::ReconciledObject;
@@ -71,7 +74,7 @@ use workload::ReconciledObject;
 /// The next step for a task. Autoscalers and Sidecars need more inputs, so they have their own functions:
 /// [`autoscaler::plan`] and [`sidecar::plan`].
 #[must_use]
-pub fn plan(task: &Task, context: &PlanContext) -> ControllerPlan {
+pub fn plan(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
     let mut plan = next_step(task, context);
     // The workloads of a deleted namespace outlast their pods, and must not replace them.
     let is_refused = |write: &PlannedWrite| {
@@ -86,11 +89,11 @@ pub fn plan(task: &Task, context: &PlanContext) -> ControllerPlan {
     plan
 }
 
-fn next_step(task: &Task, context: &PlanContext) -> ControllerPlan {
+fn next_step(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
     let (kind, key) = match task {
-        Task::Collect(kind, key) => return collector::plan(*kind, key, context),
-        Task::Control(Kind::Service, key) => return endpoints::plan(key, context),
-        Task::Control(kind, key) => (*kind, key),
+        ControllerTask::Collect(kind, key) => return collector::plan(*kind, key, context),
+        ControllerTask::Control(Kind::Service, key) => return endpoints::plan(key, context),
+        ControllerTask::Control(kind, key) => (*kind, key),
     };
     let mut plan = ControllerPlan::default();
     let Some(owner) = context.view.get(kind, key).and_then(StoredDocument::of) else { return plan };

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use minipod_api_types::{
     AddressType, EndpointHints, EndpointSlice, IpMode, Service, ServicePort, ServiceType, SessionAffinity,
-    TrafficPolicy,
+    TrafficPolicy, service_traffic,
 };
-use minipod_kube_schema::service_traffic;
 use minipod_proto::{
+    Kind,
+    selector::LabelSelector,
     sleep,
     v1::{
         ServiceRoute,
@@ -19,7 +20,6 @@ use crate::{
     ClusterView, SharedObject,
     endpoints::SERVICE_NAME,
     exposure::{self, Exposure, Place},
-    owner::StoredDocument,
 };
 
 type HintedEndpoint = (service_route::Endpoint, EndpointHints);
@@ -34,13 +34,20 @@ pub fn service_of(slice: &minipod_proto::v1::Object) -> Option<String> {
     Some(format!("{}/{}", slice.meta().namespace, slice.meta().labels.get(SERVICE_NAME)?))
 }
 
+/// The EndpointSlices of the Service with this key.
+#[must_use]
+pub fn slices_of(key: &str, view: &dyn ClusterView) -> Vec<SharedObject> {
+    let (namespace, name) = key.split_once('/').unwrap_or_default();
+    let selector = LabelSelector::default().and(SERVICE_NAME, name, false);
+    selector.map(|selector| view.select(Kind::EndpointSlice, namespace, &selector)).unwrap_or_default()
+}
+
 /// The Service with this key and the endpoints of its `slices`; `None` if it does not exist.
 #[must_use]
 pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Option<ServiceRoute> {
     let service = view.get_typed::<Service>(key)?;
-    let stored = StoredDocument::of(service.object().clone())?;
     let spec = &service.spec;
-    let is_enforced = service_traffic::has_traffic_mark(stored.meta());
+    let is_enforced = service_traffic::has_traffic_mark(service.meta());
     let wake_timeout_s = slices.iter().filter_map(|slice| sleep::wake_timeout_of(slice.meta())).max();
     // A connection that can wait for the next pod needs no ending one.
     let endpoints = endpoints(&spec.ports, slices, wake_timeout_s.is_none());
@@ -57,13 +64,13 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
         endpoints: endpoints.into_iter().map(|(endpoint, _)| endpoint).collect(),
         wake_timeout_seconds: wake_timeout_s.unwrap_or(0),
         health_check_node_port: if is_enforced { number(spec.health_check_node_port) } else { 0 },
-        is_of_other_proxy: is_enforced && service_traffic::other_proxy_label(stored.meta()).is_some(),
+        is_of_other_proxy: service_traffic::other_proxy(service.meta()).is_some(),
         ..ServiceRoute::default()
     };
-    let exposure = Exposure::with_spec(&stored.object, spec);
+    let exposure = Exposure::with_spec(service.object(), spec);
     let exposure = if exposure.places.is_empty() { exposure } else { exposure.with_pool(&exposure::pool(view)) };
     let balancer = balancer(&service, &exposure, exposure::is_balancer_on(view), is_enforced);
-    let ranges = is_enforced.then(|| service_traffic::source_ranges(stored.meta(), stored.spec_json())).flatten();
+    let ranges = is_enforced.then(|| service_traffic::source_ranges(service.meta(), service.parsed())).flatten();
     expose(&exposure, balancer, ranges, &mut route);
     Some(route)
 }
@@ -177,7 +184,7 @@ fn assigned_addresses(service: &Service, is_enforced: bool) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::{Kind, manifest, v1::Object};
+    use minipod_proto::{manifest, v1::Object};
 
     use super::*;
     use crate::fake::Objects;

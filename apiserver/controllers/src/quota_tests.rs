@@ -1,7 +1,7 @@
 //! Checks what objects use of a quota.
 
+use minipod_api_types::{DecodedObject, ResourceQuota, dormant::quota_marks};
 use minipod_decisions::quota::charge;
-use minipod_kube_schema::quota::enforce;
 use minipod_proto::{
     Kind, manifest,
     v1::{Document, Object},
@@ -16,7 +16,7 @@ fn object(kind: Kind, spec: &str) -> Object {
 
 /// The amounts that are used after the creation of `new` in an empty namespace.
 fn used(quota: &Object, new: &Object) -> String {
-    match charge(quota, (None, new), Cluster::default().context().view) {
+    match charge(quota, (None, &new.clone().into()), Cluster::default().context().view) {
         Ok(Some(status)) => status["used"].to_string().replace('"', ""),
         Ok(None) => "nothing".to_owned(),
         Err(why) => why.split(':').take(3).collect::<Vec<_>>().join(":"),
@@ -68,7 +68,7 @@ fn a_service_uses_the_node_ports_that_it_gets() {
 fn affinity_to_other_namespaces_counts_once_the_quota_is_written() {
     let stored = object(Kind::ResourceQuota, "{hard: {pods: '0'}, scopes: [CrossNamespacePodAffinity]}");
     let mut written = stored.clone();
-    enforce(written.as_document_mut().expect("a document"));
+    enforce(&mut written);
     let required = |term: &str| format!("requiredDuringSchedulingIgnoredDuringExecution: [{{{term}}}]");
     let preferred =
         |term: &str| format!("preferredDuringSchedulingIgnoredDuringExecution: [{{podAffinityTerm: {{{term}}}}}]");
@@ -87,8 +87,8 @@ fn affinity_to_other_namespaces_counts_once_the_quota_is_written() {
 
 #[test]
 fn an_update_is_charged_when_it_moves_a_pod_into_the_scope() {
-    let old = object(Kind::Pod, "{containers: [{name: c}]}");
-    let new = object(Kind::Pod, "{containers: [{name: c}], activeDeadlineSeconds: 5}");
+    let old = DecodedObject::from(object(Kind::Pod, "{containers: [{name: c}]}"));
+    let new = DecodedObject::from(object(Kind::Pod, "{containers: [{name: c}], activeDeadlineSeconds: 5}"));
     let cluster = Cluster::default();
     for (hard, want) in [("pods: '0'", "exceeded quota: a: pods"), ("cpu: '1'", "failed quota: a: container c")] {
         let quota = object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}, scopes: [Terminating]}}"));
@@ -102,7 +102,7 @@ fn an_update_is_charged_when_it_moves_a_pod_into_the_scope() {
 fn custom_resources_count_once_the_quota_is_written() {
     let stored = object(Kind::ResourceQuota, "{hard: {count/backups.example.com: '1'}}");
     let mut written = stored.clone();
-    enforce(written.as_document_mut().expect("a document"));
+    enforce(&mut written);
     let custom = |collection: &str| Object::from(Document { collection: collection.to_owned(), ..Document::default() });
     assert_eq!(used(&written, &custom("example.com/backups/")), "{count/backups.example.com:1}");
     assert_eq!(used(&written, &custom("example.org/backups/")), "nothing");
@@ -120,4 +120,10 @@ fn finished_moves_and_restores_do_not_count() {
             assert!(used(&quota, &request).ends_with(":1}"), "{kind} {phase}");
         }
     }
+}
+
+/// Marks a quota as the API server does when a client writes it.
+fn enforce(quota: &mut Object) {
+    let marks = quota_marks(&ResourceQuota::of(quota).spec);
+    quota.meta_mut().expect("metadata").annotations.extend(marks);
 }

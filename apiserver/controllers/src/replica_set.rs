@@ -2,16 +2,15 @@
 
 use std::cmp::Reverse;
 
-use minipod_api_types::{SpecAndStatus, WorkloadFields, template};
+use minipod_api_types::{ReplicaSetStatus, SpecAndStatus, WorkloadFields, template};
 use minipod_proto::{Kind, Resource, v1::Object};
-use serde_json::json;
 
 use crate::{
     Conditions, ControllerPlan, PlanContext, SharedObject,
     owner::{count, count_to_usize, creation_order},
     pods::{self, BURST, is_active, is_available, is_ready},
     sleep::{self, Order},
-    workload::ReconciledObject,
+    workload::{ReconciledObject, with_conditions},
 };
 
 /// Number of ended pods that stay, so that the user can see why they have failed.
@@ -35,23 +34,23 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     }
     let labels = template::labels(set.template());
     let has_all_labels = |pod: &Object| labels.iter().all(|(name, value)| pod.meta().labels.get(name) == Some(value));
-    let mut status = json!({
-        "replicas": present,
-        "fullyLabeledReplicas": count(active.iter().filter(|(pod, _)| has_all_labels(pod))),
-        "readyReplicas": count(active.iter().filter(|(_, pod)| is_ready(pod))),
-        "availableReplicas": count(active.iter().filter(|(_, pod)| is_available(pod, min_ready_s, context, plan))),
-        "observedGeneration": set.meta().generation,
-        "conditions": conditions.into_json(),
-    });
-    if set.kind == Kind::ReplicaSet {
-        status["terminatingReplicas"] = count(pods::pods(&owned).filter(|(_, pod)| pods::is_stopping(pod))).into();
-    }
+    let terminating = pods::pods(&owned).filter(|(_, pod)| pods::is_stopping(pod));
+    // A ReplicationController has the same status, but for `terminatingReplicas`.
+    let mut status = ReplicaSetStatus {
+        replicas: present,
+        fully_labeled_replicas: count(active.iter().filter(|(pod, _)| has_all_labels(pod))),
+        ready_replicas: count(active.iter().filter(|(_, pod)| is_ready(pod))),
+        available_replicas: count(active.iter().filter(|(_, pod)| is_available(pod, min_ready_s, context, plan))),
+        terminating_replicas: (set.kind == Kind::ReplicaSet).then(|| count(terminating)),
+        observed_generation: set.meta().generation,
+        ..ReplicaSetStatus::default()
+    };
     if order.is_stopped {
-        let (all, ready) = (stated, if order.cannot_wake { 0 } else { stated });
-        (status["replicas"], status["fullyLabeledReplicas"]) = (all.into(), all.into());
-        (status["readyReplicas"], status["availableReplicas"]) = (ready.into(), ready.into());
+        let ready = if order.cannot_wake { 0 } else { stated };
+        (status.replicas, status.fully_labeled_replicas) = (stated, stated);
+        (status.ready_replicas, status.available_replicas) = (ready, ready);
     }
-    set.set_status(status, plan);
+    set.set_status(with_conditions(&status, conditions), plan);
 
     order.mark_all(&owned, plan);
     let why = if order.is_stopped {

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use minipod_api_types::{
     ClaimRetention, PodManagementPolicy, StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy,
-    UpdateStrategyType, template,
+    StatefulSetStatus, UpdateStrategyType, template,
 };
 use minipod_kube_schema::selection::{POD_INDEX, POD_NAME};
 use minipod_proto::{
@@ -22,7 +22,7 @@ use crate::{
     pods::{self, BURST, is_active, is_available, is_ready},
     revisions::{LABEL, Revisions},
     sleep::{self, Order, Rollout},
-    workload::ReconciledObject,
+    workload::{ReconciledObject, with_conditions},
 };
 
 /// A StatefulSet with its pods.
@@ -121,45 +121,48 @@ impl<'a> Set<'a> {
         let min_ready_s = self.owner.spec().min_ready_seconds;
         let is_done = self.is_rolling() && [count(all()), ready, with(newest)].iter().all(|count| *count == replicas);
         let current = if is_done { newest } else { self.current };
-        let mut status = json!({
-            "observedGeneration": self.owner.meta().generation,
-            "replicas": count(all()),
-            "readyReplicas": ready,
-            "availableReplicas": count(all().filter(|pod| is_available(pod, min_ready_s, self.context, plan))),
-            "currentReplicas": with(current),
-            "updatedReplicas": with(newest),
-            "currentRevision": current,
-            "updateRevision": newest,
-            "collisionCount": 0,
-        });
+        let mut status = StatefulSetStatus {
+            observed_generation: self.owner.meta().generation,
+            replicas: count(all()),
+            ready_replicas: ready,
+            available_replicas: count(all().filter(|pod| is_available(pod, min_ready_s, self.context, plan))),
+            current_replicas: with(current),
+            updated_replicas: with(newest),
+            current_revision: current.to_owned(),
+            update_revision: newest.to_owned(),
+            collision_count: Some(0),
+            ..StatefulSetStatus::default()
+        };
         let is_old = |(_, (_, pod)): (_, &(_, &Pod))| revision_of(pod) != newest;
         let rollout = Rollout {
             replicas,
             is_outdated: self.owner.status().update_revision != newest || self.pods.range(self.partition..).any(is_old),
-            is_complete: count(all()) == replicas && status["availableReplicas"] == replicas,
+            is_complete: status.replicas == replicas && status.available_replicas == replicas,
         };
         let of_sleep = sleep::next_status(self.owner, rollout, || owned.to_vec(), self.context, plan);
         if of_sleep.state() == Some(State::Stopped) {
             let updated = (self.wanted.end - self.partition).clamp(0, replicas);
-            let kept = if current == newest { replicas } else { replicas - updated };
             let ready = if of_sleep.cannot_wake.is_some() { 0 } else { replicas };
-            status["replicas"] = replicas.into();
-            (status["readyReplicas"], status["availableReplicas"]) = (ready.into(), ready.into());
-            status["updatedReplicas"] = if current == newest { replicas } else { updated }.into();
-            status["currentReplicas"] = kept.into();
+            (status.replicas, status.ready_replicas, status.available_replicas) = (replicas, ready, ready);
+            status.updated_replicas = if current == newest { replicas } else { updated };
+            status.current_replicas = if current == newest { replicas } else { replicas - updated };
         }
-        if of_sleep.sleeping.is_some() {
-            let mut conditions = Conditions::of(self.owner.status_json(), self.context.now, None);
-            of_sleep.write(&mut conditions);
-            status["conditions"] = conditions.into_json();
+        if of_sleep.sleeping.is_none() {
+            return self.owner.set_status(json!(status), plan);
         }
-        self.owner.set_status(status, plan);
+        let mut conditions = Conditions::of(self.owner.status_json(), self.context.now, None);
+        of_sleep.write(&mut conditions);
+        self.owner.set_status(with_conditions(&status, conditions), plan);
     }
 
     /// The name of each claim of a pod, with its template.
     fn claims(&self, number: i64) -> impl Iterator<Item = (String, &Json)> {
         let name = move |claim: &Json| format!("{}-{}-{number}", template::name(claim), self.owner.name());
         self.owner.spec().volume_claim_templates.iter().map(move |claim| (name(claim), claim))
+    }
+
+    fn stored_claim(&self, name: &str) -> Option<SharedObject> {
+        self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(name))
     }
 
     fn retention(&self) -> &StatefulSetPersistentVolumeClaimRetentionPolicy {
@@ -172,8 +175,8 @@ impl<'a> Set<'a> {
         let planned = plan.writes.len();
         // A set that sleeps or wakes lacks pods, but its policy may change.
         let can_sleep = sleep::settings_of(self.owner.meta()).is_some();
-        let absent =
-            self.wanted.clone().take(if can_sleep { BURST } else { 0 }).filter(|it| !self.pods.contains_key(it));
+        let numbers = self.wanted.clone().take(if can_sleep { BURST } else { 0 });
+        let absent = numbers.filter(|number| !self.pods.contains_key(number));
         let present = self.pods.iter().map(|(number, (pod, _))| (*number, Some(*pod)));
         for (number, pod) in present.chain(absent.map(|number| (number, None))) {
             let goes_with_pod =
@@ -182,10 +185,9 @@ impl<'a> Set<'a> {
                 (&*self.owner.object, !goes_with_pod && self.retention().when_deleted == ClaimRetention::Delete);
             let owners: Vec<_> = pod.map(|pod| (pod, goes_with_pod)).into_iter().chain([of_set]).collect();
             for (name, _) in self.claims(number) {
-                let Some(claim) = self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
-                    continue;
-                };
-                let has = |owner: &Object| claim.meta().owner_references.iter().any(|it| it.uid == owner.meta().uid);
+                let Some(claim) = self.stored_claim(&name) else { continue };
+                let named = &claim.meta().owner_references;
+                let has = |owner: &Object| named.iter().any(|reference| reference.uid == owner.meta().uid);
                 // An object has only one controller, so the wrong owner must be removed first.
                 if let Some((wrong, _)) = owners.iter().find(|(owner, is_wanted)| !is_wanted && has(owner)) {
                     plan.change(&claim, MetadataChange::RemoveOwner(wrong.meta().uid.clone()));
@@ -204,7 +206,7 @@ impl<'a> Set<'a> {
         let waits = |pod: &Pod| is_active(pod) && pod.node_name().is_none();
         for (number, _) in self.pods.range(self.wanted.clone()).filter(|(_, (_, pod))| waits(pod)) {
             for (name, template) in self.claims(*number) {
-                if self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)).is_none() {
+                if self.stored_claim(&name).is_none() {
                     self.create_claim(name, template, plan);
                 }
             }
@@ -258,7 +260,7 @@ impl<'a> Set<'a> {
     fn has_claims(&self, number: i64, plan: &mut ControllerPlan) -> bool {
         let mut has_all = true;
         for (name, template) in self.claims(number) {
-            let Some(claim) = self.context.view.get(Kind::PersistentVolumeClaim, &self.owner.key_of(&name)) else {
+            let Some(claim) = self.stored_claim(&name) else {
                 self.create_claim(name, template, plan);
                 has_all = false;
                 continue;
@@ -375,7 +377,7 @@ fn only_crashes(pod: &Pod) -> bool {
             && container.startup_probe.is_none()
             && waiting.and_then(last_run_ms).is_some_and(|run_ms| run_ms <= LONGEST_RUN_MS)
     };
-    let mut own = pod.status().init_container_statuses.iter().filter(|it| pod.spec().helper(&it.name).is_none());
+    let mut own = pod.status().init_container_statuses.iter().filter(|init| pod.spec().helper(&init.name).is_none());
     pod.spec().containers.iter().all(crashes) && !own.any(runs)
 }
 

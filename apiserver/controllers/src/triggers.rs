@@ -1,12 +1,10 @@
 //! Says which objects need a new plan after a change of an object.
 
-use std::collections::{BTreeMap, HashMap};
-
-use minipod_kube_schema::rules::pod_selector;
+use minipod_api_types::Service;
 use minipod_proto::{
     Kind,
     selector::LabelSelector,
-    sidecars,
+    sidecars::Sidecar,
     v1::{Object, OwnerReference},
 };
 
@@ -15,7 +13,9 @@ use crate::{
     collector::{self, FOREGROUND, ORPHAN},
     endpoints,
     job::TRACKING,
-    quota, sidecar, sleep,
+    quota,
+    selector_index::SelectorIndex,
+    sidecar, sleep,
 };
 
 /// The kinds that have a controller.
@@ -36,7 +36,7 @@ const CONTROLLED: [Kind; 12] = [
 
 /// An object that needs a plan, by its kind and key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Task {
+pub enum ControllerTask {
     /// The controller for the object's kind makes the plan.
     Control(Kind, String),
     /// The garbage collector makes the plan.
@@ -47,19 +47,23 @@ pub enum Task {
 /// pod does not have to parse them.
 #[derive(Default)]
 pub struct Triggers {
-    /// By namespace, and then by kind and key. ClusterSidecars have the empty namespace.
-    selectors: HashMap<String, BTreeMap<(Kind, String), LabelSelector>>,
+    selectors: SelectorIndex,
 }
 
 impl Triggers {
     /// Returns the tasks that follow from a change, and updates the kept selectors. `before` is `None` for a new
     /// object, and `after` is `None` for a removed object. Of a pod it reads only the metadata, the phase and the
     /// address, so the caller need not decode the rest.
-    pub fn after(&mut self, view: &dyn ClusterView, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
+    pub fn after(
+        &mut self,
+        view: &dyn ClusterView,
+        before: Option<&Object>,
+        after: Option<&Object>,
+    ) -> Vec<ControllerTask> {
         let Some((object, kind)) = after.or(before).and_then(|object| Some((object, object.kind_of()?))) else {
             return Vec::new();
         };
-        let mut tasks = Vec::new();
+        let (namespace, mut tasks) = (&object.meta().namespace, Vec::new());
         let has_new_spec = before.zip(after).is_none_or(|(old, new)| minipod_api_types::has_new_spec(old, new));
         // A change of a quota's status triggers no plan. The API server raises `status.used` before it creates an
         // object, and a recount would undo that. An autoscaler's status triggers no plan either, because an autoscaler
@@ -67,34 +71,30 @@ impl Triggers {
         if CONTROLLED.contains(&kind)
             && (has_new_spec || !matches!(kind, Kind::ResourceQuota | Kind::HorizontalPodAutoscaler))
         {
-            tasks.push(Task::Control(kind, object.key()));
+            tasks.push(ControllerTask::Control(kind, object.key()));
             if has_new_spec {
-                self.keep_selector(kind, object, after.is_some());
+                self.selectors.set((kind, object.key()), selector_of(view, kind, &object.key()));
             }
         }
-        let states = || before.into_iter().chain(after);
-        for state in states() {
+        for state in before.into_iter().chain(after) {
             self.controllers(kind, state, view, &mut tasks);
         }
         let all = |kind: Kind, namespace: &str| {
-            view.list(kind, namespace).into_iter().map(move |it| Task::Control(kind, it.key()))
+            view.list(kind, namespace).into_iter().map(move |listed| ControllerTask::Control(kind, listed.key()))
         };
         match kind {
             Kind::Namespace => tasks.extend(sidecar::tasks_of_namespaces(view)),
-            Kind::Endpoints => tasks.push(Task::Control(Kind::Service, object.key())),
+            Kind::Endpoints => tasks.push(ControllerTask::Control(Kind::Service, object.key())),
             // The name of a StatefulSet's claim is `TEMPLATE-SET-NUMBER`.
             Kind::PersistentVolumeClaim if after.is_none() => {
                 let stem = object.meta().name.rsplit_once('-').unwrap_or_default().0;
-                let mut sets = view.list(Kind::StatefulSet, &object.meta().namespace);
-                sets.retain(|set| stem.ends_with(&set.meta().name));
-                tasks.extend(sets.iter().map(|set| Task::Control(Kind::StatefulSet, set.key())));
+                let names = stem.match_indices('-').map(|(position, _)| &stem[position + 1..]);
+                let sets = names.filter_map(|name| view.get(Kind::StatefulSet, &format!("{namespace}/{name}")));
+                tasks.extend(sets.map(|set| ControllerTask::Control(Kind::StatefulSet, set.key())));
             }
             Kind::Node => {
-                let (old, new) = (before.and_then(Object::as_node), after.and_then(Object::as_node));
-                if has_new_spec
-                    || before.map(|old| &old.meta().labels) != after.map(|new| &new.meta().labels)
-                    || old.map(|it| it.spec()) != new.map(|it| it.spec())
-                {
+                let [old, new] = [before, after].map(|state| Some((&state?.meta().labels, state?.as_node()?.spec())));
+                if has_new_spec || old != new {
                     tasks.extend(all(Kind::DaemonSet, ""));
                 }
             }
@@ -103,7 +103,7 @@ impl Triggers {
         if kind.namespaced()
             && before.is_some_and(|old| quota::is_counted(old) && !after.is_some_and(quota::is_counted))
         {
-            tasks.extend(all(Kind::ResourceQuota, &object.meta().namespace));
+            tasks.extend(all(Kind::ResourceQuota, namespace));
         }
         tasks.extend(endpoints::triggers::after(view, kind, before, after));
         tasks.extend(sleep::triggers::after(view, kind, before, after, has_new_spec));
@@ -111,23 +111,9 @@ impl Triggers {
         tasks
     }
 
-    fn keep_selector(&mut self, kind: Kind, object: &Object, exists: bool) {
-        let (namespace, key) = (&object.meta().namespace, (kind, object.key()));
-        let fields = object.as_document().filter(|_| exists).and_then(|document| document.fields().ok());
-        let selector = fields.and_then(|fields| pod_selector(kind, fields.get("spec")?).ok());
-        let known = self.selectors.entry(namespace.clone()).or_default();
-        match selector.filter(|selector| !selector.is_everything() || sidecars::KINDS.contains(&kind)) {
-            Some(selector) => known.insert(key, selector),
-            None => known.remove(&key),
-        };
-        if known.is_empty() {
-            self.selectors.remove(namespace);
-        }
-    }
-
     /// Adds tasks for the object's controller, for the workloads that may adopt the object, and for the Services and
     /// Sidecars that select it.
-    fn controllers(&self, kind: Kind, object: &Object, view: &dyn ClusterView, tasks: &mut Vec<Task>) {
+    fn controllers(&self, kind: Kind, object: &Object, view: &dyn ClusterView, tasks: &mut Vec<ControllerTask>) {
         let meta = object.meta();
         let task_of = |owner: &OwnerReference| {
             // A Service and its Endpoints have the same name.
@@ -143,9 +129,9 @@ impl Triggers {
             let can_sleep = meta.annotations.contains_key(minipod_proto::sleep::OF_POD);
             if owner_kind == Kind::ReplicaSet && (meta.deletion_timestamp.is_some() || can_sleep) {
                 let deployment = view.get(owner_kind, &key).and_then(|set| task_of(set.meta().controller()?));
-                tasks.extend(deployment.map(|(kind, key)| Task::Control(kind, key)));
+                tasks.extend(deployment.map(|(kind, key)| ControllerTask::Control(kind, key)));
             }
-            tasks.push(Task::Control(owner_kind, key));
+            tasks.push(ControllerTask::Control(owner_kind, key));
         }
         let cares = |selecting: Kind| match (selecting, kind) {
             (Kind::Service, _) => object.as_pod().is_some_and(|pod| !pod.status().pod_ip.is_empty()),
@@ -154,11 +140,22 @@ impl Triggers {
             _ => controller.is_none() && matches!(kind, Kind::Pod | Kind::ControllerRevision),
         };
         if matches!(kind, Kind::Pod | Kind::ReplicaSet | Kind::ControllerRevision) {
-            let known =
-                [meta.namespace.as_str(), ""].into_iter().filter_map(|scope| self.selectors.get(scope)).flatten();
-            let selecting = known.filter(|((kind, _), selector)| cares(*kind) && selector.matches(&meta.labels));
-            tasks.extend(selecting.map(|((kind, key), _)| Task::Control(*kind, key.clone())));
+            let candidates = self.selectors.candidates(meta);
+            let selecting = candidates.filter(|((kind, _), selector)| cares(*kind) && selector.matches(&meta.labels));
+            tasks.extend(selecting.map(|((kind, key), _)| ControllerTask::Control(*kind, key.clone())));
         }
+    }
+}
+
+/// The present selector of a workload, a Service or a Sidecar.
+fn selector_of(view: &dyn ClusterView, kind: Kind, key: &str) -> Option<LabelSelector> {
+    let object = view.get(kind, key)?;
+    match kind {
+        Kind::Service => object.decoded().parsed::<Service>()?.pod_selector(),
+        Kind::Sidecar | Kind::ClusterSidecar => {
+            LabelSelector::from_message(&Sidecar::read(object.as_document()?)?.spec.selector?).ok()
+        }
+        _ => object.decoded().workload()?.selector().ok().filter(|selector| !selector.is_everything()),
     }
 }
 
@@ -167,14 +164,14 @@ fn collect(
     view: &dyn ClusterView,
     kind: Kind,
     (before, after): (Option<&Object>, Option<&Object>),
-    tasks: &mut Vec<Task>,
+    tasks: &mut Vec<ControllerTask>,
 ) {
     let Some(object) = after.or(before) else { return };
     fn owners(state: Option<&Object>) -> &[OwnerReference] {
         state.map_or(&[], |state| &state.meta().owner_references)
     }
     let waits = |state: Option<&Object>| {
-        state.is_some_and(|it| collector::waits(it, FOREGROUND) || collector::waits(it, ORPHAN))
+        state.is_some_and(|state| collector::waits(state, FOREGROUND) || collector::waits(state, ORPHAN))
     };
     let has_new_owners = owners(before) != owners(after);
     let is_tracked =
@@ -186,14 +183,15 @@ fn collect(
             || collector::may_lack_its_end(object)
             || before.is_some_and(|old| old.meta().finalizers != object.meta().finalizers))
     {
-        tasks.push(Task::Collect(kind, object.key()));
+        tasks.push(ControllerTask::Collect(kind, object.key()));
     }
     if after.is_none() || (waits(after) && !waits(before)) {
         let dependents = view.dependents(&object.meta().uid);
-        tasks.extend(dependents.iter().filter_map(|it| Some(Task::Collect(it.kind_of()?, it.key()))));
+        tasks
+            .extend(dependents.iter().filter_map(|child| Some(ControllerTask::Collect(child.kind_of()?, child.key()))));
     }
     if has_new_owners {
         let former = owners(before).iter().filter_map(|owner| collector::locate(view, owner, &object.meta().namespace));
-        tasks.extend(former.map(|(kind, key)| Task::Collect(kind, key)));
+        tasks.extend(former.map(|(kind, key)| ControllerTask::Collect(kind, key)));
     }
 }

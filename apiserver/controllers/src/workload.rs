@@ -2,32 +2,25 @@
 
 use std::ops::Deref;
 
-use minipod_api_types::{SpecAndStatus, TypedObject};
+use minipod_api_types::{JsonField, SpecAndStatus, TypedObject};
+use serde_json::Value as Json;
 
-use crate::{ControllerPlan, SharedObject, owner::StoredDocument};
+use crate::{Conditions, ControllerPlan, SharedObject, owner::StoredDocument};
 
 /// The reason of the warning for an object with a value of a wrong type.
 const FAILED_READ: &str = "FailedRead";
 
-/// An [`StoredDocument`] whose kind is known.
+/// A [`StoredDocument`] whose kind is known.
 pub(crate) struct ReconciledObject<T> {
     owner: StoredDocument,
     pub typed: TypedObject<T>,
 }
 
 impl<T: SpecAndStatus> ReconciledObject<T> {
-    fn of(owner: StoredDocument) -> Option<Self> {
-        Some(ReconciledObject { typed: TypedObject::of(owner.object.clone())?, owner })
-    }
-
     /// Reads an object. If that fails, this plans a warning, and the controller must do nothing.
     pub fn read(owner: StoredDocument, plan: &mut ControllerPlan) -> Option<Self> {
-        let workload = Self::of(owner)?;
-        if let Err(error) = workload.typed.checked() {
-            plan.warning = Some((FAILED_READ, format!("{error}; nothing changes until it is corrected")));
-            return None;
-        }
-        Some(workload)
+        let workload = Self::read_leniently(owner, "nothing changes until it is corrected", plan);
+        workload.filter(|workload| workload.typed.checked().is_ok())
     }
 
     /// Reads all objects or none, because a controller that overlooks a child would replace it.
@@ -35,13 +28,13 @@ impl<T: SpecAndStatus> ReconciledObject<T> {
         objects.into_iter().filter_map(StoredDocument::of).map(|owner| Self::read(owner, plan)).collect()
     }
 
-    /// Reads an object whose controller must go on even if a field is wrong. For such a field, this plans a warning.
-    pub fn read_leniently(owner: StoredDocument, plan: &mut ControllerPlan) -> Option<Self> {
-        let workload = Self::of(owner)?;
-        if let Err(error) = workload.typed.checked() {
-            plan.warning = Some((FAILED_READ, format!("{error}; the field counts as empty")));
+    /// Reads an object even if a field is wrong. For such a field, this plans a warning that ends with `consequence`.
+    pub fn read_leniently(owner: StoredDocument, consequence: &str, plan: &mut ControllerPlan) -> Option<Self> {
+        let typed = TypedObject::<T>::of(owner.object.clone())?;
+        if let Err(error) = typed.checked() {
+            plan.warning = Some((FAILED_READ, format!("{error}; {consequence}")));
         }
-        Some(workload)
+        Some(ReconciledObject { owner, typed })
     }
 
     pub fn spec(&self) -> &T::Spec {
@@ -51,6 +44,13 @@ impl<T: SpecAndStatus> ReconciledObject<T> {
     pub fn status(&self) -> &T::Status {
         self.typed.status()
     }
+}
+
+/// The JSON form of a status with its conditions.
+pub(crate) fn with_conditions(status: &dyn JsonField, conditions: Conditions) -> Json {
+    let mut json = status.write();
+    json["conditions"] = conditions.into_json();
+    json
 }
 
 impl<T> Deref for ReconciledObject<T> {
@@ -69,7 +69,7 @@ mod tests {
     };
 
     use crate::{
-        ControllerPlan, PlanContext, PlannedWrite, Task,
+        ControllerPlan, ControllerTask, PlanContext, PlannedWrite,
         fake::{Objects, TEMPLATE},
     };
 
@@ -80,7 +80,7 @@ mod tests {
         let key = object.key();
         let objects = Objects([((kind, key.clone()), object.into())].into());
         crate::plan(
-            &Task::Control(kind, key),
+            &ControllerTask::Control(kind, key),
             &PlanContext { view: &objects, now: Time::default(), steady_since_ms: 0, last_refusal: None },
         )
     }

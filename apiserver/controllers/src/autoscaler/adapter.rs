@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use minipod_api_types::{MetricSourceType, MetricTargetType};
-use minipod_decisions::autoscaler::{Query, Reference, Sample, Subject};
+use minipod_api_types::{MetricSourceType, MetricTargetType, MetricValueStatus};
+use minipod_decisions::autoscaler::{Query, Sample, Subject};
 use minipod_proto::{Resource, quantity::Quantity, selector::LabelSelector, v1::Pod};
-use serde_json::json;
 
 use super::{
     metric::AdapterSource,
@@ -14,7 +13,7 @@ use super::{
 use crate::{owner::count, pods};
 
 /// The answer to each query, or the reason why there is none.
-pub type Answers = BTreeMap<Query, Result<Vec<Sample>, String>>;
+pub type AdapterAnswers = BTreeMap<Query, Result<Vec<Sample>, String>>;
 
 pub(super) fn query(source: &AdapterSource, pods: &LabelSelector) -> Result<Query, String> {
     let selector = source.metric.selector.as_ref().map(LabelSelector::from_message).transpose();
@@ -27,7 +26,11 @@ pub(super) fn query(source: &AdapterSource, pods: &LabelSelector) -> Result<Quer
     Ok(Query { metric: source.metric.name.clone(), selector: selector.to_string(), subject })
 }
 
-pub(super) fn propose(source: &AdapterSource, answers: &Answers, situation: &Situation) -> Result<Proposal, String> {
+pub(super) fn propose(
+    source: &AdapterSource,
+    answers: &AdapterAnswers,
+    situation: &Situation,
+) -> Result<Proposal, String> {
     let kind = source.kind;
     let answer = answers.get(&query(source, situation.selector)?);
     let samples = answer.ok_or("the autoscaler has changed during the measurement")?.as_ref()?;
@@ -52,12 +55,9 @@ pub(super) fn propose(source: &AdapterSource, answers: &Answers, situation: &Sit
         _ if is_average => shared_by_pods(total_milli, aim_milli, situation),
         _ => of_whole(total_milli, aim_milli, situation)?,
     };
-    let current = Quantity::from_milli(shown_milli as i64).to_string();
-    let mut status = json!({"metric": source.metric, "current": {field: current}});
-    if *kind == MetricSourceType::Object {
-        status["describedObject"] = json!(Reference::from(source.described_object));
-    }
-    Ok(Proposal { replicas, status })
+    let shown = Some(Quantity::from_milli(shown_milli as i64).to_string());
+    let (average_value, value) = if is_average { (shown, None) } else { (None, shown) };
+    Ok(Proposal { replicas, current: MetricValueStatus { value, average_value, ..MetricValueStatus::default() } })
 }
 
 struct Estimate {
@@ -94,7 +94,7 @@ fn of_whole(total_milli: f64, aim_milli: f64, situation: &Situation) -> Result<E
 
 /// The target is for the mean of the pods' values.
 fn of_each_pod(samples: &[Sample], aim_milli: f64, situation: &Situation) -> Result<Estimate, String> {
-    let values: HashMap<&str, f64> = samples.iter().map(|it| (it.object.as_str(), it.milli as f64)).collect();
+    let values: HashMap<&str, f64> = samples.iter().map(|sample| (&*sample.object, sample.milli as f64)).collect();
     let started: Vec<&&Pod> = situation.pods.iter().filter(|pod| pod.status().phase == "Running").collect();
     let measured: Vec<f64> = started.iter().filter_map(|pod| values.get(pod.name()).copied()).collect();
     if measured.is_empty() {

@@ -8,12 +8,12 @@ use super::{PERIOD_S, meter::Meter};
 /// The default stabilization window for scaling down. The replicas do not fall below the highest number that the
 /// metrics have asked for within this window.
 const DOWN_WINDOW_S: i64 = 300;
-/// How long `History` keeps its entries. This is the longest window or period that `behavior` may have.
+/// How long `ScalingHistory` keeps its entries. This is the longest window or period that `behavior` may have.
 const MEMORY_S: i64 = 3_600;
 
 /// The earlier decisions of one autoscaler. They exist only in memory, as in Kubernetes.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct ScalingHistory {
     /// The *wishes*: the numbers of replicas that the metrics have asked for, each with its time.
     wishes: Vec<(Time, i64)>,
     /// The time of each scaling, and the number of replicas before it.
@@ -30,7 +30,7 @@ pub(super) struct Smoothed {
     pub allowed: i64,
 }
 
-impl History {
+impl ScalingHistory {
     /// Records `wish`, and returns the number of replicas that the stabilization windows and the rate limits of
     /// `behavior` allow for it.
     pub(super) fn smooth(

@@ -1,6 +1,10 @@
 //! The metrics in the spec of an autoscaler.
 
-use minipod_api_types::{CrossVersionObjectReference, MetricIdentifier, MetricSourceType, MetricSpec, MetricTarget};
+use minipod_api_types::{
+    ContainerResourceMetricStatus, CrossVersionObjectReference, ExternalMetricStatus, MetricIdentifier,
+    MetricSourceType, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus, ObjectMetricStatus, OtherFields,
+    PodsMetricStatus, ResourceMetricStatus,
+};
 
 /// The field of a metric that its type selects.
 pub(super) enum MetricSource<'a> {
@@ -41,29 +45,48 @@ pub(super) fn source(spec: &MetricSpec) -> MetricSource<'_> {
 pub(super) fn title(spec: &MetricSpec) -> String {
     match source(spec) {
         MetricSource::Resource(source) => format!("{:.200} resource", source.name),
-        MetricSource::Adapter(source) => format!("{} metric {:.200}", words(spec).field, source.metric.name),
+        MetricSource::Adapter(source) => {
+            format!("{} metric {:.200}", source.kind.as_str().to_lowercase(), source.metric.name)
+        }
     }
 }
 
-/// The words for a type of metrics.
-pub(super) struct MetricWords {
-    /// The type in the status.
-    pub kind: &'static str,
-    /// The field that describes such a metric, in the spec and in the status.
-    pub field: &'static str,
-    /// The reason of the condition and the event for a metric without a value.
-    pub failure: &'static str,
+/// The reason of the condition and the event for a metric without a value.
+pub(super) fn failure_reason(spec: &MetricSpec) -> &'static str {
+    match spec.r#type {
+        MetricSourceType::ContainerResource => "FailedGetContainerResourceMetric",
+        MetricSourceType::Pods => "FailedGetPodsMetric",
+        MetricSourceType::Object => "FailedGetObjectMetric",
+        MetricSourceType::External => "FailedGetExternalMetric",
+        _ => "FailedGetResourceMetric",
+    }
 }
 
-pub(super) fn words(spec: &MetricSpec) -> MetricWords {
-    let (kind, field, failure) = match spec.r#type {
-        MetricSourceType::ContainerResource => {
-            ("ContainerResource", "containerResource", "FailedGetContainerResourceMetric")
+/// The metric's entry in `status.currentMetrics`. Without a value, the entry has only a type.
+pub(super) fn status(spec: &MetricSpec, current: Option<MetricValueStatus>) -> MetricStatus {
+    let mut status = MetricStatus { r#type: spec.r#type.clone(), ..MetricStatus::default() };
+    let other_fields = OtherFields::new();
+    match source(spec) {
+        MetricSource::Resource(ResourceSource { name, container: None, .. }) => {
+            status.r#type = MetricSourceType::Resource;
+            status.resource = current.map(|current| ResourceMetricStatus { name: name.into(), current, other_fields });
         }
-        MetricSourceType::Pods => ("Pods", "pods", "FailedGetPodsMetric"),
-        MetricSourceType::Object => ("Object", "object", "FailedGetObjectMetric"),
-        MetricSourceType::External => ("External", "external", "FailedGetExternalMetric"),
-        _ => ("Resource", "resource", "FailedGetResourceMetric"),
-    };
-    MetricWords { kind, field, failure }
+        MetricSource::Resource(ResourceSource { name, container: Some(container), .. }) => {
+            let (name, container) = (name.to_owned(), container.to_owned());
+            status.container_resource =
+                current.map(|current| ContainerResourceMetricStatus { name, container, current, other_fields });
+        }
+        MetricSource::Adapter(source) => {
+            let (metric, described_object) = (source.metric.clone(), source.described_object.clone());
+            let Some(current) = current else { return status };
+            match source.kind {
+                MetricSourceType::Pods => status.pods = Some(PodsMetricStatus { metric, current, other_fields }),
+                MetricSourceType::Object => {
+                    status.object = Some(ObjectMetricStatus { metric, current, described_object, other_fields });
+                }
+                _ => status.external = Some(ExternalMetricStatus { metric, current, other_fields }),
+            }
+        }
+    }
+    status
 }

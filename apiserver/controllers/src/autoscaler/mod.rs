@@ -13,44 +13,44 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub use adapter::Answers;
-pub use history::History;
+pub use adapter::AdapterAnswers;
+pub use history::ScalingHistory;
 use history::Smoothed;
 use metric::MetricSource;
-use minipod_api_types::{HorizontalPodAutoscaler, MetricSpec};
+use minipod_api_types::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus, MetricSpec, dormant::is_enforced};
 use minipod_decisions::autoscaler::{Query, Reference, Scale};
-use minipod_kube_schema::dormant::is_enforced;
 use minipod_proto::{Kind, v1::ContainerUsage};
 use proposal::{Proposal, Situation, tolerated_ratios};
-use serde_json::{Value as Json, json};
 
 use crate::{
-    ClusterView, Conditions, ControllerPlan, PlanContext, PlannedWrite, owner::StoredDocument, pods,
-    workload::ReconciledObject,
+    ClusterView, Conditions, ControllerPlan, PlanContext, PlannedWrite,
+    owner::StoredDocument,
+    pods,
+    workload::{ReconciledObject, with_conditions},
 };
 
 type Autoscaler = ReconciledObject<HorizontalPodAutoscaler>;
 
 /// Pause between two decisions.
 const PERIOD_S: i64 = 15;
-/// The reason why a [dormant](minipod_kube_schema::dormant) autoscaler does only what it did before the upgrade.
+/// The reason why a [dormant](minipod_api_types::dormant) autoscaler does only what it did before the upgrade.
 const DORMANT: &str = "an earlier version has stored this autoscaler, when that had no effect; to turn it on, write \
     the autoscaler again, for example with minictl annotate";
 
 /// The facts for a decision that a [`ClusterView`] lacks.
 #[derive(Default)]
-pub struct Inputs {
+pub struct AutoscalerInputs {
     /// The scale of the [`custom_workload`], or the reason why it has none.
     pub custom_scale: Option<Result<Scale, String>>,
-    /// The measurements of [`Needs::measured_pods`].
+    /// The measurements of [`AutoscalerNeeds::measured_pods`].
     pub usage: Vec<ContainerUsage>,
-    /// The answers to [`Needs::queries`].
-    pub answers: Answers,
+    /// The answers to [`AutoscalerNeeds::queries`].
+    pub answers: AdapterAnswers,
 }
 
 /// The measurements that a decision needs.
 #[derive(Default)]
-pub struct Needs {
+pub struct AutoscalerNeeds {
     /// The label selector of the pods whose CPU or memory counts.
     pub measured_pods: Option<String>,
     /// The questions to adapters.
@@ -68,7 +68,7 @@ pub fn custom_workload(key: &str, view: &dyn ClusterView) -> Option<Reference> {
     Some(Reference::from(&scaler.spec().scale_target_ref)).filter(|target| Kind::is_custom_group(target.group()))
 }
 
-fn scale_of(scaler: &Autoscaler, inputs: &Inputs, view: &dyn ClusterView) -> Result<Scale, String> {
+fn scale_of(scaler: &Autoscaler, inputs: &AutoscalerInputs, view: &dyn ClusterView) -> Result<Scale, String> {
     if let Some(custom) = &inputs.custom_scale {
         return custom.clone();
     }
@@ -87,8 +87,8 @@ fn scale_of(scaler: &Autoscaler, inputs: &Inputs, view: &dyn ClusterView) -> Res
 
 /// The measurements for the next decision of an autoscaler. Of `inputs` it reads only `custom_scale`.
 #[must_use]
-pub fn needs(key: &str, inputs: &Inputs, view: &dyn ClusterView) -> Needs {
-    let mut needs = Needs::default();
+pub fn needs(key: &str, inputs: &AutoscalerInputs, view: &dyn ClusterView) -> AutoscalerNeeds {
+    let mut needs = AutoscalerNeeds::default();
     let Some(scaler) = read(key, view, &mut ControllerPlan::default()) else { return needs };
     let Ok(Scale { selector: Ok(selector), replicas: 1.., is_asleep: false, .. }) = scale_of(&scaler, inputs, view)
     else {
@@ -106,7 +106,12 @@ pub fn needs(key: &str, inputs: &Inputs, view: &dyn ClusterView) -> Needs {
 
 /// Plans the next step of an autoscaler, and records the decision in `history`.
 #[must_use]
-pub fn plan(key: &str, inputs: &Inputs, history: &mut History, context: &PlanContext) -> ControllerPlan {
+pub fn plan(
+    key: &str,
+    inputs: &AutoscalerInputs,
+    history: &mut ScalingHistory,
+    context: &PlanContext,
+) -> ControllerPlan {
     let mut plan = ControllerPlan::default();
     let Some(scaler) = read(key, context.view, &mut plan) else { return plan };
     plan.wake_at(context.now.plus_seconds(PERIOD_S));
@@ -115,26 +120,28 @@ pub fn plan(key: &str, inputs: &Inputs, history: &mut History, context: &PlanCon
         inputs,
         context,
         plan,
-        status: json!({"lastScaleTime": scaler.status_json()["lastScaleTime"]}),
+        status: HorizontalPodAutoscalerStatus {
+            last_scale_time: scaler.status().last_scale_time,
+            ..Default::default()
+        },
         conditions: Conditions::of(scaler.status_json(), context.now, None),
     };
     match scale_of(&scaler, inputs, context.view) {
         Ok(scale) => decision.scale(&scale, history),
         Err(why) => decision.fail("AbleToScale", "FailedGetScale", why),
     }
-    let Decision { mut plan, mut status, conditions, .. } = decision;
-    status["conditions"] = conditions.into_json();
-    scaler.set_status(status, &mut plan);
+    let Decision { mut plan, status, conditions, .. } = decision;
+    scaler.set_status(with_conditions(&status, conditions), &mut plan);
     plan
 }
 
 /// One decision while it is made.
 struct Decision<'a> {
     scaler: &'a Autoscaler,
-    inputs: &'a Inputs,
+    inputs: &'a AutoscalerInputs,
     context: &'a PlanContext<'a>,
     plan: ControllerPlan,
-    status: Json,
+    status: HorizontalPodAutoscalerStatus,
     conditions: Conditions,
 }
 
@@ -150,7 +157,7 @@ impl<'a> Decision<'a> {
         self.plan.warning = Some((reason, message));
     }
 
-    fn scale(&mut self, scale: &Scale, history: &mut History) {
+    fn scale(&mut self, scale: &Scale, history: &mut ScalingHistory) {
         let spec = self.scaler.spec();
         let now = self.context.now;
         let present = scale.replicas;
@@ -173,8 +180,7 @@ impl<'a> Decision<'a> {
             _ => ("True", "ReadyForNewScale", "no stabilization window holds the replicas"),
         };
         self.conditions.set("AbleToScale", status, reason, message);
-        self.status["currentReplicas"] = present.into();
-        self.status["desiredReplicas"] = wanted.into();
+        (self.status.current_replicas, self.status.desired_replicas) = (present, wanted);
         if wanted == present {
             return;
         }
@@ -187,7 +193,7 @@ impl<'a> Decision<'a> {
             _ => "All metrics below target".to_owned(),
         };
         history.changes.push((now, present));
-        self.status["lastScaleTime"] = json!(now);
+        self.status.last_scale_time = Some(now);
         self.plan.events.push(("SuccessfulRescale", format!("New size: {wanted}; reason: {cause}")));
         self.plan.writes.push(PlannedWrite::Scale(scale.workload.clone(), i32::try_from(wanted).unwrap_or(i32::MAX)));
     }
@@ -209,7 +215,7 @@ impl<'a> Decision<'a> {
     }
 
     /// `None` if the metrics allow no decision. Also sets the condition `ScalingActive` and `currentMetrics`.
-    fn wish(&mut self, scale: &Scale, history: &mut History) -> Option<Wish<'a>> {
+    fn wish(&mut self, scale: &Scale, history: &mut ScalingHistory) -> Option<Wish<'a>> {
         let scaler = self.scaler;
         let view = self.context.view;
         if scale.replicas == 0 {
@@ -240,7 +246,7 @@ impl<'a> Decision<'a> {
             view.get(Kind::Pod, &scaler.key_of(name)).is_some_and(|pod| pod.as_pod().is_some_and(pods::is_ready))
         };
         let inputs = self.inputs;
-        let figures = history.meter.read(inputs.usage.iter().filter(|it| is_ready(&it.pod)), self.context.now);
+        let figures = history.meter.read(inputs.usage.iter().filter(|usage| is_ready(&usage.pod)), self.context.now);
         self.highest(scale.replicas, |metric| match metric::source(metric) {
             MetricSource::Resource(source) => resource::propose(&source, &figures, &situation),
             MetricSource::Adapter(_) if !is_enforced(scaler.meta()) => Err(DORMANT.to_owned()),
@@ -254,25 +260,25 @@ impl<'a> Decision<'a> {
         // kubectl finds the entry of a metric by its position, so a metric that has failed has one too.
         let mut entries = Vec::new();
         for metric in &self.scaler.spec().metrics {
-            let words = metric::words(metric);
-            let mut entry = json!({"type": words.kind});
+            let mut measured = None;
             match propose(metric) {
-                Ok(Proposal { replicas, status }) => {
-                    entry[words.field] = status;
+                Ok(Proposal { replicas, current }) => {
+                    measured = Some(current);
                     wishes.push(Wish { replicas, metric });
                 }
                 Err(why) => {
-                    let failure = (words.failure, format!("unable to get {}: {why}", metric::title(metric)));
+                    let message = format!("unable to get {}: {why}", metric::title(metric));
+                    let failure = (metric::failure_reason(metric), message);
                     if !why.starts_with(resource::NO_FIGURES) {
                         self.plan.warning.get_or_insert_with(|| failure.clone());
                     }
                     problem.get_or_insert(failure);
                 }
             }
-            entries.push(entry);
+            entries.push(metric::status(metric, measured));
         }
         if !wishes.is_empty() {
-            self.status["currentMetrics"] = entries.into();
+            self.status.current_metrics = entries;
         }
         // A metric without a value might need all present pods. So the other metrics may not scale down.
         let highest = wishes.into_iter().max_by_key(|wish| wish.replicas);

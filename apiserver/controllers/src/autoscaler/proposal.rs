@@ -2,10 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use minipod_api_types::{HPAScalingRules, HorizontalPodAutoscalerBehavior};
+use minipod_api_types::{HPAScalingRules, HorizontalPodAutoscalerBehavior, MetricValueStatus};
 use minipod_decisions::autoscaler::Scale;
 use minipod_proto::{quantity::Quantity, selector::LabelSelector, v1::Pod};
-use serde_json::Value as Json;
 
 /// By default, the replicas change only if a metric differs from its target by more than this fraction.
 const TOLERANCE: f64 = 0.1;
@@ -38,6 +37,6 @@ pub(super) fn tolerated_ratios(behavior: Option<&HorizontalPodAutoscalerBehavior
 /// The replicas that one metric asks for.
 pub(super) struct Proposal {
     pub replicas: i64,
-    /// The metric and its present value, for `status.currentMetrics`.
-    pub status: Json,
+    /// The metric's present value, for `status.currentMetrics`.
+    pub current: MetricValueStatus,
 }

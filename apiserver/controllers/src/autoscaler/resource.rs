@@ -1,11 +1,11 @@
 //! The metrics of the types `Resource` and `ContainerResource`: the CPU and the memory that the nodes measure.
 
+use minipod_api_types::MetricValueStatus;
 use minipod_proto::{
     Resource,
     quantity::Quantity,
     resources::{self, CPU, MEMORY},
 };
-use serde_json::json;
 
 use super::{
     PERIOD_S,
@@ -37,11 +37,10 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
             Some(name) => name == container,
             None => pod.spec().helpers.iter().all(|helper| helper.name() != container),
         };
-        let running =
-            pod.spec().containers.iter().chain(pod.spec().init_containers.iter().filter(|it| it.is_sidecar()));
-        let requests = running
-            .filter(|it| is_meant(&it.name))
-            .map(|it| resources::container_requests(it).map_or(0, |it| it.get(resource)));
+        let sidecars = pod.spec().init_containers.iter().filter(|init| init.is_sidecar());
+        let meant = pod.spec().containers.iter().chain(sidecars).filter(|container| is_meant(&container.name));
+        let requests =
+            meant.map(|container| resources::container_requests(container).map_or(0, |all| all.get(resource)));
         let request = requests.map(|request| (request > 0).then_some(request as f64)).sum::<Option<f64>>();
         let own_aim = match target.average_utilization {
             Some(percent) => {
@@ -51,8 +50,8 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
             }
             None => target.average_value().parse().map(amount).unwrap_or_default(),
         };
-        let figures = usage.iter().filter(|it| it.pod == pod.name() && is_meant(it.container));
-        let figures = figures.map(|it| if resource == CPU { it.cpu_milli } else { Some(it.memory_bytes) });
+        let figures = usage.iter().filter(|figure| figure.pod == pod.name() && is_meant(figure.container));
+        let figures = figures.map(|figure| if resource == CPU { figure.cpu_milli } else { Some(figure.memory_bytes) });
         // A pod counts as measured only if all its measured containers have a figure.
         match figures.reduce(|a, b| Some(a? + b?)).flatten() {
             _ if !pods::is_ready(pod) => unready.push(own_aim),
@@ -67,14 +66,11 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
         let delay = if resource == CPU { format!("; an average takes {PERIOD_S} s") } else { String::new() };
         return Err(format!("{NO_FIGURES} of its {resource}{delay}"));
     }
-    let current = json!({
-        "averageValue": resources::amount_text(resource, (used / measured as f64) as i64),
-        "averageUtilization": target.average_utilization.map(|_| (used * 100.0 / requested) as i32),
-    });
-    let mut status = json!({"name": resource, "current": current});
-    if let Some(container) = source.container {
-        status["container"] = container.into();
-    }
+    let current = MetricValueStatus {
+        average_value: Some(resources::amount_text(resource, (used / measured as f64) as i64)),
+        average_utilization: target.average_utilization.map(|_| i64::from((used * 100.0 / requested) as i32)),
+        ..MetricValueStatus::default()
+    };
     // Unmeasured pods dampen the change. For scaling up, they count as idle. For scaling down, ready pods count as
     // exactly on target, and pods that are not ready are ignored.
     let goes_up = used > aim;
@@ -83,5 +79,5 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
     let ratio = (used + if goes_up { 0.0 } else { assumed_aim }) / (aim + assumed_aim);
     let replicas = (ratio * (measured + count(&assumed)) as f64).ceil().min(i32::MAX.into()) as i64;
     let stays = situation.tolerates(ratio) || (ratio > 1.0) != goes_up || (replicas > present) != goes_up;
-    Ok(Proposal { replicas: if stays { present } else { replicas }, status })
+    Ok(Proposal { replicas: if stays { present } else { replicas }, current })
 }

@@ -12,7 +12,7 @@ fn replicas(fields: &str, loads: &[u64]) -> String {
          kind: HorizontalPodAutoscaler\nmetadata: {{name: h}}\n\
          spec: {{scaleTargetRef: {{kind: ReplicaSet, name: a}}, maxReplicas: 9, {fields}}}"
     ));
-    let (mut history, mut seen) = (History::default(), Vec::new());
+    let (mut history, mut seen) = (ScalingHistory::default(), Vec::new());
     let mut counter = CpuCounter::default();
     for load in loads {
         let names = cluster.set_phase("", "Ready").names("Pod");
@@ -31,7 +31,7 @@ fn replicas(fields: &str, loads: &[u64]) -> String {
         history.meter.read(usage(&counter).iter(), cluster.context().now);
         counter.clock_micros += 15_000_000;
         counter.used_micros += load * 15_000 / names.split(' ').count() as u64;
-        let inputs = Inputs { usage: usage(&counter), ..Inputs::default() };
+        let inputs = AutoscalerInputs { usage: usage(&counter), ..AutoscalerInputs::default() };
         let plan = plan("default/h", &inputs, &mut history, &cluster.pass(PERIOD_S).context());
         seen.push(cluster.perform(plan).column("ReplicaSet", "/spec/replicas"));
     }
@@ -85,12 +85,12 @@ fn with_adapter(metrics: &str, behavior: &str, ready: usize) -> Cluster {
 fn decide(cluster: &mut Cluster, values: &[i64]) -> String {
     let pods = cluster.names("Pod");
     let sample = |(pod, value): (&str, &i64)| Sample { object: pod.into(), milli: value.saturating_mul(1_000) };
-    let mut inputs = Inputs::default();
+    let mut inputs = AutoscalerInputs::default();
     for query in needs("default/h", &inputs, cluster.context().view).queries {
         let samples = (query.metric == "a").then(|| pods.split(' ').zip(values).map(sample).collect());
         inputs.answers.insert(query, samples.ok_or_else(|| "down".to_owned()));
     }
-    let plan = plan("default/h", &inputs, &mut History::default(), &cluster.context());
+    let plan = plan("default/h", &inputs, &mut ScalingHistory::default(), &cluster.context());
     let replicas = cluster.perform(plan).column("ReplicaSet", "/spec/replicas");
     let reason = |index| cluster.column("HorizontalPodAutoscaler", &format!("/status/conditions/{index}/reason"));
     format!("{replicas} {}", [0, 1, 2].map(reason).join(" "))

@@ -1,6 +1,6 @@
 //! Says whether a controller will count an object that it creates. If not, it would create another one, without end.
 
-use minipod_kube_schema::rules::pod_selector;
+use minipod_api_types::DecodedObject;
 use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
 
 use crate::{daemon_set::node_of, job::INDEX, revisions};
@@ -18,10 +18,9 @@ pub struct Counting {
 impl Counting {
     /// For the controller of `subject`.
     #[must_use]
-    pub fn of(subject: &Object) -> Counting {
-        let kind = subject.kind_of();
-        let selector = kind.and_then(|kind| pod_selector(kind, &subject.to_json()["spec"]).ok());
-        Counting { kind, selector: selector.unwrap_or_default() }
+    pub fn of(subject: &DecodedObject) -> Counting {
+        let selector = subject.workload().and_then(|fields| fields.selector().ok());
+        Counting { kind: subject.object().kind_of(), selector: selector.unwrap_or_default() }
     }
 
     /// Checks the object that is `stored` when the controller creates `wanted`.
@@ -48,8 +47,9 @@ impl Counting {
             (Some(_), None) => !is_selected,
             (None, _) => false,
         };
-        let loses_label = |name: &&str| given.labels.get(*name).is_some_and(|it| kept.labels.get(*name) != Some(it));
-        let loses_index = given.annotations.get(INDEX).is_some_and(|it| kept.annotations.get(INDEX) != Some(it));
+        let loses_label =
+            |name: &&str| given.labels.get(*name).is_some_and(|text| kept.labels.get(*name) != Some(text));
+        let loses_index = given.annotations.get(INDEX).is_some_and(|text| kept.annotations.get(INDEX) != Some(text));
         let loses_node =
             self.kind == Some(Kind::DaemonSet) && wanted.as_pod().map(node_of) != stored.as_pod().map(node_of);
         let part = if given.namespace != kept.namespace || (!given.name.is_empty() && given.name != kept.name) {

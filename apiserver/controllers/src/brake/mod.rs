@@ -46,7 +46,7 @@ const MEMORY_S: i64 = 40;
 
 /// The result of a write that has succeeded.
 #[derive(Debug)]
-pub enum Effect {
+pub enum WriteEffect {
     /// An object was created.
     Created {
         /// Whether the object was stored with other names, owners, labels or annotations than the controller gave it.
@@ -63,31 +63,31 @@ pub enum Effect {
     },
 }
 
-impl Effect {
+impl WriteEffect {
     /// The effect of a creation.
     #[must_use]
-    pub fn of_creation(wanted: &Object, stored: &Object, counting: &Counting) -> Effect {
+    pub fn of_creation(wanted: &Object, stored: &Object, counting: &Counting) -> WriteEffect {
         let is_counted = counting.check(wanted, stored).is_ok();
         let wanted = wanted.meta();
         let stored = stored.meta();
         let is_kept = wanted.owner_references == stored.owner_references
             && wanted.labels.iter().all(|(name, value)| stored.labels.get(name) == Some(value))
             && wanted.annotations.iter().all(|(name, value)| stored.annotations.get(name) == Some(value));
-        Effect::Created { is_altered: !is_kept || !is_counted, is_counted }
+        WriteEffect::Created { is_altered: !is_kept || !is_counted, is_counted }
     }
 
     /// The effect of an update that should have turned `old` into `wanted`.
     #[must_use]
-    pub fn of_update(old: &Object, wanted: &Object, stored: &Object) -> Effect {
+    pub fn of_update(old: &Object, wanted: &Object, stored: &Object) -> WriteEffect {
         let edit = Edit::between(old, wanted);
-        Effect::Updated { target: target(wanted), undone: (!edit.is_in(stored)).then(|| edit.fingerprint()) }
+        WriteEffect::Updated { target: target(wanted), undone: (!edit.is_in(stored)).then(|| edit.fingerprint()) }
     }
 
     /// The effect of a [`PlannedWrite::Scale`]. `stored` is the number of replicas after the write.
     #[must_use]
-    pub fn of_scale(workload: &crate::ObjectRef, replicas: i32, stored: i32) -> Effect {
+    pub fn of_scale(workload: &crate::ObjectRef, replicas: i32, stored: i32) -> WriteEffect {
         let undone = (stored != replicas).then(|| Edit::of_scale(replicas).fingerprint());
-        Effect::Updated { target: (workload.kind, workload.key.clone()), undone }
+        WriteEffect::Updated { target: (workload.kind, workload.key.clone()), undone }
     }
 }
 
@@ -186,11 +186,11 @@ impl Brake {
     }
 
     /// Learns the effects of the writes that [`Brake::hold`] has left in the plan.
-    pub fn learn(&mut self, effects: Vec<Effect>, now: Time) {
+    pub fn learn(&mut self, effects: Vec<WriteEffect>, now: Time) {
         let mut is_first_creation = true;
         for effect in effects {
             match effect {
-                Effect::Created { is_altered, is_counted } => {
+                WriteEffect::Created { is_altered, is_counted } => {
                     if std::mem::take(&mut is_first_creation) {
                         self.is_suspect = false;
                         self.needs_dry_run = false;
@@ -202,8 +202,8 @@ impl Brake {
                         self.creations.entry(fingerprint).or_default().add(now);
                     }
                 }
-                Effect::Updated { target, undone: None } => drop(self.updates.remove(&target)),
-                Effect::Updated { target, undone: Some(fingerprint) } => {
+                WriteEffect::Updated { target, undone: None } => drop(self.updates.remove(&target)),
+                WriteEffect::Updated { target, undone: Some(fingerprint) } => {
                     let undone = self.updates.entry(target).or_default();
                     if undone.fingerprint != fingerprint {
                         *undone = Undone { fingerprint, same: Repeats::default(), all: undone.all };

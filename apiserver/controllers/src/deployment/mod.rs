@@ -10,7 +10,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::{Deployment, DeploymentStrategyType, ReplicaSet, template};
+use minipod_api_types::{Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec, template};
 use minipod_proto::{Kind, v1::ObjectMeta};
 use scaling::{Limits, Size};
 use serde_json::{Value as Json, json};
@@ -21,6 +21,9 @@ use crate::{
     pods, sleep,
     workload::ReconciledObject,
 };
+
+type StoredDeployment = ReconciledObject<Deployment>;
+type StoredReplicaSet = ReconciledObject<ReplicaSet>;
 
 /// The label that tells the pods of different ReplicaSets apart.
 const HASH: &str = "pod-template-hash";
@@ -45,9 +48,9 @@ enum NewSet {
     Missing(String),
 }
 
-pub(crate) fn plan(deployment: &ReconciledObject<Deployment>, context: &PlanContext, plan: &mut ControllerPlan) {
+pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &mut ControllerPlan) {
     let Some(owned) = deployment.adopt_children((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
-    let Some(mut sets) = ReconciledObject::<ReplicaSet>::read_all(owned, plan) else { return };
+    let Some(mut sets) = StoredReplicaSet::read_all(owned, plan) else { return };
     sets.sort_by_key(|set| created_ms(&set.object));
     let spec = deployment.spec();
     let found = find_new(deployment, &sets, context);
@@ -75,14 +78,14 @@ pub(crate) fn plan(deployment: &ReconciledObject<Deployment>, context: &PlanCont
     }
     // The next step depends on the counts in the ReplicaSets' statuses. So wait until each status reflects the latest
     // spec of its ReplicaSet.
-    let is_seen = |set: &ReconciledObject<ReplicaSet>| set.status().observed_generation >= set.meta().generation;
+    let is_seen = |set: &StoredReplicaSet| set.status().observed_generation >= set.meta().generation;
     if deployment.is_terminating() || !sets.iter().filter(|set| !set.is_terminating()).all(is_seen) {
         return;
     }
 
     let mut sizes: Vec<Size> = sets.iter().map(size).collect();
     let recreates = spec.strategy.r#type == DeploymentStrategyType::Recreate;
-    let is_rescaled = |set: &ReconciledObject<ReplicaSet>| {
+    let is_rescaled = |set: &StoredReplicaSet| {
         size(set).replicas > 0
             && set.meta().annotations.get(DESIRED).is_some_and(|was| *was != limits.replicas.to_string())
     };
@@ -105,11 +108,7 @@ pub(crate) fn plan(deployment: &ReconciledObject<Deployment>, context: &PlanCont
 
 /// Finds the new ReplicaSet by its template, by its name, or by the meaning of its template. Without the second way, a
 /// webhook that changes the template of each ReplicaSet would make the Deployment create ever more of them.
-fn find_new(
-    deployment: &ReconciledObject<Deployment>,
-    sets: &[ReconciledObject<ReplicaSet>],
-    context: &PlanContext,
-) -> NewSet {
+fn find_new(deployment: &StoredDeployment, sets: &[StoredReplicaSet], context: &PlanContext) -> NewSet {
     let template = deployment.template();
     let wanted = without_hash(template);
     if let Some(index) = sets.iter().position(|set| without_hash(set.template()) == wanted) {
@@ -131,7 +130,7 @@ fn find_new(
     }
 }
 
-fn set_name(deployment: &ReconciledObject<Deployment>, hash: &str) -> String {
+fn set_name(deployment: &StoredDeployment, hash: &str) -> String {
     name_with_suffix(deployment.name(), hash, 253)
 }
 
@@ -150,11 +149,11 @@ fn without_hash(template: &Json) -> Json {
 }
 
 /// The number in an annotation; 0 if there is none.
-fn number(set: &ReconciledObject<ReplicaSet>, annotation: &str) -> i64 {
+fn number(set: &StoredReplicaSet, annotation: &str) -> i64 {
     set.meta().annotations.get(annotation).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-fn size(set: &ReconciledObject<ReplicaSet>) -> Size {
+fn size(set: &StoredReplicaSet) -> Size {
     let replicas = set.spec().replicas;
     // The status of a ReplicaSet still counts the pods that it is about to delete.
     let available = set.status().available_replicas.min(replicas);
@@ -162,7 +161,7 @@ fn size(set: &ReconciledObject<ReplicaSet>) -> Size {
 }
 
 /// Whether processes of a ReplicaSet may still run.
-fn has_pods(set: &ReconciledObject<ReplicaSet>, context: &PlanContext) -> bool {
+fn has_pods(set: &StoredReplicaSet, context: &PlanContext) -> bool {
     set.children(context.view, Kind::Pod).iter().any(|pod| pod.as_pod().is_some_and(|pod| !pod.is_terminal()))
 }
 
@@ -172,28 +171,28 @@ fn note_size(annotations: &mut BTreeMap<String, String>, limits: &Limits) {
 }
 
 /// Gives the new ReplicaSet its revision, and the user's annotations such as the cause of the change.
-fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &ReconciledObject<Deployment>, revision: i64) {
+fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment, revision: i64) {
     let is_copied = |name: &str| !name.starts_with(OURS) && name != "kubectl.kubernetes.io/last-applied-configuration";
     annotations.extend(deployment.meta().annotations.clone().into_iter().filter(|(name, _)| is_copied(name)));
     if let Some(former) = annotations.insert(REVISION.to_owned(), revision.to_string())
         && former != revision.to_string()
     {
         let history = annotations.remove(HISTORY).unwrap_or_default();
-        let all: Vec<&str> = history.split(',').filter(|one| !one.is_empty()).chain([former.as_str()]).collect();
+        let all: Vec<&str> = history.split(',').filter(|entry| !entry.is_empty()).chain([former.as_str()]).collect();
         annotations.insert(HISTORY.to_owned(), all[all.len().saturating_sub(HISTORY_LENGTH)..].join(","));
     }
 }
 
 /// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. Sleep is no part of a
 /// revision, so every ReplicaSet has the present settings.
-fn note_sleep(annotations: &mut BTreeMap<String, String>, deployment: &ReconciledObject<Deployment>) {
+fn note_sleep(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment) {
     annotations.retain(|name, _| !sleep::is_setting(name));
     let present = deployment.meta().annotations.iter().filter(|(name, _)| sleep::is_setting(name));
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
 }
 
 fn create(
-    deployment: &ReconciledObject<Deployment>,
+    deployment: &StoredDeployment,
     hash: &str,
     revision: i64,
     replicas: i64,
@@ -201,7 +200,7 @@ fn create(
     plan: &mut ControllerPlan,
 ) {
     let mut template = deployment.template().clone();
-    let mut selector = deployment.spec_json()["selector"].clone();
+    let mut selector = deployment.spec().selector().clone();
     let mut labels = template::labels(&template);
     let mut hashed = labels.clone();
     hashed.insert(HASH.to_owned(), hash.to_owned());
@@ -209,25 +208,23 @@ fn create(
     // Then only their owners tell the pods of two ReplicaSets apart.
     if deployment.selector().is_some_and(|selector| selector.matches(&hashed)) {
         template["metadata"]["labels"][HASH] = hash.into();
-        selector["matchLabels"][HASH] = hash.into();
+        selector.match_labels.insert(HASH.to_owned(), hash.to_owned());
         labels = hashed;
     }
     let mut meta = ObjectMeta { name: set_name(deployment, hash), labels, ..deployment.child_metadata() };
     note_revision(&mut meta.annotations, deployment, revision);
     note_size(&mut meta.annotations, limits);
     plan.events.push(("ScalingReplicaSet", format!("created replica set {} with {replicas} replicas", meta.name)));
-    let spec = json!({
-        "replicas": replicas, "minReadySeconds": deployment.spec().min_ready_seconds,
-        "selector": selector, "template": template,
-    });
+    let min_ready_seconds = deployment.spec().min_ready_seconds;
+    let spec = ReplicaSetSpec { replicas, min_ready_seconds, selector: Some(selector), template, ..Default::default() };
     plan.writes.push(PlannedWrite::Create(document(Kind::ReplicaSet, meta, json!({"spec": spec}))));
 }
 
 /// Plans to write the replicas, annotations and `minReadySeconds` of a ReplicaSet, if they have changed. `revision` is
 /// given only for the new ReplicaSet.
 fn update(
-    deployment: &ReconciledObject<Deployment>,
-    set: &ReconciledObject<ReplicaSet>,
+    deployment: &StoredDeployment,
+    set: &StoredReplicaSet,
     replicas: i64,
     revision: Option<i64>,
     limits: &Limits,
@@ -248,14 +245,13 @@ fn update(
         let message = format!("scaled replica set {} from {before} to {replicas}", set.name());
         plan.events.push(("ScalingReplicaSet", message));
     }
-    let mut json = set.json().clone();
-    json["spec"]["replicas"] = replicas.into();
-    json["spec"]["minReadySeconds"] = min_ready_s.into();
-    plan.writes.push(PlannedWrite::Update(document(Kind::ReplicaSet, meta, json)));
+    let mut next = ReplicaSet::clone(&set.typed);
+    (next.spec.replicas, next.spec.min_ready_seconds) = (replicas, min_ready_s);
+    plan.writes.push(PlannedWrite::Update(next.to_document(meta).into()));
 }
 
 /// Keeps the `limit` newest of the old ReplicaSets, and deletes the others if they have no replicas.
-fn delete_history(mut old: Vec<&ReconciledObject<ReplicaSet>>, limit: i64, plan: &mut ControllerPlan) {
+fn delete_history(mut old: Vec<&StoredReplicaSet>, limit: i64, plan: &mut ControllerPlan) {
     old.retain(|set| !set.is_terminating());
     old.sort_by_key(|set| number(set, REVISION));
     for set in &old[..old.len().saturating_sub(count_to_usize(limit))] {

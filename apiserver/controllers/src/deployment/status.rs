@@ -1,15 +1,15 @@
 //! Computes the status of a Deployment from the statuses of its ReplicaSets.
 
-use minipod_api_types::{Deployment, DeploymentStatus, ReplicaSet};
+use minipod_api_types::DeploymentStatus;
 use minipod_proto::{Kind, sleep::State};
 use serde_json::json;
 
-use super::{REVISION, scaling::Limits};
+use super::{REVISION, StoredDeployment, StoredReplicaSet, scaling::Limits};
 use crate::{
     Conditions, ControllerPlan, PlanContext, PlannedWrite,
     owner::{document, is_same_but_for_zeros},
     sleep::{self, Rollout},
-    workload::ReconciledObject,
+    workload::with_conditions,
 };
 
 const FAILURE: &str = "ReplicaFailure";
@@ -24,8 +24,8 @@ pub(super) const TEMPLATE_CHANGED: &str = "TemplateChanged";
 /// has the new ReplicaSet's index in `sets`, and its revision. `alteration` is the message for a new ReplicaSet whose
 /// template differs from the Deployment's.
 pub(super) fn write(
-    deployment: &ReconciledObject<Deployment>,
-    sets: &[ReconciledObject<ReplicaSet>],
+    deployment: &StoredDeployment,
+    sets: &[StoredReplicaSet],
     new: Option<(usize, i64)>,
     alteration: Option<&str>,
     limits: &Limits,
@@ -43,18 +43,11 @@ pub(super) fn write(
         updated_replicas: updated,
         ready_replicas: ready,
         available_replicas: available,
+        unavailable_replicas: (wanted - available).max(0),
+        terminating_replicas: Some(sets.iter().map(|set| set.status().terminating_replicas()).sum()),
         ..DeploymentStatus::default()
     };
     let is_complete = new.is_some() && [all, updated, available].iter().all(|count| *count == limits.replicas);
-    let mut status = json!({
-        "observedGeneration": deployment.meta().generation,
-        "replicas": all,
-        "updatedReplicas": updated,
-        "readyReplicas": ready,
-        "availableReplicas": available,
-        "unavailableReplicas": (wanted - available).max(0),
-        "terminatingReplicas": sets.iter().map(|set| set.status().terminating_replicas()).sum::<i64>(),
-    });
 
     let mut conditions = Conditions::of(deployment.status_json(), context.now, Some("lastUpdateTime"));
     let mut old = sets.iter().enumerate().filter(|(index, _)| new.is_none_or(|(new, _)| new != *index));
@@ -62,14 +55,11 @@ pub(super) fn write(
     let rollout = Rollout { replicas: limits.replicas, is_outdated, is_complete };
     let pods = || sets.iter().flat_map(|set| set.children(context.view, Kind::Pod)).collect();
     let of_sleep = sleep::next_status(deployment, rollout, pods, context, plan);
-    let mut is_waking = || of_sleep.sleeping.as_ref().is_some_and(|it| sleep::is_waking(deployment, it, context, plan));
+    let sleeping = of_sleep.sleeping.as_ref();
+    let mut is_waking = || sleeping.is_some_and(|sleeping| sleep::is_waking(deployment, sleeping, context, plan));
     if let Some(found) = of_sleep.cannot_wake.as_ref().filter(|_| of_sleep.state().is_some_and(State::is_down)) {
-        conditions.set(
-            "Available",
-            "False",
-            "MinimumReplicasUnavailable",
-            &format!("it cannot wake: {}", found.message),
-        );
+        let message = format!("it cannot wake: {}", found.message);
+        conditions.set("Available", "False", "MinimumReplicasUnavailable", &message);
     } else if available >= limits.min_available() || (conditions.is_true("Available") && is_waking()) {
         conditions.set("Available", "True", "MinimumReplicasAvailable", "enough pods are available");
     } else {
@@ -82,18 +72,12 @@ pub(super) fn write(
     let has_new_template = new.is_none() && deployment.status().observed_generation != counts.observed_generation;
     let has_moved = has_new_revision || has_new_template || has_progressed(deployment.status(), &counts);
     let is_only_scaled = new.is_some() && all == updated && !has_new_revision;
-    note_progress(
-        deployment,
-        &name,
-        Progress { is_complete, has_moved, is_only_scaled },
-        &mut conditions,
-        context,
-        plan,
-    );
+    let progress = Progress { is_complete, has_moved, is_only_scaled };
+    note_progress(deployment, &name, progress, &mut conditions, context, plan);
 
-    let mut of_sets = sets.iter().rev().map(|set| Conditions::of(set.status_json(), context.now, None));
-    match of_sets.find(|of_set| of_set.is_true(FAILURE)) {
-        Some(of_set) => conditions.set(FAILURE, "True", of_set.reason(FAILURE), of_set.message(FAILURE)),
+    let mut of_sets = sets.iter().rev().flat_map(|set| &set.status().conditions);
+    match of_sets.find(|condition| condition.r#type == FAILURE && condition.status == "True") {
+        Some(failure) => conditions.set(FAILURE, "True", &failure.reason, &failure.message),
         None => conditions.remove(FAILURE),
     }
     match alteration {
@@ -101,7 +85,7 @@ pub(super) fn write(
         None => conditions.remove(TEMPLATE_CHANGED),
     }
     of_sleep.write(&mut conditions);
-    status["conditions"] = conditions.into_json();
+    let status = with_conditions(&counts, conditions);
     if has_new_revision || !is_same_but_for_zeros(deployment.status_json(), &status) {
         let content = json!({"spec": deployment.spec_json(), "status": status});
         plan.writes.push(PlannedWrite::Status(document(Kind::Deployment, meta, content)));
@@ -127,7 +111,7 @@ struct Progress {
 
 /// Sets the condition `Progressing`. Its `lastUpdateTime` is the time of the last progress.
 fn note_progress(
-    deployment: &ReconciledObject<Deployment>,
+    deployment: &StoredDeployment,
     set: &str,
     progress: Progress,
     conditions: &mut Conditions,

@@ -1,7 +1,7 @@
 //! Gives the endpoints of a Service with a `trafficDistribution` their zones and their hints.
 
+use minipod_api_types::service_traffic::{self, ZONE};
 use minipod_api_types::{Endpoint, EndpointHints, ForNode, ForZone, TrafficDistribution};
-use minipod_kube_schema::service_traffic::{self, ZONE};
 use minipod_proto::Kind;
 
 use super::StoredService;

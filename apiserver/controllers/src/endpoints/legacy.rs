@@ -34,20 +34,13 @@ pub(super) fn write(
     let content = json!(Endpoints { subsets: usable.filter_map(subset).collect(), ..Endpoints::default() });
     let mut labels = slices::labels(service);
     labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
-    plan.writes.push(match stored {
-        Some(stored) if stored.meta().labels == labels && is_same_but_for_zeros(stored.json(), &content) => return,
-        Some(stored) => {
-            PlannedWrite::Update(document(Kind::Endpoints, ObjectMeta { labels, ..stored.meta().clone() }, content))
-        }
-        None => {
-            let (namespace, name) = (service.meta().namespace.clone(), service.name().to_owned());
-            PlannedWrite::Create(document(
-                Kind::Endpoints,
-                ObjectMeta { namespace, name, labels, ..ObjectMeta::default() },
-                content,
-            ))
-        }
-    });
+    if stored.is_some_and(|stored| stored.meta().labels == labels && is_same_but_for_zeros(stored.json(), &content)) {
+        return;
+    }
+    let (namespace, name) = (service.meta().namespace.clone(), service.name().to_owned());
+    let meta = stored.map_or(ObjectMeta { namespace, name, ..ObjectMeta::default() }, |stored| stored.meta().clone());
+    let endpoints = document(Kind::Endpoints, ObjectMeta { labels, ..meta }, content);
+    plan.writes.push(if stored.is_some() { PlannedWrite::Update(endpoints) } else { PlannedWrite::Create(endpoints) });
 }
 
 /// `None` if the group has no address to list.

@@ -60,9 +60,9 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
         return plan;
     };
     let service = StoredDocument::of(service).filter(|service| !service.is_terminating());
-    let Some(service) = service.and_then(|service| StoredService::read_leniently(service, &mut plan)) else {
-        return plan;
-    };
+    let service =
+        service.and_then(|stored| StoredService::read_leniently(stored, "the field counts as empty", &mut plan));
+    let Some(service) = service else { return plan };
     status::write(&service, context, &mut plan);
     let has_endpoints = service.spec().r#type != ServiceType::ExternalName;
     match service.typed.parsed().pod_selector() {
@@ -80,10 +80,10 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
                 group_for(&mut groups, ports).endpoints.push(endpoint);
             }
             legacy::write(&service, stored.as_ref(), &groups, &mut plan);
-            let wake_timeout_s = stopping.iter().map(|it| it.settings.wake_timeout_s).max();
+            let wake_timeout_s = stopping.iter().map(|workload| workload.settings.wake_timeout_s).max();
             let is_asleep =
                 || ignored::is_asleep(&stopping, &selected) && !sleep::denies_gateways(&service.typed, context.view);
-            let ignored = ignored.map(|it| ServiceSleep { is_asleep: is_asleep(), ..it });
+            let ignored = ignored.map(|sleep| ServiceSleep { is_asleep: is_asleep(), ..sleep });
             slices::write(&service, &service, groups, wake_timeout_s, ignored, context, &mut plan);
             if let Some(stored) = &stored {
                 slices::delete(stored, context, &mut plan);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use minipod_api_types::service_traffic::HEADLESS;
 use minipod_api_types::{AddressType, Endpoint, EndpointPort, EndpointSlice};
-use minipod_kube_schema::service_traffic::HEADLESS;
 use minipod_proto::{
     Kind,
     sleep::{WAKE_TIMEOUT, wake_timeout_of},
@@ -125,11 +125,9 @@ pub(super) fn write(
                 plan.writes.push(PlannedWrite::Update(slice_of(ObjectMeta { labels, ..slice.meta().clone() }, content)))
             }
             None => {
-                let generate_name = format!("{}-", service.name());
-                plan.writes.push(PlannedWrite::Create(slice_of(
-                    ObjectMeta { generate_name, labels, ..owner.child_metadata() },
-                    content,
-                )));
+                let meta =
+                    ObjectMeta { generate_name: format!("{}-", service.name()), labels, ..owner.child_metadata() };
+                plan.writes.push(PlannedWrite::Create(slice_of(meta, content)));
             }
         }
     }

@@ -1,7 +1,7 @@
 use minipod_proto::{Kind, refused_ports, v1::RefusedPort};
 use serde_json::Value as Json;
 
-use crate::{ControllerPlan, PlannedWrite, Task, fake::Cluster, network};
+use crate::{ControllerPlan, ControllerTask, PlannedWrite, fake::Cluster, network};
 
 const BALANCER: &str = "type: LoadBalancer, clusterIP: 10.43.0.9, ports: [{port: 80}]";
 
@@ -65,7 +65,7 @@ fn the_younger_service_waits_until_the_port_is_free() {
         let lost = format!("the Service does not get TCP/80 at {place}: service default/shop has asked for it first");
         assert_eq!(status(&cluster, "blog"), format!("PortTaken {lost}"));
         assert_eq!([status(&cluster, "shop"), status(&cluster, "udp")], [listed; 2]);
-        let plan = crate::plan(&Task::Control(Kind::Service, "default/blog".into()), &cluster.context());
+        let plan = crate::plan(&ControllerTask::Control(Kind::Service, "default/blog".into()), &cluster.context());
         assert!(plan.warning.is_none(), "an event is not repeated");
         assert_eq!(status(cluster.delete("Service shop"), "blog"), listed);
     }

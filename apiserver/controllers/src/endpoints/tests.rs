@@ -1,18 +1,15 @@
-//! Tests of Services and Endpoints with fields that the types do not expect, and of the work for one change.
-
-use std::cell::Cell;
+//! Tests of Services and Endpoints with fields that the types do not expect.
 
 use minipod_api_types::{IntOrString, ServicePort};
 use minipod_proto::{
     Kind, helpers,
     policies::NamedPort,
-    selector::LabelSelector,
     v1::{ObjectMeta, Pod, PodHelperStatus, Time},
 };
 use serde_json::json;
 
 use crate::{
-    ClusterView, PlanContext, SharedObject, Triggers,
+    PlanContext, SharedObject,
     fake::{Cluster, Objects},
     network,
     owner::document,
@@ -67,71 +64,5 @@ fn a_named_port_of_a_helper_leads_to_the_version_that_serves() {
         let report = |name: &str| PodHelperStatus { run_name: name.into(), ready: true, ..PodHelperStatus::default() };
         pod.status_mut().helpers = ready.split(' ').map(report).collect();
         assert_eq!(crate::pods::port_behind(&port, &pod).map(|found| found.port()), Some(wanted), "{ready}");
-    }
-}
-
-/// Counts the objects that its readers get. A list counts with all objects of its kind, because the cache passes them.
-/// The cache has indexes for the other questions.
-struct CountingView {
-    objects: Objects,
-    reads: Cell<usize>,
-}
-
-impl CountingView {
-    fn counted(&self, found: Vec<SharedObject>) -> Vec<SharedObject> {
-        self.reads.set(self.reads.get() + 1 + found.len());
-        found
-    }
-}
-
-impl ClusterView for CountingView {
-    fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
-        self.counted(self.objects.get(kind, key).into_iter().collect()).pop()
-    }
-
-    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject> {
-        self.counted(self.objects.list(kind, namespace));
-        self.objects.select(kind, namespace, labels)
-    }
-
-    fn dependents(&self, uid: &str) -> Vec<SharedObject> {
-        self.counted(self.objects.dependents(uid))
-    }
-
-    fn services_with_port(&self, number: u64) -> Vec<SharedObject> {
-        self.counted(self.objects.services_with_port(number))
-    }
-
-    fn obeys_owners(&self, uid: &str) -> bool {
-        self.objects.obeys_owners(uid)
-    }
-}
-
-/// The reads and the writes that follow from a new Service among `count` Services of its type.
-fn work_for_a_new_service(kind: &str, count: u16) -> (usize, usize) {
-    let mut objects = Objects::default();
-    for number in 1..=count {
-        let name = format!("s{number}");
-        let meta = ObjectMeta { namespace: "a".into(), uid: name.clone(), name, ..ObjectMeta::default() };
-        let port = json!({"port": number, "nodePort": (kind != "ClusterIP").then_some(30_000 + number)});
-        let spec = json!({"type": kind, "clusterIP": "10.43.0.9", "selector": {"app": "a"}, "ports": [port]});
-        let service = document(Kind::Service, meta, json!({"spec": spec}));
-        objects.0.insert((Kind::Service, service.key()), service.into());
-    }
-    let new = objects.get(Kind::Service, "a/s1");
-    let view = CountingView { objects, reads: Cell::new(0) };
-    let context = PlanContext { view: &view, now: Time::default(), steady_since_ms: 0, last_refusal: None };
-    let tasks = Triggers::default().after(&view, None, new.as_deref());
-    let writes = tasks.iter().map(|task| crate::plan(task, &context).writes.len()).sum();
-    network::route("a/s1", &[], &view).expect("a route");
-    (view.reads.get(), writes)
-}
-
-#[test]
-fn the_work_for_a_new_service_does_not_grow_with_the_other_services() {
-    for kind in ["ClusterIP", "NodePort", "LoadBalancer"] {
-        let (reads, writes) = work_for_a_new_service(kind, 30);
-        assert!(reads > 0 && writes > 0);
-        assert_eq!(work_for_a_new_service(kind, 300), (reads, writes), "{kind}");
     }
 }

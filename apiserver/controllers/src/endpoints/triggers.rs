@@ -1,7 +1,7 @@
 //! Says which Services need a new status or new hints after a change of another object.
 
+use minipod_api_types::service_traffic::{self, ZONE};
 use minipod_api_types::{Service, has_new_spec};
-use minipod_kube_schema::service_traffic::{self, ZONE};
 use minipod_proto::{
     Kind,
     v1::{Node, Object},
@@ -9,12 +9,17 @@ use minipod_proto::{
 
 use super::status::{outside, public_address};
 use crate::{
-    ClusterView, Task,
+    ClusterView, ControllerTask,
     exposure::{self, Exposure},
 };
 
 /// The tasks that follow from a change of an object of this kind.
-pub(crate) fn after(view: &dyn ClusterView, kind: Kind, before: Option<&Object>, after: Option<&Object>) -> Vec<Task> {
+pub(crate) fn after(
+    view: &dyn ClusterView,
+    kind: Kind,
+    before: Option<&Object>,
+    after: Option<&Object>,
+) -> Vec<ControllerTask> {
     let states = || before.into_iter().chain(after);
     let mut keys = Vec::new();
     match kind {
@@ -35,7 +40,7 @@ pub(crate) fn after(view: &dyn ClusterView, kind: Kind, before: Option<&Object>,
                 keys = with_places(view);
             }
             let [old, new] =
-                [old, new].map(|node: Option<&Node>| node.map_or(&[][..], |it| &it.status().refused_ports));
+                [old, new].map(|node: Option<&Node>| node.map_or(&[][..], |node| &node.status().refused_ports));
             if has_moved || old != new {
                 keys.extend(old.iter().chain(new).map(|refused| refused.service.clone()));
             }
@@ -48,10 +53,9 @@ pub(crate) fn after(view: &dyn ClusterView, kind: Kind, before: Option<&Object>,
         }
         _ => {}
     }
-    keys.into_iter().map(|key| Task::Control(Kind::Service, key)).collect()
+    keys.into_iter().map(|key| ControllerTask::Control(Kind::Service, key)).collect()
 }
 
 fn with_places(view: &dyn ClusterView) -> Vec<String> {
-    let services = view.list_typed::<Service>("");
-    services.iter().filter(|service| exposure::may_have_places(service)).map(|service| service.object().key()).collect()
+    view.exposed_services().iter().map(|service| service.key()).collect()
 }

@@ -10,19 +10,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_api_types::{Job, PodFailureAction, PodReplacementPolicy};
+use minipod_api_types::{PodFailureAction, PodReplacementPolicy};
 use minipod_proto::{
     Kind, Phase, Resource,
     v1::{Object, Pod},
 };
 use serde_json::{Value as Json, json};
 
-use super::{FAILURE, SUCCESS, indexes, verdict};
+use super::{FAILURE, SUCCESS, StoredJob, indexes, verdict};
 use crate::{
     Conditions, ControllerPlan, MetadataChange, PlanContext, SharedObject,
     owner::{count, creation_order},
     pods,
-    workload::ReconciledObject,
 };
 
 /// The finalizer of a pod that is not counted yet.
@@ -80,14 +79,14 @@ pub(super) fn annotation(pod: &Pod, name: &str) -> Option<i64> {
 }
 
 /// Whether a pod that is being deleted must stop before it counts as failed and is replaced.
-pub(super) fn waits_for_stop(job: &ReconciledObject<Job>) -> bool {
+pub(super) fn waits_for_stop(job: &StoredJob) -> bool {
     job.spec().pod_replacement_policy == PodReplacementPolicy::Failed
 }
 
 impl<'a> Tally<'a> {
     /// Counts the pods, and plans to remove the finalizer from each pod whose result is stored in the Job's status.
     pub fn of(
-        job: &'a ReconciledObject<Job>,
+        job: &'a StoredJob,
         owned: &'a [SharedObject],
         conditions: &Conditions,
         context: &PlanContext,
@@ -153,13 +152,7 @@ impl<'a> Tally<'a> {
 
     /// Applies the Job's `podFailurePolicy` and `backoffLimitPerIndex` to a failed pod. Returns true if the policy
     /// ignores the failure.
-    fn note_failure(
-        &mut self,
-        job: &ReconciledObject<Job>,
-        pod: &Pod,
-        index: Option<i64>,
-        context: &PlanContext,
-    ) -> bool {
+    fn note_failure(&mut self, job: &StoredJob, pod: &Pod, index: Option<i64>, context: &PlanContext) -> bool {
         let complete = context.view.get(Kind::Pod, &pod.key());
         let complete = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod);
         let (action, message) = verdict::action(job.spec().pod_failure_policy(), complete);

@@ -21,6 +21,8 @@ use crate::{
     workload::ReconciledObject,
 };
 
+pub(crate) type StoredJob = ReconciledObject<Job>;
+
 /// Each pair has two condition types. The first announces the Job's result. The second follows when all pods of the Job
 /// have stopped.
 const SUCCESS: (&str, &str) = ("SuccessCriteriaMet", "Complete");
@@ -34,7 +36,7 @@ pub(crate) fn end(status: &JobStatus) -> Option<(bool, Time)> {
     Some((last.r#type == SUCCESS.1, last.last_transition_time.unwrap_or_default()))
 }
 
-pub(crate) fn plan(job: &ReconciledObject<Job>, context: &PlanContext, plan: &mut ControllerPlan) {
+pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut ControllerPlan) {
     if let Some((_, ended)) = end(job.status()) {
         return clean_up(job, ended, context, plan);
     }
@@ -95,7 +97,7 @@ fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, pl
 }
 
 /// Removes the finalizer from the pods of an ended Job, and deletes the Job after its `ttlSecondsAfterFinished`.
-fn clean_up(job: &ReconciledObject<Job>, ended: Time, context: &PlanContext, plan: &mut ControllerPlan) {
+fn clean_up(job: &StoredJob, ended: Time, context: &PlanContext, plan: &mut ControllerPlan) {
     for pod in job.children(context.view, Kind::Pod).iter().filter(|pod| count::is_tracked(pod)) {
         plan.change(pod, MetadataChange::RemoveFinalizer(TRACKING));
     }

@@ -2,18 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_api_types::{Job, PodFailureAction};
+use minipod_api_types::PodFailureAction;
 use minipod_proto::{
     Kind, Phase, Resource,
     v1::{EnvVar, EnvVarSource, Object, ObjectFieldSelector, Pod, Time},
 };
 
-use super::count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, waits_for_stop};
+use super::{
+    StoredJob,
+    count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, waits_for_stop},
+};
 use crate::{
     ControllerPlan, MetadataChange, PlanContext, SharedObject,
     owner::{count, count_to_usize, creation_order, hash_for_name, name_with_suffix},
     pods::{self, BURST},
-    workload::ReconciledObject,
 };
 
 /// The pause after the first failure, and the longest pause. The pause doubles with each failure, as in Kubernetes.
@@ -21,7 +23,7 @@ const PAUSE_S: (i64, i64) = (10, 600);
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
 pub(super) fn adjust(
-    job: &ReconciledObject<Job>,
+    job: &StoredJob,
     owned: &[SharedObject],
     tally: &Tally,
     context: &PlanContext,
@@ -90,7 +92,7 @@ pub(super) fn adjust(
 
 /// The text from which the names of new pods are derived. It changes when a pod has to be replaced, because a client
 /// may wait for the old name to go. An ignored failure changes no count, but it changes the Job's status.
-fn name_seed(job: &ReconciledObject<Job>, tally: &Tally) -> String {
+fn name_seed(job: &StoredJob, tally: &Tally) -> String {
     let meta = job.meta();
     let ignores_failures =
         job.spec().pod_failure_policy().rules.iter().any(|rule| rule.action == PodFailureAction::Ignore);
@@ -99,7 +101,7 @@ fn name_seed(job: &ReconciledObject<Job>, tally: &Tally) -> String {
 }
 
 /// The active pods to delete: those with an invalid or duplicate index, and those beyond the `wanted` number.
-fn surplus<'a>(job: &ReconciledObject<Job>, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
+fn surplus<'a>(job: &StoredJob, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
     let (mut active, mut seen) = (tally.active.clone(), BTreeSet::new());
     pods::sort_for_deletion(&mut active);
     let mut is_right = |pod: &Pod| {
@@ -145,7 +147,7 @@ fn named(model: &Pod, name: String) -> Pod {
     pod
 }
 
-fn with_index(mut pod: Pod, job: &ReconciledObject<Job>, index: i64, failures: Option<i64>) -> Pod {
+fn with_index(mut pod: Pod, job: &StoredJob, index: i64, failures: Option<i64>) -> Pod {
     let meta = pod.meta_mut();
     meta.labels.insert(INDEX.to_owned(), index.to_string());
     meta.annotations.insert(INDEX.to_owned(), index.to_string());

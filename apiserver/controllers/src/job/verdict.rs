@@ -1,7 +1,7 @@
 //! Decides whether a Job has succeeded or failed, and what its `podFailurePolicy` says about a failed pod.
 
 use minipod_api_types::{
-    ExitCodesOperator, Job, PodFailureAction, PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement,
+    ExitCodesOperator, PodFailureAction, PodFailurePolicy, PodFailurePolicyOnExitCodesRequirement,
     PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule, SuccessPolicyRule, template,
 };
 use minipod_proto::{
@@ -9,8 +9,8 @@ use minipod_proto::{
     v1::{Pod, Time},
 };
 
-use super::{FAILURE, SUCCESS, count::Tally, indexes};
-use crate::{ControllerPlan, PlanContext, owner::count, workload::ReconciledObject};
+use super::{FAILURE, SUCCESS, StoredJob, count::Tally, indexes};
+use crate::{ControllerPlan, PlanContext, owner::count};
 
 /// The statuses of a pod's containers without its helpers. Another team's helper must not fail a Job.
 fn own_containers(pod: &Pod) -> impl Iterator<Item = &minipod_proto::v1::ContainerStatus> {
@@ -50,7 +50,7 @@ fn has_condition(wanted: &PodFailurePolicyOnPodConditionsPattern, pod: &Pod) -> 
 /// The type, reason and message of the condition that announces the Job's result. `None` if the Job continues.
 /// `running` is the Job's start time, or `None` while the Job is suspended.
 pub(super) fn decide(
-    job: &ReconciledObject<Job>,
+    job: &StoredJob,
     tally: &Tally,
     running: Option<Time>,
     context: &PlanContext,
@@ -94,7 +94,7 @@ pub(super) fn decide(
 }
 
 /// The total number of restarts of the active pods' containers; `None` unless the `restartPolicy` is `OnFailure`.
-fn restarts(job: &ReconciledObject<Job>, tally: &Tally, context: &PlanContext) -> Option<i64> {
+fn restarts(job: &StoredJob, tally: &Tally, context: &PlanContext) -> Option<i64> {
     let of_pod = |pod: &Pod| own_containers(pod).map(|container| i64::from(container.restart_count)).sum::<i64>();
     let complete = tally.active.iter().filter_map(|(pod, _)| context.view.get(Kind::Pod, &pod.key()));
     let restarts = template::restarts_on_failure(job.template());

@@ -189,12 +189,8 @@ impl<'a> Member<'a> {
         // A gap is better than a rollback that waits for room.
         let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
         version.overlaps &= !(goes_back && self.obstacle().is_some_and(|obstacle| obstacle.reason == Reason::NoRoom));
-        if self
-            .pod
-            .spec()
-            .helper_from(&source, Role::Predecessor)
-            .is_some_and(|old| is_same_but_for_zeros(self.pod, old, &version))
-        {
+        let predecessor = self.pod.spec().helper_from(&source, Role::Predecessor);
+        if predecessor.is_some_and(|old| is_wanted_version(self.pod, old, &version)) {
             return (target, HelperChange::GoBack { source, on_trial });
         }
         // A rollback waits for the pods that the release has harmed.
@@ -213,7 +209,7 @@ pub(super) fn workload_of(pod: &Pod, view: &dyn ClusterView) -> Option<OwnerRefe
 
 fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, sidecar: &Sidecar) -> State {
     let Some(wanted) = wanted else { return if current.is_some() { State::Outdated } else { State::LeftOut } };
-    if current.is_some_and(|current| is_same_but_for_zeros(pod, current, wanted)) {
+    if current.is_some_and(|current| is_wanted_version(pod, current, wanted)) {
         return State::Updated;
     }
     if let Err(obstacle) = versions::check_names(pod, wanted) {
@@ -226,7 +222,7 @@ fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, 
 }
 
 /// Whether a version has the wanted revision and image. It may have got its image before the revision had pinned one.
-fn is_same_but_for_zeros(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool {
+fn is_wanted_version(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool {
     let found = pod.status().of_helper(version).and_then(|status| status.image.as_ref());
     let has_other_image = version.pinned_image.is_none()
         && found.zip(wanted.pinned_image.as_ref()).is_some_and(|(found, pinned)| found.contradicts(pinned));

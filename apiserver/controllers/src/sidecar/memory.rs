@@ -9,7 +9,7 @@ const MAX_EVICTED_PODS: usize = 64;
 
 /// The facts about one Sidecar. Each plan drops those that are out of date.
 #[derive(Default)]
-pub struct Memory {
+pub struct ReleaseMemory {
     /// The changes that could not be performed.
     pub setbacks: Setbacks,
     /// The trials on the templates of workloads.
@@ -18,7 +18,7 @@ pub struct Memory {
     pub(super) evicted: Vec<SharedObject>,
 }
 
-impl Memory {
+impl ReleaseMemory {
     /// Keeps a pod if its node has evicted it. Its workload may delete it before the next plan.
     pub fn note_pod(&mut self, object: SharedObject) {
         if object.as_pod().is_some_and(|pod| pod.is_terminal() && pod.status().reason == super::observe::EVICTED)
@@ -30,7 +30,7 @@ impl Memory {
     }
 
     /// Adds the pods that were noted elsewhere while a plan used this memory.
-    pub fn take_pods_of(&mut self, other: Memory) {
+    pub fn take_pods_of(&mut self, other: ReleaseMemory) {
         other.evicted.into_iter().for_each(|pod| self.note_pod(pod));
     }
 

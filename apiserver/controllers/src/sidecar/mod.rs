@@ -38,9 +38,10 @@ use self::{
     selection::Selection,
     versions::HelperChange,
 };
-pub use self::{member::Setbacks, memory::Memory, templates::Tried};
+pub use self::{member::Setbacks, memory::ReleaseMemory, templates::Tried};
 use crate::{
-    ClusterView, ControllerPlan, ObjectRef, PlanContext, PlannedWrite, SharedObject, Task, owner::StoredDocument,
+    ClusterView, ControllerPlan, ControllerTask, ObjectRef, PlanContext, PlannedWrite, SharedObject,
+    owner::StoredDocument,
 };
 
 /// Pause between two looks at the workloads while no pod has proved a revision. Their changes trigger no plan.
@@ -57,7 +58,7 @@ pub struct SidecarPlan {
     pub changes: Vec<(ObjectRef, HelperChange)>,
     /// The uids of the workloads in which no other Sidecar may choose pods until the view shows `changes`.
     pub workloads: HashSet<String>,
-    /// Questions to admission. The answers belong into [`Memory::templates`].
+    /// Questions to admission. The answers belong into [`ReleaseMemory::templates`].
     pub templates: Vec<TemplateTrial>,
 }
 
@@ -65,7 +66,7 @@ pub struct SidecarPlan {
 /// [`SidecarPlan::workloads`] of the plans that are being performed.
 pub fn plan(
     (kind, key): (Kind, &str),
-    memory: &mut Memory,
+    memory: &mut ReleaseMemory,
     busy: &HashSet<String>,
     context: &PlanContext,
 ) -> SidecarPlan {
@@ -82,7 +83,7 @@ pub fn plan(
         let selected = selection.insert(Selection::of(&sidecar)).pods(context.view);
         out = plan_release(&owner, sidecar, &selected, memory, busy, context);
     } else {
-        *memory = Memory::default();
+        *memory = ReleaseMemory::default();
     }
     for object in context.view.pods_with_helper(namespace, &source) {
         let Some(pod) = live_pod(&object) else { continue };
@@ -108,7 +109,7 @@ fn plan_release(
     owner: &StoredDocument,
     sidecar: Sidecar,
     selected: &[SharedObject],
-    memory: &mut Memory,
+    memory: &mut ReleaseMemory,
     busy: &HashSet<String>,
     context: &PlanContext,
 ) -> SidecarPlan {
@@ -170,13 +171,15 @@ fn ended_pods<'a>(sidecar: &Sidecar, selected: &'a [SharedObject], evicted: &'a 
 }
 
 /// The task of the Sidecar from which a pod in `namespace` has a helper.
-pub fn task_of_source(source: &str, namespace: &str) -> Option<Task> {
+pub fn task_of_source(source: &str, namespace: &str) -> Option<ControllerTask> {
     let (kind, name) = source.split_once('/')?;
     let kind = Kind::from_name(kind)?;
-    Some(Task::Control(kind, if kind.namespaced() { format!("{namespace}/{name}") } else { name.to_owned() }))
+    Some(ControllerTask::Control(kind, if kind.namespaced() { format!("{namespace}/{name}") } else { name.to_owned() }))
 }
 
 /// The tasks after a namespace's labels have changed.
-pub(crate) fn tasks_of_namespaces(view: &dyn ClusterView) -> impl Iterator<Item = Task> {
-    view.list(Kind::ClusterSidecar, "").into_iter().map(|object| Task::Control(Kind::ClusterSidecar, object.key()))
+pub(crate) fn tasks_of_namespaces(view: &dyn ClusterView) -> impl Iterator<Item = ControllerTask> {
+    view.list(Kind::ClusterSidecar, "")
+        .into_iter()
+        .map(|object| ControllerTask::Control(Kind::ClusterSidecar, object.key()))
 }

@@ -2,15 +2,15 @@
 
 use std::collections::{HashMap, HashSet};
 
+use minipod_api_types::{CronJob, DecodedObject, Job};
 use minipod_decisions::sidecar::{TemplateTrial, TrialSubject};
 use minipod_proto::{
     Kind, Resource,
     resources::{node_allocatable, pod_requests},
     sidecars::{Revision, Sidecar},
     templates,
-    v1::{Object, Pod, Time},
+    v1::{Pod, Time},
 };
-use serde::Deserialize;
 
 use super::{
     history,
@@ -121,12 +121,13 @@ impl Tried {
                 let uid = workload.meta().uid.as_str();
                 if templates::is_current(&workload) && (!with_reached_pods.contains(uid) || woken.contains(uid)) {
                     let subject = TrialSubject::of_workload(kind, &workload);
-                    let lacks_pods = || !with_old_pods.contains(uid) && wants_pods(&workload);
+                    let lacks_pods = || !with_old_pods.contains(uid) && wants_pods(kind, workload.decoded());
                     visit(subject, &lacks_pods, &|| templates::first_pod_of(&workload));
                 }
             }
         }
-        let mut bare: Vec<&Pod> = left_out.iter().filter(|it| it.workload.is_none()).map(|it| it.pod).collect();
+        let mut bare: Vec<&Pod> =
+            left_out.iter().filter(|member| member.workload.is_none()).map(|member| member.pod).collect();
         bare.dedup_by_key(|pod| pod.namespace().to_owned());
         for pod in bare {
             let name = format!("a new pod like {}", pod.key());
@@ -164,18 +165,12 @@ impl Tried {
 }
 
 /// Whether a workload is neither scaled to 0 nor suspended.
-fn wants_pods(workload: &Object) -> bool {
-    #[derive(Deserialize)]
-    struct Workload {
-        spec: Spec,
+fn wants_pods(kind: Kind, workload: &DecodedObject) -> bool {
+    match kind {
+        Kind::Job => workload.content::<Job>().is_some_and(|job| !job.spec.suspend()),
+        Kind::CronJob => workload.content::<CronJob>().is_some_and(|cron| !cron.spec.suspend),
+        _ => !kind.has_scale() || workload.workload().is_some_and(|fields| fields.replicas != 0),
     }
-    #[derive(Deserialize)]
-    struct Spec {
-        replicas: Option<i64>,
-        suspend: Option<bool>,
-    }
-    let read = workload.as_document().and_then(|document| document.read::<Workload>().ok());
-    read.is_some_and(|Workload { spec }| spec.replicas != Some(0) && spec.suspend != Some(true))
 }
 
 fn workloads<'a>(members: &[&'a Member]) -> HashSet<&'a str> {

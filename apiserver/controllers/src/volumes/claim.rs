@@ -3,7 +3,7 @@
 use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim as Claim};
 use minipod_volume_binding::{StorageIndex, volume::Volume};
 
-use super::{Step, get_class, reserved_volumes, to_object, volume_by_name};
+use super::{BindingStep, get_class, reserved_volumes, to_object, volume_by_name};
 use crate::ClusterView;
 
 /// Annotation of a claim that has had its volume. Without the volume it is `Lost`, and not `Pending`.
@@ -24,11 +24,11 @@ pub(super) fn best_free(
     free.find(|volume| volume.is_promised_to(claim) || (volume.is_offered_to(claim) && is_allowed(volume)))
 }
 
-pub(super) fn next_step(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Step> {
+pub(super) fn next_step(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<BindingStep> {
     if claim.volume_name().is_empty() { find_volume(claim, index, view) } else { follow_volume(claim, view) }
 }
 
-fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Step> {
+fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<BindingStep> {
     let mut next = claim.clone();
     set_unbound(&mut next, claims::PENDING);
     if let Some(volume) = reserved_volumes(claim, index, view).iter().find(|volume| volume.is_promised_to(claim)) {
@@ -41,7 +41,7 @@ fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> O
     } else if let Some(volume) = take_or_order(&mut next, index, view) {
         return Some(reserve(&volume, claim));
     }
-    (next != *claim).then(|| Step::Put(next.into()))
+    (next != *claim).then(|| BindingStep::Put(next.into()))
 }
 
 /// Returns a free volume for the claim, or changes the claim so that a provisioner or a scheduler acts.
@@ -75,7 +75,7 @@ fn set_unbound(claim: &mut Claim, phase: &str) {
     status.capacity.clear();
 }
 
-fn follow_volume(claim: &Claim, view: &dyn ClusterView) -> Option<Step> {
+fn follow_volume(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep> {
     let was_bound = claim.meta().annotations.contains_key(BIND_COMPLETED);
     let mut next = claim.clone();
     match volume_by_name(view, claim.volume_name()) {
@@ -94,11 +94,11 @@ fn follow_volume(claim: &Claim, view: &dyn ClusterView) -> Option<Step> {
         Some(volume) if volume.refusal(claim).is_none() => return Some(reserve(&volume, claim)),
         _ => set_unbound(&mut next, if was_bound { claims::LOST } else { claims::PENDING }),
     }
-    (next != *claim).then(|| Step::Put(next.into()))
+    (next != *claim).then(|| BindingStep::Put(next.into()))
 }
 
-fn reserve(volume: &Volume, claim: &Claim) -> Step {
+fn reserve(volume: &Volume, claim: &Claim) -> BindingStep {
     let mut next = volume.clone();
     next.reserve(claim);
-    Step::Put(to_object(&next))
+    BindingStep::Put(to_object(&next))
 }

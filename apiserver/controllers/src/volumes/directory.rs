@@ -3,7 +3,6 @@
 
 use minipod_api_types::{LocalVolumeSource, ReclaimPolicy, StorageClassReclaimPolicy, VolumeNodeAffinity};
 use minipod_proto::{
-    Kind,
     claims::{self, Directory},
     v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim as Claim},
 };
@@ -12,10 +11,10 @@ use minipod_volume_binding::{
     volume::{PROVISIONED_BY, Volume, reference_to},
 };
 
-use super::{Step, get_class, to_object, volume_by_name};
+use super::{BindingStep, get_class, to_object, volume_by_name};
 use crate::ClusterView;
 
-pub(super) fn next_step(claim: &Claim, view: &dyn ClusterView) -> Option<Step> {
+pub(super) fn next_step(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep> {
     let Directory::At(path) = claim.directory() else { return None };
     let stored = volume_by_name(view, &claim.own_volume_name());
     let mut volume = stored.clone().or_else(|| new_volume(claim, view))?;
@@ -23,28 +22,28 @@ pub(super) fn next_step(claim: &Claim, view: &dyn ClusterView) -> Option<Step> {
     (volume.spec.csi, volume.spec.host_path, volume.spec.nfs) = (None, None, None);
     volume.spec.local = Some(LocalVolumeSource { path: path.to_string(), ..LocalVolumeSource::default() });
     volume.spec.node_affinity = Some(affinity_to(claim.node()?));
-    let Some(stored) = stored else { return Some(Step::Create(to_object(&volume))) };
+    let Some(stored) = stored else { return Some(BindingStep::Create(to_object(&volume))) };
     if !stored.is_bound_to(claim) {
         return None;
     }
     // Each move changes the path together with the node.
     if volume.size() != stored.size() || volume.spec.sources() != stored.spec.sources() {
-        return Some(Step::Put(to_object(&volume)));
+        return Some(BindingStep::Put(to_object(&volume)));
     }
     let mut next = claim.clone();
     next.spec.get_or_insert_default().volume_name = stored.meta.name;
-    (next != *claim).then(|| Step::Put(next.into()))
+    (next != *claim).then(|| BindingStep::Put(next.into()))
 }
 
 /// Lets a waiting claim have a directory, if its class has the built-in provisioner and was created after the claim.
-pub(super) fn adopt(claim: &Claim, view: &dyn ClusterView) -> Option<Step> {
+pub(super) fn adopt(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep> {
     if claim.is_directory() || claim.is_barred_from_directory() || !claim.volume_name().is_empty() {
         return None;
     }
-    let policy = directory_policy(view.get(Kind::StorageClass, claim.class())?.as_document()?)?;
+    let policy = directory_policy(&view.get_typed(claim.class())?)?;
     let mut next = claim.clone();
     next.change_data(|data| data.policy = data.policy.or(Some(policy)));
-    next.is_directory().then(|| Step::Put(next.into()))
+    next.is_directory().then(|| BindingStep::Put(next.into()))
 }
 
 /// The reclaim policy of a directory that has no volume. If a user has removed the volume by force, its policy is

@@ -2,14 +2,14 @@
 
 use minipod_proto::{
     Kind, Resource, claims,
-    v1::{ObjectMeta, OwnerReference, PersistentVolumeClaim as Claim, PersistentVolumeClaimTemplate, Pod},
+    v1::{ObjectMeta, PersistentVolumeClaim as Claim, PersistentVolumeClaimTemplate, Pod},
 };
 
-use crate::ClusterView;
+use crate::{ClusterView, owner::reference_to};
 
 /// The next step for one ephemeral volume.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Step {
+pub enum EphemeralStep {
     /// Creates the claim.
     Create(Claim),
     /// Replaces the claim, if the stored one still has this resourceVersion.
@@ -20,7 +20,7 @@ pub enum Step {
 
 /// The next steps for a pod.
 #[must_use]
-pub fn plan(pod: &Pod, view: &dyn ClusterView) -> Vec<Step> {
+pub fn plan(pod: &Pod, view: &dyn ClusterView) -> Vec<EphemeralStep> {
     if pod.is_terminating() || pod.is_terminal() {
         return Vec::new();
     }
@@ -29,32 +29,25 @@ pub fn plan(pod: &Pod, view: &dyn ClusterView) -> Vec<Step> {
         let name = claims::of_volume(pod, volume)?;
         match view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace())) {
             Some(stored) => follow(pod, stored.as_claim()?),
-            None => Some(Step::Create(new_claim(pod, name, template))),
+            None => Some(EphemeralStep::Create(new_claim(pod, name, template))),
         }
     });
     steps.collect()
 }
 
-fn follow(pod: &Pod, claim: &Claim) -> Option<Step> {
+fn follow(pod: &Pod, claim: &Claim) -> Option<EphemeralStep> {
     if let Err(why) = claims::check_owner(pod, claim) {
-        return Some(Step::Conflict(why));
+        return Some(EphemeralStep::Conflict(why));
     }
     // A pod that names its node is bound before its claim exists, so no binding has placed the directory.
     let node = pod.node_name().filter(|_| claim.is_directory() && claim.node().is_none())?;
     let mut next = claim.clone();
     next.bind(node);
-    Some(Step::Put(next))
+    Some(EphemeralStep::Put(next))
 }
 
 fn new_claim(pod: &Pod, name: String, template: &PersistentVolumeClaimTemplate) -> Claim {
-    let owner = OwnerReference {
-        api_version: Kind::Pod.api_version().to_owned(),
-        kind: Kind::Pod.name().to_owned(),
-        name: pod.name().to_owned(),
-        uid: pod.uid().to_owned(),
-        controller: Some(true),
-        block_owner_deletion: Some(true),
-    };
+    let owner = reference_to(&pod.clone().into());
     let ObjectMeta { labels, mut annotations, .. } = template.metadata.clone().unwrap_or_default();
     annotations.extend(pod.node_name().map(|node| (claims::SELECTED_NODE.to_owned(), node.to_owned())));
     let namespace = pod.namespace().to_owned();

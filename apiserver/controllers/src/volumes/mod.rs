@@ -28,7 +28,7 @@ use crate::ClusterView;
 
 /// One write of the binder.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Step {
+pub enum BindingStep {
     /// Creates the volume of a claim's directory.
     Create(Object),
     /// Replaces a volume or a claim with its status, if the stored one still has this resourceVersion.
@@ -41,7 +41,7 @@ pub enum Step {
 #[derive(Debug, Default, PartialEq)]
 pub struct BindingPlan {
     /// The next write.
-    pub step: Option<Step>,
+    pub step: Option<BindingStep>,
     /// A state that users should learn.
     pub notice: Option<Notice>,
 }

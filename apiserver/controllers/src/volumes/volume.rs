@@ -4,7 +4,7 @@ use minipod_api_types::{PersistentVolumePhase as Phase, PersistentVolumeStatus, 
 use minipod_proto::{Kind, Resource, claims, v1::Time};
 use minipod_volume_binding::volume::{PROTECTION, PROVISIONED_BY, Volume};
 
-use super::{BOUND_BY_CONTROLLER, Step, to_object};
+use super::{BOUND_BY_CONTROLLER, BindingStep, to_object};
 use crate::ClusterView;
 
 const NOT_RECLAIMED: &str = "minipod deletes no data of this volume, whatever its reclaim policy. Remove the data \
@@ -38,14 +38,14 @@ fn holder(volume: &Volume, view: &dyn ClusterView) -> Holder {
     }
 }
 
-pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> Option<Step> {
+pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> Option<BindingStep> {
     let holder = if volume.is_dormant() { Holder::Nobody } else { holder(volume, view) };
     let mut next = volume.clone();
     let is_free = !matches!(holder, Holder::Bound | Holder::Undecided);
     if volume.meta.deletion_timestamp.is_some() && is_free {
         next.meta.finalizers.retain(|finalizer| finalizer != PROTECTION);
         if next.meta.finalizers.is_empty() {
-            return Some(Step::Remove(to_object(&next)));
+            return Some(BindingStep::Remove(to_object(&next)));
         }
     }
     let is_provisioned = volume.meta.annotations.contains_key(PROVISIONED_BY);
@@ -57,13 +57,13 @@ pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> O
         Holder::Elsewhere if !is_provisioned => unbind(&mut next),
         Holder::Gone if has_gone_with_claim(volume) => {
             if volume.meta.finalizers.iter().all(|finalizer| finalizer == PROTECTION) {
-                return Some(Step::Remove(to_object(&next)));
+                return Some(BindingStep::Remove(to_object(&next)));
             }
             next.meta.deletion_timestamp.get_or_insert(now);
         }
         Holder::Gone | Holder::Elsewhere => release(&mut next, now),
     }
-    (next != *volume).then(|| Step::Put(to_object(&next)))
+    (next != *volume).then(|| BindingStep::Put(to_object(&next)))
 }
 
 /// Whether the node has deleted the volume's directory, before the claim was removed. A volume that is released

@@ -98,7 +98,7 @@ fn no_release_takes_an_app_down() {
         }
         world.sidecar.spec.handover = [Handover::Restart, Handover::Overlap][roll(2)];
         world.sidecar.spec.rollout.steps.drain(..roll(3));
-        let mut other = (Sidecar { status: Default::default(), ..world.sidecar.clone() }, Memory::default());
+        let mut other = (Sidecar { status: Default::default(), ..world.sidecar.clone() }, ReleaseMemory::default());
         (other.0.metadata.name, other.0.spec.template.container.name) = ("other".into(), "other".into());
         other.0.spec.attach = minipod_proto::sidecars::Attach::Running;
         other.0.spec.rollout.auto_rollback = false;
@@ -117,7 +117,7 @@ fn no_release_takes_an_app_down() {
                 std::mem::swap(&mut world.memory, &mut other.1);
             }
             if roll(40) == 0 {
-                world.memory = Memory::default();
+                world.memory = ReleaseMemory::default();
             }
             world.now = world.now.plus_seconds([3, 6, 9][roll(3)]);
         }

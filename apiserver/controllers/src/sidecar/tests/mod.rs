@@ -20,7 +20,7 @@ struct World {
     pods: Vec<Pod>,
     node: Node,
     now: Time,
-    memory: Memory,
+    memory: ReleaseMemory,
     busy: HashSet<String>,
     /// Workloads and budgets.
     others: Vec<Object>,
@@ -51,7 +51,7 @@ impl World {
             pods: Vec::new(),
             node,
             now,
-            memory: Memory::default(),
+            memory: ReleaseMemory::default(),
             busy: HashSet::new(),
             others: Vec::new(),
             agent: report,

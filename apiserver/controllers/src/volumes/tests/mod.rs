@@ -6,8 +6,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use minipod_api_types::dormant::ENFORCED;
 use minipod_proto::{Kind, manifest, selector::LabelSelector};
-use minipod_volume_binding::volume::{ENFORCED, PROTECTION};
+use minipod_volume_binding::volume::PROTECTION;
 
 use super::{
     attachments::{AttachmentTask, attached_volumes, attachment_tasks_after, plan as plan_attachments},
@@ -117,7 +118,7 @@ impl Cluster {
         self.due.extend(tasks);
     }
 
-    fn plan(&self, task: &Task) -> (Vec<Step>, Vec<Notice>) {
+    fn plan(&self, task: &Task) -> (Vec<BindingStep>, Vec<Notice>) {
         let plan = match task {
             Task::Bind((Kind::PersistentVolume, name)) => plan_volume(name, self, Time::from_unix(1, 0)),
             Task::Bind((kind, key)) => {
@@ -127,14 +128,14 @@ impl Cluster {
             Task::Attach(AttachmentTask::Handle(handle)) => {
                 let plan = plan_attachments(handle, &self.index, self);
                 let stored = |name: &String| self.objects[&(Kind::VolumeAttachment, name.clone())].clone();
-                let removals = plan.detach.iter().map(|step| Step::Remove(stored(&step.meta.name)));
-                return (plan.attach.into_iter().map(Step::Put).chain(removals).collect(), plan.notices);
+                let removals = plan.detach.iter().map(|step| BindingStep::Remove(stored(&step.meta.name)));
+                return (plan.attach.into_iter().map(BindingStep::Put).chain(removals).collect(), plan.notices);
             }
             Task::Attach(AttachmentTask::Node(name)) => {
                 let Some(attached) = attached_volumes(name, &self.index, self) else { return Default::default() };
                 let mut node = self.objects[&(Kind::Node, name.clone())].as_node().expect("a node").clone();
                 node.status_mut().volumes_attached = attached;
-                BindingPlan { step: Some(Step::Put(node.into())), notice: None }
+                BindingPlan { step: Some(BindingStep::Put(node.into())), notice: None }
             }
         };
         (Vec::from_iter(plan.step), Vec::from_iter(plan.notice))
@@ -152,9 +153,9 @@ impl Cluster {
             let has_steps = !steps.is_empty();
             for step in steps {
                 match step {
-                    Step::Create(object) => self.create(object),
-                    Step::Put(object) => self.put(object),
-                    Step::Remove(object) => {
+                    BindingStep::Create(object) => self.create(object),
+                    BindingStep::Put(object) => self.put(object),
+                    BindingStep::Remove(object) => {
                         drop(self.objects.remove(&(object.kind_of().expect("a kind"), object.key())))
                     }
                 }
