@@ -70,10 +70,8 @@ impl Renewals {
                         term_at_ms: deadline_ms(TERM_AFTER_GRACE),
                         kill_at_ms: deadline_ms(KILL_AFTER_GRACE),
                     };
-                    control
-                        .send(Box::new(ServerMessage { message: Some(server_message::Message::LeaseGrant(grant)) }))
-                        .await
-                        .ok()?;
+                    let message = Some(server_message::Message::LeaseGrant(grant));
+                    control.send(Box::new(ServerMessage { message })).await.ok()?;
                 }
                 Err(error) => {
                     tracing::debug!(node = session.0, %error, "a heartbeat is not confirmed yet");

@@ -24,7 +24,7 @@ type Part = BTreeMap<Arc<str>, Bytes>;
 /// One row for each Service, by its key: an encoded [`NetworkRules`] message that contains only that Service. Protobuf
 /// merges concatenated messages, so rows can be joined without decoding them. Clones share the unchanged parts.
 #[derive(Clone)]
-pub struct Rows {
+pub struct ServiceRows {
     parts: Vec<Arc<Part>>,
     /// A message with only the reserved addresses.
     reserved: Bytes,
@@ -32,13 +32,17 @@ pub struct Rows {
     zones: Arc<BTreeMap<Arc<str>, Arc<str>>>,
 }
 
-impl Default for Rows {
-    fn default() -> Rows {
-        Rows { parts: (0..PARTS).map(|_| Arc::default()).collect(), reserved: Bytes::new(), zones: Arc::default() }
+impl Default for ServiceRows {
+    fn default() -> ServiceRows {
+        ServiceRows {
+            parts: (0..PARTS).map(|_| Arc::default()).collect(),
+            reserved: Bytes::new(),
+            zones: Arc::default(),
+        }
     }
 }
 
-impl Rows {
+impl ServiceRows {
     /// The keys of all Services.
     pub fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
         self.parts.iter().flat_map(|part| part.keys())
@@ -84,7 +88,7 @@ impl Rows {
     }
 
     /// The message that turns `old` into these rows; without `old`, a complete message.
-    fn changes_since(&self, old: Option<&Rows>) -> Bytes {
+    fn changes_since(&self, old: Option<&ServiceRows>) -> Bytes {
         let mut head = NetworkRules { is_complete: old.is_none(), ..NetworkRules::default() };
         let mut message = Vec::new();
         let none = Arc::<Part>::default();
@@ -111,7 +115,7 @@ impl Rows {
 pub struct RuleTable {
     /// The sequence number of this table on this server.
     number: u64,
-    rows: Rows,
+    rows: ServiceRows,
     /// The encoded changes since the previous table. They are cached, because nearly all sessions need them.
     last_changes: OnceLock<Bytes>,
 }
@@ -119,7 +123,7 @@ pub struct RuleTable {
 impl RuleTable {
     /// The table with this number.
     #[must_use]
-    pub fn new(number: u64, rows: Rows) -> RuleTable {
+    pub fn new(number: u64, rows: ServiceRows) -> RuleTable {
         RuleTable { number, rows, last_changes: OnceLock::new() }
     }
 }
@@ -176,7 +180,7 @@ mod tests {
     fn a_change_copies_one_part_and_sends_one_row() {
         let route = |key: &str, ip: &str| ServiceRoute { key: key.into(), cluster_ip: ip.into(), ..Default::default() };
         let decode = |bytes: Bytes| NetworkRules::decode(bytes).expect("a message");
-        let mut rows = Rows::default();
+        let mut rows = ServiceRows::default();
         for key in (0..5_000).map(|number| format!("n/{number}")) {
             assert!(rows.set(key.as_str().into(), Some(route(&key, "old"))));
         }
@@ -202,7 +206,7 @@ mod tests {
     #[test]
     fn an_agent_gets_its_own_zone_first_and_after_each_change() {
         let mut agent = AgentRules::new(watch::channel(None).1, "a");
-        let mut rows = Rows::default();
+        let mut rows = ServiceRows::default();
         let steps = [("b", "east", Some("")), ("a", "east", Some("east")), ("b", "", None), ("a", "", Some(""))];
         for (number, (node, zone, want)) in (1..).zip(steps) {
             assert_eq!([rows.set_zone(node, zone), rows.set_zone(node, zone)], [true, false]);

@@ -2,13 +2,12 @@
 //! ranges from the store only once, and proposes a different range to each node. The remembered state is only a hint:
 //! the transaction that claims a range fails if the range's key in the store has changed.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Mutex};
+
+use minipod_apiserver_write::settings::ClusterCidr;
+use minipod_component_base::lock;
 
 use crate::cidr::{self, Choice};
-use minipod_apiserver_write::settings::ClusterCidr;
 
 /// The owner of each range and the revision of the range's key, by number.
 pub type Given = BTreeMap<u32, (String, i64)>;
@@ -34,18 +33,18 @@ pub struct Chosen {
 impl Ranges {
     /// Whether the ranges are in memory, so that the caller of [`Ranges::choose`] need not read the store first.
     pub fn is_known(&self) -> bool {
-        self.known().is_some()
+        lock(&self.known).is_some()
     }
 
     /// The number of the range that this server remembers for a node. In the store, that range may still be free, or
     /// may belong to another node.
     pub fn remembered(&self, node: &str) -> Option<u32> {
-        self.known().as_ref()?.iter().find(|(_, (owner, _))| owner == node).map(|(index, _)| *index)
+        lock(&self.known).as_ref()?.iter().find(|(_, (owner, _))| owner == node).map(|(index, _)| *index)
     }
 
     /// Forgets all ranges, after they have turned out to be outdated.
     pub fn forget(&self) {
-        *self.known() = None;
+        *lock(&self.known) = None;
     }
 
     /// Chooses a range from memory. If the memory is empty, it is first filled from `read`, the ranges that the caller
@@ -61,7 +60,7 @@ impl Ranges {
         read: Option<Given>,
         alive: impl Fn(&str) -> bool,
     ) -> Option<Chosen> {
-        let mut known = self.known();
+        let mut known = lock(&self.known);
         let is_from_store = known.is_none();
         let given = match read {
             Some(read) => known.get_or_insert(read),
@@ -83,10 +82,6 @@ impl Ranges {
         let (owner, revision) = index.and_then(|index| given.get(&index)).cloned().unwrap_or_default();
         let owner = matches!(choice, Choice::Reclaim(..)).then_some(owner);
         Some(Chosen { choice, revision, owner })
-    }
-
-    fn known(&self) -> MutexGuard<'_, Option<Given>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,11 +5,12 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
 };
 
 use futures_util::stream::BoxStream;
 use minipod_apiserver_storage::error::ApiError;
+use minipod_component_base::lock;
 use minipod_proto::v1::{AgentMessage, NodeStatus, PodStatus, PodStatusReport};
 use prost::{DecodeError, Message};
 use tokio::sync::Notify;
@@ -95,12 +96,12 @@ struct Waiting {
 
 impl Reports {
     pub fn node(&self, status: NodeStatus) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).node = Some(status);
+        lock(&self.waiting).node = Some(status);
         self.more.notify_one();
     }
 
     pub fn pod(&self, mut report: Report) -> Result<(), Status> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.waiting);
         if waiting.pods.len() >= REPORTS && !waiting.pods.contains_key(&report.uid) {
             return Err(Status::resource_exhausted(format!("{REPORTS} pods have reports that are not stored yet")));
         }
@@ -124,7 +125,7 @@ impl Reports {
     pub async fn take(&self) -> (Option<NodeStatus>, Vec<Report>) {
         loop {
             {
-                let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut waiting = lock(&self.waiting);
                 if waiting.node.is_some() || !waiting.order.is_empty() {
                     let order = std::mem::take(&mut waiting.order);
                     let mut pods = std::mem::take(&mut waiting.pods);

@@ -13,7 +13,7 @@ use std::{
     collections::HashMap,
     pin::pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -32,7 +32,7 @@ use minipod_apiserver_write::{
     events::Recorder,
     registry::{Registry, UsualReport, Verdict, delete, returns_after_eviction, successor},
 };
-use minipod_component_base::backoff::Backoff;
+use minipod_component_base::{backoff::Backoff, lock};
 use minipod_proto::{
     Kind, images,
     node_loss::{is_marked_silent, is_stopped_by_shutdown},
@@ -86,6 +86,8 @@ pub struct Shared {
     pub sessions: Arc<Sessions>,
     /// Records events.
     pub recorder: Recorder,
+    /// Takes the name of each node whose session begins.
+    pub begun_sessions: mpsc::Sender<String>,
     /// Routes to all nodes.
     pub routes: watch::Receiver<Arc<RouteTable>>,
     /// The Services.
@@ -169,6 +171,8 @@ async fn run(
     hello: AgentHello,
 ) {
     let node = slot.node.clone();
+    // This fails only at the shutdown.
+    let _ = shared.begun_sessions.send(node.clone()).await;
     let reports = Reports::default();
     let resizes = WaitingResizes::default();
     let control = slot.sender.clone();
@@ -697,7 +701,7 @@ fn pod_messages(
         }
     }
     if snapshot {
-        messages.push(EncodedMessage::Snapshot(deliveries.into_iter().filter_map(|one| one.entry).collect()));
+        messages.push(EncodedMessage::Snapshot(deliveries.into_iter().filter_map(|delivery| delivery.entry).collect()));
     } else {
         messages.extend(deliveries.into_iter().filter_map(pod_message));
     }
@@ -740,7 +744,7 @@ struct WaitingResizes {
 
 impl WaitingResizes {
     fn note(&self, deliveries: &[Delivery]) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.waiting);
         for delivery in deliveries {
             let Some(pod) = &delivery.entry else { continue };
             if let Some(priority) = pod.outline.waiting_resize_priority.filter(|_| delivery.kind != Type::Deleted) {
@@ -754,14 +758,14 @@ impl WaitingResizes {
     }
 
     fn forget(&self, key: &str) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).0.remove(key);
+        lock(&self.waiting).0.remove(key);
     }
 
     /// Waits until there are waiting pods. Returns their keys, by descending priority, and the number of changes.
     async fn wait(&self) -> (Vec<String>, u64) {
         loop {
             {
-                let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+                let waiting = lock(&self.waiting);
                 if !waiting.0.is_empty() {
                     let mut all: Vec<(i32, &String)> =
                         waiting.0.iter().map(|(key, priority)| (priority.saturating_neg(), key)).collect();

@@ -1,9 +1,8 @@
 //! Gathers the inputs of an autoscaler from the nodes and the metrics adapters, and makes its plan.
 
-use std::sync::PoisonError;
-
 use futures_util::future::join_all;
-use minipod_controllers::autoscaler::{self, Inputs};
+use minipod_component_base::lock;
+use minipod_controllers::autoscaler::{self, AutoscalerInputs};
 use minipod_decisions::{ControllerPlan, autoscaler::Scale};
 use minipod_proto::v1::{ContainerUsage, UsageRequest, usage_server::Usage};
 
@@ -12,19 +11,20 @@ use super::Controllers;
 impl Controllers {
     pub(super) async fn plan_autoscaler(&self, key: &str, refusal: Option<&str>) -> ControllerPlan {
         let namespace = key.split_once('/').unwrap_or_default().0;
-        let mut inputs = Inputs { custom_scale: self.custom_scale(namespace, key).await, ..Inputs::default() };
+        let mut inputs =
+            AutoscalerInputs { custom_scale: self.custom_scale(namespace, key).await, ..AutoscalerInputs::default() };
         let needs = autoscaler::needs(key, &inputs, self.cache());
-        let reads: Vec<_> = needs.queries.iter().map(|it| self.chain.extensions.read_metric(namespace, it)).collect();
-        let (usage, answers) = tokio::join!(self.usage_of(namespace, needs.measured_pods), join_all(reads));
+        let extensions = &self.chain.extensions;
+        let reads = join_all(needs.queries.iter().map(|query| self.outbound.read_metric(extensions, namespace, query)));
+        let (usage, answers) = tokio::join!(self.usage_of(namespace, needs.measured_pods), reads);
         inputs.usage = usage;
         inputs.answers = needs.queries.into_iter().zip(answers).collect();
         // The write of the scale fails if the workload has changed since this read, and the measurements take long.
         inputs.custom_scale = self.custom_scale(namespace, key).await;
 
-        let mut histories = self.histories.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut histories = lock(&self.histories);
         let mut history = histories.remove(key).unwrap_or_default();
-        let context = self.context(refusal);
-        let plan = autoscaler::plan(key, &inputs, &mut history, &context);
+        let plan = autoscaler::plan(key, &inputs, &mut history, &self.context(refusal));
         histories.extend(plan.again_at.map(|_| (key.to_owned(), history)));
         plan
     }

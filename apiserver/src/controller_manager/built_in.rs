@@ -44,7 +44,7 @@ pub(super) fn objects(services: ServiceRange) -> Vec<Object> {
 fn gateway_ca_reader() -> [(Kind, Json); 2] {
     let (name, group) = ("minipod:gateway-ca-reader", "rbac.authorization.k8s.io");
     let metadata = json!({"namespace": minipod_routing::NAMESPACE, "name": name});
-    let names = [minipod_apiserver_certificates::CA_CONFIG_MAP];
+    let names = [minipod_routing::certificate_names::CA_CONFIG_MAP];
     let rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["configmaps"], "resourceNames": names});
     let binding = json!({
         "metadata": metadata,

@@ -21,7 +21,7 @@ mod wake_checks;
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
@@ -29,15 +29,16 @@ use leader::Leader;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_grpc::usage::UsageApi;
+use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_clock::Timers;
-use minipod_component_base::{metrics::Registry, shutdown::Shutdown};
-use minipod_controllers::{Task, Triggers, autoscaler, brake::Brake, sidecar};
+use minipod_component_base::{lock, metrics::Registry, shutdown::Shutdown};
+use minipod_controllers::{ControllerTask, Triggers, autoscaler, brake::Brake, sidecar};
 use minipod_decisions::{ControllerPlan, PlanContext};
 use minipod_proto::{Kind, v1::Time};
-pub(crate) use queue::{Outcome, Queue};
+pub(crate) use queue::{TaskOutcome, TaskQueue};
 pub(crate) use queue_metrics::QueueMetrics;
 use runner::STANDBY_PAUSE;
 pub(crate) use runner::{Controller, ObjectChange, RunsOn};
@@ -50,6 +51,7 @@ pub const TASKS_AT_ONCE: usize = 128;
 pub struct Controllers {
     chain: Arc<WriteChain>,
     usage: UsageApi,
+    outbound: Arc<Outbound>,
     /// Maximum number of tasks that run at the same time. Autoscalers do not count.
     tasks_at_once: usize,
     /// Limits the autoscalers that ask the nodes at the same time.
@@ -60,10 +62,10 @@ pub struct Controllers {
     started: Time,
     triggers: Mutex<Triggers>,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
-    histories: Mutex<HashMap<String, autoscaler::History>>,
+    histories: Mutex<HashMap<String, autoscaler::ScalingHistory>>,
     releases: sidecars::Releases,
     /// The brakes that know of writes without effect. A running task takes its brake out.
-    brakes: Mutex<HashMap<Task, Brake>>,
+    brakes: Mutex<HashMap<ControllerTask, Brake>>,
     wake_checks: wake_checks::WakeChecks,
 }
 
@@ -72,6 +74,7 @@ impl Controllers {
     pub fn new(
         chain: Arc<WriteChain>,
         usage: UsageApi,
+        outbound: Arc<Outbound>,
         server: &Identity,
         node_grace: Duration,
         tasks_at_once: usize,
@@ -82,6 +85,7 @@ impl Controllers {
             started: chain.registry.now(),
             chain,
             usage,
+            outbound,
             tasks_at_once,
             measurements: Semaphore::new(tasks_at_once),
             leader,
@@ -118,31 +122,30 @@ impl Controllers {
     }
 
     /// Drops what the controllers remember of a removed object.
-    fn forget(&self, kind: Kind, key: &str, queue: &mut Queue<Task>) {
-        let control = Task::Control(kind, key.to_owned());
-        self.brakes().remove(&control);
+    fn forget(&self, kind: Kind, key: &str, queue: &mut TaskQueue<ControllerTask>) {
+        let control = ControllerTask::Control(kind, key.to_owned());
+        lock(&self.brakes).remove(&control);
         queue.forget(control);
-        queue.forget(Task::Collect(kind, key.to_owned()));
+        queue.forget(ControllerTask::Collect(kind, key.to_owned()));
         if kind == Kind::HorizontalPodAutoscaler {
-            self.histories.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
+            lock(&self.histories).remove(key);
         }
     }
 
-    fn triggers(&self) -> MutexGuard<'_, Triggers> {
-        self.triggers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The tasks that follow from a change of a webhook or a custom kind.
-    fn after_extension(&self, changed: &CachedObject) -> Vec<Task> {
+    fn after_extension(&self, changed: &CachedObject) -> Vec<ControllerTask> {
         match changed.object.stored_kind() {
             // The writes that were held back may have an effect now.
-            Kind::MutatingWebhookConfiguration => self.brakes().drain().map(|(task, _)| task).collect(),
+            Kind::MutatingWebhookConfiguration => lock(&self.brakes).drain().map(|(task, _)| task).collect(),
             // An object that named its owner before the owner's kind was defined has no other trigger.
             Kind::CustomResourceDefinition if changed.outline.is_terminating => {
                 let needs_it =
                     |object: &_| minipod_controllers::collector::needs_definition(self.cache(), object, &changed.key);
                 let dependents = self.cache().owned_where(needs_it).unwrap_or_default();
-                dependents.iter().map(|entry| Task::Collect(entry.object.stored_kind(), entry.key.clone())).collect()
+                dependents
+                    .iter()
+                    .map(|entry| ControllerTask::Collect(entry.object.stored_kind(), entry.key.clone()))
+                    .collect()
             }
             _ => Vec::new(),
         }
@@ -153,37 +156,35 @@ impl Controllers {
         PlanContext { view: self.cache(), now: Time::from_unix_ms(now_ms), steady_since_ms, last_refusal: refusal }
     }
 
-    fn brakes(&self) -> MutexGuard<'_, HashMap<Task, Brake>> {
-        self.brakes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Makes the plan of a task and performs it.
-    async fn step(&self, task: &Task, refusal: Option<String>) -> Outcome {
-        if let Task::Control(kind @ (Kind::Sidecar | Kind::ClusterSidecar), key) = task {
+    async fn step(&self, task: &ControllerTask, refusal: Option<String>) -> TaskOutcome {
+        if let ControllerTask::Control(kind @ (Kind::Sidecar | Kind::ClusterSidecar), key) = task {
             return Box::pin(self.step_sidecar(task, (*kind, key))).await;
         }
         if let Some(outcome) = self.check_before_stop(task).await {
             return outcome;
         }
-        let mut brake = self.brakes().remove(task).unwrap_or_default();
+        let mut brake = lock(&self.brakes).remove(task).unwrap_or_default();
         let refusal = refusal.or_else(|| brake.refusal().map(str::to_owned));
         let outcome = self.step_with(task, refusal.as_deref(), &mut brake).await;
-        if let Task::Control(kind, key) = task
+        if let ControllerTask::Control(kind, key) = task
             && !brake.is_idle()
             && self.cache().has(*kind, key)
         {
-            self.brakes().insert(task.clone(), brake);
+            lock(&self.brakes).insert(task.clone(), brake);
         }
         outcome
     }
 
-    async fn step_with(&self, task: &Task, refusal: Option<&str>, brake: &mut Brake) -> Outcome {
+    async fn step_with(&self, task: &ControllerTask, refusal: Option<&str>, brake: &mut Brake) -> TaskOutcome {
         let mut plan = match task {
-            Task::Control(Kind::HorizontalPodAutoscaler, key) => Box::pin(self.plan_autoscaler(key, refusal)).await,
+            ControllerTask::Control(Kind::HorizontalPodAutoscaler, key) => {
+                Box::pin(self.plan_autoscaler(key, refusal)).await
+            }
             _ => minipod_controllers::plan(task, &self.context(refusal)),
         };
         // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
-        if let Task::Control(kind, key) = task
+        if let ControllerTask::Control(kind, key) = task
             && let Some(subject) = ClusterView::get(self.cache(), *kind, key)
         {
             brake.hold(&mut plan, &subject, &self.context(refusal));
@@ -192,19 +193,19 @@ impl Controllers {
     }
 
     /// Performs a plan if this server still leads, and waits until the cache shows its writes.
-    async fn perform_as_leader(&self, task: &Task, plan: ControllerPlan, brake: &mut Brake) -> Outcome {
+    async fn perform_as_leader(&self, task: &ControllerTask, plan: ControllerPlan, brake: &mut Brake) -> TaskOutcome {
         let registry = &self.chain.registry;
         let wait_ms = |at: Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
         let again_at = plan.again_at.map(|at| Instant::now() + Duration::from_millis(wait_ms(at).min(3_600_000) + 1));
         if plan.writes.is_empty() && plan.events.is_empty() && plan.warning.is_none() {
-            return Outcome::Done { again_at };
+            return TaskOutcome::Done { again_at };
         }
         if !self.leader.confirm().await {
-            return Outcome::Outdated;
+            return TaskOutcome::Outdated;
         }
         let outcome = self.perform(task, plan, brake).await;
         self.until_cached().await;
-        outcome.err().unwrap_or(Outcome::Done { again_at })
+        outcome.err().unwrap_or(TaskOutcome::Done { again_at })
     }
 
     async fn until_cached(&self) {
@@ -215,7 +216,7 @@ impl Controllers {
 }
 
 impl Controller for Controllers {
-    type Key = Task;
+    type Key = ControllerTask;
 
     const NAME: &'static str = "controllers";
 
@@ -232,16 +233,16 @@ impl Controller for Controllers {
     }
 
     /// Autoscalers wait for other programs, so they must not take the places of other tasks.
-    fn counts_as_running(task: &Task) -> bool {
-        !matches!(task, Task::Control(Kind::HorizontalPodAutoscaler, _))
+    fn counts_as_running(task: &ControllerTask) -> bool {
+        !matches!(task, ControllerTask::Control(Kind::HorizontalPodAutoscaler, _))
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut Queue<Task>) {
-        *self.triggers() = Triggers::default();
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut TaskQueue<ControllerTask>) {
+        *lock(&self.triggers) = Triggers::default();
         listed.retain(|entry| has_own_task(entry));
     }
 
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<Task>) {
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<ControllerTask>) {
         let [old, new] = [change.before, change.after].map(|state| state.map(|entry| entry.object.peek_head()));
         let entry = change.last;
         if change.after.is_none()
@@ -259,10 +260,10 @@ impl Controller for Controllers {
             }
             queue.push(task);
         }
-        queue.extend(self.triggers().after(self.cache(), old.as_deref(), new.as_deref()));
+        queue.extend(lock(&self.triggers).after(self.cache(), old.as_deref(), new.as_deref()));
     }
 
-    async fn reconcile(&self, task: &Task, refusal: Option<String>) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, task: &ControllerTask, refusal: Option<String>) -> Result<TaskOutcome, ApiError> {
         Ok(self.step(task, refusal).await)
     }
 }
@@ -271,7 +272,7 @@ impl Controller for Controllers {
 /// and Services, but these trigger their own tasks too. That leaves the garbage collector and deleted Sidecars.
 fn has_own_task(entry: &CachedObject) -> bool {
     !matches!(entry.object.stored_kind(), Kind::Node | Kind::Pod)
-        || !entry.outline.owners.is_empty()
+        || entry.outline.has_owners
         || entry.outline.is_terminating
         || entry.outline.helpers.is_some()
 }

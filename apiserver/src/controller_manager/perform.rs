@@ -1,6 +1,6 @@
 //! Performs the writes of a plan. They pass the write chain like those of any client.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use futures_util::{StreamExt, stream};
 use minipod_apiserver_kinds::{Subresource, kind_of, with_stored_metadata};
@@ -10,14 +10,15 @@ use minipod_apiserver_write::{
     registry::delete::DeleteOptions,
     request::{Operation, Origin, WriteRequest},
 };
+use minipod_component_base::lock;
 use minipod_controllers::{
-    Task,
-    brake::{Brake, Counting, Effect},
+    ControllerTask,
+    brake::{Brake, Counting, WriteEffect},
 };
 use minipod_decisions::{ControllerPlan, ObjectRef, PlannedWrite};
 use minipod_proto::v1::Object;
 
-use super::{Controllers, queue::Outcome};
+use super::{Controllers, queue::TaskOutcome};
 
 /// Maximum number of concurrent writes for one plan.
 pub(super) const WRITES_AT_ONCE: usize = 128;
@@ -26,25 +27,23 @@ pub(super) const WRITES_AT_ONCE: usize = 128;
 struct Observer {
     counting: Counting,
     needs_dry_run: bool,
-    effects: Mutex<Vec<Effect>>,
-}
-
-impl Observer {
-    fn note(&self, effect: Effect) {
-        self.effects.lock().unwrap_or_else(PoisonError::into_inner).push(effect);
-    }
+    effects: Mutex<Vec<WriteEffect>>,
 }
 
 impl Controllers {
     /// Performs a plan, records its events, and tells the brake the effects.
-    pub(super) async fn perform(&self, task: &Task, plan: ControllerPlan, brake: &mut Brake) -> Result<(), Outcome> {
-        let (Task::Control(kind, key) | Task::Collect(kind, key)) = task;
-        let subject = self.cache().get(*kind, key).filter(|_| matches!(task, Task::Control(..)));
+    pub(super) async fn perform(
+        &self,
+        task: &ControllerTask,
+        plan: ControllerPlan,
+        brake: &mut Brake,
+    ) -> Result<(), TaskOutcome> {
+        let (ControllerTask::Control(kind, key) | ControllerTask::Collect(kind, key)) = task;
+        let subject = self.cache().get(*kind, key).filter(|_| matches!(task, ControllerTask::Control(..)));
         let tell = |what| {
-            subject
-                .iter()
-                .zip(Some(what))
-                .for_each(|(it, what)| self.chain.recorder.of_controlled(*kind, it.object.meta(), what))
+            if let Some(subject) = &subject {
+                self.chain.recorder.of_controlled(*kind, subject.object.meta(), what);
+            }
         };
         plan.warning.into_iter().for_each(|(reason, message)| tell(("Warning", reason, message)));
 
@@ -60,7 +59,8 @@ impl Controllers {
                 _ => first.push(write),
             }
         }
-        let counting = subject.as_ref().filter(|_| has_trial).map(|it| Counting::of(&it.object)).unwrap_or_default();
+        let creator = subject.as_ref().filter(|_| has_trial);
+        let counting = creator.map(|creator| Counting::of(creator.object.decoded())).unwrap_or_default();
         let observer = Observer { counting, needs_dry_run: brake.needs_dry_run(), effects: Mutex::default() };
         let mut failed = self.write_all(first, &observer).await;
         if !failed.iter().any(|(is_creation, _)| *is_creation) {
@@ -70,7 +70,7 @@ impl Controllers {
         if failed.iter().all(|(is_creation, error)| *is_creation && !is_outdated(error)) {
             failed.extend(self.write_all(deletions, &observer).await);
         }
-        brake.learn(observer.effects.into_inner().unwrap_or_else(PoisonError::into_inner), self.chain.registry.now());
+        brake.learn(std::mem::take(&mut *lock(&observer.effects)), self.chain.registry.now());
         match failed.iter().find(|(is_creation, error)| !is_outdated(error) || *is_creation) {
             Some((is_creation, error)) => {
                 tracing::debug!(?task, %error, "a controller's write has failed");
@@ -80,13 +80,15 @@ impl Controllers {
                     let of_change = if scales { "FailedRescale" } else { "FailedUpdate" };
                     tell(("Warning", if *is_creation { "FailedCreate" } else { of_change }, error.to_string()));
                 }
-                Err(Outcome::Failed { refusal: (is_refused && (*is_creation || scales)).then(|| error.to_string()) })
+                Err(TaskOutcome::Failed {
+                    refusal: (is_refused && (*is_creation || scales)).then(|| error.to_string()),
+                })
             }
             None if failed.is_empty() => {
                 plan.events.into_iter().for_each(|(reason, message)| tell(("Normal", reason, message)));
                 Ok(())
             }
-            None => Err(Outcome::Outdated),
+            None => Err(TaskOutcome::Outdated),
         }
     }
 
@@ -116,7 +118,7 @@ impl Controllers {
                 };
                 let stored = self.chain.update(&request, &workload.key, &edit).await?;
                 let stored_replicas = scale::replicas(&scale::of(&stored, &request.resource))?;
-                observer.note(Effect::of_scale(&workload, replicas, stored_replicas));
+                lock(&observer.effects).push(WriteEffect::of_scale(&workload, replicas, stored_replicas));
                 Ok(())
             }
             PlannedWrite::Change(target, change) => {
@@ -151,7 +153,7 @@ impl Controllers {
         // Only a webhook can alter the object. Without one, the copy and the decoding of each pod are saved.
         if !self.chain.extensions.has_rules_for(&request) {
             self.chain.create(&request, wanted).await?;
-            observer.note(Effect::Created { is_altered: false, is_counted: true });
+            lock(&observer.effects).push(WriteEffect::Created { is_altered: false, is_counted: true });
             return Ok(());
         }
         if observer.needs_dry_run {
@@ -159,7 +161,7 @@ impl Controllers {
             check(&self.chain.create(&dry_run, wanted.clone()).await?.object()?)?;
         }
         let stored = self.chain.create(&request, wanted.clone()).await?.object()?;
-        observer.note(Effect::of_creation(&wanted, &stored, &observer.counting));
+        lock(&observer.effects).push(WriteEffect::of_creation(&wanted, &stored, &observer.counting));
         check(&stored)
     }
 
@@ -174,10 +176,11 @@ impl Controllers {
             _ => Ok(wanted.clone()),
         };
         let stored = self.chain.update(&request, &key, &edit).await?;
-        observer.note(match old {
-            Some(old) => Effect::of_update(&old.object, &wanted, &stored),
-            None => Effect::Updated { target: (kind, key), undone: None },
-        });
+        let effect = match old {
+            Some(old) => WriteEffect::of_update(&old.object, &wanted, &stored),
+            None => WriteEffect::Updated { target: (kind, key), undone: None },
+        };
+        lock(&observer.effects).push(effect);
         Ok(())
     }
 }

@@ -4,6 +4,10 @@
 use std::{
     collections::{BTreeSet, HashMap},
     hash::Hash,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::{Duration, Instant},
 };
 
@@ -16,10 +20,12 @@ const REPLAN: Duration = Duration::from_millis(5);
 
 /// How a task has ended.
 #[derive(Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum TaskOutcome {
     Done {
         again_at: Option<Instant>,
     },
+    /// The task stays in the queue without a timer, until a change makes it due.
+    Waiting,
     /// An object has changed since the plan was made.
     Outdated,
     /// A write has failed. If the server has refused to create or scale an object, `refusal` is the reason.
@@ -28,18 +34,18 @@ pub(crate) enum Outcome {
     },
 }
 
-impl Outcome {
+impl TaskOutcome {
     /// The task runs again only after a change.
-    pub const DONE: Outcome = Outcome::Done { again_at: None };
+    pub const DONE: TaskOutcome = TaskOutcome::Done { again_at: None };
 
     /// The task runs again after this pause, or earlier after a change.
-    pub fn again_after(pause: Duration) -> Outcome {
-        Outcome::Done { again_at: Some(Instant::now() + pause) }
+    pub fn again_after(pause: Duration) -> TaskOutcome {
+        TaskOutcome::Done { again_at: Some(Instant::now() + pause) }
     }
 }
 
 #[derive(Default)]
-struct State {
+struct TaskState {
     /// When the task shall start.
     due: Option<Instant>,
     is_running: bool,
@@ -47,16 +53,19 @@ struct State {
     refusal: Option<String>,
 }
 
-pub(crate) struct Queue<Task> {
-    states: HashMap<Task, State>,
+/// The tasks of one controller, each by its key.
+pub(crate) struct TaskQueue<Key> {
+    states: HashMap<Key, TaskState>,
     /// The tasks that wait to start, ordered by their due time. Running tasks are not in this set.
-    order: BTreeSet<(Instant, Task)>,
+    order: BTreeSet<(Instant, Key)>,
     metrics: QueueMetrics,
+    /// Whether the queue has a task. See [`super::Controller::follows_while_busy`].
+    pub(super) is_busy: Arc<AtomicBool>,
 }
 
-impl<Task: Clone + Hash + Ord> Queue<Task> {
-    pub(super) fn new(metrics: QueueMetrics) -> Queue<Task> {
-        Queue { states: HashMap::new(), order: BTreeSet::new(), metrics }
+impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
+    pub(super) fn new(metrics: QueueMetrics) -> TaskQueue<Key> {
+        TaskQueue { states: HashMap::new(), order: BTreeSet::new(), metrics, is_busy: Arc::default() }
     }
 
     /// A server that does not lead only collects tasks, which is no backlog.
@@ -65,16 +74,27 @@ impl<Task: Clone + Hash + Ord> Queue<Task> {
     }
 
     /// Makes a task due now.
-    pub fn push(&mut self, task: Task) {
+    pub fn push(&mut self, task: Key) {
         self.push_at(task, Instant::now());
     }
 
     /// Makes a task due after a delay, unless it is due earlier. All changes within the delay then cause one run.
-    pub fn push_after(&mut self, task: Task, delay: Duration) {
+    pub fn push_after(&mut self, task: Key, delay: Duration) {
         self.push_at(task, Instant::now() + delay);
     }
 
-    fn push_at(&mut self, task: Task, at: Instant) {
+    /// Whether a task runs, is due at any time, or is [`TaskOutcome::Waiting`].
+    pub fn has(&self, task: &Key) -> bool {
+        self.states.contains_key(task)
+    }
+
+    /// Makes all tasks that the queue has due now.
+    pub(super) fn repeat_all(&mut self) {
+        self.extend(Vec::from_iter(self.states.keys().cloned()));
+    }
+
+    fn push_at(&mut self, task: Key, at: Instant) {
+        self.is_busy.store(true, SeqCst);
         let state = self.states.entry(task.clone()).or_default();
         if state.due.is_some_and(|due| due <= at) {
             return;
@@ -86,7 +106,7 @@ impl<Task: Clone + Hash + Ord> Queue<Task> {
     }
 
     /// Drops a task, unless it is running.
-    pub fn forget(&mut self, task: Task) {
+    pub fn forget(&mut self, task: Key) {
         if self.states.get(&task).is_some_and(|state| !state.is_running) {
             self.states.remove(&task).and_then(|state| state.due).map(|due| self.order.remove(&(due, task)));
         }
@@ -97,7 +117,7 @@ impl<Task: Clone + Hash + Ord> Queue<Task> {
     }
 
     /// Marks the task that has been due longest as running. Returns it with the refusal of its last run, if any.
-    pub(super) fn start_next(&mut self, now: Instant) -> Option<(Task, Option<String>)> {
+    pub(super) fn start_next(&mut self, now: Instant) -> Option<(Key, Option<String>)> {
         self.next_timer().filter(|due| *due <= now)?;
         let (due, task) = self.order.pop_first()?;
         self.metrics.note_start(now - due);
@@ -106,27 +126,32 @@ impl<Task: Clone + Hash + Ord> Queue<Task> {
         Some((task, state.refusal.clone()))
     }
 
-    pub(super) fn finish(&mut self, task: Task, outcome: Outcome, now: Instant) {
+    pub(super) fn finish(&mut self, task: Key, outcome: TaskOutcome, now: Instant) {
         let Some(old) = self.states.remove(&task) else { return };
+        let is_waiting = matches!(outcome, TaskOutcome::Waiting);
         let (again_at, failures, refusal) = match outcome {
             // If the previous run had a refusal, the object's status may still show it. So the task runs again at once.
-            Outcome::Done { again_at } => (old.refusal.map(|_| now).or(again_at), 0, None),
-            Outcome::Outdated => (Some(now + REPLAN), old.failures, old.refusal),
-            Outcome::Failed { refusal } => {
+            TaskOutcome::Done { again_at } => (old.refusal.map(|_| now).or(again_at), 0, None),
+            TaskOutcome::Waiting => (None, 0, None),
+            TaskOutcome::Outdated => (Some(now + REPLAN), old.failures, old.refusal),
+            TaskOutcome::Failed { refusal } => {
                 (Some(now + (RETRY.0 * (1 << old.failures.min(10))).min(RETRY.1)), old.failures + 1, refusal)
             }
         };
         // A failed task may have triggered itself by its own writes. The pause keeps it from running in a busy loop.
         let changed_at = old.due.map(|due| if failures > 0 { now + RETRY.0 } else { due });
         if let Some(due) = changed_at.into_iter().chain(again_at).min() {
-            self.states.insert(task.clone(), State { failures, refusal, ..State::default() });
+            self.states.insert(task.clone(), TaskState { failures, refusal, ..TaskState::default() });
             self.push_at(task, due);
+        } else if is_waiting {
+            self.states.insert(task, TaskState::default());
         }
+        self.is_busy.store(!self.states.is_empty(), SeqCst);
     }
 }
 
-impl<Task: Clone + Hash + Ord> Extend<Task> for Queue<Task> {
-    fn extend<I: IntoIterator<Item = Task>>(&mut self, tasks: I) {
+impl<Key: Clone + Hash + Ord> Extend<Key> for TaskQueue<Key> {
+    fn extend<I: IntoIterator<Item = Key>>(&mut self, tasks: I) {
         tasks.into_iter().for_each(|task| self.push(task));
     }
 }
@@ -137,22 +162,36 @@ mod tests {
 
     #[test]
     fn a_task_runs_alone_and_ever_later_after_failures() {
-        let (mut queue, task) = (Queue::new(QueueMetrics::default()), "a/b".to_owned());
+        let (mut queue, task) = (TaskQueue::new(QueueMetrics::default()), "a/b".to_owned());
         let soon = || Instant::now() + Duration::from_millis(1);
         queue.push(task.clone());
         queue.push(task.clone());
         assert_eq!(queue.start_next(soon()), Some((task.clone(), None)));
         queue.push(task.clone());
         assert_eq!(queue.start_next(soon()), None, "it runs");
-        queue.finish(task.clone(), Outcome::Done { again_at: None }, soon());
+        queue.finish(task.clone(), TaskOutcome::Done { again_at: None }, soon());
         let mut now = soon();
         for (refusal, pause_ms) in [(None, 100), (Some("full"), 200), (Some("full"), 400)] {
             assert_eq!(queue.start_next(now), Some((task.clone(), refusal.map(str::to_owned))));
-            queue.finish(task.clone(), Outcome::Failed { refusal: Some("full".into()) }, now);
+            queue.finish(task.clone(), TaskOutcome::Failed { refusal: Some("full".into()) }, now);
             now += Duration::from_millis(pause_ms);
             assert_eq!(queue.next_timer(), Some(now));
         }
         queue.forget(task);
         assert!(queue.states.is_empty() && queue.order.is_empty());
+    }
+
+    #[test]
+    fn a_waiting_task_keeps_the_queue_busy_and_has_no_timer() {
+        let mut queue = TaskQueue::new(QueueMetrics::default());
+        let soon = || Instant::now() + Duration::from_millis(1);
+        queue.push("a");
+        for (outcome, stays) in [(TaskOutcome::Waiting, true), (TaskOutcome::DONE, false)] {
+            assert_eq!(queue.start_next(soon()), Some(("a", None)));
+            queue.finish("a", outcome, soon());
+            assert_eq!((queue.has(&"a"), queue.is_busy.load(SeqCst), queue.next_timer()), (stays, stays, None));
+            queue.repeat_all();
+        }
+        assert_eq!(queue.start_next(soon()), None);
     }
 }

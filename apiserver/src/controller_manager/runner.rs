@@ -10,11 +10,15 @@
 use std::{
     fmt::Debug,
     hash::Hash,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::SeqCst},
     time::{Duration, Instant},
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{
+    StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
@@ -23,7 +27,7 @@ use tokio::task::JoinSet;
 
 use super::{
     leader::Leader,
-    queue::{Outcome, Queue},
+    queue::{TaskOutcome, TaskQueue},
     queue_metrics::QueueMetrics,
 };
 
@@ -45,7 +49,20 @@ pub(crate) trait Controller: Send + Sync + 'static {
     /// Whether [`Controller::on_change`] gets the changes of this kind.
     fn follows(kind: Kind) -> bool;
 
-    fn runs_on(&self) -> RunsOn<'_>;
+    /// Whether it also gets the changes of this kind while the queue has a task. So a controller for rare events costs
+    /// nothing in between.
+    fn follows_while_busy(_kind: Kind) -> bool {
+        false
+    }
+
+    /// The tasks that follow from events outside of the cache's objects. The runner calls this once.
+    fn signals(&self) -> BoxStream<'_, Self::Key> {
+        stream::pending().boxed()
+    }
+
+    fn runs_on(&self) -> RunsOn<'_> {
+        RunsOn::EveryServer
+    }
 
     /// Maximum number of tasks that run at the same time.
     fn max_running(&self) -> usize {
@@ -58,19 +75,21 @@ pub(crate) trait Controller: Send + Sync + 'static {
     }
 
     /// The runner calls this at the start, and when it has missed changes. Then it reports each object that is left in
-    /// `listed` as new. It reports no missed deletion, so a controller must check here what it remembers.
-    fn after_relist(&self, _listed: &mut Vec<Arc<CachedObject>>, _queue: &mut Queue<Self::Key>) {}
+    /// `listed` as new, and repeats the queue's tasks. It reports no missed deletion, so a controller must check here
+    /// what it remembers.
+    fn after_relist(&self, _listed: &mut Vec<Arc<CachedObject>>, _queue: &mut TaskQueue<Self::Key>) {}
 
     /// Queues the tasks that follow from a change.
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<Self::Key>);
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<Self::Key>);
 
     /// Reads the present state from the cache, and performs the next step. The queue repeats a failed task with its
-    /// back-off. `refusal` comes from the task's last [`Outcome::Failed`]. The shutdown may end a task at any `await`.
+    /// back-off. `refusal` comes from the task's last [`TaskOutcome::Failed`]. The shutdown may end a task at any
+    /// `await`.
     fn reconcile(
         &self,
         key: &Self::Key,
         refusal: Option<String>,
-    ) -> impl Future<Output = Result<Outcome, ApiError>> + Send;
+    ) -> impl Future<Output = Result<TaskOutcome, ApiError>> + Send;
 }
 
 /// The API servers that perform the tasks of a controller.
@@ -107,8 +126,11 @@ pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registr
     // Waits until the cache has read the store.
     registry.cache.passed(0).await;
     until_turned_on(controller.runs_on(), &registry).await;
-    let follower = registry.cache.follow(|kind, _| C::follows(kind));
-    let mut queue = Queue::new(metrics);
+    let mut queue = TaskQueue::new(metrics);
+    let is_busy = Arc::clone(&queue.is_busy);
+    let follower =
+        registry.cache.follow(move |kind, _| C::follows(kind) || (C::follows_while_busy(kind) && is_busy.load(SeqCst)));
+    let mut signals = controller.signals().fuse();
     let (mut running, mut uncounted) = (JoinSet::new(), JoinSet::new());
     loop {
         until_turned_on(controller.runs_on(), &registry).await;
@@ -131,6 +153,7 @@ pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registr
         // All arms are cancel safe.
         tokio::select! {
             changes = follower.next() => note_all(&*controller, changes, &registry.cache, &mut queue).await,
+            Some(key) = signals.next() => queue.push(key),
             Some(Ok((key, outcome))) = running.join_next() => queue.finish(key, outcome, Instant::now()),
             Some(Ok((key, outcome))) = uncounted.join_next() => queue.finish(key, outcome, Instant::now()),
             () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => {}
@@ -149,7 +172,7 @@ fn run_task<C: Controller>(
     controller: Arc<C>,
     key: C::Key,
     refusal: Option<String>,
-) -> BoxFuture<'static, (C::Key, Outcome)> {
+) -> BoxFuture<'static, (C::Key, TaskOutcome)> {
     Box::pin(async move {
         let result = controller.reconcile(&key, refusal).await;
         let outcome = result.unwrap_or_else(|error| log_failure(C::NAME, C::WARNING, &key, &error));
@@ -157,12 +180,13 @@ fn run_task<C: Controller>(
     })
 }
 
-fn log_failure(controller: &str, warning: Option<&str>, key: &dyn Debug, error: &ApiError) -> Outcome {
-    match warning {
+fn log_failure(controller: &str, warning: Option<&str>, key: &dyn Debug, error: &ApiError) -> TaskOutcome {
+    // Servers that do the same work often overtake each other.
+    match warning.filter(|_| !matches!(error, ApiError::Stale { .. })) {
         Some(warning) => tracing::warn!(controller, ?key, %error, "{warning}"),
         None => tracing::debug!(controller, ?key, %error, "a task has failed, and the queue repeats it"),
     }
-    Outcome::Failed { refusal: None }
+    TaskOutcome::Failed { refusal: None }
 }
 
 /// If `changes` is `None`, all objects count as new.
@@ -170,7 +194,7 @@ async fn note_all<C: Controller>(
     controller: &C,
     changes: Option<Vec<States>>,
     cache: &Cache,
-    queue: &mut Queue<C::Key>,
+    queue: &mut TaskQueue<C::Key>,
 ) {
     let changes = changes.unwrap_or_else(|| relist(controller, cache, queue));
     for states in changes {
@@ -181,9 +205,10 @@ async fn note_all<C: Controller>(
     }
 }
 
-fn relist<C: Controller>(controller: &C, cache: &Cache, queue: &mut Queue<C::Key>) -> Vec<States> {
+fn relist<C: Controller>(controller: &C, cache: &Cache, queue: &mut TaskQueue<C::Key>) -> Vec<States> {
     let kinds = [Kind::Custom].into_iter().chain(Kind::ALL).filter(|kind| C::follows(*kind));
     let mut listed: Vec<Arc<CachedObject>> = kinds.flat_map(|kind| cache.all(kind)).collect();
+    queue.repeat_all();
     controller.after_relist(&mut listed, queue);
     listed.into_iter().map(|entry| (None, Some(entry))).collect()
 }

@@ -3,6 +3,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use futures_util::future::join_all;
+use minipod_api_types::Service;
 use minipod_apiserver_cache::uid_digest;
 use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
 use minipod_apiserver_write::{
@@ -18,20 +19,14 @@ use minipod_proto::{
 };
 
 use super::built_in;
+use crate::tasks::retry::retry;
 
 /// Records the objects whose owners the garbage collector must ignore, and creates the built-in objects. Retries while
 /// the store is unavailable. `started` is a time before this server took its first request.
 pub(super) async fn run(chain: &WriteChain, started: Time) {
     let registry = &chain.registry;
-    let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
-    while let Err(error) = note_old_dependents(registry, started).await {
-        tracing::debug!(%error, "the controllers wait for the store");
-        tokio::time::sleep(pauses.next_wait()).await;
-    }
-    while let Err(error) = delete_outdated_api_service(chain).await {
-        tracing::debug!(%error, "the address of the Service kubernetes is not checked yet");
-        tokio::time::sleep(pauses.next_wait()).await;
-    }
+    retry("the controllers wait for the store", || note_old_dependents(registry, started)).await;
+    retry("the address of the Service kubernetes is not checked yet", || delete_outdated_api_service(chain)).await;
     let services = registry.settings.until(|_| true).await.services;
     // The registry joins writes of the same moment into one transaction.
     join_all(built_in::objects(services).into_iter().map(|object| create(chain, object))).await;
@@ -97,7 +92,7 @@ async fn delete_outdated_api_service(chain: &WriteChain) -> Result<(), ApiError>
     let registry = &chain.registry;
     let wanted = registry.settings.known().await?.services.api_address();
     let Some(stored) = registry.read(Kind::Service, API_SERVICE).await? else { return registry.catch_up().await };
-    let address = stored.object.to_json()["spec"]["clusterIP"].as_str().and_then(|text| text.parse::<Ipv4Addr>().ok());
+    let address = stored.typed::<Service>().and_then(|service| service.spec.cluster_ip.parse::<Ipv4Addr>().ok());
     if address.is_none_or(|address| address == wanted) {
         return Ok(());
     }

@@ -2,17 +2,18 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
 use futures_util::{StreamExt, stream};
 use minipod_api_types::SharedObject;
 use minipod_apiserver_cache::entry::CachedObject;
+use minipod_component_base::lock;
 use minipod_controllers::{
-    Task,
+    ControllerTask,
     brake::Brake,
-    sidecar::{self, Memory, SidecarPlan},
+    sidecar::{self, ReleaseMemory, SidecarPlan},
 };
 use minipod_decisions::{
     ObjectRef, PlanContext,
@@ -20,7 +21,7 @@ use minipod_decisions::{
 };
 use minipod_proto::Kind;
 
-use super::{Controllers, perform::WRITES_AT_ONCE, queue::Outcome};
+use super::{Controllers, perform::WRITES_AT_ONCE, queue::TaskOutcome};
 
 /// Maximum number of pods that one plan changes, so that a failure or a pause stops a large step soon.
 const CHANGES_PER_PLAN: usize = 512;
@@ -35,24 +36,20 @@ const LONGEST_REST: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Releases {
     /// A running task takes its entry out.
-    memories: Mutex<HashMap<Task, Memory>>,
+    memories: Mutex<HashMap<ControllerTask, ReleaseMemory>>,
     /// The workloads whose pods each running task changes. A task holds the lock while it plans, so that two Sidecars
     /// do not both use the limit of one workload.
-    busy: tokio::sync::Mutex<HashMap<Task, HashSet<String>>>,
+    busy: tokio::sync::Mutex<HashMap<ControllerTask, HashSet<String>>>,
 }
 
 impl Releases {
-    fn memories(&self) -> MutexGuard<'_, HashMap<Task, Memory>> {
-        self.memories.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Shows a pod that has ended to the task's next plan, even if the pod is gone by then.
-    pub fn note_ended(&self, task: &Task, pod: &Arc<CachedObject>) {
-        self.memories().entry(task.clone()).or_default().note_pod(SharedObject(Arc::<CachedObject>::clone(pod)));
+    pub fn note_ended(&self, task: &ControllerTask, pod: &Arc<CachedObject>) {
+        lock(&self.memories).entry(task.clone()).or_default().note_pod(SharedObject(Arc::<CachedObject>::clone(pod)));
     }
 
-    fn put_back(&self, task: &Task, mut memory: Memory) {
-        let mut memories = self.memories();
+    fn put_back(&self, task: &ControllerTask, mut memory: ReleaseMemory) {
+        let mut memories = lock(&self.memories);
         memory.take_pods_of(memories.remove(task).unwrap_or_default());
         if !memory.is_empty() {
             memories.insert(task.clone(), memory);
@@ -62,9 +59,9 @@ impl Releases {
 
 impl Controllers {
     /// Makes the plan for a Sidecar and performs it.
-    pub(super) async fn step_sidecar(&self, task: &Task, object: (Kind, &str)) -> Outcome {
+    pub(super) async fn step_sidecar(&self, task: &ControllerTask, object: (Kind, &str)) -> TaskOutcome {
         let mut busy = self.releases.busy.lock().await;
-        let mut memory = self.releases.memories().remove(task).unwrap_or_default();
+        let mut memory = lock(&self.releases.memories).remove(task).unwrap_or_default();
         let (began, now) = (Instant::now(), self.chain.registry.now());
         let of_others: HashSet<String> = busy.values().flatten().cloned().collect();
         let mut plan = sidecar::plan(object, &mut memory, &of_others, &PlanContext { now, ..self.context(None) });
@@ -78,14 +75,19 @@ impl Controllers {
         outcome
     }
 
-    async fn perform_sidecar(&self, task: &Task, planned: SidecarPlan, memory: &mut Memory) -> Outcome {
+    async fn perform_sidecar(
+        &self,
+        task: &ControllerTask,
+        planned: SidecarPlan,
+        memory: &mut ReleaseMemory,
+    ) -> TaskOutcome {
         let SidecarPlan { plan, trials, mut changes, templates, .. } = planned;
         let outcome = self.perform_as_leader(task, plan, &mut Brake::default()).await;
-        if (changes.is_empty() && templates.is_empty()) || !matches!(outcome, Outcome::Done { .. }) {
+        if (changes.is_empty() && templates.is_empty()) || !matches!(outcome, TaskOutcome::Done { .. }) {
             return outcome;
         }
         if !self.leader.confirm().await {
-            return Outcome::Outdated;
+            return TaskOutcome::Outdated;
         }
         changes.truncate(CHANGES_PER_PLAN);
         let mut failed = self.change_helpers(trials, true).await;
@@ -99,7 +101,7 @@ impl Controllers {
         }
         self.until_cached().await;
         // A failed change triggers nothing, and the status has to show it.
-        Outcome::Done { again_at: Some(Instant::now()) }
+        TaskOutcome::Done { again_at: Some(Instant::now()) }
     }
 
     async fn try_templates(&self, trials: Vec<TemplateTrial>) -> Vec<(TemplateTrial, Option<String>)> {

@@ -5,7 +5,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     hash::{DefaultHasher, Hash, Hasher},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
@@ -13,8 +13,9 @@ use futures_util::{StreamExt, stream};
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::{error::ApiError, ledger};
+use minipod_component_base::lock;
 use minipod_controllers::{
-    Task,
+    ControllerTask,
     brake::Brake,
     wake_check::{self, Finding, Subject},
 };
@@ -23,7 +24,7 @@ use minipod_proto::{Kind, Resource, templates::SLEEPING_KINDS, v1::Pod};
 use prost::Message;
 use tokio::sync::Notify;
 
-use super::{Controllers, queue::Outcome};
+use super::{Controllers, queue::TaskOutcome};
 
 /// The pause after a round lasts [`PAUSE_FACTOR`] times as long as the round, within these limits.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
@@ -76,14 +77,14 @@ struct Admitted {
 
 impl Controllers {
     /// Call this before each plan. If it returns an outcome, the task must end with it.
-    pub(super) async fn check_before_stop(&self, task: &Task) -> Option<Outcome> {
-        let Task::Control(kind, key) = task else { return None };
+    pub(super) async fn check_before_stop(&self, task: &ControllerTask) -> Option<TaskOutcome> {
+        let ControllerTask::Control(kind, key) = task else { return None };
         let key = SLEEPING_KINDS.contains(kind).then(|| (*kind, key.clone()))?;
         let Some(subject) = self.subject(&key) else {
-            self.watched().remove(&key);
+            lock(&self.wake_checks.watched).remove(&key);
             return None;
         };
-        self.watched().entry(key).or_default();
+        lock(&self.wake_checks.watched).entry(key).or_default();
         self.wake_checks.added.notify_one();
         if !subject.is_about_to_stop() {
             return None;
@@ -100,7 +101,7 @@ impl Controllers {
     pub(super) async fn check_stopped(&self) {
         let mut pause = PAUSE.0;
         loop {
-            if self.watched().is_empty() {
+            if lock(&self.wake_checks.watched).is_empty() {
                 self.wake_checks.added.notified().await;
             }
             tokio::time::sleep(pause).await;
@@ -108,11 +109,11 @@ impl Controllers {
                 continue;
             }
             let began = Instant::now();
-            let keys: Vec<Key> = self.watched().keys().cloned().collect();
+            let keys: Vec<Key> = lock(&self.wake_checks.watched).keys().cloned().collect();
             let mut digests: HashMap<String, u64> = HashMap::new();
             let check = |key: Key| {
                 let namespace = key.1.split('/').next().unwrap_or_default().to_owned();
-                let rules = *digests.entry(namespace).or_insert_with_key(|it| digest_of_rules(self.cache(), it));
+                let rules = *digests.entry(namespace).or_insert_with_key(|name| digest_of_rules(self.cache(), name));
                 self.check_in_round(key, rules)
             };
             stream::iter(keys).for_each_concurrent(CHECKS_AT_ONCE, check).await;
@@ -125,7 +126,7 @@ impl Controllers {
         tokio::task::yield_now().await;
         let Some(subject) = self.subject(&key) else { return };
         let inputs = (subject.object().meta().generation, rules);
-        let memory = self.watched().get_mut(&key).map(std::mem::take).unwrap_or_default();
+        let memory = lock(&self.wake_checks.watched).get_mut(&key).map(std::mem::take).unwrap_or_default();
         let has_disagreed = matches!(memory, Memory::Disagreed);
         let admitted = match memory {
             Memory::Agreed(known) if known.inputs == inputs && Instant::now() < known.expires => Some(known),
@@ -137,11 +138,11 @@ impl Controllers {
         if !agrees && has_disagreed {
             // In an idle cluster nobody leads. A takeover needs no new plan here: the write compares the revision.
             self.leader.confirm().await;
-            let task = Task::Control(key.0, key.1.clone());
+            let task = ControllerTask::Control(key.0, key.1.clone());
             let outcome = Box::pin(self.perform_as_leader(&task, plan, &mut Brake::default())).await;
-            agrees = matches!(outcome, Outcome::Done { .. });
+            agrees = matches!(outcome, TaskOutcome::Done { .. });
         }
-        if let Some(memory) = self.watched().get_mut(&key) {
+        if let Some(memory) = lock(&self.wake_checks.watched).get_mut(&key) {
             *memory = if agrees { Memory::Agreed(admitted) } else { Memory::Disagreed };
         }
     }
@@ -179,10 +180,6 @@ impl Controllers {
     fn subject(&self, (kind, key): &Key) -> Option<Subject> {
         Subject::of(ClusterView::get(self.cache(), *kind, key)?)
     }
-
-    fn watched(&self) -> MutexGuard<'_, BTreeMap<Key, Memory>> {
-        self.wake_checks.watched.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// A number that changes with each object that the admission of a pod in this namespace reads.
@@ -207,7 +204,7 @@ fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> b
     let gives_way = |other: &&Pod| {
         other.is_terminating()
             || (preempts && other.spec().priority.unwrap_or(0) < pod.spec().priority.unwrap_or(0))
-            || leaving.iter().any(|it| it.meta().uid == other.uid())
+            || leaving.iter().any(|gone| gone.meta().uid == other.uid())
     };
     let mut room = Arc::unwrap_or_clone(stored);
     for other in cache.pods_of(node).iter().filter_map(|entry| entry.object.as_pod()).filter(gives_way) {

@@ -150,8 +150,7 @@ pub fn services(
         services.add_service(RelaysServer::new(relays.clone())).add_service(KeyPeersServer::new(relays));
     }
     let kubernetes = KubernetesApi {
-        registry: registry(),
-        extensions: Arc::clone(&parts.chain.extensions),
+        outbound: Arc::clone(&parts.outbound),
         pods: PodStreams::new(chain(), tunnels()),
         tunnels: tunnels(),
         node_leases: NodeLeases {
@@ -169,12 +168,13 @@ pub fn services(
 fn nodes(parts: &Parts, config: &Config, (routes, rules, policies): NodeTables) -> NodesApi {
     let heartbeat = (config.node_grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
-    let (registry, sessions, recorder) = (&parts.registry, &parts.sessions, &parts.recorder);
+    let (registry, sessions, recorder) = (&parts.registry, &parts.sessions, &parts.chain.recorder);
     let registrar = Registrar::new(Arc::clone(&parts.chain), Arc::clone(sessions), heartbeat_ms);
     let shared = session::Shared {
         registry: Arc::clone(registry),
         sessions: Arc::clone(sessions),
         recorder: recorder.clone(),
+        begun_sessions: parts.begun_sessions.clone(),
         routes,
         rules,
         policies,
@@ -182,5 +182,5 @@ fn nodes(parts: &Parts, config: &Config, (routes, rules, policies): NodeTables) 
         addresses: parts.addresses.subscribe(),
         grace: config.node_grace,
     };
-    NodesApi::new(registrar, Arc::clone(&parts.access), Arc::new(shared), Arc::clone(&parts.tunnels))
+    NodesApi::new(registrar, Arc::clone(&parts.chain.access), Arc::new(shared), Arc::clone(&parts.tunnels))
 }

@@ -29,7 +29,12 @@ mod store;
 mod upgrades;
 mod workload_metrics;
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::{
@@ -39,11 +44,14 @@ use minipod_apiserver_auth::{
     guard::GuardLayer,
     oidc::Provider,
 };
+use minipod_apiserver_binding::Binder;
 use minipod_apiserver_cache::{Cache, feed};
 use minipod_apiserver_claim_data as claim_data;
 use minipod_apiserver_grpc::usage::UsageApi;
+use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_members::{Members, cluster_keys::Keeper};
-use minipod_apiserver_nodes::{RouteTable, gateway::GatewayTable, network::RuleTables, policies::PolicyTables};
+use minipod_apiserver_nodes::{RouteTable, network::RuleTables, policies::PolicyTables};
+use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_tunnels::{
     Tunnels,
@@ -51,7 +59,6 @@ use minipod_apiserver_tunnels::{
     sessions::{Identity, Sessions},
 };
 use minipod_apiserver_write::{
-    binding::Binder,
     chain::WriteChain,
     events::{Queue, Recorder},
     extensions::Extensions,
@@ -77,20 +84,24 @@ use crate::{
     tasks::{
         self,
         accounts::AccountController,
+        api_endpoints::ApiEndpointController,
         api_services::ApiServiceController,
         budgets::BudgetController,
+        claim_directories::DirectoryController,
         claims::ClaimRemovalController,
-        compaction, contact,
         credentials::CredentialController,
-        events, health, memory,
-        namespaces::{self, NamespaceController},
-        network, pki, roles, routes, snapshots, space,
+        moving_addresses::AddressController,
+        namespaces::NamespaceController,
+        roles::RoleController,
+        taints::TaintController,
         volumes::{AttachmentController, EphemeralClaimController, VolumeBindingController},
     },
 };
 
 /// After the shutdown has begun, connections have this long to end by themselves.
 const DRAIN: Duration = Duration::from_secs(1);
+/// Maximum number of new sessions that wait for the controller of the claims' directories, which takes them at once.
+const BEGUN_SESSIONS: usize = 256;
 
 /// A running server.
 pub struct Running {
@@ -115,14 +126,15 @@ struct Parts {
     addresses: watch::Sender<Option<minipod_proto::v1::MovingAddresses>>,
     /// The newest table of the gateway.
     gateway: watch::Sender<Option<Arc<GatewayTable>>>,
+    /// Takes the name of each node whose session begins.
+    begun_sessions: mpsc::Sender<String>,
     chain: Arc<WriteChain>,
+    outbound: Arc<Outbound>,
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
     tunnels: Arc<Tunnels>,
-    recorder: Recorder,
     members: Members,
     metrics: Arc<Metrics>,
-    access: Arc<Access>,
     pki: PkiSlot,
     keeper: Arc<Keeper>,
     claim_data: Arc<claim_data::Cluster>,
@@ -176,34 +188,30 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     registry.settings = SettingsSlot::new(config.settings().values);
     let registry = Arc::new(registry);
     let (recorder, queue) = Recorder::new(&metrics);
-    let members = store.members;
+    let outbound = Arc::new(Outbound::new(Arc::clone(&registry), Arc::clone(&tunnels), slot.clone()));
+    let extensions =
+        Extensions::new(Arc::clone(&registry), outbound.clone(), Arc::clone(&access), Arc::clone(&metrics));
     let chain = Arc::new(WriteChain {
         injectors: Default::default(),
         registry: Arc::clone(&registry),
         binder: Arc::new(Binder::new(Arc::clone(&registry), recorder.clone(), Arc::clone(&metrics))),
-        recorder: recorder.clone(),
-        access: Arc::clone(&access),
-        extensions: Arc::new(Extensions::new(
-            Arc::clone(&registry),
-            Arc::clone(&tunnels),
-            slot.clone(),
-            Arc::clone(&access),
-            Arc::clone(&metrics),
-        )),
+        recorder,
+        access,
+        extensions: Arc::new(extensions),
     });
     let claim_data = claim_data::Cluster::new(&chain, &tunnels, &sessions, &keeper, config.node_grace);
-    let gateway = watch::Sender::new(None);
+    let (begun_sessions, new_sessions) = mpsc::channel(BEGUN_SESSIONS);
     let parts = Parts {
         addresses: watch::Sender::new(None),
-        gateway,
+        gateway: watch::Sender::new(None),
+        begun_sessions,
         chain,
+        outbound,
         registry,
         sessions,
         tunnels,
-        recorder,
-        members,
+        members: store.members,
         metrics,
-        access,
         pki: slot,
         keeper,
         claim_data,
@@ -218,16 +226,14 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     };
     let reporter = HealthReporter::new();
     let tables = parts.start_loops(&config, queue, reporter.clone(), &shutdown);
-    parts.start_controllers(&config, &shutdown);
-    let services = grpc::services(&parts, &config, tables, reporter)?;
     let (plain, secure) = (ports.plain_address, ports.secure_address);
+    parts.start_leading(&config, &shutdown);
+    parts.start_controllers(secure, new_sessions, &shutdown);
+    let services = grpc::services(&parts, &config, tables, reporter)?;
     parts.start_pki(&config, &shutdown);
-    let api_port = secure.map_or(0, |address| address.port());
-    let chain = Arc::clone(&parts.chain);
-    tasks::spawn(tasks::moving_addresses::run(chain, parts.pki.clone(), api_port, parts.addresses.clone()), &shutdown);
     let connections = ports.open(parts.pki.clone(), &shutdown);
     let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlainRule::Everybody))));
-    let guard = GuardLayer::new(Arc::clone(&parts.access), audit, open_port, Arc::clone(&parts.metrics));
+    let guard = GuardLayer::new(Arc::clone(&parts.chain.access), audit, open_port, Arc::clone(&parts.metrics));
     let ended = tokio::spawn(serve(connections, (services, guard), store.embedded, shutdown));
     // The fallback is never used, because `Ports::bind` refuses a configuration without any port.
     let address = plain.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
@@ -277,11 +283,13 @@ async fn run_controllers(controllers: Arc<Controllers>, settings: SettingsSlot, 
 }
 
 impl Parts {
-    fn start_controllers(&self, config: &Config, shutdown: &Shutdown) {
+    /// Starts the work that only the leader performs.
+    fn start_leading(&self, config: &Config, shutdown: &Shutdown) {
         let usage = UsageApi::new(Arc::clone(&self.registry), Arc::clone(&self.tunnels));
         let controllers = Controllers::new(
             Arc::clone(&self.chain),
             usage,
+            Arc::clone(&self.outbound),
             self.sessions.identity(),
             config.node_grace,
             config.controller_tasks,
@@ -294,18 +302,36 @@ impl Parts {
             shutdown,
         );
         tokio::spawn(run_controllers(controllers, self.registry.settings.clone(), shutdown.clone()));
+    }
 
+    /// Starts the controllers that every server runs. `secure` is the address of the secure port.
+    fn start_controllers(&self, secure: Option<SocketAddr>, new_sessions: mpsc::Receiver<String>, shutdown: &Shutdown) {
         let (chain, pki) = (|| Arc::clone(&self.chain), || self.pki.clone());
+        let (registry, tunnels) = (|| Arc::clone(&self.registry), || Arc::clone(&self.tunnels));
+        self.start_controller(RoleController { chain: chain(), has_defaults: Default::default() }, shutdown);
         self.start_controller(AccountController { chain: chain(), pki: pki() }, shutdown);
         self.start_controller(CredentialController::new(chain(), pki()), shutdown);
-        self.start_controller(BudgetController::new(Arc::clone(&self.registry)), shutdown);
+        self.start_controller(BudgetController { registry: registry(), scopes: Mutex::default() }, shutdown);
         self.start_controller(NamespaceController { chain: chain() }, shutdown);
-        self.start_controller(ApiServiceController::new(chain(), pki(), Arc::clone(&self.metrics)), shutdown);
+        self.start_controller(TaintController { chain: chain() }, shutdown);
         self.start_controller(VolumeBindingController::new(chain()), shutdown);
         self.start_controller(AttachmentController::new(chain()), shutdown);
         self.start_controller(EphemeralClaimController::new(chain()), shutdown);
-        let (registry, tunnels) = (Arc::clone(&self.registry), Arc::clone(&self.tunnels));
-        self.start_controller(ClaimRemovalController { registry, tunnels }, shutdown);
+        self.start_controller(ClaimRemovalController { registry: registry(), tunnels: tunnels() }, shutdown);
+        let (outbound, metrics) = (Arc::clone(&self.outbound), Arc::clone(&self.metrics));
+        self.start_controller(ApiServiceController { chain: chain(), outbound, pki: pki(), metrics }, shutdown);
+        let (sessions, begun_sessions) = (Arc::clone(&self.sessions), Mutex::new(Some(new_sessions)));
+        self.start_controller(
+            DirectoryController { chain: chain(), tunnels: tunnels(), sessions, begun_sessions },
+            shutdown,
+        );
+        let (api_port, lists) = (secure.map_or(0, |address| address.port()), self.addresses.clone());
+        let told = Mutex::default();
+        self.start_controller(AddressController { chain: chain(), pki: pki(), api_port, lists, told }, shutdown);
+        if secure.is_some() {
+            let sessions = Arc::clone(&self.sessions);
+            self.start_controller(ApiEndpointController { chain: chain(), sessions }, shutdown);
+        }
     }
 
     fn start_controller<C: Controller>(&self, controller: C, shutdown: &Shutdown) {
@@ -316,22 +342,13 @@ impl Parts {
     /// Starts the tasks that get the cluster's keys and this server's certificate.
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
-        let settings = self.registry.settings.clone();
-        tasks::spawn(
-            pki::run(
-                Arc::clone(&self.keeper),
-                settings.clone(),
-                config.hosts(settings),
-                self.addresses.subscribe(),
-                url,
-            ),
-            shutdown,
-        );
+        let (keeper, settings) = (Arc::clone(&self.keeper), self.registry.settings.clone());
+        let hosts = config.hosts(settings.clone());
+        tasks::spawn(tasks::pki::run(keeper, settings, hosts, self.addresses.subscribe(), url), shutdown);
         if config.secure.is_some() {
             tasks::spawn(tasks::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
-            tasks::spawn(tasks::api_endpoints::run(Arc::clone(&self.chain), Arc::clone(&self.sessions)), shutdown);
         }
-        tasks::spawn(pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
+        tasks::spawn(tasks::pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
     }
 
     /// The server is healthy while the cache follows the store. It is ready if the store also has space for new
@@ -351,45 +368,30 @@ impl Parts {
         let chain = || Arc::clone(&self.chain);
         let cache = || Arc::clone(&self.registry.cache);
         let storage = || self.registry.storage.clone();
+        let (sessions, recorder) = (|| Arc::clone(&self.sessions), || self.chain.recorder.clone());
         let (table, routes) = watch::channel(Arc::new(RouteTable::new(Vec::new())));
 
         tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
-        let settings =
-            tasks::settings::run(registry(), Arc::clone(&self.sessions), self.recorder.clone(), config.settings());
-        tasks::spawn(settings, shutdown);
-        let (sessions, recorder) = (Arc::clone(&self.sessions), self.recorder.clone());
-        tokio::spawn(contact::run(
-            registry(),
-            sessions,
-            self.members.clone(),
-            recorder,
-            config.node_grace,
-            shutdown.clone(),
-        ));
-        tasks::spawn(space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
-        tasks::spawn(namespaces::create_default(chain()), shutdown);
-        tasks::spawn(tasks::taints::run(chain(), config.node_grace), shutdown);
-        tasks::spawn(tasks::refused_nodes::run(registry(), Arc::clone(&self.access)), shutdown);
-        tasks::spawn(roles::run(chain()), shutdown);
-        tasks::spawn(tasks::service_links::run(registry()), shutdown);
+        tasks::spawn(tasks::settings::run(registry(), sessions(), recorder(), config.settings()), shutdown);
+        let (members, grace) = (self.members.clone(), config.node_grace);
+        tokio::spawn(tasks::contact::run(registry(), sessions(), members, recorder(), grace, shutdown.clone()));
+        tasks::spawn(tasks::space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
+        tasks::spawn(tasks::namespaces::prepare(chain()), shutdown);
+        tasks::spawn(tasks::refused_nodes::run(registry(), Arc::clone(&self.chain.access)), shutdown);
         tasks::spawn(registry().keep_storage_index(), shutdown);
-        let tunnels = Arc::clone(&self.tunnels);
-        let checker =
-            tasks::claim_directories::Checker { registry: registry(), tunnels, recorder: self.recorder.clone() };
-        tasks::spawn(tasks::claim_directories::run(checker, Arc::clone(&self.sessions)), shutdown);
-        tasks::spawn(routes::run(cache(), storage(), table), shutdown);
+        tasks::spawn(tasks::routes::run(registry(), table), shutdown);
         let (tables, rules) = watch::channel(None);
-        tasks::spawn(network::run(registry(), self.members.clone(), tables), shutdown);
+        tasks::spawn(tasks::network::run(registry(), self.members.clone(), tables), shutdown);
         let policies = tasks::policies::start(registry(), shutdown);
         tasks::spawn(tasks::gateway::run(chain(), self.gateway.clone()), shutdown);
-        tasks::spawn(events::run(chain(), queue), shutdown);
-        tasks::spawn(health::run(reporter, cache()), shutdown);
-        tasks::spawn(memory::run(cache()), shutdown);
+        tasks::spawn(tasks::events::run(chain(), queue), shutdown);
+        tasks::spawn(tasks::health::run(reporter, cache()), shutdown);
+        tasks::spawn(tasks::memory::run(cache()), shutdown);
         if let Some(schedule) = config.snapshots.clone() {
-            tasks::spawn(snapshots::run(schedule, Arc::clone(&self.keeper), self.recorder.clone()), shutdown);
+            tasks::spawn(tasks::snapshots::run(schedule, Arc::clone(&self.keeper), recorder()), shutdown);
         }
         if let Some(keep) = config.keep_history {
-            tasks::spawn(compaction::run(storage(), cache(), keep), shutdown);
+            tasks::spawn(tasks::compaction::run(storage(), cache(), keep), shutdown);
         }
         (routes, rules, policies)
     }

@@ -35,14 +35,8 @@ impl Ports {
         if config.listen.is_none() && config.secure.is_none() {
             return Err(StartError::NoPort);
         }
-        let plain = match config.listen {
-            Some((address, rule)) => Some((bind(address)?, rule)),
-            None => None,
-        };
-        let secure = match config.secure {
-            Some(wanted) => Some(bind_secure(wanted)?),
-            None => None,
-        };
+        let plain = config.listen.map(|(address, rule)| bind(address).map(|listener| (listener, rule))).transpose()?;
+        let secure = config.secure.map(bind_secure).transpose()?;
         let address = |listener: &TcpListener| listener.local_addr().ok();
         let plain_address = plain.as_ref().and_then(|(listener, _)| address(listener));
         let secure_address = secure.as_ref().and_then(address);

@@ -12,7 +12,7 @@ use minipod_proto::{
     v1::{ConfigMap, ObjectMeta},
 };
 
-use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
+use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// The ConfigMap with the CA's certificate, as in Kubernetes.
 const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
@@ -36,11 +36,7 @@ impl Controller for AccountController {
         matches!(kind, Kind::Namespace | Kind::ServiceAccount | Kind::ConfigMap)
     }
 
-    fn runs_on(&self) -> RunsOn<'_> {
-        RunsOn::EveryServer
-    }
-
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<String>) {
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<String>) {
         match (change.kind, change.last.key.split_once('/')) {
             (Kind::Namespace, _) => queue.push(change.last.key.clone()),
             (Kind::ServiceAccount, Some((namespace, DEFAULT_ACCOUNT)))
@@ -49,16 +45,16 @@ impl Controller for AccountController {
         }
     }
 
-    async fn reconcile(&self, namespace: &String, _: Option<String>) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, namespace: &String, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let authority = self.pki.wait().await.authority.certificate().to_owned();
         if self.chain.registry.cache.get(Kind::Namespace, namespace).is_none_or(|known| known.outline.is_terminating) {
-            return Ok(Outcome::DONE);
+            return Ok(TaskOutcome::DONE);
         }
         self.chain.ensure_default_account(namespace).await?;
         let meta =
             ObjectMeta { namespace: namespace.clone(), name: ROOT_CA_CONFIG_MAP.to_owned(), ..ObjectMeta::default() };
         let data = [(AUTHORITY_KEY.to_owned(), authority)].into();
         self.chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await?;
-        Ok(Outcome::DONE)
+        Ok(TaskOutcome::DONE)
     }
 }

@@ -11,7 +11,15 @@ use std::{
     time::Duration,
 };
 
-use minipod_apiserver_cache::{Filter, Follower, States};
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use minipod_api_types::{
+    AddressType, Endpoint, EndpointAddress, EndpointConditions, EndpointPort, EndpointSlice, EndpointSubset,
+    EndpointSubsetPort, Endpoints, KindContent, Protocol,
+};
+use minipod_apiserver_cache::{Filter, entry::CachedObject};
 use minipod_apiserver_nodes::control_plane;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::sessions::Sessions;
@@ -24,9 +32,8 @@ use minipod_proto::{
     Kind,
     v1::{Document, Object, ObjectMeta},
 };
-use serde_json::{Value as Json, json};
 
-use super::retry::retry;
+use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 const SERVICE_NAME: (&str, &str) = ("kubernetes.io/service-name", "kubernetes");
 const MANAGED_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "apiserver.minipod.dev");
@@ -37,39 +44,50 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The addresses of the API servers, by their port.
 type Addresses = BTreeMap<u16, BTreeSet<Ipv4Addr>>;
 
-/// Runs for ever.
-pub async fn run(chain: Arc<WriteChain>, sessions: Arc<Sessions>) {
-    let mut servers = sessions.watch_servers();
-    let follower = chain.registry.cache.follow(|kind, _| matches!(kind, Kind::Endpoints | Kind::EndpointSlice));
-    chain.registry.cache.passed(0).await;
-    loop {
-        // Both arms are cancel safe. The follower's first result comes at once.
-        tokio::select! {
-            Ok(()) = servers.changed() => {}
-            () = until_deleted(&follower) => {}
-        }
-        retry("the API servers are not listed as endpoints yet", || publish(&chain, &sessions)).await;
+/// Has one task, for all API servers.
+pub(crate) struct ApiEndpointController {
+    pub chain: Arc<WriteChain>,
+    pub sessions: Arc<Sessions>,
+}
+
+impl Controller for ApiEndpointController {
+    type Key = ();
+
+    const NAME: &'static str = "api_endpoints";
+    const WARNING: Option<&'static str> = Some("the API servers are not listed as endpoints yet");
+
+    fn follows(kind: Kind) -> bool {
+        matches!(kind, Kind::Endpoints | Kind::EndpointSlice)
     }
-}
 
-async fn until_deleted(follower: &Follower) {
-    let is_ours = |(before, after): &States| {
-        after.is_none() && before.as_ref().is_some_and(|entry| entry.key.starts_with(API_SERVICE))
-    };
-    while follower.next().await.is_some_and(|changes| !changes.iter().any(is_ours)) {}
-}
+    fn signals(&self) -> BoxStream<'_, ()> {
+        let servers = self.sessions.watch_servers();
+        stream::unfold(servers, |mut servers| async move { servers.changed().await.ok().map(|()| ((), servers)) })
+            .boxed()
+    }
 
-async fn publish(chain: &WriteChain, sessions: &Sessions) -> Result<(), ApiError> {
-    chain.registry.catch_up().await?;
-    let servers = sessions.running_servers();
-    let written = write_endpoints(chain, &resolve(&servers).await).await;
-    match written.and(label_nodes(&chain.registry, &servers).await) {
-        // The follower would collect changes for as long as the attempts go on.
-        Err(error @ (ApiError::Invalid(_) | ApiError::Forbidden(_))) => {
-            tracing::warn!(%error, "the API servers are not listed as endpoints");
-            Ok(())
+    fn after_relist(&self, _: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<()>) {
+        queue.push(());
+    }
+
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<()>) {
+        if change.after.is_none() && change.last.key.starts_with(API_SERVICE) {
+            queue.push(());
         }
-        other => other,
+    }
+
+    async fn reconcile(&self, (): &(), _: Option<String>) -> Result<TaskOutcome, ApiError> {
+        self.chain.registry.catch_up().await?;
+        let servers = self.sessions.running_servers();
+        let written = write_endpoints(&self.chain, &resolve(&servers).await).await;
+        match written.and(label_nodes(&self.chain.registry, &servers).await) {
+            // Another attempt would get the same answer.
+            Err(error @ (ApiError::Invalid(_) | ApiError::Forbidden(_))) => {
+                tracing::warn!(%error, "the API servers are not listed as endpoints");
+                Ok(TaskOutcome::DONE)
+            }
+            other => other.map(|()| TaskOutcome::DONE),
+        }
     }
 }
 
@@ -100,7 +118,7 @@ async fn write_endpoints(chain: &WriteChain, addresses: &Addresses) -> Result<()
         let object = Object::from(document.clone());
         match cache.get(*kind, &object.key()) {
             None => chain.create_if_missing(object).await?,
-            Some(stored) if stored.object.as_document().is_some_and(|it| it.content == document.content) => {}
+            Some(stored) if stored.object.as_document().is_some_and(|stored| stored.content == document.content) => {}
             Some(_) => chain.update_as_server(object).await?,
         }
     }
@@ -119,23 +137,32 @@ fn objects(addresses: &Addresses) -> Vec<(Kind, Document)> {
     let mut objects = Vec::new();
     let mut subsets = Vec::new();
     for (port, ips) in addresses {
-        let ports = json!([{"name": "https", "port": port, "protocol": "TCP"}]);
         let name = if objects.is_empty() { SERVICE_NAME.1.to_owned() } else { format!("{}-{port}", SERVICE_NAME.1) };
-        let endpoints: Json = ips.iter().map(|ip| json!({"addresses": [ip], "conditions": {"ready": true}})).collect();
-        let slice = json!({"addressType": "IPv4", "endpoints": endpoints, "ports": ports});
-        objects.push(document(Kind::EndpointSlice, &name, &[SERVICE_NAME, MANAGED_BY], slice));
-        subsets.push(json!({"addresses": ips.iter().map(|ip| json!({"ip": ip})).collect::<Json>(), "ports": ports}));
+        objects.push(document(&name, &[SERVICE_NAME, MANAGED_BY], &slice(i64::from(*port), ips)));
+        subsets.push(subset(i64::from(*port), ips));
     }
-    objects.push(document(Kind::Endpoints, SERVICE_NAME.1, &[SKIP_MIRROR], json!({"subsets": subsets})));
+    objects.push(document(SERVICE_NAME.1, &[SKIP_MIRROR], &Endpoints { subsets, ..Endpoints::default() }));
     objects
 }
 
-fn document(kind: Kind, name: &str, labels: &[(&str, &str)], content: Json) -> (Kind, Document) {
+fn slice(port: i64, ips: &BTreeSet<Ipv4Addr>) -> EndpointSlice {
+    let port = EndpointPort { name: "https".into(), port: Some(port), protocol: Protocol::TCP, ..Default::default() };
+    let conditions = Some(EndpointConditions { ready: Some(true), ..Default::default() });
+    let ready = Endpoint { conditions, ..Default::default() };
+    let endpoints = ips.iter().map(|ip| Endpoint { addresses: vec![ip.to_string()], ..ready.clone() }).collect();
+    EndpointSlice { address_type: AddressType::IPv4, endpoints, ports: vec![port], ..Default::default() }
+}
+
+fn subset(port: i64, ips: &BTreeSet<Ipv4Addr>) -> EndpointSubset {
+    let port = EndpointSubsetPort { name: "https".into(), port, protocol: Protocol::TCP, ..Default::default() };
+    let addresses = ips.iter().map(|ip| EndpointAddress { ip: ip.to_string(), ..Default::default() }).collect();
+    EndpointSubset { addresses, ports: vec![port], ..Default::default() }
+}
+
+fn document<T: KindContent>(name: &str, labels: &[(&str, &str)], content: &T) -> (Kind, Document) {
     let labels = labels.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
     let meta = ObjectMeta { namespace: "default".into(), name: name.into(), labels, ..ObjectMeta::default() };
-    let mut document = Document { metadata: Some(meta), ..Document::empty(kind) };
-    document.set_content(content);
-    (kind, document)
+    (T::KIND, content.to_document(meta))
 }
 
 /// Labels the nodes that have registered before their machine got an API server.
@@ -143,11 +170,8 @@ async fn label_nodes(registry: &Registry, servers: &[String]) -> Result<(), ApiE
     let labelled = |object: &Object| control_plane::labelled(object.as_node()?, servers, &registry.cache);
     for entry in registry.cache.all(Kind::Node) {
         if labelled(&entry.object.peek()).is_some() {
-            registry
-                .modify_without_admission(Kind::Node, &entry.key, |old| {
-                    Ok(labelled(old).map_or(Verdict::Keep, Verdict::put))
-                })
-                .await?;
+            let decide = |stored: &Object| Ok(labelled(stored).map_or(Verdict::Keep, Verdict::put));
+            registry.modify_without_admission(Kind::Node, &entry.key, decide).await?;
         }
         tokio::task::coop::consume_budget().await;
     }
@@ -156,6 +180,8 @@ async fn label_nodes(registry: &Registry, servers: &[String]) -> Result<(), ApiE
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[tokio::test]
@@ -164,6 +190,9 @@ mod tests {
         let objects = objects(&resolve(&servers).await);
         let names: Vec<String> = objects.iter().map(|(kind, it)| format!("{kind} {}", it.meta().name)).collect();
         assert_eq!(names, ["EndpointSlice kubernetes", "EndpointSlice kubernetes-7443", "Endpoints kubernetes"]);
+        let stored = r#"{"addressType":"IPv4","endpoints":[{"addresses":["192.0.2.1"],"conditions":{"ready":true}}],"#;
+        let ports = r#""ports":[{"name":"https","port":7443,"protocol":"TCP"}]}"#;
+        assert_eq!(objects[1].1.content, [stored, ports].concat(), "other bytes would be written at each start");
         assert_eq!(objects[0].1.to_json()["endpoints"][1]["addresses"], json!(["192.0.2.2"]));
         assert_eq!(objects[2].1.to_json()["subsets"][1]["addresses"], json!([{"ip": "192.0.2.1"}]));
     }

@@ -1,35 +1,32 @@
 //! Checks the servers of APIServices. It fetches their resources for the discovery, and writes the condition
 //! `Available`. It also publishes the CAs with which these servers check their callers.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use minipod_api_types::{APIService, ClusterView};
 use minipod_apiserver_auth::roles;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_outbound::{
+    Outbound,
+    aggregated::{AggregatedServer, EXTRA_HEADERS, GROUP_HEADER, USER_HEADER},
+};
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
-    extensions::{
-        Extensions,
-        aggregated::{Backend, EXTRA_HEADERS, GROUP_HEADER, Offer, USER_HEADER},
-    },
     request::{Operation, WriteRequest},
 };
 use minipod_component_base::metrics::Registry;
-use minipod_decisions::Conditions;
+use minipod_decisions::{Conditions, owner::StoredDocument};
 use minipod_identity::{authority::Authority, front_proxy, rbac::RoleBinding};
 use minipod_proto::{
     Kind,
     v1::{ConfigMap, Document, Object, ObjectMeta},
 };
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
-use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
+use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Pause between two checks of a server that answers.
 const PAUSE: Duration = Duration::from_secs(15);
@@ -43,11 +40,10 @@ const SETTINGS: (&str, &str) = ("kube-system", "extension-apiserver-authenticati
 
 /// Checks each APIService again and again. A cluster without any costs nothing after its start.
 pub(crate) struct ApiServiceController {
-    chain: Arc<WriteChain>,
-    pki: PkiSlot,
-    metrics: Arc<Registry>,
-    /// The API version and the offer of each APIService whose server answers, by the APIService's name.
-    offers: Mutex<BTreeMap<String, (String, Offer)>>,
+    pub chain: Arc<WriteChain>,
+    pub outbound: Arc<Outbound>,
+    pub pki: PkiSlot,
+    pub metrics: Arc<Registry>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -67,30 +63,25 @@ impl Controller for ApiServiceController {
         kind == Kind::APIService
     }
 
-    fn runs_on(&self) -> RunsOn<'_> {
-        RunsOn::EveryServer
-    }
-
     /// A server that hangs must not delay the checks of the others.
     fn max_running(&self) -> usize {
         usize::MAX
     }
 
-    fn after_relist(&self, _: &mut Vec<Arc<CachedObject>>, queue: &mut Queue<ApiServiceTask>) {
+    fn after_relist(&self, _: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<ApiServiceTask>) {
         queue.push(ApiServiceTask::Publish);
-        queue.extend(self.offers().keys().cloned().map(ApiServiceTask::Check));
     }
 
     /// Ignores changes of the status. Otherwise two API servers that disagree would overwrite each other without a
     /// pause.
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<ApiServiceTask>) {
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<ApiServiceTask>) {
         let states = change.before.zip(change.after);
         if states.is_none_or(|(before, after)| minipod_api_types::has_new_spec(&before.object, &after.object)) {
             queue.extend([ApiServiceTask::Publish, ApiServiceTask::Check(change.last.key.clone())]);
         }
     }
 
-    async fn reconcile(&self, task: &ApiServiceTask, _: Option<String>) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, task: &ApiServiceTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let pki = self.pki.wait().await;
         if let ApiServiceTask::Check(name) = task {
             return self.check_service(name).await;
@@ -99,90 +90,59 @@ impl Controller for ApiServiceController {
             tokio::join!(publish_authorities(&self.chain, &pki.authority), create_reader(&self.chain));
         published.and(created)?;
         let has_services = self.chain.registry.cache.count(Kind::APIService) > 0;
-        Ok(if has_services { Outcome::again_after(PAUSE) } else { Outcome::DONE })
+        Ok(if has_services { TaskOutcome::again_after(PAUSE) } else { TaskOutcome::DONE })
     }
 }
 
 impl ApiServiceController {
-    pub fn new(chain: Arc<WriteChain>, pki: PkiSlot, metrics: Arc<Registry>) -> ApiServiceController {
-        ApiServiceController { chain, pki, metrics, offers: Mutex::default() }
-    }
-
-    fn offers(&self) -> MutexGuard<'_, BTreeMap<String, (String, Offer)>> {
-        self.offers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    async fn check_service(&self, name: &str) -> Result<Outcome, ApiError> {
-        let Some(entry) = self.chain.registry.cache.get(Kind::APIService, name) else {
-            self.set_offer(name, None);
-            return Ok(Outcome::DONE);
+    async fn check_service(&self, name: &str) -> Result<TaskOutcome, ApiError> {
+        let stored = ClusterView::get(&*self.chain.registry.cache, Kind::APIService, name).and_then(StoredDocument::of);
+        let Some(stored) = stored else {
+            self.outbound.set_resources(name, None);
+            return Ok(TaskOutcome::DONE);
         };
-        let json = entry.object.to_json();
-        let backend = Backend::read(&json);
-        let check = check(&self.chain.extensions, backend.as_ref()).await;
-        let condition = condition(&check);
-        let pause = if matches!(check, Some(Err(_))) { PAUSE_WHILE_DOWN } else { PAUSE };
-        // A client that has waited for the condition must find the resources, so the offer comes first.
-        self.set_offer(name, backend.map(|backend| backend.api_version).zip(check.and_then(Result::ok)));
-        write_condition(&self.chain, &self.metrics, (&entry, json), condition).await?;
-        Ok(Outcome::again_after(pause))
+        let mut served = None;
+        let condition = match stored.object.content::<APIService>().and_then(|api| AggregatedServer::of(&api.spec)) {
+            None => ("True", "Local", "the API server serves this group itself".to_owned()),
+            Some(server) => match tokio::time::timeout(TIMEOUT, self.outbound.fetch_resources(&server)).await {
+                Ok(Ok(resources)) => {
+                    served = Some((server.api_version.clone(), resources));
+                    ("True", "Passed", "all checks passed".to_owned())
+                }
+                Ok(Err(error)) => ("False", "FailedDiscoveryCheck", error.to_string()),
+                Err(_) => ("False", "FailedDiscoveryCheck", format!("no answer within {} s", TIMEOUT.as_secs())),
+            },
+        };
+        let pause = if condition.0 == "False" { PAUSE_WHILE_DOWN } else { PAUSE };
+        // A client that has waited for the condition must find the resources, so they come first.
+        self.outbound.set_resources(name, served);
+        self.write_condition(&stored, condition).await.map(|()| TaskOutcome::again_after(pause))
     }
 
-    fn set_offer(&self, name: &str, offer: Option<(String, Offer)>) {
-        let mut offers = self.offers();
-        // For a deleted APIService the call below is always due, because it also forgets the backend.
-        if offers.get(name) == offer.as_ref() && self.chain.registry.cache.has(Kind::APIService, name) {
-            return;
+    /// Writes the status, the reason and the message of the condition `Available`.
+    async fn write_condition(
+        &self,
+        stored: &StoredDocument,
+        (status, reason, message): (&str, &str, String),
+    ) -> Result<(), ApiError> {
+        let mut conditions = Conditions::of(stored.status_json(), self.chain.registry.now(), None);
+        let goes_down = conditions.is_true("Available") && status == "False";
+        conditions.set("Available", status, reason, &message);
+        let status = json!({"conditions": conditions.into_json()});
+        if *stored.status_json() != status {
+            let new = stored.edited_copy(|json| json["status"] = status);
+            let request = WriteRequest::by_server(Operation::Update, Kind::APIService);
+            self.chain
+                .update(&request.with_subresource(Subresource::Status), stored.name(), &|_| Ok(new.clone()))
+                .await?;
         }
-        match offer {
-            Some(offer) => offers.insert(name.to_owned(), offer),
-            None => offers.remove(name),
-        };
-        self.chain.extensions.set_offers(offers.values().cloned().collect());
+        if goes_down {
+            let labels = [("name", stored.name()), ("reason", reason)];
+            let help = "Times that this server has marked an available APIService as not available.";
+            self.metrics.counter("aggregator_unavailable_apiservice_total", &labels, help).increment();
+        }
+        Ok(())
     }
-}
-
-/// The result of asking a server; `None` for an APIService that has no server of its own.
-type Check = Option<Result<Offer, String>>;
-
-async fn check(extensions: &Extensions, backend: Option<&Backend>) -> Check {
-    let fetched = tokio::time::timeout(TIMEOUT, extensions.fetch_offer(backend?)).await;
-    Some(fetched.unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs()))))
-}
-
-/// The status, the reason and the message of the condition `Available`.
-fn condition(check: &Check) -> (&'static str, &'static str, String) {
-    match check {
-        None => ("True", "Local", "the API server serves this group itself".to_owned()),
-        Some(Ok(_)) => ("True", "Passed", "all checks passed".to_owned()),
-        Some(Err(why)) => ("False", "FailedDiscoveryCheck", why.clone()),
-    }
-}
-
-async fn write_condition(
-    chain: &WriteChain,
-    metrics: &Registry,
-    (entry, mut json): (&Arc<CachedObject>, Json),
-    (status, reason, message): (&str, &str, String),
-) -> Result<(), ApiError> {
-    let mut conditions = Conditions::of(&json["status"], chain.registry.now(), None);
-    let goes_down = conditions.is_true("Available") && status == "False";
-    conditions.set("Available", status, reason, &message);
-    let status = json!({"conditions": conditions.into_json()});
-    if json["status"] != status {
-        json["status"] = status;
-        let mut new = entry.object.clone();
-        new.as_document_mut().into_iter().zip([json]).for_each(|(document, json)| document.set_content(json));
-        let request =
-            WriteRequest::by_server(Operation::Update, Kind::APIService).with_subresource(Subresource::Status);
-        chain.update(&request, &entry.key, &|_| Ok(new.clone())).await?;
-    }
-    if goes_down {
-        let labels = [("name", entry.key.as_str()), ("reason", reason)];
-        let help = "Times that this server has marked an available APIService as not available.";
-        metrics.counter("aggregator_unavailable_apiservice_total", &labels, help).increment();
-    }
-    Ok(())
 }
 
 /// Writes the ConfigMap [`SETTINGS`]. A server needs it to start, which may be before its APIService exists.
@@ -214,7 +174,8 @@ async fn create_reader(chain: &WriteChain) -> Result<(), ApiError> {
     }
     chain.registry.catch_up().await?;
     let is_bound = |binding: &RoleBinding| binding.metadata.namespace == namespace && binding.role_ref.name == name;
-    let has_server = |entry: &Arc<CachedObject>| entry.object.to_json()["spec"]["service"].is_object();
+    let has_server =
+        |entry: &Arc<CachedObject>| entry.typed::<APIService>().is_some_and(|api| api.spec.service.is_some());
     if !cache.all(Kind::APIService).iter().any(has_server) && roles::objects(cache).bindings.iter().any(is_bound) {
         return Ok(());
     }

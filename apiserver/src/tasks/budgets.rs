@@ -6,39 +6,30 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_storage::error::{ApiError, unless_gone};
 use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_component_base::lock;
 use minipod_proto::{
     Kind,
     disruption::{Scope, Standing},
     v1::PodDisruptionBudget,
 };
 
-use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
+use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Changes of pods within this time cause only one recount.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Writes the status of budgets.
 pub(crate) struct BudgetController {
-    registry: Arc<Registry>,
+    pub registry: Arc<Registry>,
     /// The parsed selector of each budget, by the budget's key.
-    scopes: Mutex<BTreeMap<String, Scope>>,
-}
-
-impl BudgetController {
-    pub fn new(registry: Arc<Registry>) -> BudgetController {
-        BudgetController { registry, scopes: Mutex::default() }
-    }
-
-    fn scopes(&self) -> MutexGuard<'_, BTreeMap<String, Scope>> {
-        self.scopes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    pub scopes: Mutex<BTreeMap<String, Scope>>,
 }
 
 impl Controller for BudgetController {
@@ -52,17 +43,13 @@ impl Controller for BudgetController {
         matches!(kind, Kind::PodDisruptionBudget | Kind::Pod) || kind.has_scale()
     }
 
-    fn runs_on(&self) -> RunsOn<'_> {
-        RunsOn::EveryServer
-    }
-
-    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut Queue<String>) {
-        self.scopes().clear();
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut TaskQueue<String>) {
+        lock(&self.scopes).clear();
         listed.retain(|entry| entry.object.stored_kind() == Kind::PodDisruptionBudget);
     }
 
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<String>) {
-        let mut scopes = self.scopes();
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<String>) {
+        let mut scopes = lock(&self.scopes);
         if change.kind == Kind::PodDisruptionBudget {
             let key = &change.last.key;
             match change.after.and_then(|entry| Scope::of(entry.object.as_budget()?).ok()) {
@@ -90,11 +77,11 @@ impl Controller for BudgetController {
         }
     }
 
-    async fn reconcile(&self, key: &String, _: Option<String>) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, key: &String, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         if let Some(entry) = self.registry.cache.get(Kind::PodDisruptionBudget, key) {
             update_status(&self.registry, &entry).await?;
         }
-        Ok(Outcome::DONE)
+        Ok(TaskOutcome::DONE)
     }
 }
 
@@ -106,23 +93,18 @@ async fn update_status(registry: &Registry, entry: &CachedObject) -> Result<(), 
         return Ok(());
     }
     let now = registry.now();
-    let written = registry
-        .modify_without_admission(Kind::PodDisruptionBudget, &entry.key, |object| {
-            let Some(budget) = object.as_budget() else { return Ok(Verdict::Keep) };
-            // Every attempt counts again, because an eviction that caused the retry has changed the pods too.
-            let counts = present_counts(&registry.cache, entry, budget);
-            if stored_counts(budget) == Some(counts) {
-                return Ok(Verdict::Keep);
-            }
-            let mut budget = budget.clone();
-            budget.status = Some(counts.status(&budget, now));
-            Ok(Verdict::put(budget))
-        })
-        .await;
-    match written {
-        Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
-        Err(error) => Err(error),
-    }
+    let written = registry.modify_without_admission(Kind::PodDisruptionBudget, &entry.key, |object| {
+        let Some(budget) = object.as_budget() else { return Ok(Verdict::Keep) };
+        // Every attempt counts again, because an eviction that caused the retry has changed the pods too.
+        let counts = present_counts(&registry.cache, entry, budget);
+        if stored_counts(budget) == Some(counts) {
+            return Ok(Verdict::Keep);
+        }
+        let mut budget = budget.clone();
+        budget.status = Some(counts.status(&budget, now));
+        Ok(Verdict::put(budget))
+    });
+    unless_gone(written.await)
 }
 
 /// The counts of a budget, according to the pods in the cache. A budget that no longer exists counts no pods.

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_claim_data::remove_spares_of_deleted;
-use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_storage::error::{ApiError, unless_gone};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, Verdict};
 use minipod_controllers::volumes::{self, StorageQuery};
@@ -16,10 +16,10 @@ use minipod_decisions::users;
 use minipod_proto::{
     Kind, Resource, claims,
     references::Reference,
-    v1::{ClaimRemoveRequest, ObjectMeta, PersistentVolumeClaim, Pod, open_stream::Request},
+    v1::{ClaimRemoveRequest, Object, ObjectMeta, PersistentVolumeClaim, Pod, open_stream::Request},
 };
 
-use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
+use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Pause between two checks of a claim that a stopped workload keeps.
 const HOLDER_CHECK_PAUSE: Duration = Duration::from_secs(5);
@@ -49,11 +49,7 @@ impl Controller for ClaimRemovalController {
         matches!(kind, Kind::PersistentVolumeClaim | Kind::Pod)
     }
 
-    fn runs_on(&self) -> RunsOn<'_> {
-        RunsOn::EveryServer
-    }
-
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<String>) {
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<String>) {
         if change.kind == Kind::PersistentVolumeClaim {
             return queue.extend(change.last.outline.is_terminating.then(|| change.last.key.clone()));
         }
@@ -67,20 +63,19 @@ impl Controller for ClaimRemovalController {
         }
     }
 
-    async fn reconcile(&self, key: &String, _: Option<String>) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, key: &String, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let stored = self.deleted_claim(key);
-        let Some(claim) = stored.as_ref().and_then(|entry| entry.object.as_claim()) else { return Ok(Outcome::DONE) };
+        let Some(claim) = stored.as_ref().and_then(|entry| entry.object.as_claim()) else {
+            return Ok(TaskOutcome::DONE);
+        };
         // A finalizer may protect the data, for example until a backup is complete.
         if is_held(claim.meta()) || has_pod(&self.registry, claim) {
-            return Ok(Outcome::DONE);
+            return Ok(TaskOutcome::DONE);
         }
         if users::stopped_holder(&*self.registry.cache, claim).is_some() {
-            return Ok(Outcome::again_after(HOLDER_CHECK_PAUSE));
+            return Ok(TaskOutcome::again_after(HOLDER_CHECK_PAUSE));
         }
-        match remove(&self.registry, &self.tunnels, claim).await {
-            Ok(()) | Err(ApiError::NotFound { .. }) => Ok(Outcome::DONE),
-            Err(error) => Err(error),
-        }
+        unless_gone(remove(&self.registry, &self.tunnels, claim).await).map(|()| TaskOutcome::DONE)
     }
 }
 
@@ -133,13 +128,10 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
             |_| ApiError::Unavailable(format!("node {node} has not answered within {} s", NODE_TIMEOUT.as_secs()));
         tokio::time::timeout(NODE_TIMEOUT, removed).await.map_err(late)??;
     }
-    let uid = claim.uid();
-    registry
-        .modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), |object| {
-            let meta = object.meta();
-            let is_this = meta.uid == uid && meta.deletion_timestamp.is_some() && !is_held(meta);
-            Ok(if is_this { Verdict::Remove } else { Verdict::Keep })
-        })
-        .await
-        .map(drop)
+    let decide = |stored: &Object| {
+        let meta = stored.meta();
+        let is_this = meta.uid == claim.uid() && meta.deletion_timestamp.is_some() && !is_held(meta);
+        Ok(if is_this { Verdict::Remove } else { Verdict::Keep })
+    };
+    registry.modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), decide).await.map(drop)
 }

@@ -20,6 +20,7 @@ use minipod_apiserver_write::{
     events::Recorder,
     registry::{Registry, Verdict, delete::ORPHAN_GRACE},
 };
+use minipod_clock::Timers;
 use minipod_component_base::shutdown::Shutdown;
 use minipod_proto::{
     Kind,
@@ -87,11 +88,6 @@ async fn publish_summaries(
     }
 }
 
-/// The time between two checks of all nodes. `grace` is how long a node may be silent.
-pub(super) fn check_interval(grace: Duration) -> Duration {
-    (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1))
-}
-
 /// Checks the nodes for silence.
 struct Watcher<'a> {
     registry: &'a Registry,
@@ -105,7 +101,7 @@ impl Watcher<'_> {
     /// Marks silent nodes, and removes pods from lost and deleted nodes, until the shutdown.
     async fn watch_nodes(&self, shutdown: &Shutdown) {
         let Watcher { registry, sessions, grace, .. } = *self;
-        let every = check_interval(grace);
+        let every = (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1));
         let mut tick = tokio::time::interval(every);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut remover = Remover::new(registry, sessions, self.recorder, grace);
@@ -119,6 +115,8 @@ impl Watcher<'_> {
                 _ = tick.tick() => {}
                 () = shutdown.asked() => return,
             }
+            // This regular reading notices the clock's jumps for all timers of the server.
+            let _ = Timers::now();
             // While the feed is broken, this server does not hear of contacts at other servers.
             if registry.cache.trouble().is_some() {
                 if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {

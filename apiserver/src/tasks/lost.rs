@@ -26,7 +26,7 @@ use minipod_proto::{
     v1::Pod,
 };
 
-use super::taints::is_tolerance_over;
+use super::taints::tolerance_left;
 
 /// Moves or deletes the pods that must leave their nodes.
 pub(super) struct Remover<'a> {
@@ -70,7 +70,7 @@ impl<'a> Remover<'a> {
                 } else {
                     node_loss::leaves_at(pod, node, taint)
                 };
-                due.is_ok() && is_tolerance_over(pod, taint, timers)
+                due.is_ok() && tolerance_left(pod, taint, timers) == Some(Duration::ZERO)
             };
             let mut pods = self.registry.cache.pods_of(&entry.key);
             pods.retain(|pod| pod.object.as_pod().is_some_and(is_due));

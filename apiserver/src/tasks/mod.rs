@@ -11,18 +11,20 @@
 //! | [`accounts`] | gives each namespace the service account `default`, and a ConfigMap with the CA's certificate |
 //! | [`credentials`] | gives token Secrets their token, and approved requests their certificate |
 //! | [`api_services`] | checks whether the servers of APIServices answer |
+//! | [`claim_directories`] | marks volume claims as `Lost` while their node is gone or lacks their directory |
+//! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
+//! | [`moving_addresses`] | assigns pool addresses to LoadBalancers, and lists the moving addresses for the nodes |
+//! | [`roles`] | writes the default roles, and follows the changes of all roles |
+//! | [`api_endpoints`] | lists the API servers as the endpoints of the Service `kubernetes`, and labels their nodes |
 //!
-//! The other tasks have loops of their own.
+//! The other tasks have loops of their own. They follow timers, sessions or records of the store, or build a table.
 //!
 //! | task | what it does |
 //! |---|---|
-//! | [`claim_directories`] | marks volume claims as `Lost` while their node is gone or lacks their directory |
 //! | [`contact`] | marks silent nodes and their pods as not ready, and calls [`lost`] |
 //! | [`lost`] | moves or ends the pods of lost and deleted nodes |
-//! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
 //! | [`routes`] | keeps the table of routes between the nodes |
 //! | [`network`] | keeps the table of Services for the nodes |
-//! | [`moving_addresses`] | assigns pool addresses to LoadBalancers, and lists the moving addresses for the nodes |
 //! | [`policies`] | keeps the table of NetworkPolicies for the nodes |
 //! | [`site_certificates`] | issues, orders and renews the certificates of the gateway's hosts |
 //! | [`gateway`] | keeps the table of the gateway for the nodes, the host records, and the status of Ingresses |
@@ -31,8 +33,6 @@
 //! | [`snapshots`] | saves snapshots of the store by a schedule |
 //! | [`compaction`] | makes the store drop old history |
 //! | [`health`] | tells the gRPC health service whether this server can serve |
-//! | [`roles`] | writes the default roles, and follows the changes of all roles |
-//! | [`api_endpoints`] | lists the API servers as the endpoints of the Service `kubernetes`, and labels their nodes |
 //! | [`settings`] | stores the settings that all API servers share, and follows their changes |
 //! | [`pki`] | gets the cluster's CA and its keys for Secrets, and renews certificates |
 //! | [`logins`] | keeps the list of all API servers in `admin.conf` |
@@ -63,16 +63,16 @@ pub mod network;
 pub mod pki;
 pub mod policies;
 pub mod refused_nodes;
-mod retry;
+pub(crate) mod retry;
 pub mod roles;
 pub mod routes;
-pub mod service_links;
 pub mod settings;
 pub mod site_certificates;
 pub mod snapshots;
 pub mod space;
 pub mod taints;
 pub mod volumes;
+mod writes;
 
 use futures_util::future::BoxFuture;
 use minipod_component_base::shutdown::Shutdown;

@@ -1,108 +1,121 @@
 //! Records which LoadBalancer has which address of the pool, and keeps the list of moving addresses for the nodes.
 
-use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    net::Ipv4Addr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use minipod_apiserver_cache::{Cache, Follower, entry::CachedObject};
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
+use minipod_component_base::lock;
 use minipod_controllers::address_pool;
 use minipod_decisions::exposure;
-use minipod_proto::{
-    Kind, Resource,
-    v1::{ConfigMap, MovingAddresses, Object},
-};
+use minipod_proto::{Kind, Resource, v1::MovingAddresses};
 use minipod_routing::pool::{self, Pool};
 use ring::hmac;
 use tokio::sync::watch;
 
-/// The minimum pause between two rounds, each of which looks at all Services.
-const SETTLE: Duration = Duration::from_millis(100);
-/// Pause before a failed write is tried again.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+use super::writes::write_unless_changed;
+use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
+
+/// Changes within this time cause only one run, which reads all LoadBalancers and nodes.
+const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Kubernetes' label for a node that should get no connections from outside.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// Keeps `lists` up to date. `api_port` is this server's secure port.
-pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, api_port: u16, lists: watch::Sender<Option<MovingAddresses>>) {
-    let (registry, pki) = (&chain.registry, pki.wait().await);
-    let cache = &*registry.cache;
-    super::routes::caught_up(cache, &registry.storage).await;
-    let follower =
-        cache.follow(|kind, _| matches!(kind, Kind::ConfigMap | Kind::Service | Kind::Namespace | Kind::Node));
-    let mut told = Vec::new();
-    loop {
-        let mut list = MovingAddresses::default();
-        let mut has_failed = false;
-        if let Some(stored) = exposure::stored_pool(cache) {
-            let settings = registry.settings.get();
-            let of_nodes = addresses_of_nodes(cache);
-            let is_usable = |ip: Ipv4Addr| {
-                !of_nodes.contains(&ip) && !settings.pods.contains(ip) && !settings.services.contains(ip)
-            };
-            let pool = exposure::pool(cache);
-            let problems = problems(&pool, is_usable);
-            for problem in problems.iter().filter(|problem| !told.contains(*problem)) {
-                chain.recorder.of_controlled(
-                    Kind::ConfigMap,
-                    stored.meta(),
-                    ("Warning", "BadAddress", problem.clone()),
-                );
-            }
-            told = problems;
-            list = list_of(&pool, is_usable, &pki, api_port);
-            list.spared_nodes =
-                cache.all(Kind::Node).iter().filter(|it| is_spared(it)).map(|it| it.key.clone()).collect();
-            let next = address_pool::next(&stored, cache, is_usable, registry.now());
-            if next != stored && settings.has_controllers {
-                let written = write(&chain, next).await;
-                has_failed = written.inspect_err(|error| tracing::debug!(%error, "addresses are given soon")).is_err();
-            }
+/// Has one task, for the whole pool.
+pub(crate) struct AddressController {
+    pub chain: Arc<WriteChain>,
+    pub pki: PkiSlot,
+    /// This server's secure port.
+    pub api_port: u16,
+    pub lists: watch::Sender<Option<MovingAddresses>>,
+    /// The problems of the pool that have an event already.
+    pub told: Mutex<Vec<String>>,
+}
+
+impl Controller for AddressController {
+    type Key = ();
+
+    const NAME: &'static str = "moving_addresses";
+
+    fn follows(kind: Kind) -> bool {
+        kind == Kind::ConfigMap
+    }
+
+    /// The task waits in the queue while the cluster has a pool.
+    fn follows_while_busy(kind: Kind) -> bool {
+        matches!(kind, Kind::Service | Kind::Namespace | Kind::Node)
+    }
+
+    fn after_relist(&self, _: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<()>) {
+        queue.push(());
+    }
+
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<()>) {
+        let mut states = change.before.into_iter().chain(change.after);
+        let spares = |state: Option<&Arc<CachedObject>>| state.is_some_and(|node| is_spared(node));
+        let is_concerned = match change.kind {
+            Kind::ConfigMap => change.last.key == exposure::pool_key(),
+            Kind::Service => states.any(|service| service.typed().is_some_and(exposure::may_have_places)),
+            Kind::Node => spares(change.before) != spares(change.after),
+            _ => change.last.key == exposure::SWITCH_NAMESPACE,
+        };
+        if is_concerned {
+            queue.push_after((), DEBOUNCE);
         }
-        lists.send_if_modified(|known| known.replace(list.clone()) != Some(list));
-        tokio::time::sleep(SETTLE).await;
-        // Both arms are cancel safe.
-        tokio::select! {
-            () = until_concerned(&follower, cache) => {}
-            () = tokio::time::sleep(RETRY_PAUSE), if has_failed => {}
+    }
+
+    async fn reconcile(&self, (): &(), _: Option<String>) -> Result<TaskOutcome, ApiError> {
+        let (registry, pki) = (&self.chain.registry, self.pki.wait().await);
+        if self.lists.borrow().is_none() {
+            super::retry::caught_up(registry).await;
         }
+        let cache = &*registry.cache;
+        let Some(stored) = exposure::stored_pool(cache) else {
+            self.send(MovingAddresses::default());
+            return Ok(TaskOutcome::DONE);
+        };
+        let (settings, nodes) = (registry.settings.get(), cache.all(Kind::Node));
+        let of_nodes = own_addresses(&nodes, cache);
+        let is_usable =
+            |ip: Ipv4Addr| !of_nodes.contains(&ip) && !settings.pods.contains(ip) && !settings.services.contains(ip);
+        let pool = exposure::pool_in(&stored, cache);
+        let problems = problems(&pool, is_usable);
+        let told = std::mem::replace(&mut *lock(&self.told), problems.clone());
+        for problem in problems.into_iter().filter(|problem| !told.contains(problem)) {
+            self.chain.recorder.of_controlled(Kind::ConfigMap, stored.meta(), ("Warning", "BadAddress", problem));
+        }
+        let spared_nodes = nodes.iter().filter(|node| is_spared(node)).map(|node| node.key.clone()).collect();
+        self.send(MovingAddresses { spared_nodes, ..list_of(&pool, is_usable, &pki, self.api_port) });
+        let next = address_pool::next(&stored, cache, is_usable, registry.now());
+        if next != stored && settings.has_controllers {
+            write_unless_changed(registry, next.into(), Verdict::put).await?;
+        }
+        Ok(TaskOutcome::Waiting)
     }
 }
 
-/// Waits for a change of the ConfigMap. While it exists, LoadBalancers, their switch and spared nodes count too.
-async fn until_concerned(follower: &Follower, cache: &Cache) {
-    let key = exposure::pool_key();
-    while let Some(changes) = follower.next().await {
-        let has_pool = cache.has(Kind::ConfigMap, &key);
-        let mut states = changes.iter().flat_map(|(before, after)| before.iter().chain(after));
-        let is_concerned = states.any(|entry| match entry.object.stored_kind() {
-            Kind::ConfigMap => entry.key == key,
-            Kind::Service => has_pool && entry.typed().is_some_and(exposure::may_have_places),
-            Kind::Node => false,
-            _ => has_pool && entry.key == exposure::SWITCH_NAMESPACE,
-        });
-        let spares = |state: &Option<Arc<CachedObject>>| state.as_deref().is_some_and(is_spared);
-        if is_concerned || (has_pool && changes.iter().any(|(before, after)| spares(before) != spares(after))) {
-            return;
-        }
+impl AddressController {
+    fn send(&self, list: MovingAddresses) {
+        self.lists.send_if_modified(|known| known.replace(list.clone()) != Some(list));
     }
 }
 
 /// Whether this is a node that should hold an address only while no other one can.
 fn is_spared(entry: &CachedObject) -> bool {
-    entry.object.stored_kind() == Kind::Node
-        && entry
-            .object
-            .peek()
-            .as_node()
-            .is_some_and(|it| it.spec().unschedulable || it.meta().labels.contains_key(EXCLUDED))
+    let object = entry.object.peek();
+    object.as_node().is_some_and(|node| node.spec().unschedulable || node.meta().labels.contains_key(EXCLUDED))
 }
 
 /// The own addresses of the nodes and of the API servers.
-fn addresses_of_nodes(cache: &Cache) -> BTreeSet<Ipv4Addr> {
-    let nodes = cache.all(Kind::Node);
+fn own_addresses(nodes: &[Arc<CachedObject>], cache: &Cache) -> BTreeSet<Ipv4Addr> {
     let of_nodes = nodes.iter().filter_map(|node| node.object.as_node()).flat_map(|node| &node.status().addresses);
-    let of_servers = cache.replicas().into_values().filter_map(|it| it.secure.rsplit_once(':')?.0.parse().ok());
+    let of_servers = cache.replicas().into_values().filter_map(|seen| seen.secure.rsplit_once(':')?.0.parse().ok());
     of_nodes.filter_map(|address| address.address.parse().ok()).chain(of_servers).collect()
 }
 
@@ -118,7 +131,7 @@ fn problems(pool: &Pool, is_usable: impl Fn(Ipv4Addr) -> bool) -> Vec<String> {
 }
 
 fn list_of(pool: &Pool, is_usable: impl Fn(Ipv4Addr) -> bool, pki: &Pki, api_port: u16) -> MovingAddresses {
-    let text = |address: Option<Ipv4Addr>| address.filter(|it| is_usable(*it)).map(|it| it.to_string());
+    let text = |address: Option<Ipv4Addr>| address.filter(|ip| is_usable(*ip)).map(|ip| ip.to_string());
     let of_services = pool.given.iter().filter_map(|(key, address)| Some((key.clone(), text(Some(*address))?)));
     let list = MovingAddresses {
         of_services: of_services.collect(),
@@ -134,13 +147,4 @@ fn list_of(pool: &Pool, is_usable: impl Fn(Ipv4Addr) -> bool, pki: &Pki, api_por
     let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, pki.authority.key().as_bytes()), b"moving addresses");
     let authority = pki.authority.certificate().to_owned();
     MovingAddresses { api_port: api_port.into(), authority, key: key.as_ref().to_vec().into(), ..list }
-}
-
-/// Does nothing if the ConfigMap has changed since it was read.
-async fn write(chain: &WriteChain, next: ConfigMap) -> Result<(), ApiError> {
-    let decide = |stored: &Object| {
-        let is_unchanged = stored.meta().resource_version == next.meta().resource_version;
-        Ok(if is_unchanged { Verdict::put(next.clone()) } else { Verdict::Keep })
-    };
-    chain.registry.modify_without_admission(Kind::ConfigMap, &next.key(), decide).await.map(drop)
 }

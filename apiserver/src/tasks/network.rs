@@ -2,28 +2,27 @@
 //! Services, and not with all Services.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use minipod_api_types::ClusterView;
+use minipod_api_types::{ClusterView, service_traffic::ZONE};
 use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
 use minipod_apiserver_members::Members;
-use minipod_apiserver_nodes::network::{Rows, RuleTable};
-use minipod_apiserver_write::{registry::Registry, settings::ServiceRange};
+use minipod_apiserver_nodes::network::{RuleTable, ServiceRows};
+use minipod_apiserver_write::registry::Registry;
 use minipod_controllers::network;
 use minipod_decisions::exposure;
-use minipod_kube_schema::service_traffic::ZONE;
 use minipod_proto::{
     Kind,
-    v1::{ReservedAddresses, ServiceRoute},
+    v1::{Node, ReservedAddresses, ServiceRoute},
 };
 use tokio::sync::watch;
 
 /// The minimum pause between two updates of the table, because each update sends a message to every node.
 const SETTLE: Duration = Duration::from_millis(5);
-/// How often the reserved addresses are determined anew, while a Service may want one of them.
+/// How often the addresses of the servers are determined anew, while a Service may want one of them.
 const RESERVE_EVERY: Duration = Duration::from_secs(5);
 /// Time limit for the list of the store's members. The changes of Services wait meanwhile.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -31,32 +30,30 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Keeps the table up to date.
 pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sender<Option<Arc<RuleTable>>>) {
     let cache = &*registry.cache;
-    super::routes::caught_up(cache, &registry.storage).await;
-    let range = registry.settings.until(|_| true).await.services;
+    super::retry::caught_up(&registry).await;
+    let mut range = registry.settings.until(|_| true).await.services;
     let follower = cache.follow(|kind, _| {
         matches!(kind, Kind::Service | Kind::EndpointSlice | Kind::Namespace | Kind::ConfigMap | Kind::Node)
     });
     let mut services = Services::default();
-    let mut reserver = Reserver { members, range, of_store: Vec::new(), due: Instant::now() };
+    let mut servers = ServerAddresses { members, of_store: Vec::new(), due: Instant::now() };
     let mut number = 0;
     loop {
         // All arms are cancel safe.
         let changes = tokio::select! {
             changes = follower.next() => changes,
-            () = tokio::time::sleep_until(reserver.due.into()), if !services.exposed.is_empty() => Some(Vec::new()),
-            _ = registry.settings.until(|now| now.services != reserver.range) => Some(Vec::new()),
+            () = tokio::time::sleep_until(servers.due.into()), if !services.exposed.is_empty() => Some(Vec::new()),
+            _ = registry.settings.until(|now| now.services != range) => Some(Vec::new()),
         };
         let start = Instant::now();
-        let update = services.follow(cache, changes).await;
-        let mut has_changed = update.has_new_rows;
-        let range = registry.settings.get().services;
-        let has_new_range = std::mem::replace(&mut reserver.range, range) != range;
-        let is_due = !services.exposed.is_empty() && start >= reserver.due;
-        if number == 0 || update.has_new_addresses || has_new_range || is_due {
-            let reserved = reserver.reserve(&registry, &services.exposed).await;
-            has_changed |= services.rows.set_reserved(reserved);
+        let has_new_rows = services.follow(cache, changes).await;
+        range = registry.settings.get().services;
+        let mut reserved = ReservedAddresses { service_cidr: range.to_string(), ..Default::default() };
+        if !services.exposed.is_empty() {
+            reserved.servers = servers.get(cache).await;
+            reserved.of_nodes = services.addresses.of_both.iter().cloned().collect();
         }
-        if has_changed {
+        if services.rows.set_reserved(reserved) || has_new_rows {
             number += 1;
             tables.send_replace(Some(Arc::new(RuleTable::new(number, services.rows.clone()))));
         }
@@ -65,144 +62,150 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
     }
 }
 
-/// The external IPs of each Service that has some or is a LoadBalancer, by the Service's key.
-type Exposed = BTreeMap<Arc<str>, Vec<String>>;
-
 /// The rows, and the indexes with which they follow the cache.
 #[derive(Default)]
 struct Services {
-    rows: Rows,
-    /// The keys of each Service's EndpointSlices.
-    slices: HashMap<String, BTreeSet<String>>,
-    exposed: Exposed,
+    rows: ServiceRows,
+    /// The external IPs of each Service that has some or is a LoadBalancer, by the Service's key.
+    exposed: BTreeMap<String, Vec<String>>,
+    addresses: OuterAddresses,
     is_balancer_on: bool,
 }
 
-#[derive(Default)]
-struct Update {
-    has_new_rows: bool,
-    /// Whether [`Services::exposed`] has changed.
-    has_new_addresses: bool,
-}
-
 impl Services {
-    /// Follows changes of the cache. `None`: some changes are not known.
-    async fn follow(&mut self, cache: &Cache, changes: Option<Vec<States>>) -> Update {
-        let mut stale: BTreeSet<Arc<str>> = BTreeSet::new();
+    /// Follows changes of the cache, and returns whether the rows have changed. `None`: some changes are not known.
+    async fn follow(&mut self, cache: &Cache, changes: Option<Vec<States>>) -> bool {
+        let mut stale = BTreeSet::<String>::new();
         let is_balancer_on = exposure::is_balancer_on(cache);
         if std::mem::replace(&mut self.is_balancer_on, is_balancer_on) != is_balancer_on || changes.is_none() {
-            stale.extend(self.rows.keys().cloned());
-            stale.extend(cache.all(Kind::Service).iter().map(|entry| Arc::from(entry.key.as_str())));
+            stale.extend(self.rows.keys().map(|key| key.to_string()));
+            stale.extend(cache.all(Kind::Service).iter().map(|entry| entry.key.clone()));
         }
         let changes = changes.unwrap_or_else(|| {
-            self.slices.clear();
-            let entries = [Kind::EndpointSlice, Kind::Node].into_iter().flat_map(|kind| cache.all(kind));
-            entries.map(|entry| (None, Some(entry))).collect()
+            self.addresses = OuterAddresses::default();
+            cache.all(Kind::Node).into_iter().map(|node| (None, Some(node))).collect()
         });
-        let is_pool = |entry: &Arc<CachedObject>| {
-            entry.object.stored_kind() == Kind::ConfigMap && entry.key == exposure::pool_key()
-        };
-        if changes.iter().flat_map(|(before, after)| before.iter().chain(after)).any(is_pool) {
-            let exposed = cache
-                .all(Kind::Service)
-                .into_iter()
-                .filter(|entry| entry.typed().is_some_and(exposure::may_have_places));
-            stale.extend(exposed.map(|entry| Arc::from(entry.key.as_str())));
-        }
-        let mut update = Update::default();
-        for (before, after) in changes {
-            if let Some(node) =
-                after.as_ref().or(before.as_ref()).filter(|entry| entry.object.stored_kind() == Kind::Node)
-            {
-                let zone = after.as_ref().and_then(|node| node.object.labels().get(ZONE).cloned());
-                update.has_new_rows |= self.rows.set_zone(&node.key, &zone.unwrap_or_default());
+        let (mut has_new_rows, mut has_new_pool) = (false, false);
+        for (before, after) in &changes {
+            let Some(last) = after.as_ref().or(before.as_ref()) else { continue };
+            match last.object.stored_kind() {
+                Kind::Node => has_new_rows |= self.follow_node(&last.key, [before.as_deref(), after.as_deref()]),
+                Kind::Service => drop(stale.insert(last.key.clone())),
+                Kind::EndpointSlice => {
+                    stale.extend(before.iter().chain(after).filter_map(|slice| network::service_of(&slice.object)));
+                }
+                Kind::ConfigMap => has_new_pool |= last.key == exposure::pool_key(),
+                _ => {}
             }
-            stale.extend(before.and_then(|entry| self.note(&entry, false)));
-            stale.extend(after.and_then(|entry| self.note(&entry, true)));
+        }
+        if has_new_pool {
+            stale.extend(cache.exposed_services().iter().map(|service| service.key()));
         }
         for key in stale {
-            let route = self.route(cache, &key);
-            let addresses = route.as_ref().and_then(exposed_addresses);
-            update.has_new_addresses |= addresses.as_ref() != self.exposed.get(&key);
-            match addresses {
-                Some(addresses) => self.exposed.insert(Arc::clone(&key), addresses),
-                None => self.exposed.remove(&key),
-            };
-            update.has_new_rows |= self.rows.set(key, route);
+            let route = network::route(&key, &network::slices_of(&key, cache), cache);
+            let (old, new) = (self.exposed.remove(&key), route.as_ref().and_then(exposed_addresses));
+            self.addresses.change(Kind::Service, &key, &old.unwrap_or_default(), new.as_deref().unwrap_or_default());
+            has_new_rows |= self.rows.set(key.as_str().into(), route);
+            self.exposed.extend(new.map(|addresses| (key, addresses)));
             tokio::task::coop::consume_budget().await;
         }
-        update
+        has_new_rows
     }
 
-    /// Notes that a state of an object has come or gone. Returns the key of the Service that it concerns.
-    fn note(&mut self, entry: &CachedObject, has_come: bool) -> Option<Arc<str>> {
-        match entry.object.stored_kind() {
-            Kind::Service => Some(entry.key.as_str().into()),
-            Kind::EndpointSlice => {
-                let service = network::service_of(&entry.object)?;
-                if has_come {
-                    self.slices.entry(service.clone()).or_default().insert(entry.key.clone());
-                } else if self.slices.get_mut(&service).is_some_and(|keys| keys.remove(&entry.key) && keys.is_empty()) {
-                    self.slices.remove(&service);
-                }
-                Some(service.into())
-            }
-            _ => None,
-        }
-    }
-
-    fn route(&self, view: &dyn ClusterView, key: &str) -> Option<ServiceRoute> {
-        let keys = self.slices.get(key).into_iter().flatten();
-        let mut slices: Vec<_> = keys.filter_map(|slice| view.get(Kind::EndpointSlice, slice)).collect();
-        // The cache may be ahead of the index.
-        slices.retain(|slice| network::service_of(slice).as_deref() == Some(key));
-        network::route(key, &slices, view)
+    /// Returns whether the node's zone has changed.
+    fn follow_node(&mut self, name: &str, states: [Option<&CachedObject>; 2]) -> bool {
+        let objects = states.map(|state| state.map(|entry| entry.object.peek()));
+        let [old, new] = objects.each_ref().map(|object| object.as_ref().and_then(|object| object.as_node()));
+        self.addresses.change(Kind::Node, name, &own_addresses(old), &own_addresses(new));
+        let zone = objects[1].as_ref().and_then(|node| node.meta().labels.get(ZONE));
+        self.rows.set_zone(name, zone.map_or("", String::as_str))
     }
 }
 
-/// The value of a Service in [`Exposed`].
+/// The value of a Service in [`Services::exposed`].
 fn exposed_addresses(route: &ServiceRoute) -> Option<Vec<String>> {
     let limited = route.limited_balancer.iter().flat_map(|balancer| &balancer.addresses);
     let is_exposed = route.is_load_balancer || route.limited_balancer.is_some() || !route.external_ips.is_empty();
     is_exposed.then(|| route.external_ips.iter().chain(limited).cloned().collect())
 }
 
-/// Determines the addresses that no Service may take.
-struct Reserver {
+/// Of a node's further addresses, the server knows only those at which the node has refused a port.
+fn own_addresses(node: Option<&Node>) -> Vec<String> {
+    let Some(node) = node else { return Vec::new() };
+    let further = node.status().refused_ports.iter().filter(|refused| refused.is_own_address && node.is_ready());
+    further.map(|refused| refused.address.as_str()).chain(node.address("InternalIP")).map(str::to_owned).collect()
+}
+
+/// The own addresses of the nodes, and the external IPs of the Services.
+#[derive(Default)]
+struct OuterAddresses {
+    /// Each address, with the kind and the key of an object that has it.
+    users: BTreeSet<(String, Kind, String)>,
+    /// The addresses that both a node and a Service have.
+    of_both: BTreeSet<String>,
+}
+
+impl OuterAddresses {
+    fn change(&mut self, kind: Kind, key: &str, before: &[String], after: &[String]) {
+        for address in before {
+            self.users.remove(&(address.clone(), kind, key.to_owned()));
+        }
+        self.users.extend(after.iter().map(|address| (address.clone(), kind, key.to_owned())));
+        for address in before.iter().chain(after) {
+            if self.has(address, Kind::Node) && self.has(address, Kind::Service) {
+                self.of_both.insert(address.clone());
+            } else {
+                self.of_both.remove(address);
+            }
+        }
+    }
+
+    fn has(&self, address: &str, kind: Kind) -> bool {
+        let first = self.users.range((address.to_owned(), kind, String::new())..).next();
+        first.is_some_and(|user| user.0 == address && user.1 == kind)
+    }
+}
+
+/// The addresses of the API servers and of the store's members.
+struct ServerAddresses {
     members: Members,
-    range: ServiceRange,
     /// The last known addresses of the store's members.
     of_store: Vec<String>,
     due: Instant,
 }
 
-impl Reserver {
-    async fn reserve(&mut self, registry: &Registry, exposed: &Exposed) -> ReservedAddresses {
-        let mut reserved = ReservedAddresses { service_cidr: self.range.to_string(), ..Default::default() };
-        if exposed.is_empty() {
-            return reserved;
+impl ServerAddresses {
+    async fn get(&mut self, cache: &Cache) -> Vec<String> {
+        if Instant::now() >= self.due {
+            if let Ok(Ok(addresses)) = tokio::time::timeout(MEMBERS_TIMEOUT, self.members.addresses()).await {
+                self.of_store = addresses;
+            }
+            self.due = Instant::now() + RESERVE_EVERY;
         }
-        if let Ok(Ok(addresses)) = tokio::time::timeout(MEMBERS_TIMEOUT, self.members.addresses()).await {
-            self.of_store = addresses;
-        }
-        self.due = Instant::now() + RESERVE_EVERY;
-        let of_servers = registry.cache.replicas().into_values().flat_map(|it| [it.address, it.secure, it.relay]);
-        let servers: BTreeSet<String> = of_servers.chain(self.of_store.clone()).filter(|it| !it.is_empty()).collect();
-        reserved.servers = servers.into_iter().collect();
-        reserved.of_nodes = of_nodes(&registry.cache, &exposed.values().flatten().map(String::as_str).collect());
-        reserved
+        let of_servers = cache.replicas().into_values().flat_map(|seen| [seen.address, seen.secure, seen.relay]);
+        let all = of_servers.chain(self.of_store.clone()).filter(|address| !address.is_empty());
+        Vec::from_iter(all.collect::<BTreeSet<String>>())
     }
 }
 
-/// Those of the `external_ips` that a node has. Of a node's further addresses, the server knows only those at which the
-/// node has refused a port.
-fn of_nodes(cache: &Cache, external_ips: &BTreeSet<&str>) -> Vec<String> {
-    let nodes = if external_ips.is_empty() { Vec::new() } else { cache.all(Kind::Node) };
-    let mut found = BTreeSet::new();
-    for node in nodes.iter().filter_map(|node| node.object.as_node()) {
-        let further = node.status().refused_ports.iter().filter(|refused| refused.is_own_address && node.is_ready());
-        let addresses = further.map(|refused| refused.address.as_str()).chain(node.address("InternalIP"));
-        found.extend(addresses.filter(|address| external_ips.contains(address)));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_reserved_while_a_node_and_a_service_have_it() {
+        let mut addresses = OuterAddresses::default();
+        let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        for (kind, key, before, after, reserved) in [
+            (Kind::Node, "a", "", "1 2", ""),
+            (Kind::Service, "n/s", "", "2 3", "2"),
+            (Kind::Service, "n/t", "", "2", "2"),
+            (Kind::Node, "b", "", "3", "2 3"),
+            (Kind::Service, "n/s", "2 3", "1", "1 2"),
+            (Kind::Node, "a", "1 2", "", ""),
+        ] {
+            addresses.change(kind, key, &list(before), &list(after));
+            assert_eq!(Vec::from_iter(addresses.of_both.clone()), list(reserved), "{key} {after}");
+        }
     }
-    found.into_iter().map(str::to_owned).collect()
 }

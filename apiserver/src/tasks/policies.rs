@@ -31,7 +31,7 @@ pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
 
 async fn run(registry: Arc<Registry>, follower: Arc<Follower>, table: watch::Sender<PolicyTable>) {
     let cache = &*registry.cache;
-    super::routes::caught_up(cache, &registry.storage).await;
+    super::retry::caught_up(&registry).await;
     let mut resolver = Resolver::default();
     loop {
         let (changes, policy_changes) = follower.next_counted().await;
@@ -68,7 +68,7 @@ fn concerned((before, after): &States) -> Option<(Kind, &str)> {
     let entry = after.as_ref().or(before.as_ref())?;
     let kind = entry.object.kind_of()?;
     let ignored = |entry: Option<&Arc<CachedObject>>| {
-        entry.map(|it| Ignored::of(it.object.peek_head().meta())).unwrap_or_default()
+        entry.map(|entry| Ignored::of(entry.object.peek_head().meta())).unwrap_or_default()
     };
     let matters = match kind {
         Kind::NetworkPolicy => true,

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::backoff::Backoff;
 
 /// The first and the longest pause between two attempts.
@@ -14,7 +15,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const QUIET_START: Duration = Duration::from_secs(1);
 
 /// Repeats an attempt until it succeeds. Logs `warning` with each error that differs from the last logged one.
-pub(super) async fn retry<T, E, F>(warning: &str, attempt: impl Fn() -> F) -> T
+pub(crate) async fn retry<T, E, F>(warning: &str, attempt: impl Fn() -> F) -> T
 where
     E: Display,
     F: Future<Output = Result<T, E>>,
@@ -33,4 +34,11 @@ where
         }
         tokio::time::sleep(pauses.next_wait()).await;
     }
+}
+
+/// Waits until the cache has everything that was in the store when this server started. Before that, the cache is empty
+/// or shows a past revision. A table built from it could lack nodes or Services, and the agents would remove them.
+pub(super) async fn caught_up(registry: &Registry) {
+    registry.cache.passed(0).await;
+    retry("a table for the nodes waits for the store", || registry.catch_up()).await;
 }

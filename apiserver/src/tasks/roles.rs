@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use futures_util::future::{join_all, select_all};
-use minipod_apiserver_auth::roles::{KINDS, Roles, cluster_objects, objects};
-use minipod_apiserver_cache::{Cache, Filter};
+use futures_util::future::join_all;
+use minipod_apiserver_auth::roles::{KINDS, cluster_objects, objects};
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, due_defaults, external_ips_for_all, reconcile};
@@ -14,40 +14,52 @@ use minipod_proto::{
     v1::{Document, Object},
 };
 use serde::Serialize;
+use tokio::sync::OnceCell;
 
-use super::retry::retry;
+use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// Watches the roles in one loop, and writes roles in a concurrent one. So authorization works even while the store
-/// refuses writes.
-pub async fn run(chain: Arc<WriteChain>) {
-    let access = &chain.access;
-    chain.registry.cache.passed(0).await;
-    let following = async {
-        // The cache ends a watch that falls behind. The next call of `follow` opens new watches.
-        while let Err(error) = follow(&chain.registry.cache, &access.roles).await {
-            tracing::debug!(%error, "the roles are read again");
-        }
-    };
-    let writing = async {
-        let mut changes = access.roles.changes();
-        retry("the default roles wait for the store", || keep_external_ips(&chain)).await;
-        retry("the default roles are not written yet", || write_defaults(&chain)).await;
-        access.roles.defaults_are_stored();
-        while changes.changed().await.is_ok() {
-            retry("the aggregated roles are not written yet", || write_aggregated(&chain)).await;
-        }
-    };
-    tokio::join!(following, writing);
+/// Has one task that reads, and one that writes. So authorization works even while the store refuses writes.
+pub(crate) struct RoleController {
+    pub chain: Arc<WriteChain>,
+    /// Set when this server has written the default roles. It does so only once.
+    pub has_defaults: OnceCell<()>,
 }
 
-async fn follow(cache: &Arc<Cache>, roles: &Roles) -> Result<(), ApiError> {
-    let mut watches = Vec::new();
-    for kind in KINDS {
-        watches.push(cache.subscribe(kind, Filter::everything(kind)?, cache.revision())?);
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) enum RoleTask {
+    Read,
+    Write,
+}
+
+impl Controller for RoleController {
+    type Key = RoleTask;
+
+    const NAME: &'static str = "roles";
+    const WARNING: Option<&'static str> = Some("the default roles or the aggregated roles are not written yet");
+
+    fn follows(kind: Kind) -> bool {
+        KINDS.contains(&kind)
     }
-    loop {
-        roles.refresh();
-        select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0?;
+
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<RoleTask>) {
+        listed.clear();
+        queue.extend([RoleTask::Read, RoleTask::Write]);
+    }
+
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<RoleTask>) {
+        queue.push(RoleTask::Read);
+        queue.extend((change.kind == Kind::ClusterRole).then_some(RoleTask::Write));
+    }
+
+    async fn reconcile(&self, task: &RoleTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
+        match task {
+            RoleTask::Read => self.chain.access.roles.refresh(),
+            RoleTask::Write => {
+                self.has_defaults.get_or_try_init(|| write_defaults(&self.chain)).await?;
+                write_aggregated(&self.chain).await?;
+            }
+        }
+        Ok(TaskOutcome::DONE)
     }
 }
 
@@ -72,17 +84,21 @@ async fn keep_external_ips(chain: &WriteChain) -> Result<(), ApiError> {
 
 /// Creates the missing default roles and bindings, extends the existing ones, and waits until the cache has them.
 async fn write_defaults(chain: &WriteChain) -> Result<(), ApiError> {
+    keep_external_ips(chain).await?;
     let existing = objects(&chain.registry.cache);
     let (due, withheld) = due_defaults(&existing);
     let changes = reconcile(&existing.cluster, &due);
     // The registry joins writes of the same moment into one transaction.
     let create = |object| chain.create_if_missing(object);
     join_all(to_objects(&changes.create).into_iter().map(create)).await.into_iter().collect::<Result<(), _>>()?;
-    update(chain, &changes.update).await?;
+    let update = |object| chain.update_as_server(object);
+    join_all(to_objects(&changes.update).into_iter().map(update)).await.into_iter().collect::<Result<(), _>>()?;
     for notice in changes.notices.into_iter().chain(withheld) {
         tracing::warn!("{notice}");
     }
-    chain.registry.cache.reach(chain.registry.storage.revision().await?).await
+    chain.registry.catch_up().await?;
+    chain.access.roles.defaults_are_stored();
+    Ok(())
 }
 
 /// Writes the collected rules into each aggregated role, so that users can read them. Authorization does not depend on
@@ -100,15 +116,10 @@ async fn write_aggregated(chain: &WriteChain) -> Result<(), ApiError> {
     join_all(to_objects(&outdated).into_iter().map(apply)).await.into_iter().collect()
 }
 
-async fn update(chain: &WriteChain, objects: &ClusterObjects) -> Result<(), ApiError> {
-    let update = |object| chain.update_as_server(object);
-    join_all(to_objects(objects).into_iter().map(update)).await.into_iter().collect()
-}
-
 fn to_objects(objects: &ClusterObjects) -> Vec<Object> {
     // These types always have a JSON form.
     fn all<T: Serialize>(objects: &[T]) -> impl Iterator<Item = Object> {
-        objects.iter().filter_map(|one| Document::of(one).ok()).map(Object::from)
+        objects.iter().filter_map(|object| Document::of(object).ok()).map(Object::from)
     }
     all(&objects.roles).chain(all(&objects.bindings)).collect()
 }

@@ -22,7 +22,7 @@ const FULL_PAUSE: Duration = Duration::from_secs(30);
 
 /// Proposes the settings of this server's command line, `own`, and keeps `registry.settings` up to date.
 pub async fn run(registry: Arc<Registry>, sessions: Arc<Sessions>, recorder: Recorder, own: Chosen) {
-    let task = Task { registry, sessions, recorder, own };
+    let task = SettingsTask { registry, sessions, recorder, own };
     let waiting = "the cluster's settings and the secure port wait for the store";
     while retry(waiting, || task.propose()).await == Proposal::StoreIsFull {
         tracing::warn!("the cluster's settings are not stored yet, because the store is full");
@@ -41,14 +41,14 @@ enum Proposal {
     StoreIsFull,
 }
 
-struct Task {
+struct SettingsTask {
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
     recorder: Recorder,
     own: Chosen,
 }
 
-impl Task {
+impl SettingsTask {
     async fn propose(&self) -> Result<Proposal, StoreError> {
         let storage = &self.registry.storage;
         loop {

@@ -1,18 +1,13 @@
 //! Deletes the pods that do not tolerate a `NoExecute` taint that an operator has put on their node. These deletions
 //! pass webhooks, so they have a task of their own: a slow webhook must not delay the failover of a lost node.
 
-use std::{
-    collections::HashMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
-use futures_util::{StreamExt, stream};
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{Verdict, delete::DeleteOptions},
+    registry::{Verdict, delete},
     request::{Operation, WriteRequest},
 };
 use minipod_clock::Timers;
@@ -24,86 +19,133 @@ use minipod_proto::{
     v1::{Node, Pod, Taint},
 };
 
-use super::contact::check_interval;
+use crate::controller_manager::{Controller, ObjectChange, TASKS_AT_ONCE, TaskOutcome, TaskQueue};
 
-/// Pause before the next attempt for a pod whose deletion has failed.
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// About as many deletions as fit into one transaction of the store.
-const CONCURRENT_EVICTIONS: usize = 128;
+/// The wall clock may jump while a pod's toleration runs, so its task looks again after at most this time.
+const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
-/// Checks the tainted nodes again and again. `grace` is how long a node may be silent.
-pub async fn run(chain: Arc<WriteChain>, grace: Duration) {
-    let cache = &chain.registry.cache;
-    let mut failed_at: HashMap<String, Instant> = HashMap::new();
-    loop {
-        tokio::time::sleep(check_interval(grace)).await;
-        // This regular reading also notices the clock's jumps for all other timers of the server.
-        let timers = Timers::now();
-        if cache.trouble().is_some() {
-            continue;
-        }
-        failed_at.retain(|_, time| time.elapsed() < RETRY_PAUSE);
-        let mut nodes = cache.troubled_nodes();
-        nodes
-            .retain(|node| node.object.as_node().is_some_and(|node| node_loss::evicting_taints(node).next().is_some()));
-        let mut evictions = Vec::new();
-        for node in &nodes {
-            for pod in cache.pods_of(&node.key).into_iter().filter(|pod| !failed_at.contains_key(&pod.key)) {
-                evictions.push(evict_if_due(&chain, node, pod, timers));
+/// Has a task for each pod of a tainted node. The node has a waiting task too, so that the controller follows pods.
+pub(crate) struct TaintController {
+    pub chain: Arc<WriteChain>,
+}
+
+impl Controller for TaintController {
+    type Key = (Kind, String);
+
+    const NAME: &'static str = "taints";
+
+    fn follows(kind: Kind) -> bool {
+        kind == Kind::Node
+    }
+
+    fn follows_while_busy(kind: Kind) -> bool {
+        kind == Kind::Pod
+    }
+
+    fn max_running(&self) -> usize {
+        TASKS_AT_ONCE
+    }
+
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<Self::Key>) {
+        let changed = change.last;
+        if change.kind == Kind::Pod {
+            if queue.has(&(Kind::Node, changed.node().to_owned())) {
+                queue.push((Kind::Pod, changed.key.clone()));
             }
+        } else if change.before.into_iter().chain(change.after).any(|node| has_evicting_taint(node)) {
+            // The node's task comes first, so that the controller misses no pod that is bound meanwhile.
+            queue.push((Kind::Node, changed.key.clone()));
+            let pods = self.chain.registry.cache.pods_of(&changed.key);
+            queue.extend(pods.iter().map(|pod| (Kind::Pod, pod.key.clone())));
         }
-        let results: Vec<_> = stream::iter(evictions).buffer_unordered(CONCURRENT_EVICTIONS).collect().await;
-        failed_at.extend(results.into_iter().filter_map(Result::err).map(|key| (key, Instant::now())));
+    }
+
+    async fn reconcile(&self, (kind, key): &Self::Key, _: Option<String>) -> Result<TaskOutcome, ApiError> {
+        let cache = &self.chain.registry.cache;
+        let Some(subject) = cache.get(*kind, key) else { return Ok(TaskOutcome::DONE) };
+        if *kind == Kind::Node {
+            return Ok(if has_evicting_taint(&subject) { TaskOutcome::Waiting } else { TaskOutcome::DONE });
+        }
+        match (cache.get(Kind::Node, subject.node()).filter(|node| has_evicting_taint(node)), cache.trouble()) {
+            (None, _) => Ok(TaskOutcome::DONE),
+            (Some(_), Some(trouble)) => Err(ApiError::Unavailable(trouble)),
+            (Some(node), None) => evict_if_due(&self.chain, &node, &subject).await,
+        }
     }
 }
 
-/// Whether the pod has tolerated the taint for as long as it wants to.
-pub(super) fn is_tolerance_over(pod: &Pod, taint: &Taint, timers: Timers) -> bool {
-    node_loss::tolerance(pod, taint)
-        .is_some_and(|(seconds, starts)| starts.iter().all(|start| timers.has_ended(start.unix_ms(), seconds)))
+fn has_evicting_taint(entry: &CachedObject) -> bool {
+    entry.outline.is_troubled_node
+        && entry.object.as_node().is_some_and(|node| node_loss::evicting_taints(node).next().is_some())
 }
 
-/// Records the result as an event. The error is the pod's key.
+/// For how much longer the pod tolerates the taint; `None`: for ever.
+pub(super) fn tolerance_left(pod: &Pod, taint: &Taint, timers: Timers) -> Option<Duration> {
+    let (seconds, starts) = node_loss::tolerance(pod, taint)?;
+    let end_ms = starts.iter().map(|start| timers.end_ms(start.unix_ms(), seconds)).max()?;
+    Some(Duration::from_millis(u64::try_from(end_ms - timers.now_ms).unwrap_or(0)))
+}
+
+/// The taint that ends an active pod first, and the time until then.
+fn first_eviction<'a>(pod: &Pod, node: &'a Node, timers: Timers) -> Option<(&'a Taint, Duration)> {
+    let ends = node_loss::evicting_taints(node).filter_map(|taint| Some((taint, tolerance_left(pod, taint, timers)?)));
+    ends.min_by_key(|(_, left)| *left).filter(|_| !pod.is_terminal() && !pod.is_terminating())
+}
+
+/// Whether no agent will report the end of a deleted pod. A movable pod leaves when its lease has ended.
+fn is_stranded(pod: &Pod, node: &Node) -> bool {
+    // On the node of an earlier release, the taint may be from a time when it gave up no pods.
+    let gives_up_pods = node.status().declared_features.iter().any(|feature| feature == PERSISTENT_VOLUMES);
+    pod.is_terminating() && is_out_of_service(node) && gives_up_pods && !node_loss::is_movable(pod)
+}
+
 async fn evict_if_due(
     chain: &WriteChain,
-    node: &CachedObject,
-    pod: Arc<CachedObject>,
-    timers: Timers,
-) -> Result<(), String> {
-    // On the node of an earlier release, the taint may be from a time when it gave up no pods.
-    let is_off = |node: &Node| {
-        is_out_of_service(node) && node.status().declared_features.iter().any(|it| it == PERSISTENT_VOLUMES)
+    node_entry: &CachedObject,
+    pod_entry: &Arc<CachedObject>,
+) -> Result<TaskOutcome, ApiError> {
+    let registry = &chain.registry;
+    let Some((node, pod)) = node_entry.object.as_node().zip(pod_entry.object.as_pod()) else {
+        return Ok(TaskOutcome::DONE);
     };
-    // No agent will report the end of this pod. A movable pod leaves when its lease has ended.
-    if pod.outline.is_terminating
-        && node.object.as_node().is_some_and(is_off)
-        && !pod.object.as_pod().is_some_and(node_loss::is_movable)
+    let same_node = Guard::new(keys::object(Kind::Node, &node_entry.key), node_entry.revision);
+    // A finalizer may keep a pod that is given up already.
+    let written = if is_stranded(pod, node)
+        && !matches!(delete::give_up(&pod_entry.object, None, registry.now()), Verdict::Keep)
     {
-        let same_node = Guard::new(keys::object(Kind::Node, &node.key), node.revision);
-        return chain.registry.give_up_pod(&pod, &[same_node]).await.map(drop).map_err(|_| pod.key.clone());
-    }
-    let active = pod.object.as_pod().filter(|pod| !pod.is_terminal() && !pod.is_terminating());
-    let mut taints = node.object.as_node().into_iter().flat_map(node_loss::evicting_taints);
-    let Some(taint) = active.and_then(move |pod| taints.find(|taint| is_tolerance_over(pod, taint, timers))) else {
-        return Ok(());
+        registry.give_up_pod(pod_entry, &[same_node]).await?
+    } else {
+        match first_eviction(pod, node, Timers::now()) {
+            None => return Ok(TaskOutcome::DONE),
+            Some((_, left)) if !left.is_zero() => return Ok(TaskOutcome::again_after(left.min(LONGEST_WAIT))),
+            Some((taint, _)) => evict(chain, pod_entry, taint, same_node).await?,
+        }
     };
-    let message = format!("the taint {}:NoExecute of node {} ends the pod", taint.key, node.key);
+    match written {
+        // The transaction has failed, because the cache was behind.
+        Verdict::Keep => registry.catch_up().await.map(|()| TaskOutcome::Outdated),
+        _ => Ok(TaskOutcome::DONE),
+    }
+}
+
+/// Deletes a pod, and records the result as an event.
+async fn evict(chain: &WriteChain, pod: &Arc<CachedObject>, taint: &Taint, node: Guard) -> Result<Verdict, ApiError> {
+    let message = format!("the taint {}:NoExecute of node {} ends the pod", taint.key, pod.node());
     let deleted = async {
         let request = WriteRequest::by_controller(Operation::Delete, Kind::Pod);
-        chain.admit_deletion(&request, &pod.key, &DeleteOptions::default()).await?;
-        let same_taints = Guard::new(keys::object(Kind::Node, &node.key), node.revision);
-        chain.registry.end_tainted(&pod, &message, same_taints).await
+        chain.admit_deletion(&request, &pod.key, &delete::DeleteOptions::default()).await?;
+        chain.registry.end_tainted(pod, &message, node).await
     };
-    match deleted.await {
+    let deleted = deleted.await;
+    match &deleted {
         Ok(Verdict::Keep) | Err(ApiError::NotFound { .. }) => {}
         Ok(_) => chain.recorder.of_pod(pod.object.meta(), ("Normal", "TaintManagerEviction", message)),
         Err(error) => {
             let message = format!("{message}, but its deletion has failed: {error}");
             chain.recorder.of_pod(pod.object.meta(), ("Warning", "FailedEviction", message));
-            return Err(pod.key.clone());
         }
     }
-    Ok(())
+    deleted
 }
 
 #[cfg(test)]
@@ -125,8 +167,12 @@ mod tests {
             pod.status_mut().set_condition("PodScheduled", "True", "", "", at(scheduled_s));
             let taint = Taint { effect: "NoExecute".into(), time_added: Some(at(tainted_s)), ..Taint::default() };
             let timers = |now_s: i64| Timers { now_ms: now_s * 1_000, steady_since_ms: 100_000_000 };
-            let found = [end_s - 1, end_s].map(|now_s| is_tolerance_over(&pod, &taint, timers(now_s)));
-            assert_eq!(found, [false, true], "scheduled at {scheduled_s}, tainted at {tainted_s}");
+            let found = [end_s - 1, end_s].map(|now_s| tolerance_left(&pod, &taint, timers(now_s)));
+            assert_eq!(
+                found,
+                [1, 0].map(|left_s| Some(Duration::from_secs(left_s))),
+                "scheduled at {scheduled_s}, tainted at {tainted_s}"
+            );
         }
     }
 }

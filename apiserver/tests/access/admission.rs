@@ -260,3 +260,35 @@ async fn contradictory_options_delete_nothing() {
         admin.expect(&format!("DELETE {CORE}/secrets/a"), options, code).await;
     }
 }
+
+#[tokio::test]
+async fn a_pod_gets_a_warning_for_a_field_without_effect() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    for (options, is_warned) in [(json!({}), false), (json!({"level": "s0"}), true)] {
+        let spec = json!({"securityContext": {"seLinuxOptions": options}, "containers": [{"name": "a", "image": "a"}]});
+        let pod = json!({"metadata": {"generateName": "a-"}, "spec": spec});
+        let answer = admin.send("POST /api/v1/namespaces/default/pods", "application/json", pod.to_string()).await;
+        assert_eq!(answer.status(), 201);
+        let warning = format!("{:?}", answer.headers().get("warning"));
+        assert_eq!(warning.contains("seLinuxOptions has no effect"), is_warned, "{warning}");
+    }
+}
+
+#[tokio::test]
+async fn a_taint_ends_a_pod_that_comes_later_when_its_toleration_is_over() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    support::register(&secure.cluster.server, support::node("n1", "1", "1Gi", "9")).await;
+    admin.expect("PATCH /api/v1/nodes/n1", "{spec: {taints: [{key: a, effect: NoExecute}]}}", 200).await;
+    for (name, limit) in [("stays", ""), ("a", ", tolerationSeconds: 1"), ("b", ", tolerationSeconds: 0")] {
+        let toleration = format!("{{key: a, operator: Exists, effect: NoExecute{limit}}}");
+        let spec = format!("spec: {{nodeName: n1, tolerations: [{toleration}], containers: [{{name: a, image: a}}]}}");
+        secure.add(object("Pod", &format!("name: {name}"), &spec)).await;
+        if !limit.is_empty() {
+            admin.until_shown(&format!("{CORE}/pods/{name}"), "DeletionByTaintManager").await;
+        }
+    }
+    let pod = admin.expect(&format!("PATCH {CORE}/pods/stays"), "{metadata: {labels: null}}", 200).await;
+    assert!(pod["metadata"]["deletionTimestamp"].is_null(), "{pod}");
+}

@@ -101,11 +101,8 @@ fn bound_volume(view: &dyn ClusterView, pod: &Pod, claim: &PersistentVolumeClaim
         return Err(format!("persistentvolumeclaim {:?} is not bound to a PersistentVolume", claim.name()));
     };
     let node = view.get(Kind::Node, &pod.spec().node_name);
-    if !node
-        .as_ref()
-        .and_then(|node| node.as_node())
-        .is_some_and(|node| volume.allows_node(node.name(), &node.meta().labels))
-    {
+    let node = node.as_ref().and_then(|node| node.as_node());
+    if !node.is_some_and(|node| volume.allows_node(node.name(), &node.meta().labels)) {
         return Err(format!(
             "NodeAffinity check failed: the spec.nodeAffinity of persistentvolume {:?} excludes node {}",
             volume.meta.name,

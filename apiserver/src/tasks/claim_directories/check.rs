@@ -4,11 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_tunnels::Tunnels;
-use minipod_apiserver_write::{
-    events::Recorder,
-    registry::{Registry, Verdict},
-};
+use minipod_apiserver_write::registry::Verdict;
 use minipod_proto::{
     Kind, Resource,
     claims::{self, Directory},
@@ -16,7 +12,11 @@ use minipod_proto::{
     v1::{ClaimDirectoriesRequest, PersistentVolumeClaim, open_stream::Request, tunnel_frame::Frame},
 };
 
-use super::decide::{Finding, Users, next_state};
+use super::{
+    DirectoryController,
+    decide::{ClaimUsers, DirectoryFinding, next_state},
+};
+use crate::tasks::writes::write_unless_changed;
 
 /// Time limit for a node's answer.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,17 +32,7 @@ pub enum Reach {
     Ask,
 }
 
-/// Checks claims.
-pub struct Checker {
-    /// Has the claims, pods and nodes.
-    pub registry: Arc<Registry>,
-    /// Leads to the nodes.
-    pub tunnels: Arc<Tunnels>,
-    /// Takes the events about claims.
-    pub recorder: Recorder,
-}
-
-impl Checker {
+impl DirectoryController {
     /// Checks these claims of a node. Returns whether all of them are settled: none had to change, and none waits for
     /// something that only another check would notice.
     ///
@@ -51,23 +41,23 @@ impl Checker {
     pub async fn check(&self, node: &str, reach: Reach, entries: &[Arc<CachedObject>]) -> Result<bool, ApiError> {
         let all: Vec<&PersistentVolumeClaim> = entries.iter().filter_map(|entry| entry.object.as_claim()).collect();
         let users = self.users(node, &all);
-        let mut paths = BTreeMap::new();
-        if reach == Reach::Ask {
-            paths = self.ask(node).await?;
-        }
+        let paths = if reach == Reach::Ask { self.ask(node).await? } else { BTreeMap::new() };
         let mut is_settled = true;
         for claim in all {
             let finding = match reach {
-                Reach::Gone => Finding::NodeGone,
-                Reach::CannotTell => Finding::CannotTell,
-                Reach::Ask => paths.get(&claim.copy_id()).map_or(Finding::Missing, |path| Finding::Present(path)),
+                Reach::Gone => DirectoryFinding::NodeGone,
+                Reach::CannotTell => DirectoryFinding::CannotTell,
+                Reach::Ask => paths
+                    .get(&claim.copy_id())
+                    .map_or(DirectoryFinding::Missing, |path| DirectoryFinding::Present(path)),
             };
             // The node may just have removed the directory, as the deletion demands.
-            if finding == Finding::Missing && claim.meta().deletion_timestamp.is_some() {
+            if finding == DirectoryFinding::Missing && claim.meta().deletion_timestamp.is_some() {
                 continue;
             }
-            let next = next_state(claim, finding, users.get(&claim.key()).copied().unwrap_or(Users::None));
-            let waits = finding == Finding::Missing || (finding == Finding::CannotTell && next.may_get_directory());
+            let next = next_state(claim, finding, users.get(&claim.key()).copied().unwrap_or(ClaimUsers::None));
+            let waits = finding == DirectoryFinding::Missing
+                || (finding == DirectoryFinding::CannotTell && next.may_get_directory());
             is_settled &= !waits && next == *claim;
             if next != *claim {
                 self.write(claim, next, finding).await?;
@@ -77,19 +67,19 @@ impl Checker {
     }
 
     /// The users of the claims that may have no directory yet, by the claim's `namespace/name`.
-    fn users(&self, node: &str, all: &[&PersistentVolumeClaim]) -> BTreeMap<String, Users> {
+    fn users(&self, node: &str, all: &[&PersistentVolumeClaim]) -> BTreeMap<String, ClaimUsers> {
         let open = all.iter().filter(|claim| matches!(claim.directory(), Directory::Unknown | Directory::NotMade));
-        let mut users: BTreeMap<String, Users> = open.map(|claim| (claim.key(), Users::None)).collect();
+        let mut users: BTreeMap<String, ClaimUsers> = open.map(|claim| (claim.key(), ClaimUsers::None)).collect();
         if users.is_empty() {
             return users;
         }
-        for entry in self.registry.cache.pods_of(node) {
+        for entry in self.chain.registry.cache.pods_of(node) {
             for reference in &entry.outline.references {
                 let Reference::Claim(name) = reference else { continue };
                 if let Some(known) = users.get_mut(&format!("{}/{name}", entry.namespace()))
                     && let Some(pod) = entry.object.as_pod()
                 {
-                    *known = Users::of(pod).max(*known);
+                    *known = ClaimUsers::of(pod).max(*known);
                 }
             }
         }
@@ -113,39 +103,31 @@ impl Checker {
         Err(ApiError::Unavailable(format!("node {node} has not listed its claims' directories")))
     }
 
-    /// Replaces the state `seen` by `next`. Does nothing if the claim has changed since, because another API server may
-    /// have newer facts.
+    /// Replaces the state `seen` by `next`, unless the claim has changed since.
     async fn write(
         &self,
         seen: &PersistentVolumeClaim,
         next: PersistentVolumeClaim,
-        finding: Finding<'_>,
+        finding: DirectoryFinding<'_>,
     ) -> Result<(), ApiError> {
-        let key = seen.key();
-        let mut is_written = false;
-        let written = self.registry.modify_without_admission(Kind::PersistentVolumeClaim, &key, |stored| {
-            is_written = stored.meta().resource_version == seen.meta().resource_version;
-            Ok(if is_written { Verdict::put(next.clone()) } else { Verdict::Keep })
-        });
-        match written.await {
-            Err(ApiError::NotFound { .. }) => return Ok(()),
-            other => drop(other?),
-        }
-        if !is_written || seen.is_lost() == next.is_lost() {
+        let is_same_phase = seen.is_lost() == next.is_lost();
+        if !write_unless_changed(&self.chain.registry, next.into(), Verdict::put).await? || is_same_phase {
             return Ok(());
         }
         let node = seen.node().unwrap_or_default();
         let advice = "pods with this claim wait. If the disk cannot come back, delete the claim and restore its data";
         let what = match finding {
-            Finding::Present(path) => ("Normal", "ClaimFound", format!("node {node} has the directory {path} again")),
-            Finding::NodeGone => {
+            DirectoryFinding::Present(path) => {
+                ("Normal", "ClaimFound", format!("node {node} has the directory {path} again"))
+            }
+            DirectoryFinding::NodeGone => {
                 ("Warning", "ClaimLost", format!("node {node}, which had the data, is gone: {advice}"))
             }
-            Finding::Missing | Finding::CannotTell => {
+            DirectoryFinding::Missing | DirectoryFinding::CannotTell => {
                 ("Warning", "ClaimLost", format!("node {node} no longer has the claim's directory: {advice}"))
             }
         };
-        self.recorder.of_controlled(Kind::PersistentVolumeClaim, seen.meta(), what);
+        self.chain.recorder.of_controlled(Kind::PersistentVolumeClaim, seen.meta(), what);
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ const MAX_SPARES: usize = 32;
 
 /// The result of a search for a claim's directory on its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Finding<'a> {
+pub enum DirectoryFinding<'a> {
     /// The Node object does not exist.
     NodeGone,
     /// The node is silent, or its agent is too old to tell.
@@ -26,7 +26,7 @@ pub enum Finding<'a> {
 
 /// The pods that are bound with a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Users {
+pub enum ClaimUsers {
     /// There is no such pod.
     None,
     /// None of the pods has started a container yet.
@@ -35,9 +35,9 @@ pub enum Users {
     Started,
 }
 
-impl Users {
+impl ClaimUsers {
     /// The value for one pod. The value for several pods is the maximum of theirs.
-    pub fn of(pod: &Pod) -> Users {
+    pub fn of(pod: &Pod) -> ClaimUsers {
         let has_run = |container: &ContainerStatus| {
             container.restart_count > 0
                 || container.state.as_ref().is_some_and(|state| state.running.is_some())
@@ -45,27 +45,31 @@ impl Users {
         };
         let status = pod.status();
         let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
-        if containers.any(has_run) { Users::Started } else { Users::Waiting }
+        if containers.any(has_run) { ClaimUsers::Started } else { ClaimUsers::Waiting }
     }
 }
 
 /// The claim in its next state, which may equal the present one. The caller must read `users` before it asks the
 /// node, because a pod may make the directory and start right after the answer.
-pub fn next_state(claim: &PersistentVolumeClaim, finding: Finding<'_>, users: Users) -> PersistentVolumeClaim {
+pub fn next_state(
+    claim: &PersistentVolumeClaim,
+    finding: DirectoryFinding<'_>,
+    users: ClaimUsers,
+) -> PersistentVolumeClaim {
     let had_directory = match claim.directory() {
         Directory::Made | Directory::At(_) => true,
-        Directory::NotMade => users == Users::Started,
+        Directory::NotMade => users == ClaimUsers::Started,
         // Only the binding of a pod gives a claim its node. If that pod is gone, it has most likely run.
-        Directory::Unknown => users != Users::Waiting,
+        Directory::Unknown => users != ClaimUsers::Waiting,
     };
     let mut next = claim.clone();
     match finding {
-        Finding::Present(path) => next.mark_found(path),
+        DirectoryFinding::Present(path) => next.mark_found(path),
         // The node may have made the directory without a report.
-        Finding::NodeGone => next.mark_lost(),
-        Finding::Missing if had_directory => next.mark_lost(),
-        Finding::CannotTell if had_directory => next.mark_made(),
-        Finding::Missing | Finding::CannotTell => {}
+        DirectoryFinding::NodeGone => next.mark_lost(),
+        DirectoryFinding::Missing if had_directory => next.mark_lost(),
+        DirectoryFinding::CannotTell if had_directory => next.mark_made(),
+        DirectoryFinding::Missing | DirectoryFinding::CannotTell => {}
     }
     next
 }
@@ -137,32 +141,32 @@ mod tests {
     #[test]
     fn a_claim_is_lost_only_if_it_may_have_had_data() {
         use Directory::{At, Made, NotMade, Unknown};
-        use Finding::{CannotTell, Missing, NodeGone, Present};
+        use DirectoryFinding::{CannotTell, Missing, NodeGone, Present};
         let mut old = PersistentVolumeClaim::default();
         old.meta_mut().uid = "uid".into();
         let mut new = old.clone();
         old.place(Some("a"));
         new.bind("a");
-        let used = next_state(&new, Present(PATH), Users::None);
-        let lost = next_state(&used, NodeGone, Users::None);
+        let used = next_state(&new, Present(PATH), ClaimUsers::None);
+        let lost = next_state(&used, NodeGone, ClaimUsers::None);
         for (claim, finding, users, directory, is_lost) in [
-            (&new, Missing, Users::None, NotMade, false),
-            (&new, Missing, Users::Waiting, NotMade, false),
-            (&new, Missing, Users::Started, Made, true),
-            (&new, CannotTell, Users::Waiting, NotMade, false),
-            (&new, CannotTell, Users::Started, Made, false),
-            (&new, NodeGone, Users::Waiting, Made, true),
-            (&new, Present(PATH), Users::Waiting, At(PATH), false),
-            (&old, Missing, Users::Waiting, Unknown, false),
-            (&old, Missing, Users::None, Made, true),
-            (&old, Missing, Users::Started, Made, true),
-            (&old, CannotTell, Users::None, Made, false),
-            (&old, Present(PATH), Users::Started, At(PATH), false),
-            (&used, Missing, Users::Waiting, At(PATH), true),
-            (&used, CannotTell, Users::Started, At(PATH), false),
-            (&lost, Missing, Users::None, At(PATH), true),
-            (&lost, CannotTell, Users::Started, At(PATH), true),
-            (&lost, Present("/moved/n_c_uid"), Users::None, At("/moved/n_c_uid"), false),
+            (&new, Missing, ClaimUsers::None, NotMade, false),
+            (&new, Missing, ClaimUsers::Waiting, NotMade, false),
+            (&new, Missing, ClaimUsers::Started, Made, true),
+            (&new, CannotTell, ClaimUsers::Waiting, NotMade, false),
+            (&new, CannotTell, ClaimUsers::Started, Made, false),
+            (&new, NodeGone, ClaimUsers::Waiting, Made, true),
+            (&new, Present(PATH), ClaimUsers::Waiting, At(PATH), false),
+            (&old, Missing, ClaimUsers::Waiting, Unknown, false),
+            (&old, Missing, ClaimUsers::None, Made, true),
+            (&old, Missing, ClaimUsers::Started, Made, true),
+            (&old, CannotTell, ClaimUsers::None, Made, false),
+            (&old, Present(PATH), ClaimUsers::Started, At(PATH), false),
+            (&used, Missing, ClaimUsers::Waiting, At(PATH), true),
+            (&used, CannotTell, ClaimUsers::Started, At(PATH), false),
+            (&lost, Missing, ClaimUsers::None, At(PATH), true),
+            (&lost, CannotTell, ClaimUsers::Started, At(PATH), true),
+            (&lost, Present("/moved/n_c_uid"), ClaimUsers::None, At("/moved/n_c_uid"), false),
         ] {
             let next = next_state(claim, finding, users);
             let case = format!("{:?} {finding:?} {users:?}", claim.directory());

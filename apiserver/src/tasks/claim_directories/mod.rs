@@ -11,37 +11,60 @@ mod decide;
 mod newer;
 
 use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-    time::{Duration, Instant},
+    sync::{Arc, Mutex},
+    time::Duration,
 };
 
-use minipod_apiserver_cache::{Delivery, Filter, entry::CachedObject};
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_nodes::copies::AGENT;
-use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
-use minipod_proto::{
-    Kind, Resource,
-    claims::Directory,
-    features,
-    node_loss::is_marked_silent,
-    v1::{Node, watch_event::Type},
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_tunnels::{
+    Tunnels,
+    sessions::{SessionLocation, Sessions},
 };
-use tokio::{task::JoinSet, time::MissedTickBehavior};
+use minipod_apiserver_write::chain::WriteChain;
+use minipod_component_base::lock;
+use minipod_proto::{
+    Kind, Resource, claims::Directory, features, node_loss::is_marked_silent, v1::PersistentVolumeClaim,
+};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 
-pub use self::check::Checker;
 use self::check::Reach;
+use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// The task looks this often for changes of the nodes that have claims. A watch would wake it for every other node too.
-const TICK: Duration = Duration::from_millis(500);
-/// Pause between two checks of a node that lacks a directory, or whose last check has failed.
+/// Changes within this time cause only one check of their node.
+const DEBOUNCE: Duration = Duration::from_millis(500);
+/// Pause between two checks of a node that lacks a directory. Only a check notices that the directory is back.
 const UNSETTLED_PAUSE: Duration = Duration::from_secs(3);
 /// Pause between two checks of any other node. They find a directory that somebody has removed under a running agent.
 const SETTLED_PAUSE: Duration = Duration::from_secs(300);
-/// Maximum number of nodes that are checked at the same time. Each check costs a TLS connection.
+/// Maximum number of nodes that are asked at the same time. Each question costs a TLS connection.
 const CONCURRENT_CHECKS: usize = 32;
 
+/// Has tasks for each node.
+pub(crate) struct DirectoryController {
+    pub chain: Arc<WriteChain>,
+    pub tunnels: Arc<Tunnels>,
+    pub sessions: Arc<Sessions>,
+    /// The nodes whose sessions begin on this server. [`Controller::signals`] takes the receiver.
+    pub begun_sessions: Mutex<Option<mpsc::Receiver<String>>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) enum DirectoryTask {
+    /// Checks the claims of this node.
+    Check(String),
+    /// Searches this node for newer copies of any claim.
+    Search(String),
+}
+
 /// The facts about a Node object that matter here.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 struct NodeFacts {
     /// Changes with every start of an agent, and so with every new disk.
     agent: Option<String>,
@@ -50,145 +73,79 @@ struct NodeFacts {
 }
 
 impl NodeFacts {
-    fn of(node: &Node) -> NodeFacts {
-        let declared = &node.status().declared_features;
-        NodeFacts {
+    fn of(entry: Option<&Arc<CachedObject>>) -> Option<NodeFacts> {
+        let object = entry?.object.peek();
+        let node = object.as_node()?;
+        Some(NodeFacts {
             agent: node.meta().annotations.get(AGENT).cloned(),
             is_silent: is_marked_silent(node),
-            lists_directories: declared.iter().any(|feature| feature == features::CLAIM_DIRECTORIES),
-        }
+            lists_directories: node.status().declared_features.iter().any(|name| name == features::CLAIM_DIRECTORIES),
+        })
     }
 }
 
-/// A node that has claims.
-#[derive(Default)]
-struct Home {
-    /// By `namespace/name`.
-    claims: BTreeMap<String, Arc<CachedObject>>,
-    /// The revision of the Node object that `facts` is from; 0 if there is none.
-    node_revision: i64,
-    facts: Option<NodeFacts>,
-    /// `None` while the node is the task of another API server.
-    reach: Option<Reach>,
-    /// Whether a claim or the node has changed since the last check began.
-    has_changed: bool,
-    /// The time of the next check without a change. `None` before the first check, and during a check.
-    due: Option<Instant>,
-    is_being_checked: bool,
-}
+impl Controller for DirectoryController {
+    type Key = DirectoryTask;
 
-impl Home {
-    /// Takes the present state of the node.
-    fn observe(&mut self, node: Option<&CachedObject>, has_session_here: bool) {
-        let revision = node.map_or(0, |entry| entry.revision);
-        if std::mem::replace(&mut self.node_revision, revision) != revision {
-            let facts = node.and_then(|entry| entry.object.as_node()).map(NodeFacts::of);
-            self.has_changed |= facts != self.facts;
-            self.facts = facts;
-        }
-        let reach = match &self.facts {
-            None => Some(Reach::Gone),
-            Some(facts) if facts.is_silent => Some(Reach::CannotTell),
-            Some(_) if !has_session_here => None,
-            Some(facts) if facts.lists_directories => Some(Reach::Ask),
-            Some(_) => Some(Reach::CannotTell),
-        };
-        self.has_changed |= reach != self.reach;
-        self.reach = reach;
+    const NAME: &'static str = "claim_directories";
+
+    fn follows(kind: Kind) -> bool {
+        matches!(kind, Kind::PersistentVolumeClaim | Kind::Node)
     }
 
-    fn is_due(&self, now: Instant) -> bool {
-        !self.is_being_checked && (self.has_changed || self.due.is_some_and(|due| due <= now))
+    fn signals(&self) -> BoxStream<'_, DirectoryTask> {
+        let nodes = stream::iter(lock(&self.begun_sessions).take()).flat_map(ReceiverStream::new);
+        nodes.flat_map(|node| stream::iter([DirectoryTask::Check(node.clone()), DirectoryTask::Search(node)])).boxed()
     }
-}
 
-/// Follows the directories of all claims.
-pub async fn run(checker: Checker, sessions: Arc<Sessions>) {
-    let checker = Arc::new(checker);
-    tokio::join!(follow(Arc::clone(&checker), Arc::clone(&sessions)), newer::run(&checker, &sessions));
-}
+    fn max_running(&self) -> usize {
+        CONCURRENT_CHECKS
+    }
 
-async fn follow(checker: Arc<Checker>, sessions: Arc<Sessions>) {
-    let cache = &checker.registry.cache;
-    let Ok(filter) = Filter::everything(Kind::PersistentVolumeClaim) else { return };
-    let mut ticks = tokio::time::interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        // The watch begins with all claims. If it is cut, this loop begins again.
-        let Ok(mut changes) = cache.subscribe(Kind::PersistentVolumeClaim, filter.clone(), 0) else {
-            ticks.tick().await;
-            continue;
-        };
-        let mut homes: HashMap<String, Home> = HashMap::new();
-        let mut checks = JoinSet::new();
-        loop {
-            // All arms are cancel safe. Without bound claims, the task does not poll.
-            tokio::select! {
-                deliveries = changes.next() => {
-                    let Ok(deliveries) = deliveries else { break };
-                    for delivery in deliveries {
-                        take_claim(&mut homes, delivery);
-                    }
-                }
-                Some(done) = checks.join_next() => {
-                    let Ok((node, pause)) = done else { break };
-                    if let Some(home) = homes.get_mut(&node) {
-                        home.is_being_checked = false;
-                        home.due = Some(Instant::now() + pause);
-                    }
-                }
-                _ = ticks.tick(), if !homes.is_empty() => start_checks(&checker, &sessions, &mut homes, &mut checks),
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<DirectoryTask>) {
+        if change.kind == Kind::Node {
+            let has_claims = !self.chain.registry.cache.claims_on(&change.last.key).is_empty();
+            if has_claims && NodeFacts::of(change.before) != NodeFacts::of(change.after) {
+                queue.push_after(DirectoryTask::Check(change.last.key.clone()), DEBOUNCE);
             }
+            return;
         }
+        let [before, after] = [change.before, change.after].map(|state| state?.object.as_claim());
+        if let Some(node) = after.and_then(PersistentVolumeClaim::node)
+            && !before.zip(after).is_some_and(has_only_new_copies)
+        {
+            queue.push_after(DirectoryTask::Check(node.to_owned()), DEBOUNCE);
+        }
+    }
+
+    async fn reconcile(&self, task: &DirectoryTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
+        let (DirectoryTask::Check(node) | DirectoryTask::Search(node)) = task;
+        let cache = &self.chain.registry.cache;
+        let facts = NodeFacts::of(cache.get(Kind::Node, node).as_ref());
+        let is_here = self.sessions.locate(node) == SessionLocation::Here;
+        if matches!(task, DirectoryTask::Search(_)) {
+            if is_here && facts.is_some_and(|facts| facts.lists_directories) {
+                self.search_newer_copies(node).await?;
+            }
+            return Ok(TaskOutcome::DONE);
+        }
+        let claims = cache.claims_on(node);
+        let reach = match facts {
+            _ if claims.is_empty() => return Ok(TaskOutcome::DONE),
+            None => Reach::Gone,
+            Some(facts) if facts.is_silent => Reach::CannotTell,
+            Some(_) if !is_here => return Ok(TaskOutcome::DONE),
+            Some(facts) if facts.lists_directories => Reach::Ask,
+            Some(_) => Reach::CannotTell,
+        };
+        let is_settled = self.check(node, reach, &claims).await?;
+        Ok(TaskOutcome::again_after(if is_settled { SETTLED_PAUSE } else { UNSETTLED_PAUSE }))
     }
 }
 
-/// Records the change of a claim.
-fn take_claim(homes: &mut HashMap<String, Home>, delivery: Delivery) {
-    let Some(entry) = delivery.entry else { return };
-    let Some((claim, node)) = entry.object.as_claim().and_then(|claim| Some((claim, claim.node()?))) else { return };
-    let before = homes.get_mut(node).and_then(|home| home.claims.remove(&entry.key));
-    if before.is_none() && claim.data().epoch > 0 {
-        for former in homes.values_mut() {
-            former.claims.remove(&entry.key);
-        }
-    }
-    if delivery.kind != Type::Deleted {
-        // The record of a standby copy changes every few seconds, and says nothing about the directory.
-        let is_same = before.as_ref().and_then(|it| it.object.as_claim()).is_some_and(|before| {
-            before.data() != claim.data() && before.directory() == claim.directory() && before.status == claim.status
-        });
-        let home = homes.entry(node.to_owned()).or_default();
-        home.has_changed |= !is_same || !matches!(claim.directory(), Directory::At(_));
-        home.claims.insert(entry.key.clone(), Arc::clone(&entry));
-    }
-}
-
-/// Starts the checks that are due. Each check ends with the name of its node and the pause until the next one.
-fn start_checks(
-    checker: &Arc<Checker>,
-    sessions: &Sessions,
-    homes: &mut HashMap<String, Home>,
-    checks: &mut JoinSet<(String, Duration)>,
-) {
-    homes.retain(|_, home| home.is_being_checked || !home.claims.is_empty());
-    let now = Instant::now();
-    for (node, home) in homes {
-        let has_session_here = sessions.locate(node) == SessionLocation::Here;
-        home.observe(checker.registry.cache.get(Kind::Node, node).as_deref(), has_session_here);
-        let Some(reach) = home.reach.filter(|_| home.is_due(now) && checks.len() < CONCURRENT_CHECKS) else { continue };
-        home.has_changed = false;
-        home.due = None;
-        home.is_being_checked = true;
-        let checker = Arc::clone(checker);
-        let node = node.clone();
-        let claims: Vec<Arc<CachedObject>> = home.claims.values().cloned().collect();
-        checks.spawn(async move {
-            let is_settled = checker.check(&node, reach, &claims).await.unwrap_or_else(|error| {
-                tracing::debug!(node, %error, "the claims of a node are checked again soon");
-                false
-            });
-            (node, if is_settled { SETTLED_PAUSE } else { UNSETTLED_PAUSE })
-        });
-    }
+/// The record of a standby copy changes every few seconds, and says nothing about the directory.
+fn has_only_new_copies((before, after): (&PersistentVolumeClaim, &PersistentVolumeClaim)) -> bool {
+    matches!(after.directory(), Directory::At(_))
+        && (before.node(), before.directory(), &before.status) == (after.node(), after.directory(), &after.status)
+        && before.data() != after.data()
 }

@@ -10,30 +10,38 @@ mod waiting_definitions;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
+use minipod_api_types::dormant::waits_for_finalizers;
 use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
 use minipod_apiserver_kinds::needs_cleanup;
-use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_storage::error::{ApiError, unless_gone};
 use minipod_apiserver_write::{
     chain::WriteChain,
+    mark_old_namespaces,
     registry::Verdict,
     request::{Operation, WriteRequest},
 };
 use minipod_controllers::JOB_TRACKING;
-use minipod_kube_schema::namespace::waits_for_finalizers;
 use minipod_proto::{Kind, defaults, v1::Object};
 use remains::Remains;
 
 use super::retry::retry;
-use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
+use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
-/// Pause between two checks of a deleted namespace. Its pods disappear when their nodes have ended them.
-const CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// Changes of the remaining objects within this time cause only one run, which reads all of them.
+const DEBOUNCE: Duration = Duration::from_millis(250);
+/// Pause while the garbage collector deletes the dependents of a definition's objects. They may be of any kind.
+const COLLECTOR_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum number of objects that are deleted at the same time: about as many as fit into one transaction of the store.
 const CONCURRENT_DELETIONS: usize = 128;
 
-/// Ends when the namespace `default` exists.
-pub async fn create_default(chain: Arc<WriteChain>) {
-    retry("the namespace default is not there yet", || chain.ensure_well_known_namespace(defaults::NAMESPACE)).await;
+/// Ends when the namespace `default` exists, and the namespaces of an upgraded cluster have their annotation.
+pub async fn prepare(chain: Arc<WriteChain>) {
+    let annotate = async {
+        chain.registry.cache.passed(0).await;
+        retry("the old namespaces are not annotated yet", || mark_old_namespaces(&chain.registry)).await;
+    };
+    let create = || chain.ensure_well_known_namespace(defaults::NAMESPACE);
+    tokio::join!(retry("the namespace default is not there yet", create), annotate);
 }
 
 /// Empties and removes the namespaces and CustomResourceDefinitions that are marked for deletion.
@@ -51,8 +59,8 @@ impl Controller for NamespaceController {
         matches!(kind, Kind::Namespace | Kind::CustomResourceDefinition)
     }
 
-    fn runs_on(&self) -> RunsOn<'_> {
-        RunsOn::EveryServer
+    fn follows_while_busy(_: Kind) -> bool {
+        true
     }
 
     /// A slow webhook for one namespace must not delay the others.
@@ -60,24 +68,41 @@ impl Controller for NamespaceController {
         usize::MAX
     }
 
-    /// Only the mark triggers the task, which then repeats itself. Its own writes of the status must not hurry it.
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<Self::Key>) {
-        let is_marked = |state: Option<&Arc<CachedObject>>| state.is_some_and(|entry| entry.outline.is_terminating);
-        if is_marked(change.after) && !is_marked(change.before) {
-            queue.push((change.kind, change.last.key.clone()));
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<Self::Key>) {
+        let changed = change.last;
+        if Self::follows(change.kind) {
+            // The task's own writes of the status must not trigger it.
+            if is_held(change.before) != is_held(change.after) {
+                queue.push((change.kind, changed.key.clone()));
+            }
+            return;
+        }
+        let mut parts = changed.key.split('/');
+        let definition = parts.next().zip(parts.next()).filter(|_| change.kind == Kind::Custom);
+        let definition =
+            definition.map(|(group, plural)| (Kind::CustomResourceDefinition, format!("{plural}.{group}")));
+        for task in definition.into_iter().chain([(Kind::Namespace, changed.namespace().to_owned())]) {
+            if queue.has(&task) {
+                queue.push_after(task, DEBOUNCE);
+            }
         }
     }
 
-    async fn reconcile(&self, (kind, name): &Self::Key, _: Option<String>) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, (kind, name): &Self::Key, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         if let Some(marked) = self.chain.registry.cache.get(*kind, name).filter(|entry| entry.outline.is_terminating) {
-            empty(&self.chain, *kind, &marked).await?;
-            return Ok(Outcome::again_after(CHECK_PAUSE));
+            return empty(&self.chain, *kind, &marked).await;
         }
         if *kind == Kind::CustomResourceDefinition {
             waiting_definitions::retry(&self.chain, name).await;
         }
-        Ok(Outcome::DONE)
+        Ok(TaskOutcome::DONE)
     }
+}
+
+/// Whether a marked object has finalizers in its metadata, and in its spec. `None` if it is not marked for deletion.
+fn is_held(state: Option<&Arc<CachedObject>>) -> Option<(bool, bool)> {
+    let marked = &state.filter(|entry| entry.outline.is_terminating)?.object;
+    Some((!marked.meta().finalizers.is_empty(), waits_for_finalizers(marked)))
 }
 
 /// The objects in the namespace `name`, or the custom resources of the definition `name`.
@@ -128,13 +153,14 @@ async fn delete_contents(chain: &WriteChain, kind: Kind, name: &str) -> Result<(
     }
 }
 
-async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<(), ApiError> {
+async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<TaskOutcome, ApiError> {
     // The creation of an object fails if its namespace has changed meanwhile, so no object appears after the namespace
     // is marked for deletion. A cache that shows the mark therefore shows all objects of the namespace.
     chain.registry.cache.reach(marked.revision).await?;
     let deleted = delete_contents(chain, kind, &marked.key).await;
     chain.registry.catch_up().await?;
     let mut left = contents(&chain.registry.cache, kind, &marked.key)?;
+    let mut outcome = TaskOutcome::Waiting;
     // Without the controllers, no garbage collector of minipod would remove the dependents.
     if left.is_empty()
         && kind == Kind::CustomResourceDefinition
@@ -142,7 +168,8 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
     {
         let cache = &*chain.registry.cache;
         let needs_it = |object: &_| minipod_controllers::collector::needs_definition(cache, object, &marked.key);
-        let Some(dependents) = cache.owned_where(needs_it) else { return Ok(()) };
+        outcome = TaskOutcome::again_after(COLLECTOR_PAUSE);
+        let Some(dependents) = cache.owned_where(needs_it) else { return Ok(outcome) };
         left = dependents;
     }
     let is_in_use = !left.is_empty() || (kind == Kind::Namespace && chain.registry.cache.namespace_in_use(&marked.key));
@@ -159,8 +186,5 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
             remains.written_into(object, now).map_or(Verdict::Keep, Verdict::put)
         })
     });
-    match written.await {
-        Ok(_) | Err(ApiError::NotFound { .. }) => deleted,
-        Err(error) => Err(error),
-    }
+    unless_gone(written.await).and(deleted).map(|()| outcome)
 }

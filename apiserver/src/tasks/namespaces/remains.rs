@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use minipod_api_types::dormant::NAMESPACE_CONTENTS;
 use minipod_decisions::Conditions;
-use minipod_kube_schema::namespace::CONTENTS;
 use minipod_proto::{
     Kind,
     v1::{Namespace, NamespaceCondition, Object, ObjectMeta, Time, object},
@@ -71,7 +71,7 @@ impl Remains {
     fn write_into_namespace(&self, namespace: &mut Namespace, now: Time) {
         // The owners of the other finalizers learn from this that the namespace is empty.
         if let Some(spec) = namespace.spec.as_mut().filter(|_| self.kinds.is_empty()) {
-            spec.finalizers.retain(|name| name != CONTENTS);
+            spec.finalizers.retain(|name| name != NAMESPACE_CONTENTS);
         }
         let status = namespace.status.get_or_insert_default();
         let old = status.conditions.clone();
@@ -83,11 +83,11 @@ impl Remains {
                 Some(message) => ("True", row.bad_reason, message),
                 None => ("False", row.good_reason, row.good_message.to_owned()),
             };
-            let before = old.iter().find(|it| it.r#type == row.kind && it.status == state);
+            let before = old.iter().find(|condition| condition.r#type == row.kind && condition.status == state);
             status.conditions.push(NamespaceCondition {
                 r#type: row.kind.to_owned(),
                 status: state.to_owned(),
-                last_transition_time: before.map_or(Some(now), |it| it.last_transition_time),
+                last_transition_time: before.map_or(Some(now), |condition| condition.last_transition_time),
                 reason: reason.to_owned(),
                 message,
             });

@@ -4,24 +4,25 @@
 //! plan has seen every attachment, or its transaction fails, and two servers cannot give one volume to two nodes.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::{Guard, Outcome as Transaction, Part, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{Registry, Verdict, concerns_storage, encode},
 };
+use minipod_component_base::lock;
 use minipod_controllers::volumes::attachments::{self, AttachmentPlan, AttachmentTask, Detach};
 use minipod_proto::{
     Kind,
     v1::{AttachedVolume, Node, Object},
 };
 
-use super::{deleted_nodes::DeletedNodes, reporter::Reporter};
-use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
+use super::{deleted_nodes::DeletedNodes, reporter::NoticeReporter};
+use crate::controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 
 /// Attachments within this time cause only one write of their node's status.
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(100);
@@ -29,7 +30,7 @@ const STATUS_DEBOUNCE: Duration = Duration::from_millis(100);
 /// Has a task for each volume of a CSI driver, and for the status of each node.
 pub(crate) struct AttachmentController {
     chain: Arc<WriteChain>,
-    reporter: Reporter<AttachmentTask>,
+    reporter: NoticeReporter<AttachmentTask>,
     deleted_nodes: Mutex<DeletedNodes>,
     /// Creations take turns, because each one would fail the transactions of the others.
     turn: tokio::sync::Mutex<()>,
@@ -56,8 +57,8 @@ impl Controller for AttachmentController {
         RunsOn::EveryServerWithControllers
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut Queue<AttachmentTask>) {
-        let mut deleted_nodes = self.deleted_nodes();
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<AttachmentTask>) {
+        let mut deleted_nodes = lock(&self.deleted_nodes);
         for node in deleted_nodes.ready().iter().filter(|node| !self.chain.registry.cache.has(Kind::Node, node)) {
             deleted_nodes.note_deletion(node, Instant::now());
         }
@@ -67,17 +68,16 @@ impl Controller for AttachmentController {
         queue.extend(self.reporter.tasks());
     }
 
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<AttachmentTask>) {
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<AttachmentTask>) {
         if change.before.and(change.after).is_some_and(|entry| entry.is_routine) || !concerns_storage(change.last) {
             return;
         }
         let [old, new] = [change.before, change.after].map(|state| state.map(|entry| entry.object.peek()));
         if change.kind == Kind::Node {
+            let (name, mut deleted_nodes) = (&change.last.key, lock(&self.deleted_nodes));
             match &new {
-                Some(node) => {
-                    self.deleted_nodes().note_state(&change.last.key, node.as_node().is_some_and(Node::is_ready))
-                }
-                None => self.deleted_nodes().note_deletion(&change.last.key, Instant::now()),
+                Some(node) => deleted_nodes.note_state(name, node.as_node().is_some_and(Node::is_ready)),
+                None => deleted_nodes.note_deletion(name, Instant::now()),
             }
         }
         let (registry, states) = (&self.chain.registry, (old.as_deref(), new.as_deref()));
@@ -90,18 +90,18 @@ impl Controller for AttachmentController {
         }
     }
 
-    async fn reconcile(&self, task: &AttachmentTask, _: Option<String>) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, task: &AttachmentTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let registry = &self.chain.registry;
         let result = match task {
             AttachmentTask::Handle(handle) => self.reconcile_volume(task, handle).await,
             AttachmentTask::Node(node) => {
                 let attached = attachments::attached_volumes(node, &registry.storage_index(), &*registry.cache);
-                let Some(attached) = attached else { return Ok(Outcome::DONE) };
-                write_status(registry, node, attached).await.map(|()| Outcome::DONE)
+                let Some(attached) = attached else { return Ok(TaskOutcome::DONE) };
+                write_status(registry, node, attached).await.map(|()| TaskOutcome::DONE)
             }
         };
         match result {
-            Err(ApiError::Overtaken(_)) => registry.catch_up().await.map(|()| Outcome::Outdated),
+            Err(ApiError::Overtaken(_)) => registry.catch_up().await.map(|()| TaskOutcome::Outdated),
             other => other,
         }
     }
@@ -110,23 +110,19 @@ impl Controller for AttachmentController {
 impl AttachmentController {
     pub fn new(chain: Arc<WriteChain>) -> AttachmentController {
         let (deleted_nodes, turn) = Default::default();
-        AttachmentController { chain, reporter: Reporter::new(), deleted_nodes, turn }
-    }
-
-    fn deleted_nodes(&self) -> MutexGuard<'_, DeletedNodes> {
-        self.deleted_nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        AttachmentController { chain, reporter: NoticeReporter::new(), deleted_nodes, turn }
     }
 
     fn plan(&self, handle: &str) -> AttachmentPlan {
         attachments::plan(handle, &self.chain.registry.storage_index(), &*self.chain.registry.cache)
     }
 
-    async fn reconcile_volume(&self, task: &AttachmentTask, handle: &str) -> Result<Outcome, ApiError> {
+    async fn reconcile_volume(&self, task: &AttachmentTask, handle: &str) -> Result<TaskOutcome, ApiError> {
         let plan = self.plan(handle);
         self.reporter.report(&self.chain.recorder, task, plan.notices);
         let (mut result, mut ends) = (Ok(()), Vec::new());
         for step in plan.detach {
-            let end = self.deleted_nodes().writes_until(&step.node, step.node_revision == 0, Instant::now());
+            let end = lock(&self.deleted_nodes).writes_until(&step.node, step.node_revision == 0, Instant::now());
             match end {
                 Some(end) => ends.push(end),
                 None => result = result.and(detach(&self.chain.registry, step).await),
@@ -135,7 +131,7 @@ impl AttachmentController {
         if !plan.attach.is_empty() {
             result = result.and(self.attach(handle).await);
         }
-        result.map(|()| Outcome::Done { again_at: ends.into_iter().min() })
+        result.map(|()| TaskOutcome::Done { again_at: ends.into_iter().min() })
     }
 
     async fn attach(&self, handle: &str) -> Result<(), ApiError> {
@@ -159,8 +155,8 @@ impl AttachmentController {
             let guards = vec![Guard::new(keys::ATTACHMENTS, last_revision), Guard::new(key.clone(), 0)];
             let writes = vec![Write::Put(keys::ATTACHMENTS.into(), Vec::new()), Write::Put(key, value)];
             match registry.write_batched(Part { guards, writes }).await? {
-                Transaction::Done { revision } => last_revision = revision,
-                Transaction::Lost { .. } => {
+                Outcome::Done { revision } => last_revision = revision,
+                Outcome::Lost { .. } => {
                     return Err(ApiError::Overtaken("another server has attached a volume".into()));
                 }
             }
@@ -180,10 +176,8 @@ async fn detach(registry: &Registry, step: Detach) -> Result<(), ApiError> {
         meta.deletion_grace_period_seconds = Some(0);
         Ok(if meta.finalizers.is_empty() { Verdict::Remove } else { Verdict::put(next) })
     };
-    registry
-        .modify_without_admission_while(Kind::VolumeAttachment, &step.meta.name, Some(&same_node), decide)
-        .await
-        .map(drop)
+    let name = &step.meta.name;
+    registry.modify_without_admission_while(Kind::VolumeAttachment, name, Some(&same_node), decide).await.map(drop)
 }
 
 async fn write_status(registry: &Registry, node: &str, attached: Vec<AttachedVolume>) -> Result<(), ApiError> {

@@ -5,23 +5,26 @@ use std::sync::Arc;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
-use minipod_controllers::volumes::{self, BindingPlan, Step};
-use minipod_proto::{Kind, v1::Object};
+use minipod_controllers::volumes::{self, BindingPlan, BindingStep};
+use minipod_proto::Kind;
 
-use super::reporter::Reporter;
-use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
+use super::reporter::NoticeReporter;
+use crate::{
+    controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue},
+    tasks::writes::write_unless_changed,
+};
 
 /// Has a task for each volume and each claim.
 pub(crate) struct VolumeBindingController {
     chain: Arc<WriteChain>,
-    reporter: Reporter<(Kind, String)>,
+    reporter: NoticeReporter<(Kind, String)>,
     /// Claims take turns at writing volumes. Otherwise all claims of a class would choose the same free volume.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl VolumeBindingController {
     pub fn new(chain: Arc<WriteChain>) -> VolumeBindingController {
-        VolumeBindingController { chain, reporter: Reporter::new(), turn: tokio::sync::Mutex::default() }
+        VolumeBindingController { chain, reporter: NoticeReporter::new(), turn: tokio::sync::Mutex::default() }
     }
 
     fn plan(&self, (kind, key): &(Kind, String)) -> BindingPlan {
@@ -50,13 +53,13 @@ impl Controller for VolumeBindingController {
         RunsOn::EveryServerWithControllers
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut Queue<Self::Key>) {
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<Self::Key>) {
         let all = listed.drain(..).map(|entry| (entry.object.stored_kind(), entry.key.clone()));
         queue.extend(all.filter(|(kind, _)| matches!(kind, Kind::PersistentVolume | Kind::PersistentVolumeClaim)));
         queue.extend(self.reporter.tasks());
     }
 
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<Self::Key>) {
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<Self::Key>) {
         if change.kind != Kind::Node || change.after.is_none() {
             let registry = &self.chain.registry;
             let [old, new] = [change.before, change.after].map(|state| state.map(|entry| entry.object.peek()));
@@ -65,42 +68,27 @@ impl Controller for VolumeBindingController {
         }
     }
 
-    async fn reconcile(&self, task: &Self::Key, _: Option<String>) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, task: &Self::Key, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let mut plan = self.plan(task);
-        let writes_other_kind = matches!(&plan.step, Some(Step::Put(object)) if object.kind_of() != Some(task.0));
+        let writes_other_kind =
+            matches!(&plan.step, Some(BindingStep::Put(object)) if object.kind_of() != Some(task.0));
         let turn = if writes_other_kind { Some(self.turn.lock().await) } else { None };
         if turn.is_some() {
             plan = self.plan(task);
         }
         self.reporter.report(&self.chain.recorder, task, plan.notice);
-        if let Some(step) = plan.step {
-            perform(&self.chain, step).await?;
+        let registry = &self.chain.registry;
+        match plan.step {
+            Some(BindingStep::Create(volume)) => {
+                self.chain.create_if_missing(volume).await?;
+                registry.catch_up().await?;
+            }
+            Some(BindingStep::Put(object)) => _ = write_unless_changed(registry, object, Verdict::put).await?,
+            Some(BindingStep::Remove(volume)) => {
+                _ = write_unless_changed(registry, volume, |_| Verdict::Remove).await?
+            }
+            None => {}
         }
-        Ok(Outcome::DONE)
-    }
-}
-
-/// Performs a step, and waits until the cache shows it.
-pub(super) async fn perform(chain: &WriteChain, step: Step) -> Result<(), ApiError> {
-    let (object, is_removal) = match step {
-        Step::Create(volume) => {
-            chain.create_if_missing(volume).await?;
-            return chain.registry.catch_up().await;
-        }
-        Step::Put(object) => (object, false),
-        Step::Remove(volume) => (volume, true),
-    };
-    let Some(kind) = object.kind_of() else { return Ok(()) };
-    let decide = |stored: &Object| {
-        Ok(match stored.meta().resource_version == object.meta().resource_version {
-            false => Verdict::Keep,
-            true if is_removal => Verdict::Remove,
-            true => Verdict::put(object.clone()),
-        })
-    };
-    match chain.registry.modify_without_admission(kind, &object.key(), decide).await {
-        Ok(written) => chain.registry.cache.reach(written.revision).await,
-        Err(ApiError::NotFound { .. }) => Ok(()),
-        Err(error) => Err(error),
+        Ok(TaskOutcome::DONE)
     }
 }

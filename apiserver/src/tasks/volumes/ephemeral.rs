@@ -6,29 +6,33 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
+    registry::Verdict,
     request::{Operation, WriteRequest},
 };
 use minipod_controllers::volumes::{
-    self, Notice,
-    ephemeral::{self, Step},
+    Notice,
+    ephemeral::{self, EphemeralStep},
 };
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, Pod},
 };
 
-use super::{binder, reporter::Reporter};
-use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
+use super::reporter::NoticeReporter;
+use crate::{
+    controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue},
+    tasks::writes::write_unless_changed,
+};
 
 /// Has a task for each pod with ephemeral volumes.
 pub(crate) struct EphemeralClaimController {
     chain: Arc<WriteChain>,
-    reporter: Reporter<String>,
+    reporter: NoticeReporter<String>,
 }
 
 impl EphemeralClaimController {
     pub fn new(chain: Arc<WriteChain>) -> EphemeralClaimController {
-        EphemeralClaimController { chain, reporter: Reporter::new() }
+        EphemeralClaimController { chain, reporter: NoticeReporter::new() }
     }
 
     fn pod_with_volumes(&self, key: &str) -> Option<Arc<CachedObject>> {
@@ -60,12 +64,12 @@ impl Controller for EphemeralClaimController {
         RunsOn::EveryServerWithControllers
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut Queue<String>) {
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<String>) {
         listed.retain(|entry| entry.outline.has_ephemeral_volumes);
         queue.extend(self.reporter.tasks());
     }
 
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<String>) {
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<String>) {
         let key = &change.last.key;
         if change.kind == Kind::PersistentVolumeClaim {
             // The claim's name is `POD-VOLUME`, and both parts may have hyphens.
@@ -76,24 +80,26 @@ impl Controller for EphemeralClaimController {
         }
     }
 
-    async fn reconcile(&self, key: &String, _: Option<String>) -> Result<Outcome, ApiError> {
-        let (mut notices, mut outcome) = (Vec::new(), Outcome::DONE);
+    async fn reconcile(&self, key: &String, _: Option<String>) -> Result<TaskOutcome, ApiError> {
+        let (mut notices, mut outcome) = (Vec::new(), TaskOutcome::DONE);
         let stored = self.pod_with_volumes(key);
         if let Some(pod) = stored.as_ref().and_then(|entry| entry.object.as_pod()) {
-            let steps = ephemeral::plan(pod, &*self.chain.registry.cache);
-            for step in steps {
+            let registry = &self.chain.registry;
+            for step in ephemeral::plan(pod, &*registry.cache) {
                 let written = match step {
-                    Step::Create(claim) => self.create(claim.into()).await,
-                    Step::Put(claim) => binder::perform(&self.chain, volumes::Step::Put(claim.into())).await,
+                    EphemeralStep::Create(claim) => self.create(claim.into()).await,
+                    EphemeralStep::Put(claim) => {
+                        write_unless_changed(registry, claim.into(), Verdict::put).await.map(drop)
+                    }
                     // Only a change of the claim can end the conflict, so the task needs no retry.
-                    Step::Conflict(why) => {
+                    EphemeralStep::Conflict(why) => {
                         notices.push(failure(pod, &why));
                         Ok(())
                     }
                 };
                 if let Err(error) = written {
                     notices.push(failure(pod, &error.to_string()));
-                    outcome = Outcome::Failed { refusal: None };
+                    outcome = TaskOutcome::Failed { refusal: None };
                 }
             }
         }

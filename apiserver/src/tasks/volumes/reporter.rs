@@ -2,28 +2,25 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::Mutex,
 };
 
 use minipod_apiserver_write::events::Recorder;
+use minipod_component_base::lock;
 use minipod_controllers::volumes::Notice;
 use minipod_proto::v1::ObjectMeta;
 
 /// Remembers the notices of each task's last plan, because each plan repeats those that still hold.
-pub(super) struct Reporter<Key>(Mutex<BTreeMap<Key, BTreeSet<Notice>>>);
+pub(super) struct NoticeReporter<Key>(Mutex<BTreeMap<Key, BTreeSet<Notice>>>);
 
-impl<Key: Clone + Ord> Reporter<Key> {
-    pub(super) fn new() -> Reporter<Key> {
-        Reporter(Mutex::default())
-    }
-
-    fn reported(&self) -> MutexGuard<'_, BTreeMap<Key, BTreeSet<Notice>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+impl<Key: Clone + Ord> NoticeReporter<Key> {
+    pub(super) fn new() -> NoticeReporter<Key> {
+        NoticeReporter(Mutex::default())
     }
 
     pub(super) fn report(&self, recorder: &Recorder, task: &Key, notices: impl IntoIterator<Item = Notice>) {
         let present = BTreeSet::from_iter(notices);
-        let mut reported = self.reported();
+        let mut reported = lock(&self.0);
         for notice in present.difference(&reported.remove(task).unwrap_or_default()) {
             let Notice { kind, namespace, name, uid, severity, reason, message } = notice.clone();
             let meta = ObjectMeta { namespace, name, uid, ..ObjectMeta::default() };
@@ -36,6 +33,6 @@ impl<Key: Clone + Ord> Reporter<Key> {
 
     /// The tasks that have notices. They must run after a relist, because their objects may be gone.
     pub(super) fn tasks(&self) -> Vec<Key> {
-        self.reported().keys().cloned().collect()
+        lock(&self.0).keys().cloned().collect()
     }
 }
