@@ -371,10 +371,7 @@ impl Client {
     /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors that every call has.
     pub async fn logs(&self, request: LogsRequest) -> Result<Logs, ClientError> {
         let operation = Operation::new("read the logs of", format!("Pod {}/{}", request.namespace, request.pod));
-        let call = |channel| {
-            let request = request.clone();
-            async move { PodAccessClient::new(channel).logs(request).await }
-        };
+        let call = |channel| async { PodAccessClient::new(channel).logs(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
         Ok(Logs { stream, missed_lines: 0, operation })
     }
@@ -463,10 +460,8 @@ impl Client {
     /// # Errors
     /// The errors that every call has. The summary has the errors of single nodes.
     pub async fn list_images(&self, nodes: Vec<String>) -> Result<ImageListSummary, ClientError> {
-        let call = |channel| {
-            let request = ImageListRequest { nodes: nodes.clone() };
-            async move { images_client(channel).list(request).await }
-        };
+        let request = ImageListRequest { nodes };
+        let call = |channel| async { images_client(channel).list(request.clone()).await };
         self.call_for(IMAGES_TIMEOUT, Operation::new("list", "images"), Retry::Always, call).await
     }
 
@@ -476,10 +471,8 @@ impl Client {
     /// # Errors
     /// The errors that every call has. The summary has the removed images and the errors of single nodes.
     pub async fn prune_images(&self, nodes: Vec<String>, all: bool) -> Result<ImageListSummary, ClientError> {
-        let call = |channel| {
-            let request = ImagePruneRequest { nodes: nodes.clone(), all };
-            async move { images_client(channel).prune(request).await }
-        };
+        let request = ImagePruneRequest { nodes, all };
+        let call = |channel| async { images_client(channel).prune(request.clone()).await };
         self.call_for(IMAGES_TIMEOUT, Operation::new("prune", "images"), Retry::Always, call).await
     }
 
@@ -495,10 +488,8 @@ impl Client {
         images: Vec<String>,
     ) -> Result<ImageListSummary, ClientError> {
         let operation = Operation::new("remove", format!("images {}", images.join(", ")));
-        let call = |channel| {
-            let request = ImageRemoveRequest { nodes: nodes.clone(), images: images.clone() };
-            async move { images_client(channel).remove(request).await }
-        };
+        let request = ImageRemoveRequest { nodes, images };
+        let call = |channel| async { images_client(channel).remove(request.clone()).await };
         // A second call would fail, because it would not find the image.
         self.call_for(IMAGES_TIMEOUT, operation, Retry::NeverSent, call).await
     }
@@ -521,10 +512,8 @@ impl Client {
         let operation = Operation::new("save", format!("image {}", images.join(", ")));
         // Older servers know only the field for a single image.
         let image = if images.len() == 1 { images.remove(0) } else { String::new() };
-        let call = |channel| {
-            let request = ImageSaveRequest { nodes: nodes.clone(), image: image.clone(), images: images.clone() };
-            async move { images_client(channel).save(request).await }
-        };
+        let request = ImageSaveRequest { nodes, image, images };
+        let call = |channel| async { images_client(channel).save(request.clone()).await };
         let stream = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         Ok(ImageArchive { stream, operation })
     }
@@ -535,10 +524,7 @@ impl Client {
     /// The errors that every call has. The messages of the pull have the errors of single nodes.
     pub async fn pull_image(&self, request: ImagePullRequest) -> Result<ImagePull, ClientError> {
         let operation = Operation::new("pull", format!("image {}", request.image));
-        let call = |channel| {
-            let request = request.clone();
-            async move { images_client(channel).pull(request).await }
-        };
+        let call = |channel| async { images_client(channel).pull(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
         Ok(ImagePull { stream, operation })
     }

@@ -276,10 +276,7 @@ impl Client {
     /// errors that every call has.
     pub async fn timeline(&self, request: TimelineRequest) -> Result<Timeline, ClientError> {
         let operation = Operation::new("get the timeline of", subject(Kind::Pod, &request.namespace, &request.pod));
-        let call = |channel| {
-            let request = request.clone();
-            async move { TimelinesClient::new(channel).get(request).await }
-        };
+        let call = |channel| async { TimelinesClient::new(channel).get(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 
@@ -289,10 +286,7 @@ impl Client {
     /// `NotFound`, `Unsupported` from an older API server, and the errors that every call has.
     pub async fn pod_use(&self, request: PodUseRequest) -> Result<PodUse, ClientError> {
         let operation = Operation::new("get the clients of", subject(Kind::Pod, &request.namespace, &request.pod));
-        let call = |channel| {
-            let request = request.clone();
-            async move { TimelinesClient::new(channel).get_use(request).await }
-        };
+        let call = |channel| async { TimelinesClient::new(channel).get_use(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 
@@ -325,10 +319,8 @@ impl Client {
     /// # Errors
     /// `Refused` when the node belongs to this cluster already, and the errors that every call has.
     pub async fn accept_node(&self, name: &str) -> Result<(), ClientError> {
-        let call = |channel| {
-            let request = AcceptNodeRequest { node: name.to_owned() };
-            async move { NodeAccessClient::new(channel).accept(request).await }
-        };
+        let request = AcceptNodeRequest { node: name.to_owned() };
+        let call = |channel| async { NodeAccessClient::new(channel).accept(request.clone()).await };
         self.call(Operation::new("accept", subject(Kind::Node, "", name)), Retry::NeverSent, call).await.map(drop)
     }
 
@@ -596,13 +588,9 @@ impl Client {
     pub async fn bind_batch(&self, request: BindBatchRequest) -> Result<BindBatchResponse, ClientError> {
         let item_count = request.items.len();
         let operation = Operation::new("bind", format!("{item_count} pods"));
-        let answer = self
-            .call(operation.clone(), Retry::NeverSent, |channel| {
-                let mut api = SchedulingClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-                let request = request.clone();
-                async move { api.bind_batch(request).await }
-            })
-            .await?;
+        let api = |channel| SchedulingClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let call = |channel| async { api(channel).bind_batch(request.clone()).await };
+        let answer = self.call(operation.clone(), Retry::NeverSent, call).await?;
         if answer.results.len() != item_count {
             let message = format!("{} results for {item_count} items", answer.results.len());
             return Err(ClientError::Answer { operation, message });
@@ -616,14 +604,9 @@ impl Client {
     /// The errors that every call has.
     pub async fn report_unschedulable(&self, request: ReportUnschedulableRequest) -> Result<(), ClientError> {
         let operation = Operation::new("report", format!("{} unschedulable pods", request.items.len()));
+        let call = |channel| async { SchedulingClient::new(channel).report_unschedulable(request.clone()).await };
         // The server writes nothing if a report changes nothing. So a retry is harmless.
-        self.call(operation, Retry::Always, |channel| {
-            let mut api = SchedulingClient::new(channel);
-            let request = request.clone();
-            async move { api.report_unschedulable(request).await }
-        })
-        .await
-        .map(|_| ())
+        self.call(operation, Retry::Always, call).await.map(drop)
     }
 
     /// Ends pods, with their own grace periods, to free their resources for a pod of higher priority.
@@ -632,13 +615,9 @@ impl Client {
     /// The errors that every call has. The answer lists pods that could not be ended.
     pub async fn preempt(&self, request: PreemptRequest) -> Result<PreemptResponse, ClientError> {
         let operation = Operation::new("end", format!("{} pods for {}", request.victims.len(), request.preemptor));
+        let call = |channel| async { SchedulingClient::new(channel).preempt(request.clone()).await };
         // A second call has no effect on pods that are ending already.
-        self.call(operation, Retry::Always, |channel| {
-            let mut api = SchedulingClient::new(channel);
-            let request = request.clone();
-            async move { api.preempt(request).await }
-        })
-        .await
+        self.call(operation, Retry::Always, call).await
     }
 
     // --------------------------------------------------------------------------------------------------- explaining
@@ -651,12 +630,8 @@ impl Client {
     pub async fn explain(&self, namespace: &str, pod: &str) -> Result<Explanation, ClientError> {
         let operation = Operation::new("explain", subject(Kind::Pod, namespace, pod));
         let request = ExplainRequest { namespace: namespace.to_owned(), pod: pod.to_owned() };
-        self.call(operation, Retry::Always, |channel| {
-            let mut api = explaining_client(channel);
-            let request = request.clone();
-            async move { api.explain(request).await }
-        })
-        .await
+        let call = |channel| async { explaining_client(channel).explain(request.clone()).await };
+        self.call(operation, Retry::Always, call).await
     }
 
     /// Asks a scheduler on which nodes it would place pods. The pods do not exist, and the call does not create them.
@@ -666,12 +641,8 @@ impl Client {
     /// has.
     pub async fn fit(&self, request: FitRequest) -> Result<FitResponse, ClientError> {
         let operation = Operation::new("fit", format!("{} pods", request.pods.len()));
-        self.call(operation, Retry::Always, |channel| {
-            let mut api = explaining_client(channel);
-            let request = request.clone();
-            async move { api.fit(request).await }
-        })
-        .await
+        let call = |channel| async { explaining_client(channel).fit(request.clone()).await };
+        self.call(operation, Retry::Always, call).await
     }
 
     /// Opens the stream on which a scheduler gets questions from the server in use and answers them. A scheduler needs

@@ -51,10 +51,8 @@ impl Client {
         namespace: &str,
         claim: &str,
     ) -> Result<Vec<measured_claims::Claim>, ClientError> {
-        let call = |channel| {
-            let request = MeasureClaimsRequest { namespace: namespace.to_owned(), claim: claim.to_owned() };
-            async move { api(channel).measure(request).await }
-        };
+        let request = MeasureClaimsRequest { namespace: namespace.to_owned(), claim: claim.to_owned() };
+        let call = |channel| async { api(channel).measure(request.clone()).await };
         let operation = Operation::new("measure", "the data of claims");
         Ok(self.call_for(MEASURE_TIMEOUT, operation, Retry::Always, call).await?.claims)
     }
@@ -64,10 +62,8 @@ impl Client {
     /// # Errors
     /// `NotFound`, and the errors that every call has.
     pub async fn discard_copies(&self, namespace: &str, claim: &str) -> Result<Vec<String>, ClientError> {
-        let call = |channel| {
-            let request = DiscardCopiesRequest { namespace: namespace.to_owned(), claim: claim.to_owned() };
-            async move { api(channel).discard(request).await }
-        };
+        let request = DiscardCopiesRequest { namespace: namespace.to_owned(), claim: claim.to_owned() };
+        let call = |channel| async { api(channel).discard(request.clone()).await };
         let claim = subject(Kind::PersistentVolumeClaim, namespace, claim);
         Ok(self.call(Operation::new("discard the spare copies of", claim), Retry::NeverSent, call).await?.nodes)
     }

@@ -27,10 +27,7 @@ impl Client {
     pub async fn explain_route(&self, request: ExplainRouteRequest) -> Result<RouteExplanation, ClientError> {
         let ExplainRouteRequest { namespace, name, url, kind } = &request;
         let object = if url.is_empty() { route_subject(kind, namespace, name) } else { "the URL".to_owned() };
-        let call = |channel| {
-            let request = request.clone();
-            async move { GatewayClient::new(channel).explain(request).await }
-        };
+        let call = |channel| async { GatewayClient::new(channel).explain(request.clone()).await };
         self.call(Operation::new("explain", object), Retry::Always, call).await
     }
 
@@ -42,10 +39,7 @@ impl Client {
     pub async fn access_log(&self, request: AccessLogRequest) -> Result<AccessLogResponse, ClientError> {
         let operation =
             Operation::new("read the log of", route_subject(&request.kind, &request.namespace, &request.name));
-        let call = |channel| {
-            let request = request.clone();
-            async move { GatewayClient::new(channel).access_log(request).await }
-        };
+        let call = |channel| async { GatewayClient::new(channel).access_log(request.clone()).await };
         self.call(operation, Retry::Always, call).await
     }
 }

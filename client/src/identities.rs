@@ -19,10 +19,8 @@ impl Client {
     /// # Errors
     /// `Denied` without a valid login, and the errors that every call has.
     pub async fn who_am_i(&self) -> Result<WhoAmIResponse, ClientError> {
-        self.call(Operation::new("ask for", "the user"), Retry::Always, |channel| async move {
-            IdentitiesClient::new(channel).who_am_i(WhoAmIRequest {}).await
-        })
-        .await
+        let call = |channel| async { IdentitiesClient::new(channel).who_am_i(WhoAmIRequest {}).await };
+        self.call(Operation::new("ask for", "the user"), Retry::Always, call).await
     }
 
     /// Asks whether the caller, or the user in the request, may do something.
@@ -30,11 +28,8 @@ impl Client {
     /// # Errors
     /// `Denied` if the caller may not ask about another user, and the errors that every call has.
     pub async fn can_i(&self, request: &CanIRequest) -> Result<CanIResponse, ClientError> {
-        self.call(Operation::new("ask for", "rights"), Retry::Always, |channel| {
-            let request = request.clone();
-            async move { IdentitiesClient::new(channel).can_i(request).await }
-        })
-        .await
+        let call = |channel| async { IdentitiesClient::new(channel).can_i(request.clone()).await };
+        self.call(Operation::new("ask for", "rights"), Retry::Always, call).await
     }
 
     /// Makes a token with which a service account logs in.
@@ -43,11 +38,8 @@ impl Client {
     /// `NotFound` if there is no such account, and the errors that every call has.
     pub async fn create_token(&self, request: &CreateTokenRequest) -> Result<TokenResponse, ClientError> {
         let account = format!("ServiceAccount {}/{}", request.namespace, request.name);
-        self.call(Operation::new("create a token for", account), Retry::Always, |channel| {
-            let request = request.clone();
-            async move { IdentitiesClient::new(channel).create_token(request).await }
-        })
-        .await
+        let call = |channel| async { IdentitiesClient::new(channel).create_token(request.clone()).await };
+        self.call(Operation::new("create a token for", account), Retry::Always, call).await
     }
 
     /// Makes a token with which machines join the cluster.
@@ -58,11 +50,8 @@ impl Client {
         &self,
         request: &CreateJoinTokenRequest,
     ) -> Result<CreateJoinTokenResponse, ClientError> {
-        self.call(Operation::new("create", "a join token"), Retry::NeverSent, |channel| {
-            let request = request.clone();
-            async move { IdentitiesClient::new(channel).create_join_token(request).await }
-        })
-        .await
+        let call = |channel| async { IdentitiesClient::new(channel).create_join_token(request.clone()).await };
+        self.call(Operation::new("create", "a join token"), Retry::NeverSent, call).await
     }
 
     /// The join tokens, without their secrets.
@@ -70,10 +59,8 @@ impl Client {
     /// # Errors
     /// The errors that every call has.
     pub async fn join_tokens(&self) -> Result<Vec<JoinTokenInfo>, ClientError> {
-        let answer = self.call(Operation::new("list", "the join tokens"), Retry::Always, |channel| async move {
-            IdentitiesClient::new(channel).list_join_tokens(ListJoinTokensRequest {}).await
-        });
-        Ok(answer.await?.tokens)
+        let call = |channel| async { IdentitiesClient::new(channel).list_join_tokens(ListJoinTokensRequest {}).await };
+        Ok(self.call(Operation::new("list", "the join tokens"), Retry::Always, call).await?.tokens)
     }
 
     /// Deletes the join token with this id.
@@ -81,10 +68,8 @@ impl Client {
     /// # Errors
     /// `NotFound` if there is none, and the errors that every call has.
     pub async fn delete_join_token(&self, id: &str) -> Result<(), ClientError> {
-        let deleted = self.call(Operation::new("delete", format!("join token {id}")), Retry::NeverSent, |channel| {
-            let request = DeleteJoinTokenRequest { id: id.to_owned() };
-            async move { IdentitiesClient::new(channel).delete_join_token(request).await }
-        });
-        deleted.await.map(drop)
+        let request = DeleteJoinTokenRequest { id: id.to_owned() };
+        let call = |channel| async { IdentitiesClient::new(channel).delete_join_token(request.clone()).await };
+        self.call(Operation::new("delete", format!("join token {id}")), Retry::NeverSent, call).await.map(drop)
     }
 }

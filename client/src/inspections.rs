@@ -56,10 +56,8 @@ impl Client {
     /// `Refused` when the node does not answer, `Unsupported` when its agent is too old, and the errors that every call
     /// has.
     pub async fn inspect_node(&self, node: &str) -> Result<NodeInspection, ClientError> {
-        let call = |channel| {
-            let request = InspectNodeRequest { node: node.to_owned() };
-            async move { api(channel).node(request).await }
-        };
+        let request = InspectNodeRequest { node: node.to_owned() };
+        let call = |channel| async { api(channel).node(request.clone()).await };
         self.call_for(TIMEOUT, Operation::new("inspect", format!("node {node}")), Retry::Always, call).await
     }
 }

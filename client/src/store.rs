@@ -47,11 +47,8 @@ impl Client {
     /// The errors that every call has.
     pub async fn store_status(&self) -> Result<StoreStatus, ClientError> {
         let operation = Operation::new("ask for the status of", "the store");
-        self.call(operation, Retry::Always, |channel| {
-            let mut api = StoresClient::new(channel);
-            async move { api.status(StoreStatusRequest {}).await }
-        })
-        .await
+        let call = |channel| async { StoresClient::new(channel).status(StoreStatusRequest {}).await };
+        self.call(operation, Retry::Always, call).await
     }
 
     /// Begins a snapshot of the store that the server in use works with: its whole content at one revision.
@@ -60,10 +57,7 @@ impl Client {
     /// `Unsupported` when the server is of version 0.1.0, and the errors that every call has.
     pub async fn store_snapshot(&self) -> Result<StoreSnapshot, ClientError> {
         let operation = Operation::new("save a snapshot of", "the store");
-        let call = |channel| {
-            let mut api = StoreAdminClient::new(channel);
-            async move { api.snapshot(StoreSnapshotRequest {}).await }
-        };
+        let call = |channel| async { StoreAdminClient::new(channel).snapshot(StoreSnapshotRequest {}).await };
         let stream = self.call_for(SNAPSHOT_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         Ok(StoreSnapshot { stream, operation })
     }
@@ -75,11 +69,8 @@ impl Client {
     /// `Refused`, with advice, when the change is not possible now; and the errors that every call has.
     pub async fn add_store_member(&self, member: &str) -> Result<Vec<StoreMember>, ClientError> {
         let operation = Operation::new("add", format!("member {member} to the store"));
-        let call = |channel| {
-            let (mut api, request) =
-                (StoreAdminClient::new(channel), StoreAddMemberRequest { member: member.to_owned() });
-            async move { api.add_member(request).await }
-        };
+        let request = StoreAddMemberRequest { member: member.to_owned() };
+        let call = |channel| async { StoreAdminClient::new(channel).add_member(request.clone()).await };
         Ok(self.call_for(MEMBERS_TIMEOUT, operation, Retry::NeverSent, call).await?.members)
     }
 
@@ -89,11 +80,8 @@ impl Client {
     /// `Refused`, with advice, when the change is not possible now; and the errors that every call has.
     pub async fn remove_store_member(&self, member: &str) -> Result<Vec<StoreMember>, ClientError> {
         let operation = Operation::new("remove", format!("member {member} of the store"));
-        let call = |channel| {
-            let request = StoreRemoveMemberRequest { member: member.to_owned() };
-            let mut api = StoreAdminClient::new(channel);
-            async move { api.remove_member(request).await }
-        };
+        let request = StoreRemoveMemberRequest { member: member.to_owned() };
+        let call = |channel| async { StoreAdminClient::new(channel).remove_member(request.clone()).await };
         Ok(self.call_for(MEMBERS_TIMEOUT, operation, Retry::NeverSent, call).await?.members)
     }
 }

@@ -132,10 +132,7 @@ impl Client {
         request: WatchRequest,
     ) -> BoxFuture<'_, Result<Streaming<WatchEvent>, ClientError>> {
         Box::pin(async move {
-            let call = |channel| {
-                let request = request.clone();
-                async move { objects_client(channel).watch(request).await }
-            };
+            let call = |channel| async { objects_client(channel).watch(request.clone()).await };
             self.call(operation, Retry::Always, call).await
         })
     }

@@ -33,10 +33,7 @@ impl Client {
             hold_seconds: u32::try_from(hold.as_millis().div_ceil(1000)).unwrap_or(u32::MAX),
             purpose: purpose.to_owned(),
         };
-        let call = |channel| {
-            let request = request.clone();
-            async move { WorkloadsClient::new(channel).wake(request).await }
-        };
+        let call = |channel| async { WorkloadsClient::new(channel).wake(request.clone()).await };
         self.call(Operation::new("wake", subject(kind, namespace, name)), Retry::Always, call).await
     }
 }
