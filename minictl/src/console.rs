@@ -9,7 +9,7 @@ use minipod_proto::v1::Object;
 use crate::args::{Format, SimpleFormat};
 use crate::error::CliError;
 use crate::objects;
-use crate::view::text;
+use crate::view::{table::Table, text};
 
 /// Prints a line on standard error. Ignores errors, because there is no other place to report them.
 macro_rules! print_stderr {
@@ -27,7 +27,46 @@ macro_rules! print_progress {
     }};
 }
 
-pub(crate) use {print_progress, print_stderr};
+/// Prints a warning on standard error, as one line with visible control characters.
+macro_rules! print_warning {
+    ($($words:tt)*) => {
+        $crate::console::print_stderr!("warning: {}", $crate::view::text::line(&format!($($words)*)))
+    };
+}
+
+/// Prints a note on standard error, as one line with visible control characters.
+macro_rules! print_note {
+    ($($words:tt)*) => {
+        $crate::console::print_stderr!("note: {}", $crate::view::text::line(&format!($($words)*)))
+    };
+}
+
+pub(crate) use {print_note, print_progress, print_stderr, print_warning};
+
+/// Moves the cursor to the beginning of its line, and erases the line (ECMA-48, EL).
+pub const ERASE_LINE: &str = "\r\x1b[K";
+
+/// A line of progress on standard error, which each new text replaces. Only a terminal gets it. Errors are ignored,
+/// because the work goes on even if nobody reads.
+#[derive(Default)]
+pub struct ProgressLine {
+    is_shown: bool,
+}
+
+impl ProgressLine {
+    pub fn show(&mut self, text: &str) {
+        self.is_shown = std::io::stderr().is_terminal();
+        if self.is_shown {
+            let _ = write!(std::io::stderr(), "{ERASE_LINE}{text}");
+        }
+    }
+
+    pub fn clear(&mut self) {
+        if std::mem::take(&mut self.is_shown) {
+            let _ = write!(std::io::stderr(), "{ERASE_LINE}");
+        }
+    }
+}
 
 /// Prints data on standard output. If the receiving program has closed the pipe (`| head`), the command ends without an
 /// error message.
@@ -45,6 +84,15 @@ pub fn print_bytes(data: &[u8]) -> Result<(), CliError> {
 /// cannot move the cursor.
 pub fn print_escaped(data: &str) -> Result<(), CliError> {
     if std::io::stdout().is_terminal() { print(&text::block(data)) } else { print(data) }
+}
+
+/// Prints a table. For one without rows it prints the message `if_empty` on standard error instead.
+pub fn print_table_or(table: &Table, if_empty: &str) -> Result<(), CliError> {
+    if table.is_empty() {
+        print_stderr!("{if_empty}");
+        return Ok(());
+    }
+    print(&table.render(true))
 }
 
 /// Prints one object. With a table format (wide or custom columns), prints only the object's name.

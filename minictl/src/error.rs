@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use minipod_client::ClientError;
+use minipod_fs::FileError;
 use minipod_proto::Kind;
 use minipod_proto::manifest::Problems;
 use minipod_store::remote::RemoteError;
@@ -70,16 +71,8 @@ pub enum CliError {
         problems: Problems,
     },
     /// An operation on a file or stream failed.
-    #[error("{operation} {}", path.display())]
-    File {
-        /// The operation as a verb, such as `read`.
-        operation: &'static str,
-        /// The path of the file or directory.
-        path: PathBuf,
-        /// The system's error.
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    File(#[from] FileError),
     /// Writing to standard output failed.
     #[error("write to standard output")]
     Output(#[source] io::Error),
@@ -141,14 +134,6 @@ pub enum CliError {
         /// Its namespace.
         namespace: String,
     },
-    /// The release of a Sidecar has failed, or was not complete in time.
-    #[error("{message}")]
-    Release {
-        /// The object, and the reason.
-        message: String,
-        /// The command that tells more.
-        hint: String,
-    },
     /// The state of the cluster does not allow the command, or the work that it has asked for has failed.
     #[error("{message}")]
     Failed {
@@ -199,7 +184,7 @@ impl CliError {
     /// Returns a function for `map_err` that makes a [`CliError::File`].
     pub fn file(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> CliError {
         let path = path.into();
-        move |source| CliError::File { operation, path, source }
+        move |source| FileError { operation, path, source }.into()
     }
 
     /// The error and its causes in one line.
@@ -268,7 +253,7 @@ impl CliError {
             CliError::NoPod { owner, namespace } => Some(format!(
                 "see the reason: minictl why {owner} -n {namespace}; or wait for one: --pod-running-timeout=1m"
             )),
-            CliError::Usage { hint, .. } | CliError::Release { hint, .. } | CliError::Failed { hint, .. } => {
+            CliError::Usage { hint, .. } | CliError::Failed { hint, .. } => {
                 Some(hint.clone())
             }
             CliError::StoreMember(RemoteError::Connect { .. }) => Some(
@@ -291,6 +276,14 @@ impl CliError {
             CliError::Usage { .. } => ExitCode::from(2),
             _ => ExitCode::FAILURE,
         }
+    }
+}
+
+/// The answer to a request for one object; `None` if the object does not exist.
+pub fn if_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match answer {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => found.map(Some),
     }
 }
 

@@ -28,6 +28,10 @@
 //! check        checks the invariants of a live cluster
 //! view         formats objects for the user: pure functions of objects and the time
 //! local        starts a whole cluster on this machine, and removes it
+//!
+//! fields            reads the fields that several kinds have in common
+//! container_states  finds the status and the state of a container
+//! files             writes files that only their owner may read
 //! ```
 //!
 //! No module imports another one that imports it back.
@@ -40,8 +44,11 @@ pub mod cli;
 mod commands;
 mod connection;
 mod console;
+mod container_states;
 mod containers;
 mod error;
+mod fields;
+mod files;
 pub mod local;
 mod manifests;
 mod members;
@@ -53,6 +60,6 @@ mod services;
 mod sites;
 mod sleepers;
 mod targets;
-pub mod view;
+mod view;
 mod waiting;
 mod waking;

@@ -4,7 +4,7 @@ use minipod_client::{Client, ClientError};
 use minipod_proto::v1::StoreMember;
 use minipod_store::members::host_and_port;
 
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::view::text;
 
@@ -23,6 +23,12 @@ pub enum Absence {
 /// Whether a member answers. A member that was not asked counts as answering.
 pub fn answers(member: &StoreMember) -> bool {
     member.status.is_some() || member.problem.is_empty()
+}
+
+/// The name of the member with this id, or else the id.
+pub fn name_of(members: &[StoreMember], id: u64) -> String {
+    let member = members.iter().find(|member| member.id == id && !member.name.is_empty());
+    member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
 }
 
 /// The members that vote, except `leaving`.
@@ -96,7 +102,7 @@ pub async fn remove(servers: &[Client], leaving: &StoreMember) -> Result<Vec<Sto
 /// Warns if the store has two voters.
 pub fn warn_of_two(members: &[StoreMember]) {
     if members.iter().filter(|member| !member.is_learner).count() == 2 {
-        print_stderr!("warning: the cluster stops when one of two API servers fails; let a third one join");
+        print_warning!("the cluster stops when one of two API servers fails; let a third one join");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Objects of any kind as JSON, and their names in messages.
 
 use minipod_api_types::{KindContent, ParsedContent};
-use minipod_kube_schema::{Message, strategic};
+use minipod_kube_schema::{Message, strategic, three_way};
 use minipod_proto::Kind;
 use minipod_proto::sidecars::{self, Sidecar};
 use minipod_proto::v1::{Document, Object};
@@ -59,14 +59,16 @@ pub fn strategic_patch(kind: Kind, json: Value, patch: Value) -> Result<Value, S
     strategic::apply(message, json, patch)
 }
 
+/// The merge patch (RFC 7386) that turns `before` into `after`. `None` if they are equal.
+pub fn merge_patch(before: &Value, after: &Value) -> Option<Value> {
+    let patch = three_way::patch(None, three_way::States { last_applied: before, manifest: after, live: before });
+    (!patch.is_empty()).then(|| patch.into())
+}
+
 /// Removes a field of a JSON object. `path` leads to the field, for example `["metadata", "managedFields"]`.
 pub fn remove_field(json: &mut Value, path: &[&str]) {
     let Some((last, parents)) = path.split_last() else { return };
-    let mut parent = Some(json);
-    for name in parents {
-        parent = parent.and_then(|parent| parent.get_mut(*name));
-    }
-    if let Some(Value::Object(fields)) = parent {
+    if let Some(Value::Object(fields)) = parents.iter().try_fold(json, |parent, name| parent.get_mut(*name)) {
         fields.remove(*last);
     }
 }

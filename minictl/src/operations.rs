@@ -1,7 +1,7 @@
 //! Starts and follows the *operations* on the data of claims: VolumeMoves, VolumeRestores, and backup plans that run
 //! once. The API server does the work, so an operation goes on when minictl ends.
 
-use std::io::{IsTerminal, Write as _};
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use minipod_client::{ClientError, DeleteOptions, Query};
@@ -12,8 +12,8 @@ use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;
-use crate::console::print_stderr;
-use crate::error::CliError;
+use crate::console::{ProgressLine, print_stderr};
+use crate::error::{CliError, if_found};
 use crate::view::copying::{self, Speed};
 use crate::view::text;
 use crate::{objects, targets, waiting};
@@ -38,10 +38,7 @@ pub fn progress(object: &Object) -> Progress {
 
 /// Reads an object; `None` if it does not exist.
 pub async fn find(connection: &Connection, kind: Kind, meta: &ObjectMeta) -> Result<Option<Object>, ClientError> {
-    match connection.client.get_object(kind, &meta.namespace, &meta.name).await {
-        Err(error) if error.is_not_found() => Ok(None),
-        found => found.map(Some),
-    }
+    if_found(connection.client.get_object(kind, &meta.namespace, &meta.name).await)
 }
 
 /// Deletes this very object. It is no error if the object is gone or replaced.
@@ -120,7 +117,7 @@ pub async fn follow(
             ended => break ended?,
         }
     };
-    meter.clear();
+    meter.line.clear();
     match ended {
         Some(Some(object)) if progress(&object).phase == Phase::Succeeded => Ok(object),
         Some(Some(object)) => Err(failure(&object)),
@@ -164,7 +161,7 @@ pub struct Meter {
     name: String,
     /// Whether each line with bytes replaces the last one.
     overwrites: bool,
-    has_open_line: bool,
+    line: ProgressLine,
     /// The last phase with its message.
     pub state: String,
     /// The time and the bytes from which the speed is measured.
@@ -175,14 +172,14 @@ pub struct Meter {
 impl Meter {
     pub fn new(name: &str, overwrites: bool) -> Meter {
         let name = text::line(name).into_owned();
-        Meter { name, overwrites, has_open_line: false, state: String::new(), origin: None, printed_at: None }
+        Meter { name, overwrites, line: ProgressLine::default(), state: String::new(), origin: None, printed_at: None }
     }
 
     pub fn show(&mut self, status: &Progress) {
         let state = format!("{:?}: {}", status.phase, text::line(&status.message));
         let state = state.trim_end_matches([':', ' ']);
         if state != self.state {
-            self.clear();
+            self.line.clear();
             print_stderr!("{}: {state}", self.name);
             state.clone_into(&mut self.state);
         }
@@ -197,18 +194,10 @@ impl Meter {
         let speed = Speed { bytes: status.done_bytes - bytes, time: now - since };
         let line = copying::line(status.done_bytes, status.total_bytes, speed);
         if self.overwrites {
-            // The work goes on even if nobody reads.
-            let _ = write!(std::io::stderr(), "\r\x1b[K{line}");
-            self.has_open_line = true;
+            self.line.show(&line);
         } else if self.printed_at.is_none_or(|at| now - at >= PLAIN_INTERVAL) {
             print_stderr!("{}: {line}", self.name);
             self.printed_at = Some(now);
-        }
-    }
-
-    fn clear(&mut self) {
-        if std::mem::take(&mut self.has_open_line) {
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
         }
     }
 }

@@ -6,16 +6,15 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use minipod_client::Query;
-use minipod_kube_schema::rules::pod_selector;
 use minipod_proto::v1::{Object, ObjectMeta, Pod};
 use minipod_proto::{Kind, Phase, Resource};
 use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;
 use crate::error::CliError;
-use crate::objects;
 use crate::sleepers::{self, Sleeper};
 use crate::targets::{self, OneObjectArgs};
+use crate::{fields, objects};
 
 /// The kinds whose objects select pods, and Pod itself for the hint about a wrong kind.
 pub const KINDS: [Kind; 8] = [
@@ -100,7 +99,7 @@ pub async fn selecting(connection: &Connection, word: &str) -> Result<Object, Cl
 /// The present pods of a workload or a Service.
 pub async fn pods_of(connection: &Connection, object: &Object) -> Result<Vec<Pod>, CliError> {
     let (kind, name) = (object.kind_of().unwrap_or(Kind::Custom), objects::name(object));
-    let selector = pod_selector(kind, &object.to_json()["spec"]).ok().filter(|selector| !selector.is_everything());
+    let selector = fields::pod_selector(object);
     let selector = selector.ok_or_else(|| CliError::usage(format!("{name} selects no pods"), "name a pod instead"))?;
     let query = Query::namespace(&object.meta().namespace).with_labels(selector.to_string());
     let mut pods = connection.client.list::<Pod>(&query).await?.items;

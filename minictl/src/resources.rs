@@ -19,7 +19,7 @@ const EVERYTHING: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGrou
 
 /// One version of a resource, such as `deployments` in `apps/v1`.
 #[derive(Debug, Clone, Default)]
-pub struct Resource {
+pub struct HttpResource {
     pub api_version: String,
     pub plural: String,
     pub kind: String,
@@ -32,8 +32,8 @@ pub struct Resource {
 }
 
 /// Asks the server for all its resources.
-pub async fn discover(connection: &Connection) -> Result<Vec<Resource>, CliError> {
-    let mut all: Vec<Resource> = Vec::new();
+pub async fn discover(connection: &Connection) -> Result<Vec<HttpResource>, CliError> {
+    let mut all: Vec<HttpResource> = Vec::new();
     for path in ["/api", "/apis"] {
         let request = HttpRequest { media_type: EVERYTHING, ..HttpRequest::get(path) };
         let groups = connection.client.http(Operation::new("list", "the kinds"), &request).await?;
@@ -41,16 +41,17 @@ pub async fn discover(connection: &Connection) -> Result<Vec<Resource>, CliError
             let first = all.len();
             for version in elements(&group["versions"]) {
                 let api_version = format!("{}/{}", text(&group["metadata"]["name"]), text(&version["version"]));
-                for one in elements(&version["resources"]) {
-                    let list = |name: &str| elements(&one[name]).iter().map(|word| text(word).to_owned()).collect();
-                    all.push(Resource {
+                for resource in elements(&version["resources"]) {
+                    let list =
+                        |name: &str| elements(&resource[name]).iter().map(|word| text(word).to_owned()).collect();
+                    all.push(HttpResource {
                         api_version: api_version.trim_start_matches('/').to_owned(),
-                        plural: text(&one["resource"]).to_owned(),
-                        kind: text(&one["responseKind"]["kind"]).to_owned(),
+                        plural: text(&resource["resource"]).to_owned(),
+                        kind: text(&resource["responseKind"]["kind"]).to_owned(),
                         short_names: list("shortNames"),
-                        is_namespaced: one["scope"] == "Namespaced",
+                        is_namespaced: resource["scope"] == "Namespaced",
                         verbs: list("verbs"),
-                        is_preferred: all[first..].iter().all(|earlier| one["resource"] != earlier.plural),
+                        is_preferred: all[first..].iter().all(|earlier| resource["resource"] != earlier.plural),
                     });
                 }
             }
@@ -62,17 +63,22 @@ pub async fn discover(connection: &Connection) -> Result<Vec<Resource>, CliError
 /// Finds the resource to which an object belongs. The catalog caches the server's resources, and asks the server only
 /// when it meets a custom kind that is not in the cache.
 #[derive(Default)]
-pub struct Catalog(Vec<Resource>);
+pub struct Catalog(Vec<HttpResource>);
 
 impl Catalog {
     /// The resource of an object from a manifest, and the namespace of that object.
-    pub async fn place(&mut self, connection: &Connection, object: &Object) -> Result<(Resource, String), CliError> {
+    pub async fn place(
+        &mut self,
+        connection: &Connection,
+        object: &Object,
+    ) -> Result<(HttpResource, String), CliError> {
         let own = object.meta().namespace.clone();
         let (None, Some(Document { api_version, kind, .. })) = (object.kind_of(), object.as_document()) else {
-            return Ok((Resource::of(object.kind_of().unwrap_or(Kind::Custom)), own));
+            return Ok((HttpResource::of(object.kind_of().unwrap_or(Kind::Custom)), own));
         };
-        let find =
-            |all: &[Resource]| all.iter().find(|one| one.api_version == *api_version && one.kind == *kind).cloned();
+        let find = |all: &[HttpResource]| {
+            all.iter().find(|resource| resource.api_version == *api_version && resource.kind == *kind).cloned()
+        };
         if find(&self.0).is_none() {
             self.0 = discover(connection).await?;
         }
@@ -94,24 +100,24 @@ impl Catalog {
 /// The custom resource that the words `KIND NAME…` or `KIND/NAME…` mean, and the names. `None` if the first word names
 /// one of Kubernetes' kinds or no kind at all, if the words name different kinds, or if the request for the server's
 /// resources fails.
-pub async fn custom(connection: &Connection, words: &[String]) -> Option<(Resource, Vec<String>)> {
+pub async fn custom(connection: &Connection, words: &[String]) -> Option<(HttpResource, Vec<String>)> {
     let (first, rest) = words.split_first()?;
     let word = first.split('/').next().filter(|word| crate::targets::parse(&[(*word).to_owned()]).is_err())?;
     let names = match first.contains('/') {
         true => words
             .iter()
-            .map(|one| Some(one.strip_prefix(word)?.strip_prefix('/')?.to_owned()))
+            .map(|named| Some(named.strip_prefix(word)?.strip_prefix('/')?.to_owned()))
             .collect::<Option<_>>()?,
         false => rest.to_vec(),
     };
-    Some((discover(connection).await.ok()?.into_iter().find(|one| one.is_called(word))?, names))
+    Some((discover(connection).await.ok()?.into_iter().find(|resource| resource.is_called(word))?, names))
 }
 
-impl Resource {
+impl HttpResource {
     /// The resource of a built-in kind.
-    pub fn of(kind: Kind) -> Resource {
+    pub fn of(kind: Kind) -> HttpResource {
         let [api_version, plural, name] = [kind.api_version(), kind.plural(), kind.name()].map(str::to_owned);
-        Resource { api_version, plural, kind: name, is_namespaced: kind.namespaced(), ..Resource::default() }
+        HttpResource { api_version, plural, kind: name, is_namespaced: kind.namespaced(), ..HttpResource::default() }
     }
 
     /// Whether a user means this resource by a word such as `widgets`, `Widget` or `widgets.example.com`.
@@ -128,7 +134,7 @@ impl Resource {
         self.path_with_suffix(namespace, name, "", parameters)
     }
 
-    /// As [`Resource::path`], for a subresource. `suffix` is like `/scale`.
+    /// As [`HttpResource::path`], for a subresource. `suffix` is like `/scale`.
     pub fn path_with_suffix(&self, namespace: &str, name: &str, suffix: &str, parameters: &[(&str, &str)]) -> String {
         let escaped =
             |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>().replace('+', "%20");
@@ -151,6 +157,11 @@ impl Resource {
         request: &HttpRequest,
     ) -> Result<Json, ClientError> {
         connection.client.http(Operation::new(verb, format!("{} {name}", self.kind).trim_end()), request).await
+    }
+
+    /// Gets one object.
+    pub async fn get(&self, connection: &Connection, namespace: &str, name: &str) -> Result<Json, ClientError> {
+        self.send(connection, "get", name, &HttpRequest::get(self.path(namespace, name, &[]))).await
     }
 
     /// Gets the objects in `names`, with one answer for each. If `names` is empty, the only answer is the list of the

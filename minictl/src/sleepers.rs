@@ -1,15 +1,14 @@
 //! Finds the workloads that can sleep, and the pods that they lack while they are stopped. A workload that the user may
 //! not read is left out, so that no command needs a further right because of sleep.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use minipod_api_types::{DecodedObject, ReplicaSet, Service};
 use minipod_client::Query;
 use minipod_kube_schema::selection::selects;
 use minipod_proto::sleep::{CannotWake, Depth, Settings, Sleeping};
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, templates};
-use serde::Deserialize;
 
 use crate::connection::Connection;
 use crate::error::CliError;
@@ -36,8 +35,9 @@ impl Sleeper {
         let kind = object.kind_of().filter(|kind| templates::SLEEPING_KINDS.contains(kind))?;
         let json = object.to_json();
         let (sleeping, cannot_wake) = (Sleeping::of(&json["status"])?, CannotWake::while_down(&json["status"]));
-        let replicas = u32::deserialize(&json["spec"]["replicas"]).unwrap_or(1);
-        Some(Sleeper { kind, object, sleeping, cannot_wake, replicas })
+        let decoded = DecodedObject::from(object);
+        let replicas = decoded.workload()?.replicas.try_into().ok()?;
+        Some(Sleeper { kind, object: decoded.into_object(), sleeping, cannot_wake, replicas })
     }
 
     /// Such as `deployment/web`.
@@ -102,7 +102,7 @@ pub async fn behind(connection: &Connection, object: &Object) -> Vec<Sleeper> {
     let meta = object.meta();
     match (object.kind_of(), meta.controller()) {
         (Some(Kind::Service), _) => {
-            let Ok(selector) = BTreeMap::deserialize(&object.to_json()["spec"]["selector"]) else { return Vec::new() };
+            let selector = Service::of(object).spec.selector;
             let mut found = all(connection, &meta.namespace).await;
             found.retain(|Sleeper { kind, object, .. }| {
                 selects(&selector, *kind, &object.meta().name, &object.to_json()["spec"]["template"])
@@ -110,9 +110,9 @@ pub async fn behind(connection: &Connection, object: &Object) -> Vec<Sleeper> {
             found
         }
         // The ReplicaSet of an earlier template gets no pod from a wake.
-        (Some(Kind::ReplicaSet), Some(owner)) if object.to_json()["spec"]["replicas"] != 0 => {
+        (Some(Kind::ReplicaSet), Some(owner)) if ReplicaSet::of(object).spec.replicas != 0 => {
             let found = connection.client.get_object(Kind::Deployment, &meta.namespace, &owner.name).await.ok();
-            found.filter(|it| it.meta().uid == owner.uid).and_then(Sleeper::of).into_iter().collect()
+            found.filter(|deployment| deployment.meta().uid == owner.uid).and_then(Sleeper::of).into_iter().collect()
         }
         _ => Sleeper::of(object.clone()).into_iter().collect(),
     }
@@ -122,7 +122,7 @@ pub async fn behind(connection: &Connection, object: &Object) -> Vec<Sleeper> {
 pub async fn set_of(connection: &Connection, namespace: &str, pod: &str) -> Option<Sleeper> {
     let (name, _) = pod.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok())?;
     let set = Sleeper::of(connection.client.get_object(Kind::StatefulSet, namespace, name).await.ok()?)?;
-    (set.replicas > 0 && templates::pods_of(&set.object).iter().any(|it| it.name() == pod)).then_some(set)
+    (set.replicas > 0 && templates::pods_of(&set.object).iter().any(|own| own.name() == pod)).then_some(set)
 }
 
 /// Replaces the error for a pod that is missing because its StatefulSet is stopped.
@@ -137,5 +137,5 @@ pub async fn explain_missing(connection: &Connection, pod: &str, error: CliError
 /// The pods that the stopped workloads of a namespace would have beside these real ones.
 pub async fn stand_ins(connection: &Connection, namespace: &str, pods: &[Pod]) -> Vec<Pod> {
     let sleepers = all(connection, namespace).await;
-    templates::stand_ins(sleepers.iter().map(|it| &it.object), &Vec::from_iter(pods))
+    templates::stand_ins(sleepers.iter().map(|sleeper| &sleeper.object), &Vec::from_iter(pods))
 }

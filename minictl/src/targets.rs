@@ -1,12 +1,12 @@
 //! Finds the objects that the words of a command name: `pods`, `pod a b`, `pod/a node/b` or `pods,nodes`.
 
 use clap::Args;
-use minipod_client::Query;
-use minipod_proto::Kind;
+use minipod_client::{ClientError, Query};
 use minipod_proto::v1::Object;
+use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
-use crate::console::print_stderr;
+use crate::console::print_warning;
 use crate::error::CliError;
 
 /// Selects objects of a kind.
@@ -21,6 +21,14 @@ pub struct SelectArgs {
     /// Field selector, such as spec.nodeName=node-a or status.phase=Pending.
     #[arg(long, value_name = "SELECTOR", default_value = "", hide_default_value = true)]
     pub field_selector: String,
+}
+
+impl SelectArgs {
+    /// The query for the selected objects of a kind.
+    pub fn query(&self, connection: &Connection, kind: Kind) -> Query {
+        let namespace = connection.scope(self.all_namespaces || !kind.namespaced());
+        Query::namespace(namespace).with_labels(&self.selector).with_fields(&self.field_selector)
+    }
 }
 
 #[derive(Debug, Default, Args)]
@@ -45,7 +53,7 @@ impl Target {
     /// Warns if minipod does not act on objects of this kind.
     pub fn warn_if_idle(&self) {
         if let Some(warning) = minipod_columns::warning(self.kind) {
-            print_stderr!("warning: {warning}");
+            print_warning!("{warning}");
         }
     }
 }
@@ -110,6 +118,14 @@ impl ChosenObject {
         let (namespace, name) = (meta.namespace.clone(), meta.name.clone());
         Some(Self { kind, namespace, name, object: Some(object) })
     }
+
+    /// The object. Asks the API server if the user gave only its name.
+    pub async fn read(self, connection: &Connection) -> Result<Object, CliError> {
+        match self.object {
+            Some(object) => Ok(object),
+            None => Ok(connection.get(self.kind, &self.name).await?),
+        }
+    }
 }
 
 /// Checks that the user has either named objects or selected them (with a selector or `--all`), but not both.
@@ -135,18 +151,12 @@ pub async fn choose(
     for Target { kind, names } in parse(words)? {
         check_choice(kind.plural(), &names, select, all)?;
         if names.is_empty() {
-            let scope = if kind.namespaced() { connection.scope(select.all_namespaces) } else { "" };
-            let query = Query::namespace(scope).with_labels(&select.selector).with_fields(&select.field_selector);
-            let list = connection.client.list_objects(kind, &query).await?;
+            let list = connection.client.list_objects(kind, &select.query(connection, kind)).await?;
             chosen.extend(list.items.into_iter().filter_map(ChosenObject::of));
         }
-        let namespace = if kind.namespaced() { connection.namespace.as_str() } else { "" };
-        chosen.extend(names.into_iter().map(|name| ChosenObject {
-            kind,
-            namespace: namespace.to_owned(),
-            name,
-            object: None,
-        }));
+        let namespace = connection.scope(!kind.namespaced()).to_owned();
+        let named = |name| ChosenObject { kind, namespace: namespace.clone(), name, object: None };
+        chosen.extend(names.into_iter().map(named));
     }
     Ok(chosen)
 }
@@ -163,8 +173,7 @@ impl OneObjectArgs {
     pub async fn get(&self, connection: &Connection, kinds: &[Kind]) -> Result<(Kind, Object), CliError> {
         match parse(&self.object)?.as_slice() {
             [Target { kind, names }] if names.len() == 1 && kinds.contains(kind) => {
-                let namespace = if kind.namespaced() { connection.namespace.as_str() } else { "" };
-                Ok((*kind, connection.client.get_object(*kind, namespace, &names[0]).await?))
+                Ok((*kind, connection.get(*kind, &names[0]).await?))
             }
             _ => {
                 let kinds: Vec<String> = kinds.iter().map(|kind| kind.name().to_ascii_lowercase()).collect();
@@ -180,6 +189,22 @@ pub async fn owned(connection: &Connection, owner: &Object, kind: Kind) -> Resul
     let mut all = connection.client.list_objects(kind, &Query::namespace(&owner.meta().namespace)).await?.items;
     all.retain(|object| object.meta().owner_references.iter().any(|its| its.uid == owner.meta().uid));
     Ok(all)
+}
+
+/// Lists objects that are only a detail of an answer. A user who may not list them gets none, and a warning that names
+/// them as `what`.
+pub async fn list_if_allowed<K: Resource>(
+    connection: &Connection,
+    query: &Query,
+    what: &str,
+) -> Result<Vec<K>, CliError> {
+    match connection.client.list(query).await {
+        Err(denied @ ClientError::Denied { .. }) => {
+            print_warning!("{what} are left out: {denied}");
+            Ok(Vec::new())
+        }
+        listed => Ok(listed?.items),
+    }
 }
 
 /// The name of a pod from `NAME` or `pod/NAME`.

@@ -1,16 +1,18 @@
-//! Waits until an object reaches a state. Uses a watch, so that no change is missed.
+//! Waits until an object reaches a state, or until a write meets no conflict. A wait for a state uses a watch, so that
+//! no change is missed.
 
 use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
 use minipod_client::{ChangeKind, ClientError, Query};
-use minipod_proto::v1::{ContainerStatus, Object, ObjectMeta, Pod};
+use minipod_proto::v1::{Object, ObjectMeta, Pod};
 use minipod_proto::{Kind, Phase, Resource};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::connection::Connection;
 use crate::console::print_stderr;
+use crate::container_states::{ended_state, is_running, status_of};
 use crate::error::CliError;
 use crate::view::pod_status::summary;
 use crate::view::text;
@@ -25,6 +27,20 @@ const MAX_OUTAGE: Duration = Duration::from_secs(30);
 const FIRST_READ: Duration = Duration::from_secs(5);
 /// Maximum length of a wait, 136 years. A much longer one would overflow the clock.
 const LONGEST: Duration = Duration::from_secs(u32::MAX as u64);
+
+/// Maximum number of attempts to change an object that other clients write too.
+const MAX_ATTEMPTS: usize = 20;
+
+/// Repeats `attempt`, which reads an object and writes it, if another client has written the object in between.
+pub async fn despite_conflicts<T>(mut attempt: impl AsyncFnMut() -> Result<T, CliError>) -> Result<T, CliError> {
+    for _ in 1..MAX_ATTEMPTS {
+        match attempt().await {
+            Err(CliError::Client(error)) if error.is_conflict() || error.is_already_exists() => {}
+            done => return done,
+        }
+    }
+    attempt().await
+}
 
 /// The deadline of a wait that begins now.
 pub fn deadline(timeout: Duration) -> Instant {
@@ -154,14 +170,11 @@ fn has_started(pod: &Pod, container: &str) -> bool {
     if container.is_empty() {
         return pod.phase() == Phase::Running;
     }
-    let status = pod.status();
-    let others = status.init_container_statuses.iter().chain(&status.ephemeral_container_statuses);
-    let began = |status: &ContainerStatus| {
-        status.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some())
-            // The container has ended and waits for its next run.
-            || status.last_state.as_ref().is_some_and(|state| state.terminated.is_some())
-    };
-    status.container_statuses.iter().chain(others).any(|status| status.name == container && began(status))
+    status_of(pod, container).is_some_and(|status| {
+        is_running(status) || ended_state(status).is_some()
+        // The container has ended and waits for its next run.
+        || status.last_state.as_ref().is_some_and(|state| state.terminated.is_some())
+    })
 }
 
 /// Waits until a pod is gone or has ended. Returns a text that says what happened, such as `it was deleted`.

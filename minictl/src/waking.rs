@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;
 use crate::console::print_stderr;
+use crate::container_states::is_running;
 use crate::error::CliError;
 use crate::sleepers::{self, Sleeper};
 use crate::view::{text, why};
@@ -205,8 +206,7 @@ fn is_ready(pod: &Pod) -> bool {
 }
 
 fn has_process(pod: &Pod) -> bool {
-    let mut all = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
-    all.any(|status| status.state.as_ref().is_some_and(|state| state.running.is_some()))
+    pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses).any(is_running)
 }
 
 #[cfg(test)]

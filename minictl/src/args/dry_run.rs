@@ -11,6 +11,11 @@ pub fn dry_run(text: &str) -> Result<bool, String> {
     }
 }
 
+/// The end of a line that reports a change.
+pub fn dry_run_note(is_dry_run: bool) -> &'static str {
+    if is_dry_run { " (dry run)" } else { "" }
+}
+
 /// Whether a command is a dry run, and if so, whether it involves the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum DryRun {

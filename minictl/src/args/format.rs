@@ -49,6 +49,13 @@ pub enum WideFormat {
     Wide,
 }
 
+/// The only other form of a text for people.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum JsonFormat {
+    /// JSON.
+    Json,
+}
+
 impl FromStr for Format {
     type Err = String;
 

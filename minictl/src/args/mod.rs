@@ -6,10 +6,10 @@ mod environment;
 mod format;
 mod resource;
 
-pub use dry_run::{DryRun, dry_run};
+pub use dry_run::{DryRun, dry_run, dry_run_note};
 pub use duration::{duration, duration_or_unlimited, duration_or_week, seconds};
 pub use environment::environment;
-pub use format::{ExplanationFormat, Format, SimpleFormat, WideFormat};
+pub use format::{ExplanationFormat, Format, JsonFormat, SimpleFormat, WideFormat};
 pub use resource::ResourceName;
 
 /// Parses the options of one command from a line of text. The tests of the commands use it.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use clap::{Command, FromArgMatches};
 use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate};
-use minipod_client::Query;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::PLAN_KINDS;
 use minipod_proto::v1::Pod;
@@ -16,6 +15,7 @@ use crate::commands::completion::VARIABLE;
 use crate::commands::rollout;
 use crate::connection::config_file::ConfigFile;
 use crate::connection::{self, Connection, ConnectionArgs};
+use crate::targets::SelectArgs;
 use crate::{local, pod_choice, targets};
 
 /// How long a completion waits for the cluster before it gives up. It is short because the user is waiting.
@@ -187,10 +187,8 @@ impl Typed {
     }
 
     fn names(&self, kind: Kind) -> Option<Vec<String>> {
-        let list = self.ask(async |cluster| {
-            let query = if kind.namespaced() { Query::namespace(&cluster.namespace) } else { Query::all() };
-            cluster.client.list_objects(kind, &query).await.ok()
-        });
+        let every = SelectArgs::default();
+        let list = self.ask(async |cluster| cluster.client.list_objects(kind, &every.query(cluster, kind)).await.ok());
         Some(list?.items.iter().map(|object| object.meta().name.clone()).collect())
     }
 

@@ -17,63 +17,12 @@ use clap::{CommandFactory, Parser, Subcommand};
 use minipod_client::ClientError;
 
 use crate::args::DryRun;
-use crate::commands::address::{self, AddressCommand};
-use crate::commands::annotate;
-use crate::commands::api_resources::{self, ApiResourcesArgs};
-use crate::commands::apply::{self, ApplyArgs};
-use crate::commands::attach::{self, AttachArgs};
-use crate::commands::auth::{self, AuthCommand};
-use crate::commands::autoscale::{self, AutoscaleArgs};
-use crate::commands::backup::{self, BackupCommand};
-use crate::commands::check::{self, CheckArgs};
-use crate::commands::completion::{self, CompletionArgs};
-use crate::commands::config::{self, ConfigCommand};
-use crate::commands::cordon::{self, NodesArgs};
-use crate::commands::cp::{self, CopyArgs};
-use crate::commands::create::{self, CreateArgs};
-use crate::commands::debug::{self, DebugArgs};
-use crate::commands::delete::{self, DeleteArgs};
-use crate::commands::demo::{self, DemoArgs};
-use crate::commands::describe;
-use crate::commands::down::{self, DownArgs};
-use crate::commands::drain::{self, DrainArgs};
-use crate::commands::edit::{self, EditArgs};
-use crate::commands::events::{self, EventsArgs};
-use crate::commands::evict::{self, EvictArgs};
-use crate::commands::exec::{self, ExecArgs};
-use crate::commands::explain::{self, ExplainArgs};
-use crate::commands::expose::{self, ExposeArgs};
-use crate::commands::fit::{self, FitArgs};
-use crate::commands::gateway::{self, GatewayCommand};
-use crate::commands::get::{self, GetArgs};
-use crate::commands::image::{self, ImageCommand};
-use crate::commands::init::{self, InitArgs};
-use crate::commands::join::{self, JoinArgs};
-use crate::commands::kubeconfig::{self, KubeconfigArgs};
-use crate::commands::label::{self, LabelArgs};
-use crate::commands::logs::{self, LogsArgs};
-use crate::commands::node::{self, NodeCommand};
-use crate::commands::patch::{self, PatchArgs};
-use crate::commands::port_forward::{self, ForwardArgs};
-use crate::commands::replace::{self, ReplaceArgs};
-use crate::commands::resize::{self, ResizeArgs};
-use crate::commands::rollout::{self, RolloutCommand};
-use crate::commands::run::{self as run_pod, RunArgs};
-use crate::commands::scale::{self, ScaleArgs};
-use crate::commands::secrets::{self, SecretsCommand};
-use crate::commands::store::{self, StoreCommand};
-use crate::commands::taint::{self, TaintArgs};
-use crate::commands::timeline::{self, TimelineArgs};
-use crate::commands::token::{self, TokenCommand};
-use crate::commands::top::{self, TopCommand};
-use crate::commands::uncordon;
-use crate::commands::uninstall::{self, UninstallArgs};
-use crate::commands::up::{self, UpArgs};
-use crate::commands::version::{self, VersionArgs};
-use crate::commands::volume::{self, VolumeCommand};
-use crate::commands::wait::{self, WaitArgs};
-use crate::commands::wake::{self, WakeArgs};
-use crate::commands::why::{self, WhyArgs};
+use crate::commands::{
+    address, api_resources, apply, attach, auth, autoscale, backup, check, completion, config, cordon, cp, create,
+    debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway, get, image,
+    init, join, kubeconfig, label, logs, node, patch, port_forward, replace, resize, rollout, run as run_pod, scale,
+    secrets, store, taint, timeline, token, top, uninstall, up, version, volume, wait, wake, why,
+};
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
 use crate::error::CliError;
@@ -94,133 +43,133 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Create or update objects from files.
-    Apply(ApplyArgs),
+    Apply(apply::ApplyArgs),
     /// Create objects from manifests, or without one a Deployment, namespace, ConfigMap, Secret, role or login.
-    Create(CreateArgs),
+    Create(create::CreateArgs),
     /// Show objects.
-    Get(GetArgs),
+    Get(get::GetArgs),
     /// Overwrite objects from files; fields that are not in the file are removed.
-    Replace(ReplaceArgs),
+    Replace(replace::ReplaceArgs),
     /// Make a pod of one container, without a manifest.
-    Run(RunArgs),
+    Run(run_pod::RunArgs),
     /// Set labels of objects, or remove them.
-    Label(LabelArgs),
+    Label(label::LabelArgs),
     /// Set annotations of objects, or remove them.
-    Annotate(LabelArgs),
+    Annotate(label::LabelArgs),
     /// Change a part of an object.
-    Patch(PatchArgs),
+    Patch(patch::PatchArgs),
     /// Change an object in your editor (EDITOR, else vi).
-    Edit(EditArgs),
+    Edit(edit::EditArgs),
     /// Wait until objects reach a state.
-    Wait(WaitArgs),
+    Wait(wait::WaitArgs),
     /// Show what has happened, the newest last.
-    Events(EventsArgs),
+    Events(events::EventsArgs),
     /// Show an object in detail, with its events.
     Describe(TargetArgs),
     /// List the kinds of objects.
-    ApiResources(ApiResourcesArgs),
+    ApiResources(api_resources::ApiResourcesArgs),
     /// Describe the fields of a kind.
-    Explain(ExplainArgs),
+    Explain(explain::ExplainArgs),
     /// Give your login to kubectl, helm and other tools.
-    Kubeconfig(KubeconfigArgs),
+    Kubeconfig(kubeconfig::KubeconfigArgs),
     /// Follow, undo, restart or pause the update of a Deployment, a StatefulSet, a DaemonSet or a Sidecar.
     #[command(subcommand)]
-    Rollout(RolloutCommand),
+    Rollout(rollout::RolloutCommand),
     /// Set the number of pods of a Deployment, a StatefulSet or a ReplicaSet.
-    Scale(ScaleArgs),
+    Scale(scale::ScaleArgs),
     /// Let the use of CPU set the number of pods.
-    Autoscale(AutoscaleArgs),
+    Autoscale(autoscale::AutoscaleArgs),
     /// Make a Service for the pods of a workload, or for one pod. With --host, also give it a host name with HTTPS.
-    Expose(ExposeArgs),
+    Expose(expose::ExposeArgs),
     /// Wake a Deployment or a StatefulSet that sleeps, or those of a Service.
-    Wake(WakeArgs),
+    Wake(wake::WakeArgs),
     /// Manage the gateway, which serves Ingresses and Gateways: its settings, its host names and its CA.
     #[command(subcommand)]
-    Gateway(GatewayCommand),
+    Gateway(gateway::GatewayCommand),
     /// Say why a pod, a workload, a Service, a Sidecar or a URL does not work, and where the data of a claim is.
-    Why(WhyArgs),
+    Why(why::WhyArgs),
     /// Show how long each stage of a pod's start took, in milliseconds.
-    Timeline(TimelineArgs),
+    Timeline(timeline::TimelineArgs),
     /// Show how much CPU and memory pods or nodes use now.
     #[command(subcommand)]
-    Top(TopCommand),
+    Top(top::TopCommand),
     /// Show on which nodes pods would run, without creating them.
-    Fit(FitArgs),
+    Fit(fit::FitArgs),
     /// Change CPU and memory of a running pod's container, without a restart unless its resizePolicy asks for one.
-    Resize(ResizeArgs),
+    Resize(resize::ResizeArgs),
     /// Delete objects.
-    Delete(DeleteArgs),
+    Delete(delete::DeleteArgs),
     /// Print the logs of a container, or the requests for an Ingress or a route.
-    Logs(LogsArgs),
+    Logs(logs::LogsArgs),
     /// Run a command in a container; its exit code becomes that of minictl.
-    Exec(ExecArgs),
+    Exec(exec::ExecArgs),
     /// Connect to a container's main process: its output from now on, with -i its input.
-    Attach(AttachArgs),
+    Attach(attach::AttachArgs),
     /// Copy files into a container, or out of it: minictl cp POD:PATH FILE. The image needs no tar for it.
-    Cp(CopyArgs),
+    Cp(cp::CopyArgs),
     /// Debug a running pod with an extra container, a copy of a pod, or a node.
-    Debug(DebugArgs),
+    Debug(debug::DebugArgs),
     /// Forward a local port to a pod, or to one pod of a workload or a Service.
-    PortForward(ForwardArgs),
+    PortForward(port_forward::ForwardArgs),
     /// Images in the nodes' stores.
     #[command(subcommand)]
-    Image(ImageCommand),
+    Image(image::ImageCommand),
     /// List, cordon or remove nodes, or accept one that was in another cluster.
     #[command(subcommand)]
-    Node(NodeCommand),
+    Node(node::NodeCommand),
     /// Take nodes out of scheduling; their pods stay.
-    Cordon(NodesArgs),
+    Cordon(cordon::NodesArgs),
     /// Give nodes back to scheduling.
-    Uncordon(NodesArgs),
+    Uncordon(cordon::NodesArgs),
     /// Set taints of nodes, or remove them. A taint keeps away the pods that do not tolerate it.
-    Taint(TaintArgs),
+    Taint(taint::TaintArgs),
     /// End pods, if their disruption budgets allow that now. Only pods with a controller are created again.
-    Evict(EvictArgs),
+    Evict(evict::EvictArgs),
     /// Take nodes out of scheduling and evict their pods as the disruption budgets allow it; wait until they are gone.
     /// Their volume claims move too. Other pods are created again only by a controller. Pods of DaemonSets stay.
-    Drain(DrainArgs),
+    Drain(drain::DrainArgs),
     /// Name addresses that move between the nodes, for LoadBalancers, the gateway and the API.
     #[command(subcommand)]
-    Address(AddressCommand),
+    Address(address::AddressCommand),
     /// List the data of volume claims, move it to another node, or promote its standby copy.
     #[command(subcommand)]
-    Volume(VolumeCommand),
+    Volume(volume::VolumeCommand),
     /// Back up claims and objects to a directory or to S3, check the backups, and restore them.
     #[command(subcommand)]
-    Backup(BackupCommand),
+    Backup(backup::BackupCommand),
     /// Say who you are for the cluster, and what you may do.
     #[command(subcommand)]
-    Auth(AuthCommand),
+    Auth(auth::AuthCommand),
     /// Make, list and delete the tokens with which machines join the cluster.
     #[command(subcommand)]
-    Token(TokenCommand),
+    Token(token::TokenCommand),
     /// Begin a cluster: start API server, scheduler and node as services of this machine (needs root).
-    Init(InitArgs),
+    Init(init::InitArgs),
     /// Make this machine a node or a further API server of a cluster, with a join token (needs root).
-    Join(JoinArgs),
+    Join(join::JoinArgs),
     /// Remove minipod from this machine, with its pods and its data (needs root).
-    Uninstall(UninstallArgs),
+    Uninstall(uninstall::UninstallArgs),
     /// The configuration file with its contexts.
     #[command(subcommand)]
-    Config(ConfigCommand),
+    Config(config::ConfigCommand),
     /// Manage the encryption of Secrets in the store.
     #[command(subcommand)]
-    Secrets(SecretsCommand),
+    Secrets(secrets::SecretsCommand),
     /// Manage the store: status, members, snapshots, checks, restore.
     #[command(subcommand)]
-    Store(StoreCommand),
+    Store(store::StoreCommand),
     /// Check that the API, the store and the nodes' kernels agree. It changes nothing.
-    Check(CheckArgs),
+    Check(check::CheckArgs),
     /// Start a cluster on this machine (needs root) and leave it running.
-    Up(UpArgs),
+    Up(up::UpArgs),
     /// End clusters that `up` or `demo --keep` has left running on this machine.
-    Down(DownArgs),
+    Down(down::DownArgs),
     /// Start a cluster on this machine, show with examples what pods can do, and remove everything (needs root).
-    Demo(DemoArgs),
+    Demo(demo::DemoArgs),
     /// Print the versions of minictl, of the API server and of the nodes.
-    Version(VersionArgs),
+    Version(version::VersionArgs),
     /// Print a completion script: source <(minictl completion bash).
-    Completion(CompletionArgs),
+    Completion(completion::CompletionArgs),
 }
 
 /// The definition of the command line, with the examples of all commands.
@@ -298,8 +247,8 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
             run_pod::run(&connection::open_for_namespace(args)?, options).await
         }
         Command::Run(options) => run_pod::run(&connect()?, options).await,
-        Command::Label(options) => label::run(&connect()?, options).await,
-        Command::Annotate(options) => annotate::run(&connect()?, options).await,
+        Command::Label(options) => label::run(&connect()?, options, label::MetadataMap::Labels).await,
+        Command::Annotate(options) => label::run(&connect()?, options, label::MetadataMap::Annotations).await,
         Command::Patch(options) => patch::run(&connect()?, options).await,
         Command::Edit(options) => edit::run(&connect()?, options).await,
         Command::Wait(options) => wait::run(&connect()?, options).await,
@@ -314,7 +263,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Expose(options) => expose::run(&connect()?, options).await,
         Command::Wake(options) => wake::run(&connect()?, options).await,
         // Before a move, `KUBECONFIG` often names the old cluster.
-        Command::Gateway(command @ GatewayCommand::Check(_)) => {
+        Command::Gateway(command @ gateway::GatewayCommand::Check(_)) => {
             gateway::run(&connection::open_for_namespace(args)?, command).await
         }
         Command::Gateway(command) => gateway::run(&connect()?, command).await,
@@ -332,8 +281,8 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::PortForward(options) => port_forward::run(&connect()?, options).await,
         Command::Image(command) => image::run(&connect()?, command).await,
         Command::Node(command) => node::run(&connect()?, command).await,
-        Command::Cordon(options) => cordon::run(&connect()?, options).await,
-        Command::Uncordon(options) => uncordon::run(&connect()?, options).await,
+        Command::Cordon(options) => cordon::run(&connect()?, options, true).await,
+        Command::Uncordon(options) => cordon::run(&connect()?, options, false).await,
         Command::Taint(options) => taint::run(&connect()?, options).await,
         Command::Evict(options) => evict::run(&connect()?, options).await,
         Command::Drain(options) => drain::run(&connect()?, options).await,

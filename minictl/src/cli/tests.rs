@@ -36,7 +36,7 @@ fn fit_has_n_for_the_number_and_keeps_the_namespace() {
     let cli = Cli::try_parse_from(["minictl", "fit", "-f", "x", "-n", "40", "--namespace", "other"]);
     let cli = cli.unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(cli.connection.namespace.as_deref(), Some("other"));
-    assert!(matches!(cli.command, Command::Fit(FitArgs { copies: 40, .. })));
+    assert!(matches!(cli.command, Command::Fit(fit::FitArgs { copies: 40, .. })));
     let cli = Cli::try_parse_from(["minictl", "-n", "first", "fit", "-f", "x"]).expect("it parses");
     assert_eq!(cli.connection.namespace.as_deref(), Some("first"));
     assert!(Cli::try_parse_from(["minictl", "fit", "-f", "x", "-n", "0"]).is_err());
@@ -82,7 +82,8 @@ fn a_dry_run_may_say_where() {
         ("--dry-run=x", None),
     ] {
         let parsed = Cli::try_parse_from(["minictl", "apply", "-f", "x"].into_iter().chain(words.split_whitespace()));
-        let found = parsed.ok().map(|cli| matches!(cli.command, Command::Apply(ApplyArgs { dry_run: true, .. })));
+        let found =
+            parsed.ok().map(|cli| matches!(cli.command, Command::Apply(apply::ApplyArgs { dry_run: true, .. })));
         assert_eq!(found, expected, "{words}");
     }
 }

@@ -12,15 +12,14 @@ use minipod_routing::pool::{self, Pool};
 use minipod_routing::table::Range;
 
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
-use crate::error::CliError;
+use crate::console::{print, print_stderr, print_warning};
+use crate::error::{CliError, if_found};
 use crate::view::table::Table;
 use crate::view::text;
+use crate::{operations, waiting};
 
 /// The value that removes a setting.
 const NONE: &str = "none";
-/// The API servers write the same ConfigMap.
-const ATTEMPTS: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub enum AddressCommand {
@@ -68,15 +67,12 @@ pub async fn read_pool(client: &Client) -> Result<Pool, ClientError> {
 }
 
 async fn stored(client: &Client) -> Result<Option<ConfigMap>, ClientError> {
-    match client.get(NAMESPACE, pool::CONFIG_MAP).await {
-        Err(error) if error.is_not_found() => Ok(None),
-        found => found.map(Some),
-    }
+    if_found(client.get(NAMESPACE, pool::CONFIG_MAP).await)
 }
 
 fn list(pool: &Pool, nodes: &[Node]) -> Result<(), CliError> {
     for problem in &pool.problems {
-        print_stderr!("warning: {}", text::line(problem));
+        print_warning!("{problem}");
     }
     let mut table = Table::new(&["ADDRESS", "FOR", "HOLDER"]);
     let named = [(pool.api, "api", "a ready API server"), (pool.gateway, "gateway", "a gateway")];
@@ -125,28 +121,24 @@ fn holder(address: Ipv4Addr, need: &str, nodes: &[Node]) -> String {
 }
 
 async fn set(client: &Client, options: &SetArgs, nodes: &[Node]) -> Result<(), CliError> {
-    let mut attempts = 1..ATTEMPTS;
-    loop {
+    // The API servers write the same ConfigMap.
+    let write = async || {
         let old = stored(client).await?;
         let mut new = old.clone().unwrap_or_default();
-        new.meta_mut().namespace = NAMESPACE.to_owned();
-        new.meta_mut().name = pool::CONFIG_MAP.to_owned();
+        new.metadata.get_or_insert_with(|| operations::named(NAMESPACE, pool::CONFIG_MAP));
         change(&mut new.data, options, nodes)
             .map_err(|problem| CliError::usage(text::line(&problem), "see: minictl address set --help"))?;
-        let Pool { given: kept, retired, .. } = Pool::read(&new.data);
-        let given = old.as_ref().map(|old| Pool::read(&old.data).given).unwrap_or_default();
-        match if old.is_some() { client.update(new).await } else { client.create(new).await } {
-            Err(error) if (error.is_conflict() || error.is_already_exists()) && attempts.next().is_some() => continue,
-            written => written?,
-        };
-        for (key, address) in given.iter().filter(|(key, _)| !kept.contains_key(*key)) {
-            print_stderr!("warning: service {} loses its address {address}", text::line(key));
-        }
-        for (key, address) in kept.iter().filter(|(_, address)| retired.contains(address)) {
-            print_stderr!("warning: service {} keeps {address}, which is outside of the pool now", text::line(key));
-        }
-        return print("the addresses are set; minictl address list shows which node holds each\n");
+        let written = if old.is_some() { client.update(new).await? } else { client.create(new).await? };
+        Ok((Pool::read(&old.unwrap_or_default().data).given, Pool::read(&written.data)))
+    };
+    let (given, Pool { given: kept, retired, .. }) = waiting::despite_conflicts(write).await?;
+    for (key, address) in given.iter().filter(|(key, _)| !kept.contains_key(*key)) {
+        print_warning!("service {key} loses its address {address}");
     }
+    for (key, address) in kept.iter().filter(|(_, address)| retired.contains(address)) {
+        print_warning!("service {key} keeps {address}, which is outside of the pool now");
+    }
+    print("the addresses are set; minictl address list shows which node holds each\n")
 }
 
 /// Changes the data of the ConfigMap. An error says which value is wrong.

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::connection::Connection;
 use crate::console::print;
 use crate::error::CliError;
-use crate::resources::{self, Resource};
+use crate::resources::{self, HttpResource};
 use crate::view::table::Table;
 
 #[derive(Debug, Args)]
@@ -26,18 +26,20 @@ pub struct ApiResourcesArgs {
 
 /// Prints a row for each kind, in its preferred version.
 pub async fn run(connection: &Connection, options: &ApiResourcesArgs) -> Result<(), CliError> {
-    let group = |resource: &Resource| resource.api_version.split_once('/').map_or("", |(group, _)| group).to_owned();
+    let group =
+        |resource: &HttpResource| resource.api_version.split_once('/').map_or("", |(group, _)| group).to_owned();
     let mut all = resources::discover(connection).await?;
     all.retain(|one| one.is_preferred && options.namespaced.is_none_or(|wanted| wanted == one.is_namespaced));
     all.retain(|one| options.api_group.as_ref().is_none_or(|wanted| *wanted == group(one)));
     all.sort_by_cached_key(|one| (group(one), one.plural.clone()));
     if options.output.as_deref() == Some("name") {
-        let name = |one: &Resource| format!("{}.{}", one.plural, group(one)).trim_end_matches('.').to_owned() + "\n";
+        let name =
+            |one: &HttpResource| format!("{}.{}", one.plural, group(one)).trim_end_matches('.').to_owned() + "\n";
         return print(&all.iter().map(name).collect::<String>());
     }
     let width = if options.output.is_some() { 6 } else { 5 };
     let mut table = Table::new(&["NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND", "VERBS"][..width]);
-    for Resource { api_version, plural, kind, short_names, is_namespaced, verbs, .. } in all {
+    for HttpResource { api_version, plural, kind, short_names, is_namespaced, verbs, .. } in all {
         table.row(
             [plural, short_names.join(","), api_version, is_namespaced.to_string(), kind, verbs.join(",")]
                 .into_iter()

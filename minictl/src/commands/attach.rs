@@ -28,7 +28,7 @@ pub async fn run(connection: &Connection, options: &AttachArgs) -> Result<(), Cl
     let visit =
         Visit { command: "attach", timeout: options.choice.pod_running_timeout, is_quiet: options.choice.quiet };
     let name = &visit.pod_name(connection, &options.pod).await?;
-    let container = containers::choose(connection, (&connection.namespace, name), &(&options.choice).into()).await?;
+    let container = containers::choose(connection, (&connection.namespace, name), &options.choice).await?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
     let is_quiet = options.choice.quiet;
     let how = AttachOptions { stdin: options.stdin, tty: options.tty, from_start: false, is_quiet };

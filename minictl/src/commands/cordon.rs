@@ -1,4 +1,4 @@
-//! `cordon`: takes nodes out of scheduling. `uncordon` and `drain` choose and change nodes in the same way.
+//! `cordon` takes nodes out of scheduling, and `uncordon` gives them back. `drain` cordons nodes in the same way.
 
 use clap::Args;
 use minipod_client::Query;
@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::targets;
 use crate::view::text;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct NodesArgs {
     /// The nodes.
     #[arg(required_unless_present = "selector")]
@@ -21,9 +21,9 @@ pub struct NodesArgs {
     pub selector: Option<String>,
 }
 
-/// Cordons the chosen nodes.
-pub async fn run(connection: &Connection, options: &NodesArgs) -> Result<(), CliError> {
-    set_cordoned(connection, &chosen_nodes(connection, options).await?, true).await
+/// Cordons or uncordons the chosen nodes.
+pub async fn run(connection: &Connection, options: &NodesArgs, cordoned: bool) -> Result<(), CliError> {
+    set_cordoned(connection, &chosen_nodes(connection, options).await?, cordoned).await
 }
 
 /// The names of the nodes that the user has named or selected.

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::connection::Connection;
 use crate::console::print_stderr;
-use crate::containers::{self, ContainerChoice};
+use crate::containers::{self, ContainerArgs};
 use crate::error::CliError;
 use crate::view::text;
 use crate::waking::Visit;
@@ -149,7 +149,7 @@ async fn start(
         visit.wake_pod(connection, namespace, pod).await?;
         (namespace, pod.to_owned())
     };
-    let choice = ContainerChoice { name: container, ..ContainerChoice::default() };
+    let choice = ContainerArgs { container: container.to_owned(), ..ContainerArgs::default() };
     let container = containers::choose(connection, (namespace, &pod), &choice).await?;
     Ok(CopyStart {
         namespace: namespace.to_owned(),
@@ -222,29 +222,20 @@ async fn download(connection: &Connection, start: CopyStart, to: PathBuf, policy
         }
         unpack.finish().map(|()| left_out)
     });
-    let mut stream_error = None;
-    loop {
-        match copy.next().await {
+    // The end of this block closes the channel, which tells the thread that no more frames come.
+    let receive = async move {
+        while let Some(frame) = copy.next().await? {
             // Sending fails if the thread that writes files has ended early. `writing` returns its error.
-            Ok(Some(frame)) => {
-                if sender.send(frame).await.is_err() {
-                    break;
-                }
-            }
-            Ok(None) => break,
-            Err(error) => {
-                stream_error = Some(error);
+            if sender.send(frame).await.is_err() {
                 break;
             }
         }
-    }
-    drop((sender, copy));
+        Ok::<(), ClientError>(())
+    };
+    let received = receive.await;
     let written = writing.await.map_err(|error| CliError::usage(error.to_string(), "try again"))?;
-    match (stream_error, written) {
-        (Some(error), _) => Err(error.into()),
-        (None, Err(error)) => Err(error.into()),
-        (None, Ok(left_out)) => left_out.result(),
-    }
+    received?;
+    written?.result()
 }
 
 /// Reports each file or directory that was left out of the copy, and counts them.

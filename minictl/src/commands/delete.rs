@@ -8,11 +8,11 @@ use minipod_client::{DeleteOptions, HttpRequest};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Document, Node, Object, ObjectMeta};
 
-use crate::args::{dry_run, duration_or_unlimited};
+use crate::args::{dry_run, dry_run_note, duration_or_unlimited};
 use crate::connection::Connection;
-use crate::console::{self, print, print_stderr};
-use crate::error::CliError;
-use crate::resources::{self, Catalog, Resource};
+use crate::console::{self, print, print_stderr, print_warning};
+use crate::error::{CliError, if_found};
+use crate::resources::{self, Catalog, HttpResource};
 use crate::targets::{self, ChosenObject, SelectArgs};
 use crate::view::text;
 use crate::{manifests, waiting};
@@ -71,10 +71,6 @@ impl DeleteArgs {
         ("dryRun", if self.dry_run { "All" } else { "" })
     }
 
-    fn dry_run_note(&self) -> &'static str {
-        if self.dry_run { " (dry run)" } else { "" }
-    }
-
     fn waits(&self) -> bool {
         self.wait && !self.dry_run
     }
@@ -109,9 +105,7 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
     let grace_seconds = grace_seconds(options)?;
     let (objects, custom) = choose(connection, options).await?;
     if options.force && !options.dry_run {
-        print_stderr!(
-            "warning: the objects are removed at once; what runs of them on a node that cannot be reached runs on"
-        );
+        print_warning!("the objects are removed at once; what runs of them on a node that cannot be reached runs on");
     }
     let (all, mut errors, mut ending) = (objects.len() + custom.len(), Vec::new(), Vec::new());
     // Custom resources are deleted first, because their finalizers need an operator that the same manifests may
@@ -129,7 +123,7 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
             Ok(left) => {
                 let how = if options.force { " (force)" } else { "" };
                 let what = format!("{} {:?}", kind.name().to_ascii_lowercase(), text::line(&chosen.name));
-                print(&format!("{what} deleted{how}{}\n", options.dry_run_note()))?;
+                print(&format!("{what} deleted{how}{}\n", dry_run_note(options.dry_run)))?;
                 ending.extend(left.map(|object| (kind, object)));
             }
             Err(CliError::Client(error)) if error.is_not_found() && options.ignore_not_found => {}
@@ -204,7 +198,7 @@ async fn delete_built_in(
     if name.is_empty() {
         return Err(CliError::usage(format!("a {kind} has no name"), "name the object that you want to delete"));
     }
-    let resource = Resource::of(*kind);
+    let resource = HttpResource::of(*kind);
     let grace = grace_seconds.map(|seconds| seconds.to_string()).unwrap_or_default();
     let parameters = [options.cascade.parameter(), options.dry_run_parameter(), ("gracePeriodSeconds", grace.as_str())];
     let path = resource.path(namespace, name, &parameters);
@@ -224,12 +218,11 @@ async fn delete_custom(
     if name.is_empty() {
         return Err(CliError::usage(format!("a {} has no name", resource.kind), "give it one in metadata.name"));
     }
-    let get = HttpRequest::get(resource.path(&namespace, name, &[]));
     let path = resource.path(&namespace, name, &[options.cascade.parameter(), options.dry_run_parameter()]);
     let delete = HttpRequest { method: "DELETE", ..HttpRequest::get(path) };
     let mut left = resource.send(connection, "delete", name, &delete).await?;
     let (what, start) = (format!("{} {:?}", resource.kind.to_ascii_lowercase(), text::line(name)), Instant::now());
-    print(&format!("{what} deleted{}\n", options.dry_run_note()))?;
+    print(&format!("{what} deleted{}\n", dry_run_note(options.dry_run)))?;
     while options.waits() && !left["metadata"]["deletionTimestamp"].is_null() {
         if !options.timeout.is_zero() && start.elapsed() > options.timeout {
             let last = format!("it has the finalizers {}", left["metadata"]["finalizers"]);
@@ -240,10 +233,7 @@ async fn delete_custom(
             });
         }
         tokio::time::sleep(POLL).await;
-        left = match resource.send(connection, "get", name, &get).await {
-            Err(error) if error.is_not_found() => break,
-            left => left?,
-        };
+        left = if_found(resource.get(connection, &namespace, name).await)?.unwrap_or_default();
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `describe`: shows objects in detail, with their events.
 
-use minipod_client::{ClientError, Query};
+use minipod_client::Query;
 use minipod_proto::Resource;
 use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{Pod, object};
@@ -10,7 +10,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::targets::{self, TargetArgs};
-use crate::view::{describe, text};
+use crate::view::describe;
 use crate::{resources, sleepers};
 
 /// Prints a page for each object.
@@ -21,16 +21,12 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
     };
     for target in targets {
         target.warn_if_idle();
-        let namespace = if target.kind.namespaced() { connection.scope(options.select.all_namespaces) } else { "" };
         if target.names.is_empty() {
-            let query = Query::namespace(namespace)
-                .with_labels(&options.select.selector)
-                .with_fields(&options.select.field_selector);
+            let query = options.select.query(connection, target.kind);
             objects.extend(connection.client.list_objects(target.kind, &query).await?.items);
         }
-        let namespace = if target.kind.namespaced() { connection.namespace.as_str() } else { "" };
         for name in &target.names {
-            objects.push(connection.client.get_object(target.kind, namespace, name).await?);
+            objects.push(connection.get(target.kind, name).await?);
         }
     }
     if objects.is_empty() {
@@ -65,13 +61,7 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
     Ok(())
 }
 
-/// The pods of a node or a claim. A user who may not list them gets a warning, and no pods.
+/// The pods of a node or a claim.
 async fn readable_pods(connection: &Connection, query: &Query) -> Result<Vec<Pod>, CliError> {
-    match connection.client.list::<Pod>(query).await {
-        Err(denied @ ClientError::Denied { .. }) => {
-            print_stderr!("warning: the pods and their requests are left out: {}", text::line(&denied.to_string()));
-            Ok(Vec::new())
-        }
-        list => Ok(list?.items),
-    }
+    targets::list_if_allowed(connection, query, "the pods and their requests").await
 }

@@ -26,7 +26,7 @@ use crate::waiting;
 /// Pause before `drain` lists the pods again and retries the evictions that a budget has refused.
 const ROUND: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct DrainArgs {
     #[command(flatten)]
     pub nodes: NodesArgs,

@@ -9,10 +9,9 @@ use minipod_proto::v1::{Node, ObjectMeta, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource, claims, features, node_loss};
 
 use crate::connection::Connection;
-use crate::console::{print_escaped, print_stderr};
-use crate::error::CliError;
+use crate::console::{print_escaped, print_note, print_warning};
+use crate::error::{CliError, if_found};
 use crate::operations::{self, Meter};
-use crate::view::text;
 use crate::waiting;
 
 /// The beginning of the message of a move that has failed for lack of a target.
@@ -126,9 +125,7 @@ impl<'a> Moves<'a> {
             let has_pod = groups.iter().any(|it| it.namespace == claim.namespace() && it.claims.contains(claim.name()));
             if !has_pod {
                 let command = format!("minictl volume move {} -n {}", claim.name(), claim.namespace());
-                print_stderr!(
-                    "note: claim {key:?} stays on {node}, because no drained pod uses it; to move it: {command}"
-                );
+                print_note!("claim {key:?} stays on {node}, because no drained pod uses it; to move it: {command}");
             }
         }
         Ok(())
@@ -160,7 +157,7 @@ impl<'a> Moves<'a> {
         match self.connection.client.list(&Query::all()).await {
             Err(error @ (ClientError::Denied { .. } | ClientError::Invalid { .. })) => {
                 if !self.leaves_claims {
-                    print_stderr!("warning: all claims stay on their nodes: {}", text::line(&error.to_string()));
+                    print_warning!("all claims stay on their nodes: {error}");
                 }
                 Ok(Vec::new())
             }
@@ -170,9 +167,8 @@ impl<'a> Moves<'a> {
 
     /// Why a node cannot send data.
     async fn obstacle(&self, name: &str) -> Result<Option<String>, ClientError> {
-        let node = match self.connection.client.get::<Node>("", name).await {
-            Err(error) if error.is_not_found() => return Ok(Some("the node is deleted".to_owned())),
-            node => node?,
+        let Some(node) = if_found(self.connection.client.get::<Node>("", name).await)? else {
+            return Ok(Some("the node is deleted".to_owned()));
         };
         if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) {
             return Ok(Some("the node does not answer".to_owned()));
@@ -238,8 +234,7 @@ impl<'a> Moves<'a> {
 }
 
 fn warn(group: &Group, why: &str) {
-    let line = format!("the data of {} stays on {}, and its pods wait for that node: {why}", group.names(), group.node);
-    print_stderr!("warning: {}", text::line(&line));
+    print_warning!("the data of {} stays on {}, and its pods wait for that node: {why}", group.names(), group.node);
 }
 
 #[cfg(test)]

@@ -12,10 +12,9 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::connection::Connection;
-use crate::console::{print_escaped, print_stderr};
+use crate::console::{print_escaped, print_warning};
 use crate::error::CliError;
 use crate::sleepers::{self, Sleeper};
-use crate::view::text;
 use crate::waking::{self, Want};
 
 /// The time for the pods of all woken workloads to become ready. The drain then goes on without them. The first
@@ -57,7 +56,7 @@ pub async fn wake_owners_of_claims(
     for owner in woken {
         let left = PATIENCE.saturating_sub(begun.elapsed());
         if let Err(error) = waking::until_awake(connection, &owner, Want::All, left).await {
-            print_stderr!("warning: {}", text::line(&error.sentence()));
+            print_warning!("{}", error.sentence());
         }
     }
     Ok(())
@@ -73,8 +72,7 @@ async fn wake(connection: &Connection, owner: &Sleeper) -> Result<bool, CliError
         Ok(()) => Ok(true),
         Err(ClientError::NotFound { .. }) => Ok(false),
         Err(error @ ClientError::Denied { .. }) => {
-            let warning = format!("{} sleeps on, so only its claims with moveOnDrain move: {error}", owner.argument());
-            print_stderr!("warning: {}", text::line(&warning));
+            print_warning!("{} sleeps on, so only its claims with moveOnDrain move: {error}", owner.argument());
             Ok(false)
         }
         Err(error) => Err(error.into()),

@@ -9,16 +9,16 @@ use std::process::Command;
 use clap::Args;
 use minipod_proto::v1::{Object, Pod, PodHelper};
 use minipod_proto::{Kind, manifest};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::manifests::encoding;
 use crate::objects;
 use crate::targets::{self, ChosenObject, SelectArgs};
-use crate::view::{helpers, text};
+use crate::view::helpers;
 
 #[derive(Debug, Args)]
 pub struct EditArgs {
@@ -29,9 +29,8 @@ pub struct EditArgs {
 
 /// Edits the objects one after the other.
 pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliError> {
-    for ChosenObject { kind, namespace, name, .. } in
-        targets::choose(connection, &options.targets, &SelectArgs::default(), false).await?
-    {
+    let chosen = targets::choose(connection, &options.targets, &SelectArgs::default(), false).await?;
+    for ChosenObject { kind, namespace, name, .. } in chosen {
         let live = connection.client.get_object(kind, &namespace, &name).await?;
         let before = content(&live);
         let text = manifest::value_to_yaml(before.clone());
@@ -52,12 +51,12 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         let after = manifest::parse(&text).map_err(|problems| refused(problems.to_string()))?;
         let patch = match after.as_slice() {
             [] => None,
-            [after] => changes(&before, &content(after)),
+            [after] => objects::merge_patch(&before, &content(after)),
             more => return Err(refused(format!("found {} objects, want one", more.len()))),
         };
         if let Some((live, edited)) = live.as_pod().zip(after.first().and_then(Object::as_pod)) {
             for title in edited_helpers(live, edited).map(helpers::title) {
-                print_stderr!("warning: the {} stays as it is: edit its Sidecar instead", text::line(&title));
+                print_warning!("the {title} stays as it is: edit its Sidecar instead");
             }
         }
         match patch {
@@ -122,21 +121,6 @@ fn run_editor(path: &Path, draft: &str) -> Result<(), CliError> {
     Err(CliError::usage(message, "nothing was changed; EDITOR names another editor"))
 }
 
-/// The merge patch (RFC 7386) that turns `before` into `after`. `None` if they are equal.
-fn changes(before: &Value, after: &Value) -> Option<Value> {
-    let (Value::Object(before), Value::Object(after)) = (before, after) else {
-        return (before != after).then(|| after.clone());
-    };
-    let mut patch = Map::new();
-    for (name, value) in after {
-        let change = before.get(name).map_or_else(|| Some(value.clone()), |before| changes(before, value));
-        patch.extend(change.map(|change| (name.clone(), change)));
-    }
-    let gone = before.keys().filter(|name| !after.contains_key(*name));
-    patch.extend(gone.map(|name| (name.clone(), Value::Null)));
-    (!patch.is_empty()).then_some(Value::Object(patch))
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -162,7 +146,7 @@ mod tests {
             (json!({"data": {"a": "1", "b": "2"}, "list": [2]}), Some(json!({"list": [2]}))),
             (json!({"list": [1, 2]}), Some(json!({"data": null}))),
         ] {
-            assert_eq!(changes(&before, &after), patch, "{after}");
+            assert_eq!(objects::merge_patch(&before, &after), patch, "{after}");
         }
     }
 }

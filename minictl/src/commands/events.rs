@@ -1,17 +1,15 @@
 //! `events`: shows what has happened. It is a short form of `get events`.
 
 use clap::Args;
-use minipod_client::{ClientError, Query};
+use minipod_client::Query;
 use minipod_proto::Kind;
 use minipod_proto::v1::{Event, Object};
 
 use super::get::{self, GetArgs};
 use crate::args::Format;
 use crate::connection::Connection;
-use crate::console::print_stderr;
 use crate::error::CliError;
 use crate::targets::{self, SelectArgs, Target, TargetArgs};
-use crate::view::text;
 
 #[derive(Debug, Args)]
 pub struct EventsArgs {
@@ -71,19 +69,8 @@ pub async fn run(connection: &Connection, options: &EventsArgs) -> Result<(), Cl
     get::run(connection, &options).await
 }
 
-/// As [`about`]. A user who may not list the events gets a warning, and no events.
+/// The events about an object. A user who may not list them gets a warning, and no events.
 pub async fn readable(connection: &Connection, object: &Object) -> Result<Vec<Event>, CliError> {
-    match about(connection, object).await {
-        Err(CliError::Client(denied @ ClientError::Denied { .. })) => {
-            print_stderr!("warning: the events are left out: {}", text::line(&denied.to_string()));
-            Ok(Vec::new())
-        }
-        events => events,
-    }
-}
-
-/// The events about an object.
-pub async fn about(connection: &Connection, object: &Object) -> Result<Vec<Event>, CliError> {
     let meta = object.meta();
     let kind = object.as_document().map_or_else(|| object.kind_of().map_or("", Kind::name), |document| &document.kind);
     // Events of objects without namespace are in `default`, as in Kubernetes.
@@ -92,5 +79,5 @@ pub async fn about(connection: &Connection, object: &Object) -> Result<Vec<Event
     if object.as_pod().is_some() && !meta.uid.is_empty() {
         fields += &format!(",involvedObject.uid={}", meta.uid);
     }
-    Ok(connection.client.list::<Event>(&Query::namespace(namespace).with_fields(fields)).await?.items)
+    targets::list_if_allowed(connection, &Query::namespace(namespace).with_fields(fields), "the events").await
 }

@@ -3,7 +3,7 @@
 use clap::{ArgAction, Args};
 use minipod_client::EvictOptions;
 
-use crate::args::dry_run;
+use crate::args::{dry_run, dry_run_note};
 use crate::connection::Connection;
 use crate::console::print;
 use crate::error::CliError;
@@ -32,7 +32,7 @@ pub async fn run(connection: &Connection, options: &EvictArgs) -> Result<(), Cli
         let how =
             EvictOptions { grace_seconds: options.grace_period, dry_run: options.dry_run, ..EvictOptions::default() };
         connection.client.evict(&connection.namespace, name, &how).await?;
-        let dry_run = if options.dry_run { " (dry run)" } else { "" };
+        let dry_run = dry_run_note(options.dry_run);
         print(&format!("pod {:?} evicted{dry_run}\n", text::line(name)))?;
     }
     Ok(())

@@ -60,7 +60,7 @@ pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliE
         print_stderr!("no terminal for the command: that needs -i, and standard input to be one");
     }
     let start = ExecStart {
-        container: containers::choose(connection, (&namespace, &name), &(&options.choice).into()).await?,
+        container: containers::choose(connection, (&namespace, &name), &options.choice).await?,
         namespace,
         pod: name,
         command: options.plain.iter().chain(&options.command).cloned().collect(),

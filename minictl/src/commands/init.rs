@@ -10,7 +10,7 @@ use minipod_proto::v1::CreateJoinTokenRequest;
 
 use super::join::{MachineArgs, join_as_node, node_login, node_name, own_server};
 use super::store;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
@@ -71,8 +71,8 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     Service::Scheduler.start()?;
     print(&format!("the API server runs at {}; its administrator's login is {}\n", client.servers(), login.display()))?;
     if client.servers().starts_with("https://127.") {
-        print_stderr!(
-            "warning: other machines cannot join, because the API server has a loopback address. A machine without a \
+        print_warning!(
+            "other machines cannot join, because the API server has a loopback address. A machine without a \
              default route needs MINIPOD_ADVERTISE=ADDRESS:6443 in /etc/minipod/apiserver.env; then run `minictl \
              init` again"
         );
@@ -127,9 +127,7 @@ pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), 
     minipod_store::tool::verify_saved(snapshot)?;
     Service::ApiServer.stop()?;
     let dir = StoreDir::of(server_options);
-    if let Some(former) = dir.set_aside(store::has_keys(snapshot))? {
-        print_stderr!("this machine's former store is in {}; delete it when the cluster works", former.display());
-    }
+    dir.set_aside(store::has_keys(snapshot))?;
     store::restore_alone(snapshot, &dir.0)?;
     server_options.remove("MINIPOD_APISERVER_JOIN");
     server_options.save()

@@ -13,7 +13,7 @@ use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::Node;
 
 use crate::connection::{self, ConnectionArgs};
-use crate::console::{print, print_stderr};
+use crate::console::print;
 use crate::error::CliError;
 use crate::members;
 use crate::services::options::OptionsFile;
@@ -104,9 +104,7 @@ pub fn node_name(machine: &MachineArgs) -> Result<String, CliError> {
 
 /// The file with the login of this machine's agent.
 pub fn node_login(options: &OptionsFile) -> PathBuf {
-    let in_data_dir =
-        || Path::new(&options.flag("--data-dir").unwrap_or_else(|| DATA_DIR.to_owned())).join("node.conf");
-    options.flag("--kubeconfig").map_or_else(in_data_dir, PathBuf::from)
+    options.flag("--kubeconfig").map_or_else(|| options.agent_data_dir().join("node.conf"), PathBuf::from)
 }
 
 /// A client with the login of a kubeconfig file.
@@ -234,10 +232,7 @@ async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), C
         Service::ApiServer.start()?;
         return Err(error.into());
     }
-    if let Some(former) = dir.set_aside(true)? {
-        print_stderr!("this machine's former store is in {}; delete it when the cluster works", former.display());
-    }
-    Ok(())
+    dir.set_aside(true)
 }
 
 async fn join_as_scheduler(token: &JoinToken) -> Result<(), CliError> {

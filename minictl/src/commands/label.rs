@@ -1,4 +1,4 @@
-//! `label`: sets or removes labels of objects.
+//! `label` and `annotate`: set or remove labels or annotations of objects.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::objects;
-use crate::resources::Resource;
+use crate::resources::HttpResource;
 use crate::targets::{self, SelectArgs};
 use crate::view::text;
 
@@ -41,14 +41,14 @@ pub struct LabelArgs {
 
 /// Which map in an object's metadata a command changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Field {
+pub enum MetadataMap {
     /// `metadata.labels`, which selectors use.
     Labels,
     /// `metadata.annotations`, which selectors ignore.
     Annotations,
 }
 
-impl Field {
+impl MetadataMap {
     fn name(self) -> &'static str {
         if self == Self::Labels { "labels" } else { "annotations" }
     }
@@ -66,16 +66,11 @@ impl Field {
 /// Keys with their new values. `None` removes the key.
 type Changes = Vec<(String, Option<String>)>;
 
-/// Changes or prints the labels of the chosen objects.
-pub async fn run(connection: &Connection, options: &LabelArgs) -> Result<(), CliError> {
-    change(connection, options, Field::Labels).await
-}
-
 /// Changes or prints the labels or annotations of the chosen objects.
-pub async fn change(connection: &Connection, options: &LabelArgs, field: Field) -> Result<(), CliError> {
+pub async fn run(connection: &Connection, options: &LabelArgs, field: MetadataMap) -> Result<(), CliError> {
     let (targets, changes) = split(&options.words)?;
     if changes.is_empty() && !options.list {
-        let command = if field == Field::Labels { "label" } else { "annotate" };
+        let command = if field == MetadataMap::Labels { "label" } else { "annotate" };
         let hint = format!("minictl {command} pod NAME KEY=VALUE; KEY- removes it");
         return Err(CliError::usage("there is nothing to change", hint));
     }
@@ -113,7 +108,7 @@ pub async fn change(connection: &Connection, options: &LabelArgs, field: Field) 
 
 /// Lets the server check a patch. Only Kubernetes' API has a dry run that needs no other verb than `patch`.
 async fn try_patch(connection: &Connection, kind: Kind, object: &Object, patch: &Value) -> Result<(), CliError> {
-    let (resource, meta) = (Resource::of(kind), object.meta());
+    let (resource, meta) = (HttpResource::of(kind), object.meta());
     let path = resource.path(&meta.namespace, &meta.name, &[("dryRun", "All")]);
     let body = patch.to_string();
     let request = HttpRequest { method: "PATCH", path, media_type: "application/merge-patch+json", body };
@@ -135,7 +130,7 @@ fn split(words: &[String]) -> Result<(Vec<String>, Changes), CliError> {
 }
 
 /// The merge patch for an object. `None` if nothing changes. Fails if a key has another value and `overwrite` is false.
-fn patch(object: &Object, field: Field, changes: &Changes, overwrite: bool) -> Result<Option<Value>, CliError> {
+fn patch(object: &Object, field: MetadataMap, changes: &Changes, overwrite: bool) -> Result<Option<Value>, CliError> {
     let (present, mut map) = (field.map_of(object), Map::new());
     for (key, wanted) in changes {
         match (present.get(key), wanted) {
@@ -157,10 +152,7 @@ fn patch(object: &Object, field: Field, changes: &Changes, overwrite: bool) -> R
 async fn choose(connection: &Connection, options: &LabelArgs, targets: &[String]) -> Result<Vec<Object>, CliError> {
     let mut objects = Vec::new();
     for chosen in targets::choose(connection, targets, &options.select, options.all).await? {
-        objects.push(match chosen.object {
-            Some(object) => object,
-            None => connection.client.get_object(chosen.kind, &chosen.namespace, &chosen.name).await?,
-        });
+        objects.push(chosen.read(connection).await?);
     }
     if objects.is_empty() {
         print_stderr!("nothing is selected");
@@ -194,7 +186,7 @@ mod tests {
             let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
             let patch = split(&words).and_then(|(targets, changes)| {
                 assert_eq!(targets, ["pod", "a"]);
-                patch(&pod, Field::Labels, &changes, overwrite)
+                patch(&pod, MetadataMap::Labels, &changes, overwrite)
             });
             let shown = patch.map(|patch| patch.map_or("nothing".to_owned(), |patch| patch.to_string()));
             assert_eq!(shown.unwrap_or_else(|_| "error".to_owned()), expected, "{words:?}");

@@ -1,8 +1,8 @@
 //! The commands of minictl. The file of a command has the command's name, and holds its options and its function `run`.
-//! A large command, or one with large subcommands, has a folder instead.
+//! A large command, or one with large subcommands, has a folder instead. `annotate` is in `label.rs`, and `uncordon` is
+//! in `cordon.rs`.
 
 pub mod address;
-pub mod annotate;
 pub mod api_resources;
 pub mod apply;
 pub mod attach;
@@ -52,7 +52,6 @@ pub mod taint;
 pub mod timeline;
 pub mod token;
 pub mod top;
-pub mod uncordon;
 pub mod uninstall;
 pub mod up;
 pub mod version;

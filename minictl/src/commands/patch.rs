@@ -4,22 +4,18 @@ use std::io::Read;
 use std::path::Path;
 
 use clap::{ArgAction, Args, ValueEnum};
-use minipod_client::ClientError;
 use minipod_proto::Kind;
 use minipod_proto::manifest::{self, Problem, Problems};
 use minipod_proto::v1::Object;
 use serde_json::Value;
 
-use crate::args::{Format, dry_run};
+use crate::args::{Format, dry_run, dry_run_note};
 use crate::connection::Connection;
 use crate::console::{self, print};
 use crate::error::CliError;
 use crate::manifests::encoding;
-use crate::objects;
 use crate::targets::{self, Target};
-
-/// Maximum number of attempts to apply a patch while other clients write to the object.
-const MAX_TRIES: usize = 10;
+use crate::{objects, waiting};
 
 #[derive(Debug, Args)]
 pub struct PatchArgs {
@@ -59,41 +55,27 @@ pub enum PatchType {
 /// Applies a patch to an object.
 pub async fn run(connection: &Connection, options: &PatchArgs) -> Result<(), CliError> {
     let targets = targets::parse(&options.targets)?;
-    let [Target { kind, names }] = targets.as_slice() else {
-        return Err(CliError::usage("a patch is for one object", "minictl patch pod NAME -p PATCH"));
+    let (kind, name) = match targets.as_slice() {
+        [Target { kind, names }] if names.len() == 1 => (*kind, &names[0]),
+        _ => return Err(CliError::usage("a patch is for one object", "minictl patch pod NAME -p PATCH")),
     };
-    let [name] = names.as_slice() else {
-        return Err(CliError::usage("a patch is for one object", "minictl patch pod NAME -p PATCH"));
-    };
-    let namespace = if kind.namespaced() { connection.namespace.as_str() } else { "" };
     let (source_name, text) = read(options)?;
     let wrong = |problems: Problems| CliError::Manifest { source_name: source_name.clone(), problems };
     let patch: Value = manifest::parse_value(&text).map_err(wrong)?;
-    let mut tries = 0;
-    loop {
-        tries += 1;
-        let live = connection.client.get_object(*kind, namespace, name).await?;
-        let patched = patched(*kind, &live, options.kind, &patch);
+    let update = async || {
+        let live = connection.get(kind, name).await?;
         // The patched object keeps the resourceVersion that was read. The server refuses the update if another client
         // has changed the object in between.
-        let patched = patched.map_err(wrong)?;
-        let updated = match connection.client.update_object(patched, options.dry_run).await {
-            Err(ClientError::Conflict { .. }) if tries < MAX_TRIES => continue,
-            updated => updated?,
-        };
-        return match &options.output {
-            Some(format) => console::print_object(format, &updated),
-            None => {
-                let how = if updated.meta().resource_version == live.meta().resource_version && !options.dry_run {
-                    " (no change)"
-                } else {
-                    ""
-                };
-                let dry = if options.dry_run { " (dry run)" } else { "" };
-                print(&format!("{} patched{how}{dry}\n", objects::name(&updated)))
-            }
-        };
+        let patched = patched(kind, &live, options.kind, &patch).map_err(wrong)?;
+        Ok((connection.client.update_object(patched, options.dry_run).await?, live))
+    };
+    let (updated, live) = waiting::despite_conflicts(update).await?;
+    if let Some(format) = &options.output {
+        return console::print_object(format, &updated);
     }
+    let is_unchanged = updated.meta().resource_version == live.meta().resource_version;
+    let remark = if is_unchanged && !options.dry_run { " (no change)" } else { dry_run_note(options.dry_run) };
+    print(&format!("{} patched{remark}\n", objects::name(&updated)))
 }
 
 /// Reads the patch. Returns the name of its source, for error messages, and its text.

@@ -4,7 +4,7 @@ use clap::{ArgAction, Args};
 use minipod_client::DeleteOptions;
 use minipod_proto::v1::Object;
 
-use crate::args::dry_run;
+use crate::args::{dry_run, dry_run_note};
 use crate::connection::Connection;
 use crate::console::{self, print, print_stderr};
 use crate::error::CliError;
@@ -38,7 +38,7 @@ pub async fn run(connection: &Connection, options: &ReplaceArgs) -> Result<(), C
     if options.force {
         return recreate(connection, objects, options.grace_period).await;
     }
-    let dry = if options.dry_run { " (dry run)" } else { "" };
+    let dry = dry_run_note(options.dry_run);
     for object in objects {
         let name = objects::name(&object);
         manifests::warn(&object);

@@ -5,12 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use minipod_client::ClientError;
 use minipod_proto::v1::{Container, ContainerPort, LogsRequest, Object, Pod, PodSpec};
-use minipod_proto::{Kind, Resource, manifest};
+use minipod_proto::{Kind, Resource};
 
-use crate::args::{DryRun, SimpleFormat, duration, environment};
+use crate::args::{DryRun, Format, SimpleFormat, dry_run_note, duration, environment};
 use crate::commands::logs;
 use crate::connection::Connection;
-use crate::console::{print, print_bytes, print_stderr};
+use crate::console::{print, print_bytes, print_object, print_stderr};
 use crate::containers::streams::{self, AttachOptions};
 use crate::containers::terminal::{self, EndSignals};
 use crate::error::CliError;
@@ -85,14 +85,12 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
         DryRun::Client => pod.into(),
         dry_run => connection.client.create_object(pod.into(), dry_run.is_on()).await?,
     };
-    let dry_run = if options.dry_run.is_on() { " (dry run)" } else { "" };
+    let dry_run = dry_run_note(options.dry_run.is_on());
     match options.output {
-        Some(SimpleFormat::Json) => print(&manifest::to_json(&created))?,
-        Some(SimpleFormat::Yaml) => print(&manifest::to_yaml(&created))?,
-        Some(SimpleFormat::Name) => print(&format!("{}\n", objects::name(&created)))?,
         // minictl will attach, so standard output must have only the container's output.
         Some(SimpleFormat::Wide) | None if is_attached && !options.dry_run.is_on() => {}
         Some(SimpleFormat::Wide) | None => print(&format!("{} created{dry_run}\n", objects::name(&created)))?,
+        Some(format) => print_object(&Format::Simple(format), &created)?,
     }
     if !is_attached || options.dry_run.is_on() {
         return Ok(());

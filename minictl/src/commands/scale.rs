@@ -9,7 +9,7 @@ use crate::connection::Connection;
 use crate::console::print;
 use crate::error::CliError;
 use crate::objects;
-use crate::resources::Resource;
+use crate::resources::HttpResource;
 use crate::targets::OneObjectArgs;
 
 /// The kinds that have a number of replicas.
@@ -30,7 +30,7 @@ pub async fn run(connection: &Connection, options: &ScaleArgs) -> Result<(), Cli
     let patch = json!({"spec": {"replicas": options.replicas}}).to_string();
     let name = &workload.meta().name;
     if may_use_scale(connection, kind, name).await? {
-        let resource = Resource::of(kind);
+        let resource = HttpResource::of(kind);
         let path = resource.path_with_suffix(&connection.namespace, name, "/scale", &[("fieldManager", "minictl")]);
         let request = HttpRequest { method: "PATCH", path, media_type: "application/merge-patch+json", body: patch };
         resource.send(connection, "scale", name, &request).await?;

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use minipod_proto::v1::RotateKeyRequest;
 
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::view::text;
 
@@ -30,7 +30,7 @@ pub async fn run(connection: &Connection, command: &SecretsCommand) -> Result<()
     }
     print(&format!("Secrets encrypted with the new key {}: {}\n", text::line(&done.key), done.encrypted))?;
     for warning in &done.warnings {
-        print_stderr!("warning: {}", text::line(warning));
+        print_warning!("{warning}");
     }
     print_stderr!("earlier backups lack the new key; make a new one: minictl store snapshot FILE");
     Ok(())

@@ -6,15 +6,14 @@ use minipod_proto::v1::{Node, Taint};
 use minipod_proto::{Kind, Resource, names};
 use serde_json::json;
 
-use crate::args::dry_run;
+use crate::args::{dry_run, dry_run_note};
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::targets::{self, SelectArgs};
 use crate::view::text;
+use crate::waiting;
 
-/// Maximum number of times that `taint` tries again because the node has changed meanwhile.
-const CONFLICT_RETRIES: usize = 5;
 const FORMS: &str = "KEY=VALUE:EFFECT or KEY:EFFECT sets a taint, KEY:EFFECT- or KEY- removes it";
 
 #[derive(Debug, Args)]
@@ -64,9 +63,9 @@ pub async fn run(connection: &Connection, options: &TaintArgs) -> Result<(), Cli
     }
     check_removals(&nodes, &changes)?;
     for node in nodes {
-        let name = text::line(node.name()).to_string();
-        let result = change_node(connection, options, node, &changes).await?;
-        print(&format!("node/{name} {result}{}\n", if options.dry_run { " (dry run)" } else { "" }))?;
+        let attempt = async || change_node(connection, options, node.name(), &changes).await;
+        let result = waiting::despite_conflicts(attempt).await?;
+        print(&format!("node/{} {result}{}\n", text::line(node.name()), dry_run_note(options.dry_run)))?;
     }
     Ok(())
 }
@@ -75,28 +74,20 @@ pub async fn run(connection: &Connection, options: &TaintArgs) -> Result<(), Cli
 async fn change_node(
     connection: &Connection,
     options: &TaintArgs,
-    mut node: Node,
+    name: &str,
     changes: &[Change],
 ) -> Result<&'static str, CliError> {
-    let result = if changes.iter().all(|change| change.is_removal) { "untainted" } else { "tainted" };
-    let mut retries = 0;
-    loop {
-        let taints = changed(&node, changes, options.overwrite)?;
-        if taints == node.spec().taints {
-            return Ok("unchanged");
-        }
-        if options.dry_run {
-            return Ok(result);
-        }
+    let node: Node = connection.client.get("", name).await?;
+    let taints = changed(&node, changes, options.overwrite)?;
+    if taints == node.spec().taints {
+        return Ok("unchanged");
+    }
+    if !options.dry_run {
         // The patch replaces the whole list, and the API server sets taints too.
         let patch = json!({"metadata": {"resourceVersion": node.meta().resource_version}, "spec": {"taints": taints}});
-        match connection.client.patch::<Node>("", node.name(), &patch.to_string()).await {
-            Ok(_) => return Ok(result),
-            Err(error) if error.is_conflict() && retries < CONFLICT_RETRIES => retries += 1,
-            Err(error) => return Err(error.into()),
-        }
-        node = connection.client.get("", node.name()).await?;
+        connection.client.patch::<Node>("", name, &patch.to_string()).await?;
     }
+    Ok(if changes.iter().all(|change| change.is_removal) { "untainted" } else { "tainted" })
 }
 
 /// Separates nodes from changes. A change has a colon or an equals sign, or ends in a dash. No node's name does.

@@ -5,11 +5,12 @@ use minipod_client::ClientError;
 use minipod_proto::Resource;
 use minipod_proto::v1::{Pod, Timeline, TimelineRequest};
 
+use crate::args::JsonFormat;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_note};
 use crate::error::CliError;
 use crate::targets;
-use crate::view::{text, timeline};
+use crate::view::timeline;
 
 #[derive(Debug, Args)]
 pub struct TimelineArgs {
@@ -17,14 +18,7 @@ pub struct TimelineArgs {
     pub pod: String,
     /// json: the stages for scripts, with their full times.
     #[arg(short, long, value_enum)]
-    pub output: Option<TimelineFormat>,
-}
-
-/// The formats of `timeline`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum TimelineFormat {
-    /// JSON.
-    Json,
+    pub output: Option<JsonFormat>,
 }
 
 /// Prints the stages. If the pod's node does not answer, prints only the stages that the pod's status shows.
@@ -40,11 +34,11 @@ pub async fn run(connection: &Connection, options: &TimelineArgs) -> Result<(), 
         Err(error) => return Err(error.into()),
     };
     if let Some(note) = timeline::note(&pod, &recorded) {
-        print_stderr!("note: {}", text::line(&note));
+        print_note!("{note}");
     }
     let rows = timeline::rows(&pod, &recorded);
     match options.output {
-        Some(TimelineFormat::Json) => print(&timeline::json(&pod, &rows)),
+        Some(JsonFormat::Json) => print(&timeline::json(&pod, &rows)),
         None => print(&timeline::table(&pod, &rows, minipod_clock::now().into())),
     }
 }

@@ -8,11 +8,10 @@ use minipod_proto::Kind;
 use minipod_proto::v1::UsageRequest;
 
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_stderr, print_warning};
 use crate::containers::terminal;
 use crate::error::CliError;
 use crate::targets;
-use crate::view::text;
 use crate::view::usage::{self, Layout, Order};
 
 /// The pause between two measurements of `--watch`. A measurement itself takes half a second.
@@ -94,11 +93,7 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
         let silent: Vec<_> = report.nodes.iter().filter(|node| !node.problem.is_empty()).collect();
         if let Some(first) = silent.first() {
             let more = if silent.len() > 1 { format!(", and {} more nodes", silent.len() - 1) } else { String::new() };
-            print_stderr!(
-                "warning: no figures of node {} ({}){more}",
-                text::line(&first.node),
-                text::line(&first.problem)
-            );
+            print_warning!("no figures of node {} ({}){more}", first.node, first.problem);
         } else if table.is_empty() {
             print_stderr!("{}", if kind == Kind::Pod { "no container runs in these pods" } else { "nothing found" });
         }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use minipod_client::Client;
 use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::ImageLoadStart;
@@ -39,7 +39,7 @@ pub struct UpArgs {
     pub schedulers: usize,
     /// The store for the cluster's objects.
     #[arg(long, value_enum, default_value = "embedded")]
-    pub store: StoreArg,
+    pub store: Store,
     /// A directory of image archives (*.tar) to load [default: the built-in images busybox and toolbox].
     #[arg(long, value_name = "DIR")]
     pub images: Option<PathBuf>,
@@ -82,22 +82,10 @@ fn cluster_name(text: &str) -> Result<String, String> {
     Err("want at most 63 lower case letters, digits and dashes, a letter first".to_owned())
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum StoreArg {
-    /// Debian's etcd.
-    Etcd,
-    /// The API servers' own.
-    Embedded,
-}
-
 /// Starts a cluster and leaves it running.
 pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     let nodes =
         if options.nodes.is_empty() { vec!["node-a".to_owned(), "node-b".to_owned()] } else { options.nodes.clone() };
-    let store = match options.store {
-        StoreArg::Etcd => Store::Etcd,
-        StoreArg::Embedded => Store::Embedded,
-    };
     let mut agent_options = options.agent_options.clone();
     if options.kubelet_port && !agent_options.iter().any(|option| option.starts_with("--kubelet-listen=")) {
         agent_options.push(format!("--kubelet-listen=0.0.0.0:{KUBELET_PORT}"));
@@ -108,7 +96,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         has_uplink: !options.isolated,
         apiservers: options.apiservers.into(),
         schedulers: options.schedulers,
-        store,
+        store: options.store,
         ..Options::new(
             bin_dir(options.bin_dir.as_deref())?,
             nodes.iter().map(|text| node(text, &agent_options)).collect::<Result<_, _>>()?,
@@ -116,7 +104,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     };
     print_stderr!(
         "starting: {}, {} API server(s), {} scheduler(s), nodes {}",
-        if store == Store::Etcd { "etcd" } else { "embedded store" },
+        if options.store == Store::Etcd { "etcd" } else { "embedded store" },
         options.apiservers,
         options.schedulers,
         nodes.join(" ")

@@ -21,11 +21,10 @@ pub struct VersionArgs {
 /// Prints the version of minictl. Without `--client` it also prints the addresses of the API servers, the version of
 /// the one that answers, and the versions of the nodes.
 pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), CliError> {
-    let own = format!("minictl: {}\n", minipod_component_base::version::full());
+    print(&format!("minictl: {}\n", minipod_component_base::version::full()))?;
     if options.client {
-        return print(&own);
+        return Ok(());
     }
-    print(&own)?;
     let connection = connection::open(args)?;
     print(&format!("server:  {}\n", connection.client.servers()))?;
     let of_server = match connection.client.server_version().await {

@@ -14,7 +14,7 @@ use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::objects;
 use crate::sleepers::{self, Sleeper};
-use crate::targets::{self, ChosenObject, TargetArgs};
+use crate::targets::{self, TargetArgs};
 use crate::view::text;
 use crate::waking::{self, Want};
 
@@ -77,12 +77,9 @@ async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<Sleep
         print_stderr!("nothing found");
     }
     let mut by_uid = BTreeMap::new();
-    for ChosenObject { kind, namespace, name, object } in chosen {
-        let is_named = object.is_none();
-        let object = match object {
-            Some(object) => object,
-            None => connection.client.get_object(kind, &namespace, &name).await?,
-        };
+    for target in chosen {
+        let (kind, is_named) = (target.kind, target.object.is_none());
+        let object = target.read(connection).await?;
         let mut found = sleepers::behind(connection, &object).await;
         // A workload that is scaled to 0 is an error only for a user who has asked for just that one.
         found.retain(|it| it.replicas > 0 || (is_named && kind != Kind::Service));

@@ -5,18 +5,17 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use minipod_client::Query;
-use minipod_kube_schema::rules::pod_selector;
 use minipod_proto::v1::{Explanation, Node, Pod};
 use minipod_proto::{Kind, node_loss, sidecars};
 
 use super::{events, scale::SCALABLE};
 use crate::args::ExplanationFormat;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_note, print_stderr};
 use crate::error::CliError;
 use crate::sleepers::{self, Sleeper};
 use crate::view::{claim_data, explanation, outlook, sidecar, text, why, why_held, why_workload};
-use crate::{objects, targets};
+use crate::{fields, objects, targets};
 
 /// Maximum number of nodes that are read for a workload or a Service.
 const NODES: usize = 20;
@@ -104,23 +103,17 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
     if let Some(found) = objects::sidecar(&object)? {
         return print_lines(&sidecar::why::lines(&found));
     }
-    let json = object.to_json();
     if why_held::CONTAINERS.contains(&kind) {
-        return print_lines(&why_held::deletion(kind, &json));
+        return print_lines(&why_held::deletion(kind, &object));
     }
-    let pods = match pod_selector(kind, &json["spec"]).ok().filter(|selector| !selector.is_everything()) {
-        Some(selector) => {
-            connection
-                .client
-                .list(&Query::namespace(&connection.namespace).with_labels(selector.to_string()))
-                .await?
-                .items
-        }
-        None => Vec::new(),
-    };
+    let mut pods = Vec::new();
+    if let Some(selector) = fields::pod_selector(&object) {
+        let query = Query::namespace(&connection.namespace).with_labels(selector.to_string());
+        pods = connection.client.list(&query).await?.items;
+    }
     let events = events::readable(connection, &object).await?;
-    let mut lines = why_workload::lines(kind, &json, &pods, &events);
-    why_held::add_to(&mut lines, kind, &json, &pods, &events);
+    let mut lines = why_workload::lines(kind, &object, &pods, &events);
+    why_held::add_to(&mut lines, &object, &pods, &events);
     super::why_sleep::add_to(&mut lines, connection, &object, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
@@ -150,7 +143,7 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
         Ok(node) => Some(node),
         Err(error) if error.is_not_found() => None,
         Err(minipod_client::ClientError::Denied { .. }) => {
-            print_stderr!("note: you may not read nodes, so the state of node {} is left out", text::line(name));
+            print_note!("you may not read nodes, so the state of node {name} is left out");
             return Ok(String::new());
         }
         Err(error) => return Err(error.into()),

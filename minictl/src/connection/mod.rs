@@ -15,6 +15,7 @@ use minipod_client::{
 use minipod_component_base::trace;
 use minipod_identity::credentials::Secret;
 use minipod_identity::{Certificate, user::MASTERS};
+use minipod_proto::{Kind, v1::Object};
 
 use crate::console::print_stderr;
 use crate::error::CliError;
@@ -25,44 +26,31 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Options of all commands.
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Connection")]
 pub struct ConnectionArgs {
     /// Address of the API server, such as https://10.0.0.1:6443; several, separated by commas [env: MINIPOD_SERVER].
-    #[arg(long, global = true, value_name = "URL", help_heading = "Connection")]
+    #[arg(long, global = true, value_name = "URL")]
     pub server: Option<String>,
     /// Namespace [default: that of the context, else default].
-    #[arg(short, long, global = true, value_name = "NAME", help_heading = "Connection")]
+    #[arg(short, long, global = true, value_name = "NAME")]
     pub namespace: Option<String>,
     /// Context of the configuration file. Its server is used rather than that of MINIPOD_SERVER.
-    #[arg(long, global = true, value_name = "NAME", help_heading = "Connection")]
+    #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
     /// Kubeconfig file with the server and your login. --context then names a context of this file.
-    #[arg(
-        long,
-        global = true,
-        value_name = "FILE",
-        env = KUBECONFIG_VARIABLE,
-        hide_env_values = true,
-        help_heading = "Connection"
-    )]
+    #[arg(long, global = true, value_name = "FILE", env = KUBECONFIG_VARIABLE, hide_env_values = true)]
     pub kubeconfig: Option<PathBuf>,
     /// Configuration file [default: ~/.config/minipod/config.yaml].
-    #[arg(
-        long,
-        global = true,
-        value_name = "FILE",
-        env = "MINIPOD_CONFIG",
-        hide_env_values = true,
-        help_heading = "Connection"
-    )]
+    #[arg(long, global = true, value_name = "FILE", env = "MINIPOD_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
     /// Log in with this bearer token, instead of the login in the kubeconfig.
-    #[arg(long = "token", global = true, value_name = "TOKEN", help_heading = "Connection")]
+    #[arg(long = "token", global = true, value_name = "TOKEN")]
     pub bearer_token: Option<String>,
     /// Act as this user. A service account is system:serviceaccount:NAMESPACE:NAME.
-    #[arg(long = "as", global = true, value_name = "USER", help_heading = "Connection")]
+    #[arg(long = "as", global = true, value_name = "USER")]
     pub as_user: Option<String>,
     /// A group of the user of --as; may be given several times.
-    #[arg(long = "as-group", global = true, value_name = "GROUP", help_heading = "Connection")]
+    #[arg(long = "as-group", global = true, value_name = "GROUP")]
     pub as_groups: Vec<String>,
 }
 
@@ -222,6 +210,11 @@ impl Connection {
     /// The namespace to list. Empty: all namespaces.
     pub fn scope(&self, all_namespaces: bool) -> &str {
         if all_namespaces { "" } else { &self.namespace }
+    }
+
+    /// Reads an object of the command's namespace, or of a kind without namespaces.
+    pub async fn get(&self, kind: Kind, name: &str) -> Result<Object, ClientError> {
+        self.client.get_object(kind, self.scope(!kind.namespaced()), name).await
     }
 
     /// A connection to the same servers whose writes have this name in `managedFields`.

@@ -21,8 +21,8 @@ use crate::waiting;
 /// The pod annotation that names the default container. Commands use that container if the user names none.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-/// Options of `exec` and `attach` for the container.
-#[derive(Debug, Args)]
+/// How a command chooses its container. These are the options of `exec` and `attach`.
+#[derive(Debug, Default, Args)]
 pub struct ContainerArgs {
     /// The container [default: as with logs].
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
@@ -35,44 +35,23 @@ pub struct ContainerArgs {
     pub pod_running_timeout: Option<Duration>,
 }
 
-/// How a command chooses its container.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct ContainerChoice<'a> {
-    /// The container's name from the command line. Empty: the pod's default container.
-    pub name: &'a str,
-    /// Whether to leave out the note that names the chosen container.
-    pub is_quiet: bool,
-    /// How long to wait until the container has started. `None`: do not wait.
-    pub start_timeout: Option<Duration>,
-}
-
-impl<'a> From<&'a ContainerArgs> for ContainerChoice<'a> {
-    fn from(args: &'a ContainerArgs) -> Self {
-        Self { name: &args.container, is_quiet: args.quiet, start_timeout: args.pod_running_timeout }
-    }
-}
-
 /// Returns the name of the container that a command uses. `pod` is the pod's namespace and name. If the user named no
-/// container and the pod has several, prints a note that names the chosen container. With `choice.start_timeout`, also
-/// waits until the container has started.
-pub async fn choose(
-    connection: &Connection,
-    pod: (&str, &str),
-    choice: &ContainerChoice<'_>,
-) -> Result<String, CliError> {
+/// container and the pod has several, prints a note that names the chosen container. With `choice.pod_running_timeout`,
+/// also waits until the container has started.
+pub async fn choose(connection: &Connection, pod: (&str, &str), choice: &ContainerArgs) -> Result<String, CliError> {
     let (namespace, name) = pod;
-    let chosen = if choice.name.is_empty() {
+    let chosen = if choice.container.is_empty() {
         let pod: Pod = connection.client.get(namespace, name).await?;
         let chosen = default_container(&pod);
-        if !choice.is_quiet {
+        if !choice.quiet {
             note_choice(&pod, &chosen);
         }
         chosen
     } else {
-        choice.name.to_owned()
+        choice.container.clone()
     };
-    if choice.start_timeout.is_some() {
-        waiting::for_start(connection, pod, &chosen, choice.start_timeout).await?;
+    if choice.pod_running_timeout.is_some() {
+        waiting::for_start(connection, pod, &chosen, choice.pod_running_timeout).await?;
     }
     Ok(chosen)
 }

@@ -130,16 +130,10 @@ fn pass_stdin(stdin: ExecStdin) {
     let (sender, mut receiver) = mpsc::channel::<Bytes>(QUEUED_READS);
     std::thread::spawn(move || {
         let mut buffer = vec![0; READ_BYTES];
-        loop {
-            match std::io::stdin().lock().read(&mut buffer) {
-                Ok(length) if length > 0 => {
-                    let data = Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default());
-                    if sender.blocking_send(data).is_err() {
-                        return;
-                    }
-                }
-                // End of the input, or a read error. The remote process then sees the end of its input.
-                _ => return,
+        // After the end of the input, or a read error, the remote process sees the end of its input.
+        while let Ok(length @ 1..) = std::io::stdin().read(&mut buffer) {
+            if sender.blocking_send(Bytes::copy_from_slice(&buffer[..length])).is_err() {
+                return;
             }
         }
     });

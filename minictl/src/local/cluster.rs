@@ -79,10 +79,10 @@ impl LocalCluster {
     }
 
     async fn start_all(&mut self, etcd: Option<PathBuf>, servers: &[ServerAddresses]) -> Result<(), LocalError> {
-        network::create(self.slot()?, self.options.machines())?;
+        network::create(self.names()?, self.options.machines())?;
         let etcd = etcd.map(|etcd| self.start_etcd(&etcd)).transpose()?;
         let secure = servers.iter().map(ServerAddresses::secure_url).collect();
-        let logins = Logins::create(&self.slot()?.data().join("certs"), &servers::peers(servers), secure)?;
+        let logins = Logins::create(&self.names()?.data().join("certs"), &servers::peers(servers), secure)?;
         let admin = self.admin_kubeconfig()?;
         logins.write(&admin, "admin", MASTERS)?;
         if self.options.has_servers_apart {
@@ -90,7 +90,7 @@ impl LocalCluster {
             self.client = connect(&self.server, Some(logins::credentials(&admin)?))?;
         }
         for (index, server) in servers.iter().enumerate() {
-            let (slot, own) = (self.slot()?, &self.options.apiserver_flags);
+            let (slot, own) = (self.names()?, &self.options.apiserver_flags);
             let mut arguments = servers::arguments(server, servers, etcd.as_deref(), &slot.data());
             arguments.push(format!("--cluster-cidr={}", slot.cluster_cidr()));
             arguments.extend(logins.apiserver_flags());
@@ -105,7 +105,7 @@ impl LocalCluster {
         }
         // Creating the uplink takes some milliseconds. It comes last, so that the daemons start up in the meantime.
         if let Some(nameservers) = &self.nameservers
-            && let Err(error) = uplink::create(self.slot()?, self.options.nodes.len(), nameservers)
+            && let Err(error) = uplink::create(self.names()?, self.options.nodes.len(), nameservers)
         {
             self.warnings.push(format!("the nodes reach no registry: {error}"));
         }
@@ -114,11 +114,11 @@ impl LocalCluster {
 
     fn start_etcd(&mut self, etcd: &Path) -> Result<String, LocalError> {
         let (client_port, peer_port) = (process::free_port()?, process::free_port()?);
-        let host = if self.options.has_servers_apart { self.slot()?.gateway() } else { Ipv4Addr::LOCALHOST };
+        let host = if self.options.has_servers_apart { self.names()?.gateway() } else { Ipv4Addr::LOCALHOST };
         let client_url = format!("http://{host}:{client_port}");
         let peer_url = format!("http://127.0.0.1:{peer_port}");
         let arguments = [
-            format!("--data-dir={}", self.slot()?.data().join("etcd").display()),
+            format!("--data-dir={}", self.names()?.data().join("etcd").display()),
             format!("--listen-client-urls={client_url}"),
             format!("--advertise-client-urls={client_url}"),
             format!("--listen-peer-urls={peer_url}"),
@@ -133,7 +133,7 @@ impl LocalCluster {
 
     fn start_scheduler(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
         let name = format!("scheduler-{index}");
-        let login = self.slot()?.data().join(format!("{name}.conf"));
+        let login = self.names()?.data().join(format!("{name}.conf"));
         logins.write(&login, SCHEDULER, "")?;
         // Each scheduler gets a different API server first in its list, so that the schedulers spread over the API
         // servers.
@@ -145,7 +145,7 @@ impl LocalCluster {
     }
 
     fn start_agent(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
-        let slot = self.slot()?;
+        let slot = self.names()?;
         let node = self.options.nodes.get(index).ok_or(LocalError::NoSuchNode(index))?.clone();
         let login = slot.data().join(format!("agent-{index}.conf"));
         logins.write(&login, &User::node(&node.name).name, NODES)?;
@@ -200,7 +200,7 @@ impl LocalCluster {
         arguments: &[String],
         machine: Option<usize>,
     ) -> Result<(), LocalError> {
-        let slot = self.slot()?;
+        let slot = self.names()?;
         let node = machine.and_then(|index| self.options.nodes.get(index));
         let own_variables = node.into_iter().flat_map(|node| &node.environment);
         let launch = Launch {
@@ -211,7 +211,7 @@ impl LocalCluster {
             log: slot.data().join(format!("{name}.log")),
         };
         let daemon = launch.start()?;
-        slot.record_process(&daemon)?;
+        slot.record_pid(daemon.pid(), daemon.start_ticks())?;
         self.daemons.insert(name.to_owned(), daemon);
         Ok(())
     }
@@ -221,7 +221,7 @@ impl LocalCluster {
     /// # Errors
     /// When no port is free, or the process that serves the ports cannot be started.
     pub fn open_site_ports(&self, bin_dir: &Path) -> Result<SitePorts, LocalError> {
-        site_ports::open(self.slot()?, self.options.nodes.len(), self.all_urls.clone(), bin_dir)
+        site_ports::open(self.names()?, self.options.nodes.len(), self.all_urls.clone(), bin_dir)
     }
 
     /// Starts a daemon again with the same options. Kills it first if it still runs.
@@ -232,8 +232,8 @@ impl LocalCluster {
         let daemon = self.daemons.get_mut(name).ok_or_else(|| LocalError::NoSuchDaemon(name.to_owned()))?;
         daemon.kill();
         *daemon = daemon.launch().start()?;
-        let daemon = self.daemons.get(name).ok_or(LocalError::Down)?;
-        self.slot()?.record_process(daemon)
+        let (pid, start_ticks) = (daemon.pid(), daemon.start_ticks());
+        self.names()?.record_pid(pid, start_ticks)
     }
 
     /// Does to a node what a power cut does to a machine: it kills the agent and all pods, and keeps only the data
@@ -246,7 +246,7 @@ impl LocalCluster {
         let (index, agent) =
             index.zip(self.daemons.get_mut(node)).ok_or_else(|| LocalError::NoSuchDaemon(node.to_owned()))?;
         agent.kill();
-        power_off(self.slot()?, index)
+        power_off(self.names()?, index)
     }
 
     async fn wait_ready(&mut self) -> Result<(), LocalError> {
@@ -262,7 +262,7 @@ impl LocalCluster {
                 return Err(LocalError::NotReady {
                     seconds: START_TIMEOUT.as_secs(),
                     state,
-                    logs: self.slot()?.data(),
+                    logs: self.names()?.data(),
                 });
             }
             tokio::time::sleep(PAUSE).await;
@@ -292,16 +292,12 @@ impl LocalCluster {
         Ok(())
     }
 
-    fn slot(&self) -> Result<&Slot, LocalError> {
-        self.slot.as_ref().ok_or(LocalError::Down)
-    }
-
     /// The kubeconfig file with an administrator's login for the API servers' TLS ports.
     ///
     /// # Errors
     /// When the cluster was removed.
     pub fn admin_kubeconfig(&self) -> Result<PathBuf, LocalError> {
-        Ok(self.slot()?.data().join("admin.conf"))
+        Ok(self.names()?.data().join("admin.conf"))
     }
 
     /// The URLs of the API servers' plain (non-TLS) ports, separated by commas as in `MINIPOD_SERVER`. These ports
@@ -336,7 +332,7 @@ impl LocalCluster {
     /// # Errors
     /// When the cluster was removed.
     pub fn names(&self) -> Result<&Slot, LocalError> {
-        self.slot()
+        self.slot.as_ref().ok_or(LocalError::Down)
     }
 
     /// A daemon by its name: `etcd`, `apiserver` (or `apiserver-0` and so on if there are several), `scheduler-0`, or a

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use minipod_fs::FileError;
+
 /// Why a cluster on this machine cannot be started or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
@@ -51,16 +53,8 @@ pub enum LocalError {
         most: u32,
     },
     /// An operation on a file or directory failed.
-    #[error("{operation} {}", path.display())]
-    File {
-        /// The operation as a verb, such as `write`.
-        operation: &'static str,
-        /// The file or directory.
-        path: PathBuf,
-        /// The system's error.
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    File(#[from] FileError),
     /// An external command, such as `ip`, failed.
     #[error("{command}: {message}")]
     Command {
@@ -113,6 +107,6 @@ impl LocalError {
     /// Returns a function for `map_err` that makes a [`LocalError::File`].
     pub(super) fn file(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> LocalError {
         let path = path.into();
-        move |source| LocalError::File { operation, path, source }
+        move |source| FileError { operation, path, source }.into()
     }
 }

@@ -24,11 +24,11 @@ impl NodeOptions {
 }
 
 /// The store for the cluster's objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Store {
-    /// Debian's etcd, in its own process.
+    /// Debian's etcd.
     Etcd,
-    /// The store in the API servers.
+    /// The API servers' own.
     #[default]
     Embedded,
 }

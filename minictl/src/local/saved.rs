@@ -4,12 +4,12 @@
 
 use std::fs;
 
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use serde::{Deserialize, Serialize};
 
 use super::error::LocalError;
 use super::servers::ServerAddresses;
 use super::slot::saved_file;
+use crate::files::write_private;
 
 /// The settings that `minictl up` saves for the next start of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -30,9 +30,7 @@ impl Saved {
 
     pub(super) fn write(&self, number: u8) -> Result<(), LocalError> {
         let path = saved_file(number);
-        let write = || {
-            replace(&path, &path.with_extension("new"), &serde_json::to_vec(self)?, ReadableBy::Owner, Fsync::Content)
-        };
-        write().map_err(LocalError::file("write", &path))
+        let content = serde_json::to_vec(self).map_err(|error| LocalError::file("write", &path)(error.into()))?;
+        Ok(write_private(&path, &content)?)
     }
 }

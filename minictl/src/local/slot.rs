@@ -10,7 +10,6 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use super::error::LocalError;
-use super::process::Daemon;
 use super::saved::Saved;
 
 /// Maximum number of clusters on one machine at the same time. The number N of a cluster is part of its addresses:
@@ -189,12 +188,7 @@ impl Slot {
         self.run().join(KEPT_FILE)
     }
 
-    /// Writes the PID and start time of a daemon to a file, so that another process can end the daemon.
-    pub(super) fn record_process(&self, daemon: &Daemon) -> Result<(), LocalError> {
-        self.record_pid(daemon.pid(), daemon.start_ticks())
-    }
-
-    /// As [`Slot::record_process`], for any process that must end with the cluster.
+    /// Writes the PID and start time of a process to a file, so that another process can end it with the cluster.
     pub(super) fn record_pid(&self, pid: u32, start_ticks: u64) -> Result<(), LocalError> {
         let path = self.processes_file();
         let write = |mut file: File| writeln!(file, "{pid} {start_ticks}");
@@ -202,7 +196,7 @@ impl Slot {
         file.and_then(write).map_err(LocalError::file("write", path))
     }
 
-    /// The PID and start time (clock ticks since boot) of each daemon that `record_process` has recorded.
+    /// The PID and start time (clock ticks since boot) of each daemon that `record_pid` has recorded.
     pub(super) fn recorded_processes(&self) -> Vec<(u32, u64)> {
         let text = fs::read_to_string(self.processes_file()).unwrap_or_default();
         let pair = |line: &str| {

@@ -142,25 +142,15 @@ fn as_checked(object: &Object) -> Option<Document> {
 /// Consecutive pods form a group, because no pod depends on the existence of another pod. Every other object is a group
 /// of its own.
 pub fn creation_groups(objects: Vec<Object>) -> Vec<Vec<Object>> {
-    let is_pod = |object: &Object| object.as_pod().is_some();
-    let mut groups: Vec<Vec<Object>> = Vec::new();
-    for object in objects {
-        match groups.last_mut() {
-            Some(group) if is_pod(&object) && group.last().is_some_and(is_pod) => group.push(object),
-            _ => groups.push(vec![object]),
-        }
-    }
-    groups
+    let are_pods = |first: &Object, second: &Object| first.as_pod().is_some() && second.as_pod().is_some();
+    objects.chunk_by(are_pods).map(<[Object]>::to_vec).collect()
 }
 
 /// Gives `namespace` to an object that has none. Fails if the object has a different namespace and `is_fixed` is set.
 fn set_namespace(object: &mut Object, namespace: &str, is_fixed: bool) -> Result<(), Problem> {
     let Some(kind) = object.kind_of() else { return Ok(()) };
     let key = object.key();
-    let Some(meta) = object.meta_mut() else { return Ok(()) };
-    if !kind.namespaced() {
-        return Ok(());
-    }
+    let Some(meta) = object.meta_mut().filter(|_| kind.namespaced()) else { return Ok(()) };
     if meta.namespace.is_empty() {
         namespace.clone_into(&mut meta.namespace);
     } else if is_fixed && meta.namespace != namespace {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use minipod_component_base::data_mark::DataMark;
 
-use crate::console::print_stderr;
+use crate::console::print_warning;
 use crate::error::CliError;
 use crate::local;
 use crate::view::text;
@@ -84,7 +84,7 @@ impl Service {
     pub fn start(self) -> Result<(), CliError> {
         let mark = self.data_mark();
         if let Some(data) = mark.missing() {
-            print_stderr!("warning: {} begins without its former data: {} is missing", self.unit(), data.display());
+            print_warning!("{} begins without its former data: {} is missing", self.unit(), data.display());
             std::fs::remove_file(&mark.0).map_err(CliError::file("remove", &mark.0))?;
         }
         systemctl(&["enable", &self.unit()])?;

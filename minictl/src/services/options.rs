@@ -4,10 +4,9 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
-
-use super::Service;
+use super::{DATA_DIR, Service};
 use crate::error::CliError;
+use crate::files::write_private;
 
 /// The directory of the files.
 pub const DIR: &str = "/etc/minipod";
@@ -50,6 +49,11 @@ impl OptionsFile {
         word.split_once('=').map(|(_, value)| value.to_owned()).or_else(|| words.next())
     }
 
+    /// The agent's data directory.
+    pub fn agent_data_dir(&self) -> PathBuf {
+        self.flag("--data-dir").unwrap_or_else(|| DATA_DIR.to_owned()).into()
+    }
+
     /// Sets a variable, and leaves the other lines as they are. The value must not need quotes.
     pub fn set(&mut self, name: &str, value: &str) {
         self.remove(name);
@@ -70,14 +74,7 @@ impl OptionsFile {
     /// Writes the file. Only root may read the file, because it may contain a token.
     pub fn save(&self) -> Result<(), CliError> {
         std::fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
-        replace(
-            &self.path,
-            &self.path.with_added_extension("new"),
-            self.text.as_bytes(),
-            ReadableBy::Owner,
-            Fsync::Content,
-        )
-        .map_err(CliError::file("write", &self.path))
+        Ok(write_private(&self.path, self.text.as_bytes())?)
     }
 }
 

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::DATA_DIR;
 use super::options::OptionsFile;
+use crate::console::print_stderr;
 use crate::error::CliError;
 
 /// The directory with the cluster's keys and the logins.
@@ -61,12 +62,12 @@ impl StoreDir {
     }
 
     /// Moves the store into a new directory within this one, which may be a mount point. `with_keys` moves the keys and
-    /// the logins too. Returns the new directory, or `None` if there was nothing to move. The server must be stopped.
-    pub fn set_aside(&self, with_keys: bool) -> Result<Option<PathBuf>, CliError> {
+    /// the logins too. Tells the user where they are. The server must be stopped.
+    pub fn set_aside(&self, with_keys: bool) -> Result<(), CliError> {
         let names = STORE.into_iter().chain(with_keys.then_some(KEYS));
         let names: Vec<&str> = names.filter(|name| self.0.join(name).exists()).collect();
         if names.is_empty() {
-            return Ok(None);
+            return Ok(());
         }
         let unix_ms = minipod_component_base::clock::wall_ms();
         let former = self.0.join(format!("former-{unix_ms}"));
@@ -75,7 +76,8 @@ impl StoreDir {
             let path = self.0.join(name);
             fs::rename(&path, former.join(name)).map_err(CliError::file("move", &path))?;
         }
-        Ok(Some(former))
+        print_stderr!("this machine's former store is in {}; delete it when the cluster works", former.display());
+        Ok(())
     }
 }
 
@@ -87,13 +89,16 @@ mod tests {
     fn a_store_is_set_aside_without_the_backups() {
         let temporary = tempfile::tempdir().expect("a directory");
         let dir = StoreDir(temporary.path().to_owned());
-        assert_eq!(dir.set_aside(true).expect("nothing"), None);
+        let entries = || fs::read_dir(&dir.0).expect("a directory").flatten().map(|entry| entry.path());
+        dir.set_aside(true).expect("nothing");
+        assert_eq!(entries().next(), None);
         for name in ["wal", "pki", "snapshots"] {
             fs::create_dir(dir.0.join(name)).expect("a directory");
         }
         fs::write(dir.0.join("member.json"), r#"{"name":"a","url":"https://a:1"}"#).expect("a file");
         assert_eq!(dir.member().expect("a record").url, "https://a:1");
-        let former = dir.set_aside(true).expect("moved").expect("a directory");
+        dir.set_aside(true).expect("moved");
+        let former = entries().find(|path| !path.ends_with("snapshots")).expect("a directory");
         assert!(dir.member().is_none() && !dir.0.join("pki").exists() && dir.0.join("snapshots").exists());
         assert!(["wal", "pki", "member.json"].iter().all(|name| former.join(name).exists()));
     }

@@ -7,7 +7,6 @@ use super::table::Table;
 use super::{age, text};
 
 /// A row for each backup. A backup of the cluster has namespaces, whose own backups have the claims and the objects.
-#[must_use]
 pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now: Time) -> Table {
     let mut titles = vec!["NAME", "AGE"];
     titles.extend(if is_of_cluster { ["NAMESPACES", "CLAIMS", "SIZE"] } else { ["CLAIMS", "SIZE", "OBJECTS"] });
@@ -63,26 +62,22 @@ fn counted(number: u64, noun: &str) -> String {
 }
 
 /// The option that names a namespace, or the cluster for the empty one.
-#[must_use]
 pub fn scope_option(namespace: &str) -> String {
     if namespace.is_empty() { "--cluster".to_owned() } else { format!("-n {namespace}") }
 }
 
 /// The command that lets a suspended plan go on.
-#[must_use]
 pub fn resume_command(plan: &ObjectMeta) -> String {
     format!("minictl backup resume {} {}", plan.name, scope_option(&plan.namespace))
 }
 
 /// The commands of a plan's hooks; `None` if it has none.
-#[must_use]
 pub fn hooks(plan: &PlanSpec) -> Option<String> {
     let commands = Vec::from_iter(plan.hooks.iter().chain(&plan.after_hooks).map(|hook| format!("{:?}", hook.command)));
     (!commands.is_empty()).then(|| commands.join(", "))
 }
 
 /// Says whether a new backup is complete, and otherwise what it has and lacks.
-#[must_use]
 pub fn outcome(backup: &BackupSummary, place: &str) -> String {
     let name = &backup.name;
     if backup.is_complete() {
@@ -98,7 +93,6 @@ pub fn outcome(backup: &BackupSummary, place: &str) -> String {
 }
 
 /// A sentence for each part of a backup that cannot be restored.
-#[must_use]
 pub fn damage(backup: &BackupSummary) -> Vec<String> {
     let own = Some(backup.damage.clone()).filter(|why| !why.is_empty());
     let claims = backup.claims.iter().filter(|claim| !claim.damage.is_empty());
@@ -112,7 +106,6 @@ pub fn damage(backup: &BackupSummary) -> Vec<String> {
 }
 
 /// The result of the check of one repository.
-#[must_use]
 pub fn verified(found: &VerifiedBackups) -> String {
     let [read, stored] = [found.read_bytes, found.stored_bytes].map(text::size);
     let result = match (found.backups.iter().filter(|backup| backup.is_damaged()).count(), found.damaged_files) {
@@ -139,7 +132,6 @@ impl DestinationRow<'_> {
 }
 
 /// The destinations as an administrator sees them.
-#[must_use]
 pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Table {
     let mut titles = vec!["NAME", "PLACE", "USED", "NAMESPACE LIMIT", "LAST CHECK"];
     if is_wide {
@@ -167,7 +159,6 @@ pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Ta
 }
 
 /// The destinations as the team of a namespace sees them.
-#[must_use]
 pub fn shares(rows: &[DestinationRow<'_>], namespace: &str) -> Table {
     let mut table = Table::new(&["NAME", "NAMESPACE", "USED", "LIMIT"]);
     for row in rows {

@@ -23,7 +23,6 @@ pub enum NodeState {
 }
 
 /// The age of a standby copy, such as `4s`.
-#[must_use]
 pub fn standby_age(standby: &Standby, now: Time) -> String {
     let seconds = now.unix_ms().saturating_sub(standby.time_ms()) / 1_000;
     if seconds < -CLOCK_SLACK_SECONDS { "<unknown>".to_owned() } else { age::human(seconds.max(0)) }
@@ -34,7 +33,6 @@ fn used(measured: &Measured) -> String {
 }
 
 /// The table of `minictl volume list`.
-#[must_use]
 pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layout, now: Time) -> Table {
     let mut titles = Vec::from_iter(layout.has_namespaces.then_some("NAMESPACE"));
     titles.extend(["CLAIM", "NODE", "STATUS", "USED", "SIZE", "STANDBY", "BACKUP"]);
@@ -90,7 +88,6 @@ fn role(role: Role) -> &'static str {
 }
 
 /// The place of a spare copy and the remedy, if the copy is from a change that a restored store does not know.
-#[must_use]
 pub fn newer_data(claim: &PersistentVolumeClaim, spare: &Spare) -> Option<String> {
     let data = claim.data();
     // A failed undo gives old data a higher epoch.
@@ -130,7 +127,6 @@ fn spare(claim: &PersistentVolumeClaim, spare: &Spare) -> String {
 }
 
 /// The size and the copies of a claim's directory, each with its title. Empty for any other claim.
-#[must_use]
 pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Time) -> Vec<(&'static str, String)> {
     if !claim.is_directory() {
         return Vec::new();
@@ -164,7 +160,6 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
 }
 
 /// The lines of `minictl why` about a claim.
-#[must_use]
 pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: NodeState, now: Time) -> Vec<String> {
     let place = match (claim.node(), state) {
         (Some(node), NodeState::Deleted) => format!("its data was on node {node}, which is deleted"),
@@ -222,7 +217,6 @@ fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<S
 }
 
 /// The names of the pods that use a claim. The stand-ins of a stopped workload have the workload's name.
-#[must_use]
 pub fn users(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
     let users = pods.iter().filter(|pod| claims::all_of_pod(pod).contains(claim.name()));
     let name = |pod: &Pod| match templates::workload_of(pod) {

@@ -6,7 +6,6 @@ use minipod_proto::Kind;
 use super::table::Table;
 
 /// An empty table for objects of a kind.
-#[must_use]
 pub fn table(kind: Kind, columns: Columns<'_>) -> Table {
     Table::new(&minipod_columns::titles(kind, columns).iter().map(String::as_str).collect::<Vec<_>>())
 }

@@ -17,7 +17,6 @@ pub struct Speed {
 }
 
 /// A text such as `1.0GiB of 4.0GiB (25%), about 30s left`.
-#[must_use]
 pub fn line(done_bytes: u64, total_bytes: u64, speed: Speed) -> String {
     // The data may grow during the copy.
     let total_bytes = total_bytes.max(done_bytes);

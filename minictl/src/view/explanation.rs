@@ -20,7 +20,6 @@ const MAX_REMEDIES: usize = 3;
 
 /// Explains on which nodes a pod fits, and why it does not fit on the other nodes. With `wide`, each node gets its own
 /// line, however many nodes there are.
-#[must_use]
 pub fn text(explanation: &Explanation, wide: bool) -> String {
     let mut out = String::new();
     if !explanation.state.is_empty() {
@@ -51,15 +50,17 @@ pub fn text(explanation: &Explanation, wide: bool) -> String {
     out
 }
 
+fn indented(text: &str) -> String {
+    text.lines().map(|line| format!("  {line}\n")).collect()
+}
+
 fn list_nodes(out: &mut String, nodes: &[NodeVerdict]) {
     let mut table = Table::new(&["NODE", "AGAINST IT", "WHAT WOULD HELP"]);
     for node in nodes {
         let against = if node.reason.is_empty() { "nothing" } else { node.reason.as_str() };
         table.row([node.node.clone(), against.to_owned(), node.remedy.as_ref().map_or_else(String::new, help)]);
     }
-    table.render(true).lines().for_each(|line| {
-        let _ = writeln!(out, "  {line}");
-    });
+    *out += &indented(&table.render(true));
 }
 
 /// Adds a line for each kind of reason, the most frequent first.
@@ -80,9 +81,7 @@ fn group_nodes(out: &mut String, nodes: &[NodeVerdict]) {
         let kind = if kind.is_empty() { "nothing: it fits" } else { kind };
         table.row([nodes.len().to_string(), kind.to_owned(), nearest, names.join(", ") + more]);
     }
-    table.render(true).lines().for_each(|line| {
-        let _ = writeln!(out, "  {line}");
-    });
+    *out += &indented(&table.render(true));
     let _ = writeln!(out, "  every node: -o wide");
 }
 
@@ -137,13 +136,8 @@ fn pods(remedy: &Remedy) -> String {
 }
 
 /// An explanation as JSON.
-#[must_use]
 pub fn json(explanation: &Explanation) -> String {
-    pretty(&value(explanation))
-}
-
-fn pretty(value: &Value) -> String {
-    format!("{value:#}\n")
+    format!("{:#}\n", value(explanation))
 }
 
 fn value(explanation: &Explanation) -> Value {
@@ -168,7 +162,6 @@ fn value(explanation: &Explanation) -> Value {
 
 /// Shows on which nodes the pods would run. If some pods fit nowhere, explains why the first of these pods does not
 /// fit. `wide` is as in [`text()`].
-#[must_use]
 pub fn fit_text(fit: &FitResponse, wide: bool) -> String {
     let mut out = String::new();
     let placed = fit.placements.len();
@@ -191,22 +184,20 @@ pub fn fit_text(fit: &FitResponse, wide: bool) -> String {
     if let Some(why) = &fit.why {
         let copy = fit.unplaced_copy;
         let _ = writeln!(out, "the first that finds none is {}, copy {copy}:", fit.unplaced);
-        text(why, wide).lines().for_each(|line| {
-            let _ = writeln!(out, "  {line}");
-        });
+        out += &indented(&text(why, wide));
     }
     out
 }
 
 /// The same as [`fit_text`], as JSON.
-#[must_use]
 pub fn fit_json(fit: &FitResponse) -> String {
     let placements = fit.placements.iter().map(|one| json!({"pod": one.pod, "copy": one.copy, "node": one.node}));
     let unplaced =
         fit.why.as_ref().map(|why| json!({"pod": fit.unplaced, "copy": fit.unplaced_copy, "why": value(why)}));
     let group = (!fit.group.is_empty()).then_some(&fit.group);
-    pretty(&json!({"scheduler": fit.scheduler, "asked": fit.asked, "placed": fit.placements.len(),
-        "placements": placements.collect::<Vec<_>>(), "unplaced": unplaced, "groupFallsShort": group}))
+    let fit = json!({"scheduler": fit.scheduler, "asked": fit.asked, "placed": fit.placements.len(),
+        "placements": placements.collect::<Vec<_>>(), "unplaced": unplaced, "groupFallsShort": group});
+    format!("{fit:#}\n")
 }
 
 #[cfg(test)]

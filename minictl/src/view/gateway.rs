@@ -6,7 +6,6 @@ use minipod_routing::control::Access;
 use super::text;
 
 /// One line for each step, and a last line that names the first wrong step.
-#[must_use]
 pub fn steps(steps: &[Step]) -> String {
     let mut lines = String::new();
     for step in steps {
@@ -24,7 +23,6 @@ pub fn steps(steps: &[Step]) -> String {
 }
 
 /// One request as a line. Only the reason may have spaces, so a client cannot forge a column or a line.
-#[must_use]
 pub fn access(entry: &Access) -> String {
     let word = |value: &str| if value.is_empty() { "-".to_owned() } else { text::line(value).replace(' ', "%20") };
     let time = MicroTime::from_unix_ms(i64::try_from(entry.time_ms).unwrap_or(0)).to_string();

@@ -9,33 +9,28 @@ use minipod_proto::v1::{ContainerStatus, Pod, PodHelper};
 use super::sidecar::in_namespace;
 
 /// The version that a container's status describes. `None` if the container is no helper.
-#[must_use]
 pub fn shown_version<'a>(pod: &'a Pod, status: &ContainerStatus) -> Option<&'a PodHelper> {
     let spec = pod.spec();
     run_of(pod, status).and_then(|(run_name, _)| spec.helper_run_as(run_name)).or_else(|| spec.helper(&status.name))
 }
 
 /// The Sidecar and the revision of a version, such as `sidecar/logs, revision 2`.
-#[must_use]
 pub fn origin(helper: &PodHelper) -> String {
     format!("{}, revision {}", helper.source.to_ascii_lowercase(), helper.revision)
 }
 
 /// Names a version in a message.
-#[must_use]
 pub fn title(helper: &PodHelper) -> String {
     format!("helper {} ({})", helper.name(), origin(helper))
 }
 
 /// The command that explains the release of a helper.
-#[must_use]
 pub fn why_command(pod: &Pod, helper: &PodHelper) -> String {
     let namespace = if helper.source.starts_with("Sidecar/") { pod.namespace() } else { "" };
     format!("minictl why {}", in_namespace(&helper.source.to_ascii_lowercase(), namespace))
 }
 
 /// The reason why a version is not ready. `None` if it is ready.
-#[must_use]
 pub fn problem(pod: &Pod, helper: &PodHelper) -> Option<String> {
     let Some(status) = pod.status().of_helper(helper) else { return Some("no node has reported it yet".to_owned()) };
     let mut text = match status.reason.as_str() {
@@ -61,7 +56,6 @@ pub fn incoming(pod: &Pod) -> impl Iterator<Item = &PodHelper> {
 }
 
 /// The part that a version has in a hand-over. `None` if it is the only version of its helper, and stays.
-#[must_use]
 pub fn handover(pod: &Pod, helper: &PodHelper) -> Option<String> {
     let other = |role| pod.spec().helper_from(&helper.source, role);
     Some(match (helper.role(), other(Role::Current)) {

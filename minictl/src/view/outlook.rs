@@ -7,7 +7,6 @@ use minipod_proto::{Kind, Resource, claims};
 
 /// The prediction as lines of text; empty if nothing will happen. `all` has all nodes of the cluster, because pods move
 /// only while at least half of the nodes answer. `all` is empty if the caller does not know the nodes.
-#[must_use]
 pub fn outlook(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
     let eviction = node_loss::eviction(pod, node)
         .map(|(taint, due)| format!("the taint {}:NoExecute of its node ends the pod {}", taint.key, when(due, now)));
@@ -17,7 +16,6 @@ pub fn outlook(pod: &Pod, node: &Node, all: &[Node], now: Time) -> String {
 }
 
 /// Whether the pod has its lease only because its claims have standby copies that fail over.
-#[must_use]
 pub fn waits_for_promotion(pod: &Pod) -> bool {
     let has_shared_claims = pod.spec().additions.as_ref().is_some_and(|additions| additions.shared_claims);
     node_loss::is_movable(pod) && !claims::of_pod(pod).is_empty() && !has_shared_claims

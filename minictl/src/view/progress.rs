@@ -1,13 +1,13 @@
 //! Describes the progress of an update of a Deployment, a StatefulSet or a DaemonSet.
 
-use minipod_kube_schema::{elements, text};
+use minipod_api_types::{DaemonSet, Deployment, DeploymentCondition, StatefulSet, UpdateStrategyType};
 use minipod_proto::Kind;
 use minipod_proto::sleep::CannotWake;
-use serde_json::Value as Json;
+use minipod_proto::v1::Object;
 
 /// The state of an update.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum UpdateProgress {
     /// All pods are available, and all have the current template, except those that a partition holds back.
     Done,
     /// The update is in progress. The text says what has not happened yet.
@@ -16,39 +16,75 @@ pub enum Progress {
     Stuck(String),
 }
 
-/// The state of a workload's update.
-#[must_use]
-pub fn of(kind: Kind, workload: &Json) -> Progress {
-    let (spec, status) = (&workload["spec"], &workload["status"]);
-    let int = |value: &Json| value.as_i64().unwrap_or(0);
-    let [wanted, all, updated, available] = match kind {
-        Kind::DaemonSet => {
-            ["desiredNumberScheduled", "currentNumberScheduled", "updatedNumberScheduled", "numberAvailable"]
-                .map(|it| int(&status[it]))
+/// The facts about an update that Deployments, StatefulSets and DaemonSets have in different fields.
+#[derive(Default)]
+struct UpdateFacts {
+    observed_generation: i64,
+    /// The numbers of the wanted, the existing, the updated and the available pods.
+    pods: [i64; 4],
+    partition: i64,
+    strategy: UpdateStrategyType,
+    is_paused: bool,
+    missed_deadline: Option<DeploymentCondition>,
+}
+
+impl UpdateFacts {
+    fn of_deployment(Deployment { spec, status, .. }: Deployment) -> UpdateFacts {
+        UpdateFacts {
+            observed_generation: status.observed_generation,
+            pods: [spec.replicas, status.replicas, status.updated_replicas, status.available_replicas],
+            is_paused: spec.paused,
+            missed_deadline: status.conditions.into_iter().find(|late| late.reason == "ProgressDeadlineExceeded"),
+            ..UpdateFacts::default()
         }
-        _ => {
-            [&spec["replicas"], &status["replicas"], &status["updatedReplicas"], &status["availableReplicas"]].map(int)
+    }
+
+    fn of_stateful_set(StatefulSet { spec, status, .. }: StatefulSet) -> UpdateFacts {
+        UpdateFacts {
+            observed_generation: status.observed_generation,
+            pods: [spec.replicas, status.replicas, status.updated_replicas, status.available_replicas],
+            partition: spec.update_strategy.rolling_update().partition,
+            strategy: spec.update_strategy.r#type,
+            ..UpdateFacts::default()
         }
+    }
+
+    fn of_daemon_set(DaemonSet { spec, status, .. }: DaemonSet) -> UpdateFacts {
+        let (wanted, existing) = (status.desired_number_scheduled, status.current_number_scheduled);
+        UpdateFacts {
+            observed_generation: status.observed_generation,
+            pods: [wanted, existing, status.updated_number_scheduled, status.number_available],
+            strategy: spec.update_strategy.r#type,
+            ..UpdateFacts::default()
+        }
+    }
+}
+
+/// The state of the update of a Deployment, a StatefulSet or a DaemonSet.
+pub fn of(workload: &Object) -> UpdateProgress {
+    let facts = match workload.kind_of() {
+        Some(Kind::DaemonSet) => UpdateFacts::of_daemon_set(DaemonSet::of(workload)),
+        Some(Kind::StatefulSet) => UpdateFacts::of_stateful_set(StatefulSet::of(workload)),
+        _ => UpdateFacts::of_deployment(Deployment::of(workload)),
     };
-    let held_back = int(&spec["updateStrategy"]["rollingUpdate"]["partition"]).min(wanted);
-    let late =
-        elements(&status["conditions"]).iter().find(|condition| condition["reason"] == "ProgressDeadlineExceeded");
-    if int(&status["observedGeneration"]) < int(&workload["metadata"]["generation"]) {
-        Progress::Going("the controller has not seen the last change yet".to_owned())
-    } else if let Some(late) = late {
-        Progress::Stuck(format!("is stuck: {}", text(&late["message"])))
-    } else if let Some(obstacle) = CannotWake::while_down(status) {
-        Progress::Going(format!("cannot wake: {}", obstacle.message))
-    } else if updated < wanted - held_back && spec["updateStrategy"]["type"] == "OnDelete" {
-        Progress::Stuck("updates a pod only when you delete it (updateStrategy: OnDelete)".to_owned())
-    } else if updated < wanted - held_back {
-        let pause = if spec["paused"] == true { "; the update is paused" } else { "" };
-        Progress::Going(format!("{updated} of {} pods have the present template{pause}", wanted - held_back))
+    let [wanted, all, updated, available] = facts.pods;
+    let to_update = wanted - facts.partition.min(wanted);
+    if facts.observed_generation < workload.meta().generation {
+        UpdateProgress::Going("the controller has not seen the last change yet".to_owned())
+    } else if let Some(late) = facts.missed_deadline {
+        UpdateProgress::Stuck(format!("is stuck: {}", late.message))
+    } else if let Some(obstacle) = CannotWake::while_down(&workload.to_json()["status"]) {
+        UpdateProgress::Going(format!("cannot wake: {}", obstacle.message))
+    } else if updated < to_update && facts.strategy == UpdateStrategyType::OnDelete {
+        UpdateProgress::Stuck("updates a pod only when you delete it (updateStrategy: OnDelete)".to_owned())
+    } else if updated < to_update {
+        let pause = if facts.is_paused { "; the update is paused" } else { "" };
+        UpdateProgress::Going(format!("{updated} of {to_update} pods have the present template{pause}"))
     } else if all > wanted {
-        Progress::Going(format!("{} of {all} pods must still end", all - wanted))
+        UpdateProgress::Going(format!("{} of {all} pods must still end", all - wanted))
     } else if available < wanted {
-        Progress::Going(format!("{available} of {wanted} pods are available"))
+        UpdateProgress::Going(format!("{available} of {wanted} pods are available"))
     } else {
-        Progress::Done
+        UpdateProgress::Done
     }
 }

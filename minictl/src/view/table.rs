@@ -13,7 +13,6 @@ pub struct Table {
 
 impl Table {
     /// Creates a table without rows.
-    #[must_use]
     pub fn new(header: &[&str]) -> Table {
         let header: Vec<String> = header.iter().map(|&title| title.to_owned()).collect();
         let widths = header.iter().map(|title| title.chars().count()).collect();
@@ -22,7 +21,6 @@ impl Table {
 
     /// Returns a table without rows that has one more column on the left. This column is at least `width` characters
     /// wide.
-    #[must_use]
     pub fn with_first_column(&self, title: &str, width: usize) -> Table {
         let header: Vec<&str> = std::iter::once(title).chain(self.header.iter().map(String::as_str)).collect();
         let mut table = Table::new(&header);
@@ -40,13 +38,11 @@ impl Table {
     }
 
     /// Whether the table has no rows.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
     /// The line with the column titles.
-    #[must_use]
     pub fn header(&self) -> String {
         self.line(&self.header)
     }
@@ -58,7 +54,6 @@ impl Table {
     }
 
     /// The whole table. Each line ends with a line break.
-    #[must_use]
     pub fn render(&self, with_header: bool) -> String {
         let lines = with_header.then_some(&self.header).into_iter().chain(&self.rows);
         lines.map(|row| self.line(row) + "\n").collect()

@@ -6,13 +6,11 @@ use std::borrow::Cow;
 pub use minipod_columns::size;
 
 /// Cleans text for a line or a table cell: makes every control character visible.
-#[must_use]
 pub fn line(text: &str) -> Cow<'_, str> {
     clean(text, false)
 }
 
 /// Cleans text of several lines: same as [`line()`], but keeps line breaks and tabs.
-#[must_use]
 pub fn block(text: &str) -> Cow<'_, str> {
     clean(text, true)
 }
@@ -54,7 +52,6 @@ pub struct LogFilter {
 
 impl LogFilter {
     /// Filters the next piece.
-    #[must_use]
     pub fn push(&mut self, piece: &[u8]) -> Vec<u8> {
         let mut input = std::mem::take(&mut self.pending);
         input.extend_from_slice(piece);
@@ -95,7 +92,6 @@ impl LogFilter {
     }
 
     /// Returns the bytes of an incomplete sequence at the end of the log.
-    #[must_use]
     pub fn finish(&mut self) -> Vec<u8> {
         let pending = std::mem::take(&mut self.pending);
         match pending.split_first() {

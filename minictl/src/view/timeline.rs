@@ -6,11 +6,12 @@
 use minipod_component_base::trace;
 use minipod_proto::Resource;
 use minipod_proto::v1::pod_stage::Kind;
-use minipod_proto::v1::{ContainerStatus, MicroTime, Pod, PodStage, Time, Timeline};
+use minipod_proto::v1::{Container, ContainerStatus, MicroTime, Pod, PodStage, Time, Timeline};
 use serde_json::{Value, json};
 
 use super::table::Table;
 use super::text;
+use crate::container_states::{status_of, waiting_state};
 
 /// How far a stage has come.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -44,7 +45,6 @@ impl Row {
 
 /// The stages of a pod in their order, including the stages that have not begun yet. For a pod that has ended, those
 /// are left out.
-#[must_use]
 pub fn rows(pod: &Pod, recorded: &Timeline) -> Vec<Row> {
     let accepted = pod.meta().creation_timestamp;
     let mut committed = Row::done("committed", accepted, recorded.committed);
@@ -130,11 +130,6 @@ fn joined(first: &str, second: &str) -> String {
     if first.is_empty() || second.is_empty() { format!("{first}{second}") } else { format!("{first}: {second}") }
 }
 
-fn container_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
-    let status = pod.status();
-    status.init_container_statuses.iter().chain(&status.container_statuses).find(|container| container.name == name)
-}
-
 /// A stage as far as the pod's status shows it. The status has only the newest run of each container.
 fn row_of_status(pod: &Pod, kind: Kind, container: &str) -> Row {
     let done = |began, ended| Row::done("", began, ended);
@@ -144,7 +139,7 @@ fn row_of_status(pod: &Pod, kind: Kind, container: &str) -> Row {
         let condition = pod.condition(kind).filter(|condition| condition.status == "True");
         condition.map(|condition| done(None, condition.last_transition_time))
     };
-    let status = container_status(pod, container).cloned().unwrap_or_default();
+    let status = status_of(pod, container).cloned().unwrap_or_default();
     let (state, last) = (status.state.unwrap_or_default(), status.last_state.unwrap_or_default());
     let ended = state.terminated.as_ref().or(last.terminated.as_ref());
     let started = state.running.and_then(|running| running.started_at).or(ended.and_then(|ended| ended.started_at));
@@ -161,7 +156,9 @@ fn row_of_status(pod: &Pod, kind: Kind, container: &str) -> Row {
         Kind::Init => match &state.terminated {
             Some(ended) if ended.exit_code == 0 => done(ended.started_at, ended.finished_at),
             // A sidecar keeps running, so its stage ends when it has started.
-            _ if status.started == Some(true) && is_sidecar(pod, container) => done(None, started),
+            _ if status.started == Some(true) && pod.spec().container(container).is_some_and(Container::is_sidecar) => {
+                done(None, started)
+            }
             _ => started.map(|at| running(Some(at))).unwrap_or_default(),
         },
         Kind::Started => started.map(|at| done(None, Some(at))).unwrap_or_default(),
@@ -174,21 +171,16 @@ fn row_of_status(pod: &Pod, kind: Kind, container: &str) -> Row {
     }
 }
 
-fn is_sidecar(pod: &Pod, name: &str) -> bool {
-    pod.spec().container(name).is_some_and(|container| container.restart_policy == "Always")
-}
-
 /// Why a stage has not ended yet, according to the pod's status.
 fn waiting_reason(pod: &Pod, kind: Kind, container: &str) -> String {
     if kind == Kind::Ready {
         return pod.condition("Ready").map(|condition| condition.message.clone()).unwrap_or_default();
     }
-    let waiting = container_status(pod, container).and_then(|status| status.state.as_ref()?.waiting.as_ref());
+    let waiting = status_of(pod, container).and_then(waiting_state);
     waiting.map(|waiting| joined(&waiting.reason, &waiting.message)).unwrap_or_default()
 }
 
 /// Says why the stages on the node are incomplete, if they are.
-#[must_use]
 pub fn note(pod: &Pod, recorded: &Timeline) -> Option<String> {
     let reason = match recorded.node_problem.as_str() {
         _ if pod.node_name().is_none() || !recorded.stages.is_empty() => return None,
@@ -208,7 +200,6 @@ fn milliseconds(from: Option<Time>, to: Option<Time>) -> Option<f64> {
 }
 
 /// The table of the stages, with a heading. The duration of a running stage is the time from its beginning until `now`.
-#[must_use]
 pub fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
     let accepted = pod.meta().creation_timestamp;
     let shown = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1} ms"));
@@ -239,7 +230,6 @@ pub fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
 }
 
 /// The stages as JSON. Values that are not known are null.
-#[must_use]
 pub fn json(pod: &Pod, rows: &[Row]) -> String {
     let time = |time: Option<Time>| time.map(|time| MicroTime::from(time).to_string());
     let stage = |row: &Row| {

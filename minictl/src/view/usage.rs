@@ -37,7 +37,6 @@ pub enum Layout {
 type Line = (Vec<String>, Option<Amounts>);
 
 /// The table of a report.
-#[must_use]
 pub fn table(report: &UsageReport, layout: Layout, order: Order) -> Table {
     let (titles, mut lines) = match layout {
         Layout::Nodes => (vec!["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"], node_lines(report)),

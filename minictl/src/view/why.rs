@@ -8,6 +8,7 @@ use minipod_proto::{Phase, Resource};
 
 use super::pod_status::summary;
 use super::{age, columns, helpers, text, why_sleep};
+use crate::container_states::waiting_state;
 
 /// Maximum number of events that are shown, the newest first.
 const EVENTS: usize = 10;
@@ -15,7 +16,6 @@ const EVENTS: usize = 10;
 /// Explains the state of a pod. `reasons` is the scheduler's present answer if the pod has no node, and otherwise the
 /// text of [`node_problems`]. If the scheduler has not answered, the explanation uses the last message that the
 /// scheduler wrote into the pod's status.
-#[must_use]
 pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> String {
     let mut out = String::new();
     let place = match pod.node_name() {
@@ -47,7 +47,6 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
 
 /// The first reason why a pod does not serve, as the end of a sentence about the pod, such as `has no node: …`. `None`
 /// if the pod has succeeded, or is ready and not terminating.
-#[must_use]
 pub fn trouble(pod: &Pod) -> Option<String> {
     let status = pod.status();
     let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
@@ -74,7 +73,6 @@ pub fn trouble(pod: &Pod) -> Option<String> {
 }
 
 /// Describes the problems of a pod's node. Empty if there are none. `node` is `None` if the node does not exist.
-#[must_use]
 pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
     let mut out = String::new();
     let Some(node) = node else {
@@ -112,7 +110,6 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
 }
 
 /// The reasons why the pods of a node do not reach those of other nodes. Such pods can be ready all the same.
-#[must_use]
 pub fn network_problems(name: &str, node: &Node, now: Time) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(range) = node.meta().annotations.get(minipod_proto::conditions::OUTSIDE_OF_RANGE) {
@@ -190,8 +187,7 @@ fn troubled_helper(out: &mut String, pod: &Pod, helper: &PodHelper, problem: &st
 /// Whether the node has failed to pull one of minipod's example images (`minipod.local/…`) for this container. No
 /// registry has these images unless the user has pushed them.
 fn lacks_example(pod: &Pod, container: &ContainerStatus) -> bool {
-    let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
-    let reason = waiting.map_or("", |waiting| waiting.reason.as_str());
+    let reason = waiting_state(container).map_or("", |waiting| waiting.reason.as_str());
     let image = pod.spec().container(&container.name).map_or("", |container| container.image.as_str());
     matches!(reason, "ErrImagePull" | "ImagePullBackOff") && image.starts_with("minipod.local/")
 }

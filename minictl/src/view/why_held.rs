@@ -1,12 +1,12 @@
 //! `minictl why` for an object that waits for a user: a deletion that does not end, writes that a controller holds
 //! back, and a StatefulSet whose update stands still.
 
-use minipod_kube_schema::{elements, namespace, text};
-use minipod_proto::v1::{Event, Object, Pod};
+use minipod_api_types::{PodManagementPolicy, StatefulSet, StatusCondition, UpdateStrategyType, dormant};
+use minipod_proto::v1::{Event, Object, Pod, object};
 use minipod_proto::{Kind, Resource};
-use serde_json::Value as Json;
 
 use super::columns;
+use crate::fields;
 
 /// The kinds whose deletion waits for other objects.
 pub const CONTAINERS: [Kind; 2] = [Kind::Namespace, Kind::CustomResourceDefinition];
@@ -14,18 +14,18 @@ pub const CONTAINERS: [Kind; 2] = [Kind::Namespace, Kind::CustomResourceDefiniti
 const HELD_BACK: &str = "WritesHeldBack";
 
 /// Explains a namespace or a CustomResourceDefinition.
-#[must_use]
-pub fn deletion(kind: Kind, object: &Json) -> Vec<String> {
-    let meta = &object["metadata"];
-    let name = text(&meta["name"]);
+pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
+    let meta = object.meta();
+    let name = &meta.name;
     let subject = format!("{} {name}", kind.name().to_ascii_lowercase());
-    let Some(since) = meta["deletionTimestamp"].as_str() else { return vec![format!("{subject}: is in use")] };
+    let Some(since) = meta.deletion_timestamp else { return vec![format!("{subject}: is in use")] };
     let mut lines = vec![format!("{subject}: is being deleted since {since}")];
-    let is_problem = |it: &&Json| it["status"] == "True" && (kind == Kind::Namespace || it["type"] == "Terminating");
-    let problems: Vec<&str> =
-        elements(&object["status"]["conditions"]).iter().filter(is_problem).map(|it| text(&it["message"])).collect();
+    let is_problem = |condition: &StatusCondition| {
+        condition.status == "True" && (kind == Kind::Namespace || condition.r#type == "Terminating")
+    };
+    let problems = Vec::from_iter(fields::conditions(object).into_iter().filter(is_problem).map(|held| held.message));
     lines.extend(problems.iter().map(|problem| format!("  {problem}")));
-    let own: Vec<&str> = elements(&meta["finalizers"]).iter().map(text).collect();
+    let own = &meta.finalizers;
     if !own.is_empty() {
         lines.push(format!("  it has finalizers of its own: {}", own.join(", ")));
     }
@@ -34,12 +34,11 @@ pub fn deletion(kind: Kind, object: &Json) -> Vec<String> {
             .push("  a program removes its finalizer when it has cleaned up. If that program is gone for good:".into());
         lines.push(r#"  minictl patch KIND NAME --type=merge -p '{"metadata":{"finalizers":null}}'"#.into());
     }
-    if Object::from_json(kind, object.clone()).is_ok_and(|it| namespace::waits_for_finalizers(&it)) {
-        let finalizers: Vec<&str> = elements(&object["spec"]["finalizers"]).iter().map(text).collect();
-        lines.push(format!(
-            "  it waits for spec.finalizers: {}. If their programs are gone for good:",
-            finalizers.join(", ")
-        ));
+    if let Some(object::Kind::Namespace(namespace)) = &object.kind
+        && dormant::waits_for_finalizers(object)
+    {
+        let finalizers = namespace.spec.as_ref().map(|spec| spec.finalizers.join(", ")).unwrap_or_default();
+        lines.push(format!("  it waits for spec.finalizers: {finalizers}. If their programs are gone for good:"));
         lines.push(format!(r#"  echo '{{"metadata":{{"name":"{name}"}}}}' | kubectl replace --raw /api/v1/namespaces/{name}/finalize -f -"#));
     }
     if kind == Kind::Namespace && problems.iter().any(|problem| problem.contains(" pods. has ")) {
@@ -50,11 +49,11 @@ pub fn deletion(kind: Kind, object: &Json) -> Vec<String> {
 }
 
 /// Adds the reasons that hold a workload up to its explanation, before the line that begins with `more:`.
-pub fn add_to(lines: &mut Vec<String>, kind: Kind, object: &Json, pods: &[Pod], events: &[Event]) {
+pub fn add_to(lines: &mut Vec<String>, object: &Object, pods: &[Pod], events: &[Event]) {
     let held_back = held_back(events).filter(|message| !lines.iter().any(|line| line.contains(message)));
     let mut more: Vec<String> = held_back.map(|message| format!("  {HELD_BACK}: {message}")).into_iter().collect();
-    if kind == Kind::StatefulSet {
-        more.extend(stuck_pod(object, pods));
+    if object.kind_of() == Some(Kind::StatefulSet) {
+        more.extend(stuck_pod(StatefulSet::of(object), pods));
     }
     let end = lines.iter().position(|line| line.starts_with("more:")).unwrap_or(lines.len());
     lines.splice(end..end, more);
@@ -70,13 +69,12 @@ fn held_back(events: &[Event]) -> Option<&str> {
 }
 
 /// Names the remedy for an outdated pod that is not ready. An ordered StatefulSet does not replace such a pod.
-fn stuck_pod(set: &Json, pods: &[Pod]) -> Option<String> {
-    let newest = set["status"]["updateRevision"].as_str()?;
-    let spec = &set["spec"];
-    if spec["updateStrategy"]["type"] == "OnDelete" || spec["podManagementPolicy"] == "Parallel" {
+fn stuck_pod(StatefulSet { spec, status, .. }: StatefulSet, pods: &[Pod]) -> Option<String> {
+    let is_ordered = spec.pod_management_policy != PodManagementPolicy::Parallel;
+    if status.update_revision.is_empty() || spec.update_strategy.r#type == UpdateStrategyType::OnDelete || !is_ordered {
         return None;
     }
-    let is_outdated = |pod: &Pod| pod.meta().labels.get("controller-revision-hash").is_none_or(|it| it != newest);
+    let is_outdated = |pod: &Pod| pod.meta().labels.get("controller-revision-hash") != Some(&status.update_revision);
     let pod = pods.iter().find(|pod| is_outdated(pod) && !pod.condition_true("Ready") && !pod.is_terminating())?;
     Some(format!(
         "  the update waits for pod {name}, which has an outdated template. If it cannot become ready: \
@@ -89,9 +87,13 @@ fn stuck_pod(set: &Json, pods: &[Pod]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use minipod_proto::v1::Time;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn deletion_of(namespace: &Value) -> Vec<String> {
+        deletion(Kind::Namespace, &Object::from_json(Kind::Namespace, namespace.clone()).expect("a namespace"))
+    }
 
     #[test]
     fn a_deletion_names_what_it_waits_for() {
@@ -100,22 +102,21 @@ mod tests {
             {"type": "NamespaceContentRemaining", "status": "True", "message": "remaining: pods. has 1 resource instances"},
         ]);
         let mut namespace = json!({"metadata": {"name": "a"}, "status": {"conditions": conditions}});
-        assert_eq!(deletion(Kind::Namespace, &namespace), ["namespace a: is in use"]);
-        namespace["metadata"]["deletionTimestamp"] = "noon".into();
+        assert_eq!(deletion_of(&namespace), ["namespace a: is in use"]);
+        namespace["metadata"]["deletionTimestamp"] = "2030-01-01T12:00:00Z".into();
         let want = [
-            "namespace a: is being deleted since noon",
+            "namespace a: is being deleted since 2030-01-01T12:00:00Z",
             "  remaining: pods. has 1 resource instances",
             "  the pods go first, and the other objects wait for them",
             "more: minictl get pods -n a",
         ];
-        assert_eq!(deletion(Kind::Namespace, &namespace), want);
+        assert_eq!(deletion_of(&namespace), want);
     }
 
     #[test]
     fn a_namespace_names_the_finalizers_of_its_spec() {
         let metadata = json!({"name": "a", "deletionTimestamp": "2030-01-01T00:00:00Z", "annotations": {"minipod.dev/enforced": "true"}});
-        let lines =
-            deletion(Kind::Namespace, &json!({"metadata": metadata, "spec": {"finalizers": ["example.com/b"]}}));
+        let lines = deletion_of(&json!({"metadata": metadata, "spec": {"finalizers": ["example.com/b"]}}));
         assert!(lines[1].contains("example.com/b") && lines[2].contains("/namespaces/a/finalize"), "{lines:?}");
     }
 
@@ -141,7 +142,8 @@ mod tests {
             pod.meta_mut().labels.insert("controller-revision-hash".into(), revision.into());
             pod.status_mut().set_condition("Ready", ready, "", "", Time::default());
             let mut lines = vec!["more: a".to_owned()];
-            add_to(&mut lines, Kind::StatefulSet, &json!({"status": {"updateRevision": "new"}}), &[pod], &[]);
+            let set = json!({"kind": "StatefulSet", "status": {"updateRevision": "new"}});
+            add_to(&mut lines, &Object::from_json(Kind::StatefulSet, set).expect("a set"), &[pod], &[]);
             assert_eq!(lines[0].contains("minictl delete pod db-1"), is_named, "{revision} {ready}");
         }
     }

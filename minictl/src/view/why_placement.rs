@@ -7,7 +7,6 @@ use minipod_proto::{Resource, scheduling};
 
 /// Explains the lost claims of a pod, with the two ways out. Empty if no claim is lost. `all` has claims of the pod's
 /// namespace.
-#[must_use]
 pub fn lost_claims(pod: &Pod, all: &[PersistentVolumeClaim]) -> String {
     let own = claims::all_of_pod(pod);
     let lost = all.iter().filter(|claim| claim.is_lost() && claim.node().is_some() && own.contains(claim.name()));
@@ -38,7 +37,6 @@ fn lost_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> String {
 }
 
 /// The path of a bound claim's directory. Until the node has reported it, the path begins with `DATA-DIR`.
-#[must_use]
 pub fn directory(claim: &PersistentVolumeClaim) -> String {
     match claim.directory() {
         Directory::At(path) => path.to_owned(),
@@ -48,7 +46,6 @@ pub fn directory(claim: &PersistentVolumeClaim) -> String {
 
 /// The node of these replicas, if there are several, all on one node. Pods that have ended or are ending do not count.
 /// `None` also for pods that share a volume claim, because they must be together.
-#[must_use]
 pub fn only_node<'a>(pods: &[&'a Pod]) -> Option<&'a str> {
     let live = live(pods);
     let [first, second, ..] = live[..] else { return None };
@@ -62,7 +59,6 @@ fn live<'a>(pods: &[&'a Pod]) -> Vec<&'a Pod> {
 }
 
 /// Says that all these replicas run on one node, if they do although another of the `nodes` admits them.
-#[must_use]
 pub fn one_node<'a>(pods: &[&Pod], nodes: impl IntoIterator<Item = &'a Node>) -> Option<String> {
     let name = only_node(pods)?;
     let live = live(pods);

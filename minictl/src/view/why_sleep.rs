@@ -9,7 +9,6 @@ use serde_json::Value as Json;
 use super::age;
 
 /// The facts in the status of a workload. The first is its state, as the end of a sentence about it.
-#[must_use]
 pub fn of_workload(status: &Json, now: Time) -> Vec<String> {
     let Some(sleeping) = Sleeping::of(status) else { return Vec::new() };
     let mut facts = match CannotWake::of(status) {
@@ -43,7 +42,6 @@ fn state(sleeping: &Sleeping, now: Time) -> String {
 }
 
 /// Says which clients keep some pods awake. `answers` has each pod's name with the answer of its node.
-#[must_use]
 pub fn of_use(answers: &[(&str, PodUse)]) -> Vec<String> {
     let mut lines = Vec::new();
     for (pod, answer) in answers {
@@ -86,7 +84,6 @@ fn span(ms: u64) -> String {
 }
 
 /// The line for a pod that rests, or has rested.
-#[must_use]
 pub fn of_pod(pod: &Pod, now: Time) -> Option<String> {
     let condition = pod.condition(POD_CONDITION)?;
     let age = age::since(condition.last_transition_time, now);
@@ -101,7 +98,6 @@ pub fn of_pod(pod: &Pod, now: Time) -> Option<String> {
 }
 
 /// The reason for which the node of a pod cannot let it rest.
-#[must_use]
 pub fn failure(pod: &Pod) -> Option<String> {
     let condition = pod.condition(POD_CONDITION).filter(|it| it.reason == FAILED)?;
     Some(format!("the node {} cannot let pods sleep: {}", pod.node_name()?, condition.message))

@@ -1,83 +1,39 @@
 //! `minictl why` for a workload, an autoscaler or a Service: its state in one line, and what holds it up.
 
-use minipod_kube_schema::{elements, rules::pod_selector, text};
+use minipod_api_types::{
+    CronJob, DaemonSet, DecodedObject, HorizontalPodAutoscaler, IntOrString, Job, JobStatus, Service, ServiceSpec,
+    ServiceType, StatusCondition,
+};
 use minipod_proto::sleep::{Sleeping, State};
-use minipod_proto::v1::{Event, Pod};
+use minipod_proto::v1::{Event, Object, Pod};
 use minipod_proto::{Kind, Resource};
-use serde_json::Value as Json;
 
-use super::progress::{self, Progress};
+use super::progress::{self, UpdateProgress};
 use super::{columns, why};
+use crate::fields;
 
 /// Maximum number of pods whose problem is shown.
 const PODS: usize = 5;
 
 /// The lines of the explanation. `pods` are those that the object selects, and `events` those of the object.
-#[must_use]
-pub fn lines(kind: Kind, object: &Json, pods: &[Pod], events: &[Event]) -> Vec<String> {
-    let (spec, status) = (&object["spec"], &object["status"]);
-    let int = |value: &Json| value.as_i64().unwrap_or(0);
-    let ready = pods.iter().filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()).count();
-    let state = match kind {
-        Kind::Service => service(spec, pods, ready),
-        Kind::Job => job(spec, status),
-        Kind::CronJob if spec["suspend"] == true => "is suspended".to_owned(),
-        Kind::CronJob => {
-            let last = status["lastScheduleTime"]
-                .as_str()
-                .map_or("none yet".to_owned(), |time| format!("the last for {time}"));
-            format!("starts jobs at {}, {last}; {} are running", spec["schedule"], elements(&status["active"]).len())
-        }
-        Kind::HorizontalPodAutoscaler => {
-            format!(
-                "wants {} replicas, within {} to {}",
-                int(&status["desiredReplicas"]),
-                spec["minReplicas"],
-                spec["maxReplicas"]
-            )
-        }
-        Kind::DaemonSet
-            if status["desiredNumberScheduled"] == 0
-                && status["observedGeneration"] == object["metadata"]["generation"] =>
-        {
-            "has no pods, because no node fits its nodeSelector, affinity and tolerations".to_owned()
-        }
-        Kind::DaemonSet => format!("{ready} of {} pods are ready", int(&status["desiredNumberScheduled"])),
-        _ => format!("{ready} of {} replicas are ready", int(&spec["replicas"])),
-    };
-    let name = format!("{}/{}", text(&object["metadata"]["namespace"]), text(&object["metadata"]["name"]));
-    let mut lines = vec![format!("{} {name}: {state}", kind.name().to_ascii_lowercase())];
+pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec<String> {
+    let subject = format!("{} {}", kind.name().to_ascii_lowercase(), object.key());
+    let mut lines = vec![format!("{subject}: {}", state(kind, object, pods))];
     // The pods of a wake are no update.
-    let wakes = Sleeping::of(status).is_some_and(|it| it.state.is_down() || it.state == State::Woken);
+    let sleep = Sleeping::of(&object.to_json()["status"]).map(|sleeping| sleeping.state);
+    let wakes = sleep.is_some_and(|state| state.is_down() || state == State::Woken);
     if matches!(kind, Kind::Deployment | Kind::StatefulSet | Kind::DaemonSet) && !wakes {
-        lines.extend(match progress::of(kind, object) {
-            Progress::Done => None,
-            Progress::Going(state) => Some(format!("  the update is not complete: {state}")),
-            Progress::Stuck(why) => Some(format!("  it {why}")),
+        lines.extend(match progress::of(object) {
+            UpdateProgress::Done => None,
+            UpdateProgress::Going(state) => Some(format!("  the update is not complete: {state}")),
+            UpdateProgress::Stuck(why) => Some(format!("  it {why}")),
         });
     }
-    if kind == Kind::Service
-        && spec["type"] == "LoadBalancer"
-        && elements(&status["loadBalancer"]["ingress"]).is_empty()
-    {
-        lines.push(match spec["loadBalancerClass"].as_str() {
-            Some(class) => format!("  it has no external address: the controller of the class {class} has given none"),
-            None => {
-                "  it has no external address: no ready node answers for it, and no other controller does".to_owned()
-            }
-        });
+    if kind == Kind::Service {
+        lines.extend(lack_of_address(Service::of(object)).map(|why| format!("  it has no external address: {why}")));
     }
-    let is_bad = |it: &&Json| match text(&it["type"]) {
-        "PortConflict" | "ReplicaFailure" | "ScalingLimited" | "TemplateChanged" => it["status"] == "True",
-        "AbleToScale" | "ScalingActive" => it["status"] == "False",
-        _ => false,
-    };
-    lines.extend(
-        elements(&status["conditions"])
-            .iter()
-            .filter(is_bad)
-            .map(|it| format!("  {}: {}", text(&it["reason"]), text(&it["message"]))),
-    );
+    let problems = fields::conditions(object).into_iter().filter(is_problem);
+    lines.extend(problems.map(|problem| format!("  {}: {}", problem.reason, problem.message)));
     let troubled: Vec<(&Pod, String)> = pods.iter().filter_map(|pod| Some((pod, why::trouble(pod)?))).collect();
     lines.extend(troubled.iter().take(PODS).map(|(pod, trouble)| format!("  pod {} {trouble}", pod.name())));
     lines.extend((troubled.len() > PODS).then(|| format!("  {} more pods are not ready", troubled.len() - PODS)));
@@ -91,44 +47,127 @@ pub fn lines(kind: Kind, object: &Json, pods: &[Pod], events: &[Event]) -> Vec<S
     lines
 }
 
-fn job(spec: &Json, status: &Json) -> String {
-    let int = |field: &str| status[field].as_i64().unwrap_or(0);
-    let holding =
-        |kind: &str| elements(&status["conditions"]).iter().find(|it| it["type"] == kind && it["status"] == "True");
-    let counts = format!(
-        "{} pods have succeeded, {} have failed, {} are running",
-        int("succeeded"),
-        int("failed"),
-        int("active")
-    );
+fn is_problem(condition: &StatusCondition) -> bool {
+    match condition.r#type.as_str() {
+        "PortConflict" | "ReplicaFailure" | "ScalingLimited" | "TemplateChanged" => condition.status == "True",
+        "AbleToScale" | "ScalingActive" => condition.status == "False",
+        _ => false,
+    }
+}
+
+fn state(kind: Kind, object: &Object, pods: &[Pod]) -> String {
+    let ready = pods.iter().filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()).count();
+    match kind {
+        Kind::Service => service(object, pods, ready),
+        Kind::Job => job(Job::of(object)),
+        Kind::CronJob => cron_job(CronJob::of(object)),
+        Kind::HorizontalPodAutoscaler => {
+            let HorizontalPodAutoscaler { spec, status, .. } = HorizontalPodAutoscaler::of(object);
+            let fewest = spec.min_replicas.unwrap_or(1);
+            format!("wants {} replicas, within {fewest} to {}", status.desired_replicas, spec.max_replicas)
+        }
+        Kind::DaemonSet => {
+            let status = DaemonSet::of(object).status;
+            if status.desired_number_scheduled == 0 && status.observed_generation == object.meta().generation {
+                return "has no pods, because no node fits its nodeSelector, affinity and tolerations".to_owned();
+            }
+            format!("{ready} of {} pods are ready", status.desired_number_scheduled)
+        }
+        _ => {
+            let wanted = DecodedObject::from(object.clone()).workload().map_or(0, |workload| workload.replicas);
+            format!("{ready} of {wanted} replicas are ready")
+        }
+    }
+}
+
+fn cron_job(CronJob { spec, status, .. }: CronJob) -> String {
+    if spec.suspend {
+        return "is suspended".to_owned();
+    }
+    let last = status.last_schedule_time.map_or("none yet".to_owned(), |time| format!("the last for {time}"));
+    format!("starts jobs at {:?}, {last}; {} are running", spec.schedule, status.active.len())
+}
+
+fn job(Job { spec, status, .. }: Job) -> String {
+    let JobStatus { succeeded, failed, active, conditions, .. } = status;
+    let holding = |kind: &str| conditions.iter().find(|end| end.r#type == kind && end.status == "True");
+    let counts = format!("{succeeded} pods have succeeded, {failed} have failed, {active} are running");
     match (holding("Complete"), holding("FailureTarget").or(holding("Failed"))) {
         (Some(_), _) => format!("is complete: {counts}"),
-        (_, Some(failure)) => format!("has failed, because {}", text(&failure["message"])),
-        _ if spec["suspend"] == true => format!("is suspended: {counts}"),
-        _ if int("active") == 0 && int("failed") > 0 => format!("pauses after a failure: {counts}"),
+        (_, Some(failure)) => format!("has failed, because {}", failure.message),
+        _ if spec.suspend == Some(true) => format!("is suspended: {counts}"),
+        _ if active == 0 && failed > 0 => format!("pauses after a failure: {counts}"),
         _ => counts,
     }
 }
 
-fn service(spec: &Json, pods: &[Pod], ready: usize) -> String {
-    let selector = pod_selector(Kind::Service, spec).unwrap_or_default();
-    let is_declared = |name: &str| {
-        pods.iter().flat_map(|pod| pod.spec().all_containers()).flat_map(|it| &it.ports).any(|it| it.name == name)
-    };
-    let unknown_port =
-        elements(&spec["ports"]).iter().filter_map(|port| port["targetPort"].as_str()).find(|name| !is_declared(name));
-    match (ready, unknown_port) {
-        _ if spec["type"] == "ExternalName" => format!("is another name for {}", text(&spec["externalName"])),
-        _ if selector.is_everything() => {
-            "has no selector, so its endpoints are those of your own EndpointSlices".to_owned()
+fn service(object: &Object, pods: &[Pod], ready: usize) -> String {
+    let spec = Service::of(object).spec;
+    match (fields::pod_selector(object), unknown_target_port(&spec, pods)) {
+        _ if spec.r#type == ServiceType::ExternalName => format!("is another name for {}", spec.external_name),
+        (None, _) => "has no selector, so its endpoints are those of your own EndpointSlices".to_owned(),
+        (Some(labels), _) if pods.is_empty() => {
+            format!("has no endpoint, because no pod of its namespace has the labels {labels}")
         }
-        _ if pods.is_empty() => format!("has no endpoint, because no pod of its namespace has the labels {selector}"),
         (_, Some(name)) => {
             format!("has no endpoint for its targetPort {name}, because no container has a port of that name")
         }
-        (0, _) if spec["publishNotReadyAddresses"] != true => {
+        _ if ready == 0 && !spec.publish_not_ready_addresses => {
             format!("has no ready endpoint, because none of its {} pods is ready", pods.len())
         }
         _ => format!("{ready} of its {} pods are ready", pods.len()),
+    }
+}
+
+/// The first name of a target port that no container of these pods has.
+fn unknown_target_port<'a>(spec: &'a ServiceSpec, pods: &[Pod]) -> Option<&'a String> {
+    let declared = || pods.iter().flat_map(|pod| pod.spec().all_containers()).flat_map(|container| &container.ports);
+    spec.ports.iter().find_map(|port| match port.target_port() {
+        IntOrString::String(name) if declared().all(|port| port.name != *name) => Some(name),
+        _ => None,
+    })
+}
+
+/// Why a LoadBalancer has no address.
+fn lack_of_address(Service { spec, status, .. }: Service) -> Option<String> {
+    let lacks_address = spec.r#type == ServiceType::LoadBalancer && status.load_balancer.ingress.is_empty();
+    lacks_address.then(|| match spec.load_balancer_class {
+        Some(class) => format!("the controller of the class {class} has given none"),
+        None => "no ready node answers for it, and no other controller does".to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+
+    use super::*;
+
+    #[test]
+    fn each_kind_tells_its_state_and_what_holds_it_up() {
+        let late = "{reason: ProgressDeadlineExceeded, message: late}";
+        let limited = "{type: ScalingLimited, status: 'True', reason: Max, message: full}";
+        let partition = "spec: {replicas: 3, updateStrategy: {rollingUpdate: {partition: 1}}}";
+        let on_delete = "spec: {updateStrategy: {type: OnDelete}}, status: {desiredNumberScheduled: 2}";
+        let cron = "spec: {schedule: '@daily'}, status: {lastScheduleTime: '2030-01-01T00:00:00Z'}";
+        let scaler = format!("spec: {{minReplicas: 2, maxReplicas: 4}}, status: {{conditions: [{limited}]}}");
+        for (kind, fields, want) in [
+            (Kind::Deployment, "spec: {replicas: 2, paused: true}", "present template; the update is paused"),
+            (Kind::Deployment, &format!("status: {{conditions: [{late}]}}"), "it is stuck: late"),
+            (Kind::ReplicaSet, "spec: {replicas: 2}", "replicaset a/b: 0 of 2 replicas are ready"),
+            (Kind::StatefulSet, partition, "0 of 2 pods have the present template"),
+            (Kind::DaemonSet, on_delete, "0 of 2 pods are ready|  it updates a pod only when you delete it"),
+            (Kind::DaemonSet, "status: {desiredNumberScheduled: 0}", "no node fits"),
+            (Kind::Job, "status: {failed: 1}", "pauses after a failure: 0 pods have succeeded, 1 have failed"),
+            (Kind::CronJob, cron, "at \"@daily\", the last for 2030-01-01T00:00:00Z; 0 are running"),
+            (Kind::HorizontalPodAutoscaler, &scaler, "within 2 to 4|  Max: full"),
+            (Kind::Service, "spec: {selector: {app: c}}", "has the labels app=c"),
+            (Kind::Service, "spec: {type: LoadBalancer}", "EndpointSlices|  it has no external address"),
+        ] {
+            let text = format!("{{kind: {kind}, metadata: {{namespace: a, name: b}}, {fields}}}");
+            let object = Object::from_json(kind, manifest::parse_value(&text).expect("YAML")).expect("an object");
+            let found = lines(kind, &object, &[], &[]).join("|");
+            assert!(found.contains(want), "{fields}: {found}");
+        }
     }
 }

@@ -85,10 +85,7 @@ fn judge_hashes(members: &MembersInspection, revision: i64, out: &mut Judgement)
 }
 
 fn judge_statuses(members: &MembersInspection, out: &mut Vec<Finding>) {
-    let name_of = |id: u64| {
-        let member = members.members.iter().find(|member| member.id == id && !member.name.is_empty());
-        member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
-    };
+    let name_of = |id: u64| crate::members::name_of(&members.members, id);
     for member in members.members.iter().filter(|member| !member.problem.is_empty()) {
         let text = format!("member {} of the store does not answer", name_of(member.id));
         out.push(Finding::new(Converged, Lasting, text).with_details(&member.problem).from(Source::Members));

@@ -1,60 +1,98 @@
-//! Finds the token Secrets, certificate requests, autoscalers and Services that an earlier version has stored without
-//! effect.
+//! Finds the objects that an earlier version has stored without effect.
 
-use minipod_kube_schema::{dormant::is_dormant, service_traffic};
-use minipod_proto::{Kind, v1::Object};
+use minipod_api_types::dormant::Dormancy;
+use minipod_proto::{Kind, names, v1::Object};
 
 use crate::check::facts::Facts;
-use crate::check::finding::Judgement;
-
-/// Each kind, what its objects lack, and what to know before the write.
-const KINDS: [(Kind, &str, &str); 3] = [
-    (Kind::Secret, "gets no token", "If it has the uid of an account that is gone, it is then deleted"),
-    (Kind::CertificateSigningRequest, "gets no certificate", "Read its names first. You need the right to approve it"),
-    (
-        Kind::HorizontalPodAutoscaler,
-        "ignores its custom workload, metrics or tolerance",
-        "It may then lower the replicas",
-    ),
-];
+use crate::check::finding::{Judgement, LISTED_KINDS};
 
 pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
-    for (kind, lack, advice) in KINDS {
-        for object in facts.objects_of(kind).iter().filter(|object| is_dormant(object)) {
-            out.warnings.push(warning(kind, object, lack, advice));
-        }
-    }
-    for service in
-        facts.objects_of(Kind::Service).iter().filter(|service| !service_traffic::has_traffic_mark(service.meta()))
-    {
-        let wishes = service_traffic::rules_needing_mark(service.meta(), &service.to_json()["spec"]);
-        if !wishes.is_empty() {
-            let lack = format!("works without {}", wishes.join(" and "));
-            let advice = "Clients may then lose their access, and the nodes may open a port for health checks";
-            out.warnings.push(warning(Kind::Service, service, &lack, advice));
-        }
+    for &(kind, _) in LISTED_KINDS {
+        out.warnings.extend(facts.objects_of(kind).iter().filter_map(|object| warning(kind, object)));
     }
 }
 
-fn warning(kind: Kind, object: &Object, lack: &str, advice: &str) -> String {
+fn warning(kind: Kind, object: &Object) -> Option<String> {
+    let Dormancy { lack, advice, patch } = Dormancy::of(object)?;
     let meta = object.meta();
     let namespace = if kind.namespaced() { format!(" -n {}", meta.namespace) } else { String::new() };
     // The name of a request may have characters that a shell would interpret.
-    let name = if minipod_proto::names::dns_subdomain(&meta.name).is_ok() { &meta.name } else { "NAME" };
-    format!(
-        "{kind} {} {lack}, because an earlier version has stored it. To change that, write it again: minictl annotate \
-         {} {name}{namespace} reviewed=yes. {advice}",
-        object.key(),
-        kind.plural(),
-    )
+    let name = if names::dns_subdomain(&meta.name).is_ok() { &meta.name } else { "NAME" };
+    let words = format!("{} {name}{namespace}", kind.plural());
+    let remedy = match patch {
+        Some(patch) => format!("{advice}. To keep the data: minictl patch {words} -p '{patch}'"),
+        None => format!("To change that, write it again: minictl annotate {words} reviewed=yes. {advice}"),
+    };
+    let key = object.key();
+    Some(format!("{kind} {key} {lack}, because an earlier version has stored it. {}", remedy.trim_end_matches(". ")))
 }
 
 #[cfg(test)]
 mod tests {
-    use minipod_kube_schema::dormant::enforce;
-    use minipod_proto::manifest;
+    use minipod_api_types::dormant::{enforce, quota_marks};
+    use minipod_api_types::{ResourceQuota, service_traffic};
+    use minipod_proto::v1::Document;
+    use minipod_proto::{claims, manifest};
+    use serde_json::json;
 
     use super::*;
+
+    fn warnings(kinds: &[Kind], objects: impl Fn(Kind) -> Vec<Document>) -> Vec<String> {
+        let (mut facts, mut out) = (Facts::default(), Judgement::default());
+        for &kind in kinds {
+            facts.objects.insert(kind, Ok(objects(kind).into_iter().map(Into::into).collect()));
+        }
+        judge(&facts, &mut out);
+        out.warnings
+    }
+
+    #[test]
+    fn only_a_policy_that_nobody_has_written_again_is_listed() {
+        let found = warnings(&[Kind::ValidatingAdmissionPolicy], |kind| {
+            let mut all = vec![Document::empty(kind); 2];
+            all[0].meta_mut().name = "stored".into();
+            enforce(all[1].meta_mut());
+            all
+        });
+        assert!(matches!(&found[..], [only] if only.contains(" stored has no effect")), "{found:?}");
+    }
+
+    #[test]
+    fn only_a_quota_that_nobody_has_written_again_is_listed() {
+        let quota = |name: &str, scope: &str| {
+            let meta = json!({"namespace": "a", "name": name});
+            let json = json!({"kind": "ResourceQuota", "metadata": meta, "spec": {"scopes": [scope]}});
+            Document::from_json(json).expect("JSON")
+        };
+        let found = warnings(&[Kind::ResourceQuota], |_| {
+            let [mut written, stored] = ["written", "stored"].map(|name| quota(name, "CrossNamespacePodAffinity"));
+            let marks = quota_marks(&ResourceQuota::of_document(&written).spec);
+            written.meta_mut().annotations.extend(marks);
+            vec![written, stored, quota("other", "BestEffort")]
+        });
+        assert!(matches!(&found[..], [only] if only.starts_with("ResourceQuota a/stored ")), "{found:?}");
+    }
+
+    #[test]
+    fn only_storage_that_nobody_has_written_again_is_listed() {
+        let found = warnings(&[Kind::PersistentVolume, Kind::StorageClass], |kind| {
+            let mut all = vec![Document::empty(kind); 3];
+            all[0].meta_mut().name = claims::CLASS.into();
+            enforce(all[1].meta_mut());
+            all
+        });
+        let kinds: Vec<_> = found.iter().filter_map(|warning| warning.split(' ').next()).collect();
+        assert_eq!(kinds, ["PersistentVolume", "PersistentVolume", "StorageClass"]);
+    }
+
+    #[test]
+    fn a_volume_whose_data_a_write_could_delete_gets_another_command() {
+        let spec = json!({"claimRef": {"name": "data"}, "persistentVolumeReclaimPolicy": "Delete"});
+        let json = json!({"kind": "PersistentVolume", "metadata": {"name": "a"}, "spec": spec});
+        let found = warnings(&[Kind::PersistentVolume], |_| vec![Document::from_json(json.clone()).expect("JSON")]);
+        assert!(found[0].contains("minictl patch persistentvolumes a -p"), "{found:?}");
+        assert!(!found[0].contains("annotate"), "{found:?}");
+    }
 
     #[test]
     fn only_objects_that_wait_for_a_write_are_listed() {
@@ -74,6 +112,7 @@ mod tests {
             (Kind::Service, "spec: {type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24]}", 1),
             (Kind::Service, "spec: {type: LoadBalancer, externalTrafficPolicy: Local}", 1),
             (Kind::Service, "spec: {type: LoadBalancer}", 0),
+            (Kind::Namespace, "spec: {finalizers: [example.com/a]}", 1),
         ] {
             let json = manifest::parse_value(&format!("{{kind: {kind}, metadata: {{name: a}}, {fields}}}"));
             let stored = Object::from_json(kind, json.expect("YAML")).expect("an object");

@@ -2,12 +2,13 @@
 //! only its first run has to follow the order.
 
 use minipod_proto::Resource;
-use minipod_proto::v1::{Container, ContainerStateTerminated, ContainerStatus, Pod, PodRemains};
+use minipod_proto::v1::{Container, ContainerStatus, Pod, PodRemains};
 
-use super::{ByUid, all_remains, is_running, live_runs, process_words, statuses};
+use super::{ByUid, all_remains, live_runs, process_words};
 use crate::check::facts::Facts;
 use crate::check::finding::Invariant::InitOrder;
 use crate::check::finding::{Finding, Proof};
+use crate::container_states::{ended_state, is_running, status_of};
 
 pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     for pod in facts.store.pods.iter().filter(|pod| !pod.spec().init_containers.is_empty()) {
@@ -43,8 +44,7 @@ fn is_ordered(pod: &Pod, container: &Container) -> bool {
 }
 
 fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String> {
-    let status_of = |container: &Container| statuses(pod).find(|status| status.name == container.name);
-    let (first, second) = (status_of(earlier)?, status_of(later)?);
+    let (first, second) = (status_of(pod, &earlier.name)?, status_of(pod, &later.name)?);
     // In a new sandbox the init containers run again, so the status of an ended container may be from the previous
     // sandbox. The two statuses are known to be from the same sandbox if neither container has restarted, or if the
     // later container runs now.
@@ -57,7 +57,7 @@ fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String
         let is_early = self::started_ms(first).is_some_and(|sidecar_ms| started_ms < sidecar_ms);
         return is_early.then(|| format!("container {next} started before the sidecar {name}"));
     }
-    match ended(first) {
+    match ended_state(first) {
         Some(end) if end.exit_code == 0 => end
             .finished_at
             .is_some_and(|finished| started_ms < finished.unix_ms())
@@ -69,13 +69,9 @@ fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String
     }
 }
 
-fn ended(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
-    status.state.as_ref()?.terminated.as_ref()
-}
-
 fn started_ms(status: &ContainerStatus) -> Option<i64> {
     let running = status.state.as_ref()?.running.as_ref().and_then(|running| running.started_at);
-    running.or_else(|| ended(status)?.started_at).map(|time| time.unix_ms())
+    running.or_else(|| ended_state(status)?.started_at).map(|time| time.unix_ms())
 }
 
 fn in_kernel(remains: &PodRemains, earlier: &Container, later: &Container) -> Option<String> {

@@ -7,11 +7,12 @@ use minipod_proto::Resource;
 use minipod_proto::container_id::run_of;
 use minipod_proto::v1::{NodeInspection, Pod, PodRemains};
 
-use super::{ByUid, all_remains, is_running, live_runs, process_words, statuses};
+use super::{ByUid, all_remains, live_runs, process_words};
 use crate::check::facts::Facts;
 use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Alive, Bounded, Converged, Orphans};
 use crate::check::finding::Proof::Lasting;
+use crate::container_states::{ended_state, is_running, statuses};
 
 /// An agent may have this many open file descriptors, plus [`DESCRIPTORS_PER_POD`] for each pod. At their maximum
 /// number, the streams of users (such as `exec` and logs) need about half of this.
@@ -131,8 +132,7 @@ fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
         // Each version of a helper has its own name on the node, and counts its runs from 0.
         let is_helper = pod.spec().helpers.iter().any(|helper| helper.name() == status.name);
         let run = if is_helper { run_of(pod, status) } else { Some((status.name.as_str(), status.restart_count)) };
-        let has_ended = status.state.as_ref().is_some_and(|state| state.terminated.is_some());
-        runs.extend(run.map(|run| (run, state(is_running(status), has_ended))));
+        runs.extend(run.map(|run| (run, state(is_running(status), ended_state(status).is_some()))));
     }
     for status in &pod.status().helpers {
         if let Some(attempt) = status.attempt {

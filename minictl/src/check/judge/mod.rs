@@ -7,14 +7,10 @@ mod ingresses;
 mod init_order;
 mod kernel;
 mod ledgers;
-mod namespaces;
 mod placement;
-mod policies;
 mod protection;
-mod quotas;
 mod services;
 mod settings;
-mod storage;
 #[cfg(test)]
 mod tests;
 mod twice;
@@ -24,7 +20,7 @@ use std::collections::HashMap;
 
 use minipod_proto::Resource;
 use minipod_proto::v1::pod_remains::{Cgroup, Process};
-use minipod_proto::v1::{ContainerStatus, Pod, PodRemains};
+use minipod_proto::v1::{Pod, PodRemains};
 
 use super::facts::Facts;
 use super::finding::{Gap, Invariant, Judgement, LISTED_KINDS, Source};
@@ -54,11 +50,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     init_order::judge(facts, &pods, &mut out.findings);
     dormant::judge(facts, &mut out);
     ingresses::judge(facts, &mut out);
-    namespaces::judge(facts, &mut out);
-    quotas::judge(facts, &mut out);
-    storage::judge(facts, &mut out);
     protection::judge(facts, &mut out);
-    policies::judge(facts, &mut out);
     kernel::judge(facts, &pods, &mut out.findings);
     twice::judge(facts, &pods, &mut out.findings);
     placement::judge(facts, &mut out);
@@ -104,14 +96,4 @@ fn live_runs(remains: &PodRemains) -> impl Iterator<Item = LiveRun<'_>> {
 /// Names a process by its PID and its start time, because the kernel reuses PIDs.
 fn process_words(process: &Process) -> String {
     format!("process {} since tick {}", process.pid, process.start_ticks)
-}
-
-/// The statuses of all containers of a pod.
-fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
-    let status = pod.status();
-    status.init_container_statuses.iter().chain(&status.container_statuses).chain(&status.ephemeral_container_statuses)
-}
-
-fn is_running(status: &ContainerStatus) -> bool {
-    status.state.as_ref().is_some_and(|state| state.running.is_some())
 }

@@ -6,11 +6,12 @@ use minipod_proto::helpers::Role;
 use minipod_proto::v1::{PodHelper, PodRemains};
 use minipod_proto::{Resource, node_loss};
 
-use super::{ByUid, all_remains, is_running, live_runs, process_words, statuses};
+use super::{ByUid, all_remains, live_runs, process_words};
 use crate::check::facts::Facts;
 use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Resources, Single};
 use crate::check::finding::Proof::{Lasting, Once, Twice};
+use crate::container_states::{is_running, statuses};
 
 /// A pod or node that holds something that should be unique: the node's name, and a description for messages.
 type Holder<'a> = (&'a str, String);

@@ -17,9 +17,9 @@ use minipod_proto::v1::Object;
 use minipod_proto::{Kind, helpers, validate};
 use serde_json::Value;
 
-use crate::args::{Format, SimpleFormat, dry_run};
+use crate::args::{Format, SimpleFormat, dry_run, dry_run_note};
 use crate::connection::Connection;
-use crate::console::{self, print, print_stderr};
+use crate::console::{self, print, print_warning};
 use crate::error::CliError;
 use crate::resources::Catalog;
 use crate::{manifests, objects};
@@ -122,9 +122,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
             };
             match options.output {
                 Some(_) => results.push(applied.object),
-                None => {
-                    print(&format!("{name} {}{}\n", applied.word, if options.dry_run { " (dry run)" } else { "" }))?
-                }
+                None => print(&format!("{name} {}{}\n", applied.word, dry_run_note(options.dry_run)))?,
             }
         }
     }
@@ -189,9 +187,7 @@ async fn apply_one(
         };
         if live.object.meta().deletion_timestamp.is_some() && retries == 1 {
             let name = objects::name(&live.object);
-            print_stderr!(
-                "warning: {name} is being deleted, and nothing will make it anew: apply it again when it is gone"
-            );
+            print_warning!("{name} is being deleted, and nothing will make it anew: apply it again when it is gone");
         }
         let Some(patch) = manifest.patch(&live.json, &options.field_manager) else {
             return Ok(Applied { word: "unchanged", object: live.object });

@@ -6,7 +6,7 @@ use minipod_proto::v1::Object;
 
 use super::{Applied, ApplyArgs};
 use crate::connection::Connection;
-use crate::error::CliError;
+use crate::error::{CliError, if_found};
 use crate::objects::{self, remove_field};
 use crate::resources::{self, Catalog};
 
@@ -19,11 +19,7 @@ pub(super) async fn apply(
 ) -> Result<Applied, CliError> {
     super::check_name(object)?;
     let ((resource, namespace), name) = (catalog.place(connection, object).await?, &object.meta().name);
-    let before =
-        match resource.send(connection, "get", name, &HttpRequest::get(resource.path(&namespace, name, &[]))).await {
-            Err(error) if error.is_not_found() => None,
-            before => Some(before?),
-        };
+    let before = if_found(resource.get(connection, &namespace, name).await)?;
     let mut manifest = objects::json(object);
     // An object that was exported from another cluster has the uid that it had there.
     remove_field(&mut manifest, &["metadata", "uid"]);

@@ -2,17 +2,16 @@
 //! through Kubernetes' HTTP API.
 
 use minipod_client::{ClientError, HttpRequest, Operation};
-use minipod_kube_schema::three_way::{self, States};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, defaults, manifest};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::ApplyArgs;
 use super::prepared::PreparedManifest;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::objects;
-use crate::resources::{self, Resource};
+use crate::resources::{self, HttpResource};
 
 /// An object as the server has it.
 #[derive(Clone)]
@@ -34,7 +33,7 @@ impl Live {
 /// The API through which an object is applied.
 pub enum Api {
     Grpc(Kind),
-    Http(Resource),
+    Http(HttpResource),
 }
 
 /// The requests for one object.
@@ -55,8 +54,8 @@ impl Transport<'_> {
                 object.map(Live::of_object).map_err(CliError::from)
             }
             Api::Http(resource) => {
-                let request = HttpRequest::get(resource.path(self.namespace, self.name, &[]));
-                self.send(resource, "get", &request).await
+                let json = resource.get(self.connection, self.namespace, self.name).await;
+                json.map_err(CliError::from).and_then(Live::of_json)
             }
         };
         match live {
@@ -115,14 +114,13 @@ impl Transport<'_> {
         let answer = if self.options.dry_run {
             client.update_object(object, true).await?
         } else {
-            let states = States { last_applied: &live.json, manifest: &patched, live: &live.json };
-            let difference = Value::from(three_way::patch(None, states)).to_string();
+            let difference = objects::merge_patch(&live.json, &patched).unwrap_or_else(|| json!({})).to_string();
             client.patch_object(kind, self.namespace, self.name, &difference).await?
         };
         Ok(Live::of_object(answer))
     }
 
-    fn write_path(&self, resource: &Resource, name: &str) -> String {
+    fn write_path(&self, resource: &HttpResource, name: &str) -> String {
         let parameters = [
             ("fieldManager", self.options.field_manager.as_str()),
             ("fieldValidation", "Strict"),
@@ -131,7 +129,7 @@ impl Transport<'_> {
         resource.path(self.namespace, name, &parameters)
     }
 
-    async fn send(&self, resource: &Resource, verb: &'static str, request: &HttpRequest) -> Result<Live, CliError> {
+    async fn send(&self, resource: &HttpResource, verb: &'static str, request: &HttpRequest) -> Result<Live, CliError> {
         Live::of_json(resource.send(self.connection, verb, self.name, request).await?)
     }
 }

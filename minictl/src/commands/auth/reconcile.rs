@@ -9,10 +9,10 @@ use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use serde::de::DeserializeOwned;
 
-use crate::args::dry_run;
+use crate::args::{dry_run, dry_run_note};
 use crate::connection::Connection;
-use crate::console::{self, print, print_stderr};
-use crate::error::CliError;
+use crate::console::{self, print, print_warning};
+use crate::error::{CliError, if_found};
 use crate::{manifests, objects};
 
 /// The kinds, in the order of processing. Roles come first, because most users may bind only a role that exists.
@@ -50,9 +50,9 @@ enum Step {
 pub async fn run(connection: &Connection, options: &ReconcileArgs) -> Result<(), CliError> {
     let all = manifests::read(connection, &options.files, options.recursive)?;
     for other in all.iter().filter(|object| object.kind_of().is_none_or(|kind| !KINDS.contains(&kind))) {
-        print_stderr!("warning: {} is no role and no binding, and is left out", objects::name(other));
+        print_warning!("{} is no role and no binding, and is left out", objects::name(other));
     }
-    let (mut errors, remark) = (Vec::new(), if options.dry_run { " (dry run)" } else { "" });
+    let (mut errors, remark) = (Vec::new(), dry_run_note(options.dry_run));
     for kind in KINDS {
         for object in all.iter().filter(|object| object.kind_of() == Some(kind)) {
             match reconcile(&connection.client, kind, manifests::for_creation(object.clone()), options).await {
@@ -71,11 +71,8 @@ async fn reconcile(
     desired: Object,
     options: &ReconcileArgs,
 ) -> Result<&'static str, CliError> {
-    let live = match client.get_object(kind, &desired.meta().namespace, &desired.meta().name).await {
-        Err(error) if error.is_not_found() => {
-            return Ok(client.create_object(desired, options.dry_run).await.map(|_| "created")?);
-        }
-        found => found?,
+    let Some(live) = if_found(client.get_object(kind, &desired.meta().namespace, &desired.meta().name).await)? else {
+        return Ok(client.create_object(desired, options.dry_run).await.map(|_| "created")?);
     };
     // A Role is parsed as a ClusterRole, and a RoleBinding as a ClusterRoleBinding. No field is lost that way, so one
     // function serves both kinds.

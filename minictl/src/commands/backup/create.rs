@@ -10,7 +10,7 @@ use minipod_proto::{Kind, Resource, names};
 use super::repository;
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
-use crate::console::{print_escaped, print_stderr};
+use crate::console::{print_escaped, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::objects;
 use crate::operations::{self, TimeLimit};
@@ -156,10 +156,10 @@ async fn save_schedule(
                 spec.keep.get_or_insert(DEFAULT_KEEP);
             }
             if let Some(hooks) = backups::hooks(&spec).filter(|_| spec != plan.spec) {
-                warn(&[format!("the plan's hooks get your rights with this change: {hooks}")]);
+                print_warning!("the plan's hooks get your rights with this change: {hooks}");
             }
             if spec.suspend {
-                print_stderr!("warning: the plan stays suspended until: {}", backups::resume_command(&plan.metadata));
+                print_warning!("the plan stays suspended until: {}", backups::resume_command(&plan.metadata));
             }
             (client.update_object(new_object(wanted.kind, &plan.metadata, &spec), false).await?, "configured")
         }
@@ -201,17 +201,17 @@ async fn run_once(
             if status.phase == Phase::Failed
                 && let Some(backup) = summary(connection, repository, &status.unfinished).await
             {
-                warn(&backup.left_out);
+                backup.left_out.iter().for_each(|sentence| print_warning!("{sentence}"));
                 print_stderr!("{}", text::line(&backups::outcome(&backup, &place)));
             }
             return Err(error);
         }
     };
     let PlanStatus { last_backup: name, warnings, .. } = BackupPlan::read(&ended).unwrap_or_default().status;
-    warn(&warnings);
+    warnings.iter().for_each(|warning| print_warning!("{warning}"));
     // The backup is saved all the same, and the API server deletes the plan a day later.
     if let Err(error) = operations::delete(connection, *kind, ended.meta()).await {
-        warn(&[error.to_string()]);
+        print_warning!("{error}");
     }
     // A plan also succeeds without the claims that are Lost, and then it has warnings.
     let sentence = if warnings.is_empty() {
@@ -230,10 +230,4 @@ async fn summary(connection: &Connection, repository: &BackupName, name: &str) -
         return None;
     }
     connection.client.list_backups(repository).await.ok()?.into_iter().find(|backup| backup.name == name)
-}
-
-fn warn(warnings: &[String]) {
-    for warning in warnings {
-        print_stderr!("warning: {}", text::line(warning));
-    }
 }

@@ -15,10 +15,9 @@ use minipod_proto::{Kind, names};
 use super::place::{self, DEFAULT_REGION, S3Login};
 use super::repository;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::operations::{self, named};
-use crate::view::text;
 
 #[derive(Debug, Default, Args)]
 pub struct DestinationArgs {
@@ -174,7 +173,7 @@ async fn save(
         Err(error) => {
             for change in changes.iter().rev() {
                 if let Err(error) = undo(connection, change).await {
-                    print_stderr!("warning: a change stays: {}", text::line(&error.to_string()));
+                    print_warning!("a change stays: {error}");
                 }
             }
             // The errors of a directory and of S3 have their own advice.

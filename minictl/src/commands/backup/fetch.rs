@@ -12,9 +12,8 @@ use minipod_proto::v1::Time;
 
 use super::place::{self, DEFAULT_REGION};
 use super::repository::LATEST;
-use crate::console::{print_escaped, print_stderr};
+use crate::console::{print_escaped, print_note, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::view::text;
 
 const CREATE: &str = "minictl backup create --cluster";
 /// Earlier releases have only these words in `left_out` for a claim whose data was gone.
@@ -91,7 +90,7 @@ pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
     let time = Time::from_unix_ms(backup.time_ms);
     print_escaped(&format!("backup {} of {time} fetched: {file} and {file}.keys\n", backup.name))?;
     for sentence in &backup.left_out {
-        print_stderr!("warning: {}", text::line(sentence));
+        print_warning!("{sentence}");
     }
     print_stderr!("the keys make their reader an administrator. To begin the cluster: minictl init --restore {file}");
     Ok(())
@@ -140,10 +139,9 @@ fn fetch_first(repository: &Repository, choice: &StoreChoice, file: &Path) -> Re
                 }
                 return Ok(backup.clone());
             }
-            Err(error) if candidates.peek().is_none() || matches!(error, CliError::File { .. }) => return Err(error),
+            Err(error) if candidates.peek().is_none() || matches!(error, CliError::File(_)) => return Err(error),
             Err(error) => {
-                let warning = format!("backup {} cannot be read, so another one is taken: {error}", backup.name);
-                print_stderr!("warning: {}", text::line(&warning));
+                print_warning!("backup {} cannot be read, so another one is taken: {error}", backup.name);
             }
         }
     }
@@ -156,9 +154,9 @@ fn warn_of_incomplete(all: &[Manifest], taken: &Manifest) {
     let newer = all.iter().rev().take_while(|backup| backup.name != taken.name).filter(|backup| !is_complete(backup));
     let names = Vec::from_iter(newer.map(|backup| backup.name.as_str())).join(", ");
     if !is_complete(taken) {
-        print_stderr!("warning: no complete backup can be read, so this one is not complete");
+        print_warning!("no complete backup can be read, so this one is not complete");
     } else if !names.is_empty() {
-        print_stderr!("note: newer backups are not complete; --backup takes their store: {}", text::line(&names));
+        print_note!("newer backups are not complete; --backup takes their store: {names}");
     }
 }
 

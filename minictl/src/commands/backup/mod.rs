@@ -16,9 +16,9 @@ use minipod_proto::v1::BackupName;
 
 use crate::args::WideFormat;
 use crate::connection::{self, Connection, ConnectionArgs};
-use crate::console::{print, print_escaped, print_stderr};
+use crate::console::{print, print_escaped, print_note, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::view::{backups, text};
+use crate::view::backups;
 use repository::RepositoryArgs;
 
 #[derive(Debug, Subcommand)]
@@ -103,7 +103,7 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
     print_stderr!("backups of {place}{others}");
     print(&backups::table(&all, is_of_cluster, options.output.is_some(), minipod_clock::now().into()).render(true))?;
     for sentence in all.iter().flat_map(backups::damage) {
-        print_stderr!("warning: {}", text::line(&sentence));
+        print_warning!("{sentence}");
     }
     Ok(())
 }
@@ -115,8 +115,8 @@ async fn delete(connection: &Connection, options: &DeleteArgs) -> Result<(), Cli
     let backup = BackupName { name, ..repository };
     connection.client.delete_backup(&backup).await?;
     print_escaped(&format!("backup {} deleted\n", backup.name))?;
-    print_stderr!(
-        "note: backups share their data, so only the space that no other backup needs returns. To free any rest: \
+    print_note!(
+        "backups share their data, so only the space that no other backup needs returns. To free any rest: \
          minictl backup prune {}",
         repository::options(&backup)
     );

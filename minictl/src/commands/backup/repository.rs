@@ -7,7 +7,7 @@ use minipod_proto::Kind;
 use minipod_proto::v1::{BackupName, BackupSummary};
 
 use crate::connection::Connection;
-use crate::console::print_stderr;
+use crate::console::print_note;
 use crate::error::CliError;
 use crate::view::backups::scope_option;
 
@@ -91,8 +91,8 @@ pub fn options(repository: &BackupName) -> String {
 
 /// Tells the user to keep the password of a repository.
 pub fn remind_of_password(repository: &BackupName) {
-    print_stderr!(
-        "note: keep the password outside of the cluster, because nobody can read the backups without it. To print it: \
+    print_note!(
+        "keep the password outside of the cluster, because nobody can read the backups without it. To print it: \
          minictl backup password {}",
         options(repository)
     );

@@ -11,7 +11,7 @@ use minipod_proto::v1::{ConfigMap, Namespace, Object, Secret};
 use minipod_proto::{Kind, base64};
 use serde_json::json;
 
-use crate::console::print_stderr;
+use crate::console::print_warning;
 use crate::error::CliError;
 use crate::manifests::encoding;
 
@@ -170,7 +170,7 @@ fn data(values: &ValuesArgs) -> Result<Data, CliError> {
 /// A key without a value gets the value of the environment variable with this name, as in kubectl and docker.
 fn inherited(place: &str, name: &str) -> (String, Bytes) {
     let value = std::env::var_os(name).map(OsString::into_vec).unwrap_or_else(|| {
-        print_stderr!("warning: {place}: {name:?} has no value, and there is no such variable here: it becomes empty");
+        print_warning!("{place}: {name:?} has no value, and there is no such variable here: it becomes empty");
         Vec::new()
     });
     (name.to_owned(), value.into())

@@ -11,7 +11,7 @@ use minipod_proto::v1::{LabelSelector, Object};
 use serde_json::json;
 
 use crate::args::ResourceName;
-use crate::console::print_stderr;
+use crate::console::print_warning;
 use crate::error::CliError;
 use crate::objects::document;
 
@@ -130,14 +130,14 @@ impl RoleArgs {
             ));
         }
         for verb in self.verb.iter().filter(|verb| paths.is_empty() && !VERBS.split(' ').any(|known| known == *verb)) {
-            print_stderr!("warning: --verb: no request has the verb {verb:?}; there are: {VERBS}");
+            print_warning!("--verb: no request has the verb {verb:?}; there are: {VERBS}");
         }
         let mut by_group = BTreeMap::<String, Vec<String>>::new();
         for given in &self.resource {
             let (name, part) = given.split_at(given.find('/').unwrap_or(given.len()));
             let ResourceName { plural, group, .. } = ResourceName::parse(name);
             if group.is_empty() && Kind::parse(&plural).is_none() && !WITHOUT_KIND.contains(&plural.as_str()) {
-                print_stderr!("warning: --resource: minipod has no {name:?}; name others as PLURAL.GROUP");
+                print_warning!("--resource: minipod has no {name:?}; name others as PLURAL.GROUP");
             }
             by_group.entry(group).or_default().push(plural + part);
         }

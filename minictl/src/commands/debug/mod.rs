@@ -9,13 +9,13 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::time::Duration;
 
-use minipod_client::{ClientError, DeleteOptions};
-use minipod_proto::v1::{ContainerStatus, EphemeralContainer, Node, Object, Pod};
+use minipod_client::DeleteOptions;
+use minipod_proto::v1::{Node, Object, Pod};
 use minipod_proto::{Kind, Resource};
-use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;
 use crate::console::print_stderr;
+use crate::container_states::{ended_state, status_of};
 use crate::containers::streams::{self, AttachOptions};
 use crate::error::CliError;
 use crate::view::text;
@@ -23,10 +23,6 @@ use crate::{targets, waiting};
 
 /// How long to wait for the node's report that the container has ended.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two reads of the pod while `debug` waits for that report.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of attempts to add the container while other clients write to the pod.
-const MAX_TRIES: usize = 10;
 /// The characters of generated names. There are no vowels, so that a name cannot spell a word by accident.
 const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
@@ -48,29 +44,27 @@ pub async fn run(connection: &Connection, options: &DebugArgs) -> Result<(), Cli
         return outcome;
     }
     // The container may have ended before minictl could attach to it. Then its node will soon report the exit code.
-    let deadline = Instant::now() + END_TIMEOUT;
-    loop {
-        let now: Pod = connection.client.get(&connection.namespace, &pod).await?;
-        match exit_code(&now, &container) {
-            Some(code) => {
-                if !options.quiet {
-                    print_stderr!(
-                        "it ended before it could be attached to; its output: minictl logs {pod} -c {container}"
-                    );
-                }
-                return if code == 0 { Ok(()) } else { Err(CliError::Exit(code)) };
-            }
-            None if Instant::now() >= deadline => return outcome,
-            None => sleep(PAUSE).await,
-        }
+    let deadline = waiting::deadline(END_TIMEOUT);
+    let ended = waiting::within(connection, Kind::Pod, (&connection.namespace, &pod), deadline, |now| {
+        Some(ended_state(status_of(now?.as_pod()?, &container)?)?.exit_code)
+    });
+    let Some(code) = ended.await? else { return outcome };
+    if !options.quiet {
+        print_stderr!("it ended before it could be attached to; its output: minictl logs {pod} -c {container}");
     }
+    if code == 0 { Ok(()) } else { Err(CliError::Exit(code)) }
 }
 
 /// Adds the container to a running pod. Returns the names of the pod and the container.
 async fn in_pod(connection: &Connection, options: &DebugArgs) -> Result<(String, String), CliError> {
     let name = targets::pod_name(&options.pod)?;
     let debug = pods::ephemeral(options, &container_name(options))?;
-    let pod = add(connection, name, &debug).await?;
+    let add = async || {
+        let mut pod: Pod = connection.client.get(&connection.namespace, name).await?;
+        pod.spec_mut().ephemeral_containers.push(debug.clone());
+        Ok(connection.client.update_ephemeral_containers(pod).await?)
+    };
+    let pod = waiting::despite_conflicts(add).await?;
     if !options.quiet {
         print_stderr!("debug container {:?} added to pod {}", text::line(&debug.name), text::line(&pod.meta().name));
     }
@@ -101,7 +95,7 @@ async fn in_copy(connection: &Connection, copy: &str, options: &DebugArgs) -> Re
 async fn on_node(connection: &Connection, node: &str, options: &DebugArgs) -> Result<(String, String), CliError> {
     let node: Node = connection.client.get("", node).await?;
     let pod = pods::on_node(node.name(), &connection.namespace, options, &generated_name("node-debugger-"))?;
-    let (name, container) = (pod.name().to_owned(), pod.spec().containers.first().map(|one| one.name.clone()));
+    let (name, container) = (pod.name().to_owned(), pod.spec().containers.first().map(|first| first.name.clone()));
     connection.client.create(pod).await?;
     if !options.quiet {
         let node = text::line(node.name());
@@ -113,21 +107,6 @@ async fn on_node(connection: &Connection, node: &str, options: &DebugArgs) -> Re
 /// The name of the debug container: the value of `-c`, or else a generated name.
 fn container_name(options: &DebugArgs) -> String {
     if options.container.is_empty() { generated_name("debugger-") } else { options.container.clone() }
-}
-
-/// Adds the debug container to the pod.
-async fn add(connection: &Connection, name: &str, debug: &EphemeralContainer) -> Result<Pod, CliError> {
-    let mut tries = 0;
-    loop {
-        let mut pod: Pod = connection.client.get(&connection.namespace, name).await?;
-        pod.spec_mut().ephemeral_containers.push(debug.clone());
-        tries += 1;
-        match connection.client.update_ephemeral_containers(pod).await {
-            // Another client has changed the pod since it was read, usually only its status. Read it again and retry.
-            Err(ClientError::Conflict { .. }) if tries < MAX_TRIES => {}
-            done => return Ok(done?),
-        }
-    }
 }
 
 /// Returns `prefix` followed by five random characters. Each new `RandomState` has random keys, so its hash of a
@@ -150,14 +129,14 @@ async fn wait_for_start(connection: &Connection, pod: &str, container: &str, is_
     let mut last_reason = String::new();
     let found = waiting::until(connection, Kind::Pod, (&connection.namespace, pod), |now| {
         let Some(now) = now.and_then(Object::as_pod) else { return Some(None) };
-        let state = status(now, container).and_then(|status| status.state.as_ref());
+        let state = status_of(now, container).and_then(|status| status.state.as_ref());
         if state.is_some_and(|state| state.running.is_some() || state.terminated.is_some()) {
             return Some(Some(now.clone()));
         }
         if now.is_terminal() || now.is_terminating() {
             return Some(None);
         }
-        let scheduled = now.condition("PodScheduled").filter(|one| one.status == "False");
+        let scheduled = now.condition("PodScheduled").filter(|condition| condition.status == "False");
         let reason = match (state.and_then(|state| state.waiting.as_ref()), scheduled) {
             (Some(waiting), _) if !waiting.message.is_empty() => format!("{} {}", waiting.reason, waiting.message),
             (_, Some(unbound)) => unbound.message.clone(),
@@ -173,17 +152,6 @@ async fn wait_for_start(connection: &Connection, pod: &str, container: &str, is_
         let ended = format!("pod {pod:?} ends before the debug container starts");
         CliError::usage(ended, format!("see what it says: minictl describe pod {pod}"))
     })
-}
-
-fn status<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatus> {
-    let status = pod.status();
-    let all = status.ephemeral_container_statuses.iter().chain(&status.container_statuses);
-    all.chain(&status.init_container_statuses).find(|status| status.name == container)
-}
-
-/// The exit code of the container, if it has ended.
-fn exit_code(pod: &Pod, container: &str) -> Option<i32> {
-    Some(status(pod, container)?.state.as_ref()?.terminated.as_ref()?.exit_code)
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! The chapters of the demo. Each runs an example and proves what the example shows.
 
 use minipod_proto::Resource;
-use minipod_proto::v1::{Pod, Time};
+use minipod_proto::v1::Pod;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::processes;
-use super::stage::{Stage, status};
+use super::stage::Stage;
+use crate::container_states::{ended_state, status_of};
 use crate::error::CliError;
 use crate::view::why::why;
 
@@ -31,7 +32,7 @@ pub async fn helloworld(stage: &Stage) -> Result<(), CliError> {
     stage.say(&format!("kill -9 {pid}"));
     let killed = i32::try_from(pid).ok().and_then(Pid::from_raw).map(|pid| kill_process(pid, Signal::KILL));
     stage.prove("main can be killed", killed == Some(Ok(())), &format!("{killed:?}"))?;
-    let again = |pod: &Pod| status(pod, "main").is_some_and(|main| main.restart_count == 1 && main.ready);
+    let again = |pod: &Pod| status_of(pod, "main").is_some_and(|main| main.restart_count == 1 && main.ready);
     stage.until("helloworld", "main runs again", again).await?;
     let after = processes::of_pod(pod.uid());
     let same =
@@ -130,7 +131,7 @@ pub async fn init_order(stage: &Stage) -> Result<(), CliError> {
     stage.prove("the order is that of the manifest", log.contains("first second third"), &log)?;
     let restarts: Vec<i32> = ["first", "second", "third"]
         .iter()
-        .map(|name| status(&pod, name).map_or(-1, |status| status.restart_count))
+        .map(|name| status_of(&pod, name).map_or(-1, |status| status.restart_count))
         .collect();
     stage.prove("only the second ran twice", restarts == [0, 1, 0], &format!("restarts {restarts:?}"))?;
     stage.delete("init-order").await
@@ -147,8 +148,8 @@ pub async fn sidecar(stage: &Stage) -> Result<(), CliError> {
     stage.quote(&log);
     stage.prove("the last line was collected", log.contains("app: line 5 of 5"), &log)?;
     let times = |name: &str| {
-        let ended = status(&done, name).and_then(|status| status.state.clone()).and_then(|state| state.terminated);
-        ended.and_then(|ended| Some((millis(ended.started_at)?, millis(ended.finished_at)?)))
+        let ended = ended_state(status_of(&done, name)?)?;
+        Some((ended.started_at?.unix_ms(), ended.finished_at?.unix_ms()))
     };
     let (app, collector) = (times("app"), times("log-collector"));
     let around =
@@ -159,8 +160,4 @@ pub async fn sidecar(stage: &Stage) -> Result<(), CliError> {
         &format!("app {app:?}, collector {collector:?}"),
     )?;
     stage.delete("sidecar").await
-}
-
-fn millis(time: Option<Time>) -> Option<i64> {
-    time.map(|time| time.unix_ms())
 }

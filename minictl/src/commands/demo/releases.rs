@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use minipod_client::{DeleteOptions, Query};
 use minipod_proto::sidecars::{Phase, Sidecar};
-use minipod_proto::v1::{Object, Pod};
+use minipod_proto::v1::{Namespace, Pod};
 use minipod_proto::{Kind, Resource};
 
 use super::processes::{self, Process};
-use super::stage::{Stage, status};
+use super::stage::Stage;
+use crate::container_states::status_of;
 use crate::error::CliError;
+use crate::operations;
 
 const NAMESPACE: &str = "blog";
 /// The two pods of the blog, and the visitor.
@@ -24,11 +26,7 @@ pub async fn run(stage: &Stage, images: &[String]) -> Result<(), CliError> {
                  Helpers get new versions while a visitor asks. No app restarts, and no request fails.";
     stage.chapter("release: new sidecars in running pods", claim).await;
     stage.say(&format!("minictl create namespace {NAMESPACE}"));
-    let mut namespace = Object::empty(Kind::Namespace);
-    if let Some(meta) = namespace.meta_mut() {
-        NAMESPACE.clone_into(&mut meta.name);
-    }
-    stage.client.create_object(namespace, false).await?;
+    stage.client.create(Namespace { metadata: Some(operations::named("", NAMESPACE)), ..Default::default() }).await?;
     stage.apply("release-collector.yaml").await?;
     let before = ready_apps(stage).await?;
     stage.patch(Kind::Sidecar, "logs", r#"{"spec":{"files":{"/etc/version":"2"}}}"#).await?;
@@ -73,7 +71,7 @@ async fn release_proxy(stage: &Stage) -> Result<(), CliError> {
 async fn ready_apps(stage: &Stage) -> Result<BTreeMap<String, (Process, i32)>, CliError> {
     let app_of = |pod: &Pod| {
         let process = processes::of_pod(pod.uid()).remove("app")?;
-        Some((pod.name().to_owned(), (process, status(pod, "app")?.restart_count)))
+        Some((pod.name().to_owned(), (process, status_of(pod, "app")?.restart_count)))
     };
     let look = async || {
         let pods = stage.client.list::<Pod>(&Query::namespace(NAMESPACE)).await?.items;

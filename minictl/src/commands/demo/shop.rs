@@ -6,7 +6,7 @@ use minipod_proto::Kind;
 use super::stage::{NAMESPACE, Stage};
 use crate::error::CliError;
 use crate::local::SitePorts;
-use crate::view::progress::{self, Progress};
+use crate::view::progress::{self, UpdateProgress};
 
 /// A pod that sends requests to the shop in a loop, and prints each answer.
 const CUSTOMER: &str = "
@@ -66,7 +66,7 @@ async fn until_rolled_out(stage: &Stage) -> Result<(), CliError> {
     let mut shown = String::new();
     let look = async || {
         let shop = stage.client.get_object(Kind::Deployment, NAMESPACE, "shop").await?;
-        let (Progress::Going(state) | Progress::Stuck(state)) = progress::of(Kind::Deployment, &shop.to_json()) else {
+        let (UpdateProgress::Going(state) | UpdateProgress::Stuck(state)) = progress::of(&shop) else {
             return Ok(Ok(()));
         };
         if std::mem::replace(&mut shown, state.clone()) != state {

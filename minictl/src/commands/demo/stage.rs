@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use minipod_client::{Client, DeleteOptions, ExecOutput, Query};
-use minipod_proto::v1::{ContainerStatus, Event, ExecStart, LogsRequest, Node, Object, Pod};
+use minipod_proto::v1::{Event, ExecStart, LogsRequest, Node, Object, Pod};
 use minipod_proto::{Kind, Resource, manifest};
 use tokio::time::{Instant, sleep};
 
@@ -248,11 +248,4 @@ impl Stage {
             }
         }
     }
-}
-
-/// The status of a container.
-pub fn status<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatus> {
-    let status = pod.status();
-    let mut all = status.init_container_statuses.iter().chain(&status.container_statuses);
-    all.find(|status| status.name == container)
 }

@@ -9,10 +9,10 @@ use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 
 use super::scale::SCALABLE;
-use crate::args::{DryRun, Format, SimpleFormat};
+use crate::args::{DryRun, Format, SimpleFormat, dry_run_note};
 use crate::connection::Connection;
 use crate::console::{print, print_objects, print_stderr};
-use crate::error::CliError;
+use crate::error::{CliError, if_found};
 use crate::local::SitePorts;
 use crate::targets::OneObjectArgs;
 use crate::{objects, sites};
@@ -81,7 +81,7 @@ pub async fn run(connection: &Connection, options: &ExposeArgs) -> Result<(), Cl
         let (Write::Create(target) | Write::Update(target) | Write::Keep(target)) = &writes[0];
         let port = service::http_port(target, options.port)?;
         let routes = Routes { hosts: &options.hosts, path, service: &target.meta().name, port };
-        let ingress = match existing(connection, Kind::Ingress, &name).await? {
+        let ingress = match if_found(connection.get(Kind::Ingress, &name).await)? {
             None => Write::Create(routes.new_ingress(&connection.namespace, &name)?),
             Some(stored) => routes.add_to(&stored)?.map_or(Write::Keep(stored), Write::Update),
         };
@@ -89,7 +89,7 @@ pub async fn run(connection: &Connection, options: &ExposeArgs) -> Result<(), Cl
     }
 
     let format = options.output.filter(|format| *format != SimpleFormat::Wide);
-    let suffix = if options.dry_run.is_on() { " (dry run)" } else { "" };
+    let suffix = dry_run_note(options.dry_run.is_on());
     let mut written = Vec::new();
     for write in writes {
         let (object, result) = perform(connection, write, options.dry_run).await?;
@@ -118,7 +118,7 @@ async fn plan_service(
     object: Object,
     name: &str,
 ) -> Result<Write, CliError> {
-    let wishes = service::Wishes {
+    let wishes = service::ServiceWishes {
         port: options.port,
         target_port: options.target_port.as_deref(),
         protocol: &options.protocol,
@@ -136,23 +136,15 @@ async fn plan_service(
         wishes.check(&object)?;
         return Ok(Write::Keep(object));
     }
-    let pods = service::Pods::of(kind, &object);
+    let pods = service::ExposedPods::of(kind, &object);
     if !options.hosts.is_empty()
-        && let Some(stored) = existing(connection, Kind::Service, name).await?
+        && let Some(stored) = if_found(connection.get(Kind::Service, name).await)?
     {
         pods.check_selected_by(&stored)?;
         wishes.check(&stored)?;
         return Ok(Write::Keep(stored));
     }
     Ok(Write::Create(pods.new_service(name, &wishes)?))
-}
-
-async fn existing(connection: &Connection, kind: Kind, name: &str) -> Result<Option<Object>, CliError> {
-    match connection.client.get_object(kind, &connection.namespace, name).await {
-        Ok(object) => Ok(Some(object)),
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Returns the object after the write, and a word for what has happened.

@@ -1,16 +1,21 @@
 //! The Service of `expose`: makes a new one, or checks that an existing one fits.
 
-use minipod_api_types::{IntOrString, JsonField, Protocol, Service, ServicePort, ServiceSpec, ServiceType, template};
+use std::collections::BTreeMap;
+
+use minipod_api_types::{
+    DaemonSet, DecodedObject, Deployment, IntOrString, JsonField, Protocol, ReplicaSet, ReplicationController, Service,
+    ServicePort, ServiceSpec, ServiceType, StatefulSet, template,
+};
 use minipod_kube_schema::elements;
 use minipod_proto::Kind;
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{LabelSelector, Object};
 use serde_json::{Value as Json, json};
 
 use crate::error::CliError;
 use crate::objects;
 
 /// The options of `expose` that describe the Service.
-pub struct Wishes<'a> {
+pub struct ServiceWishes<'a> {
     pub port: Option<u16>,
     pub target_port: Option<&'a str>,
     pub protocol: &'a str,
@@ -26,7 +31,7 @@ fn tcp_ports(spec: &ServiceSpec) -> impl Iterator<Item = &ServicePort> {
     spec.ports.iter().filter(|port| port.protocol == Protocol::TCP)
 }
 
-impl Wishes<'_> {
+impl ServiceWishes<'_> {
     fn target(&self) -> Option<Json> {
         self.target_port.map(|target| target.parse::<u16>().map_or(json!(target), Json::from))
     }
@@ -76,24 +81,29 @@ pub fn http_port(service: &Object, wanted: Option<u16>) -> Result<u16, CliError>
 }
 
 /// The pods of a workload, or one pod.
-pub struct Pods<'a> {
+pub struct ExposedPods<'a> {
     object: &'a Object,
-    /// The labels that select them; null if the workload's selector is not a plain one.
-    selector: Json,
+    /// The labels that select them; empty if the workload's selector is not a plain one.
+    selector: BTreeMap<String, String>,
     /// The pod, or the template of the pods.
     template: Json,
 }
 
-impl<'a> Pods<'a> {
-    pub fn of(kind: Kind, object: &'a Object) -> Pods<'a> {
-        let json = object.to_json();
-        let (selector, template) = match kind {
-            Kind::Pod => (&json["metadata"]["labels"], &json),
-            Kind::ReplicationController => (&json["spec"]["selector"], &json["spec"]["template"]),
-            _ => (&json["spec"]["selector"]["matchLabels"], &json["spec"]["template"]),
+impl<'a> ExposedPods<'a> {
+    pub fn of(kind: Kind, object: &'a Object) -> ExposedPods<'a> {
+        let plain = |selector: Option<LabelSelector>| {
+            selector.filter(|selector| selector.match_expressions.is_empty()).unwrap_or_default().match_labels
         };
-        let is_plain = json["spec"]["selector"]["matchExpressions"].is_null();
-        Pods { object, selector: if is_plain { selector.clone() } else { Json::Null }, template: template.clone() }
+        let selector = match kind {
+            Kind::Pod => object.meta().labels.clone(),
+            Kind::ReplicationController => ReplicationController::of(object).spec.selector,
+            Kind::ReplicaSet => plain(ReplicaSet::of(object).spec.selector),
+            Kind::StatefulSet => plain(StatefulSet::of(object).spec.selector),
+            Kind::DaemonSet => plain(DaemonSet::of(object).spec.selector),
+            _ => plain(Deployment::of(object).spec.selector),
+        };
+        let template = DecodedObject::from(object.clone()).workload().map(|workload| workload.template.clone());
+        ExposedPods { object, selector, template: template.unwrap_or_else(|| object.to_json()) }
     }
 
     /// Fails unless the Service selects these pods.
@@ -108,9 +118,9 @@ impl<'a> Pods<'a> {
         Err(CliError::failed(message, "make another Service for them: --name NAME"))
     }
 
-    pub fn new_service(&self, name: &str, wishes: &Wishes) -> Result<Object, CliError> {
+    pub fn new_service(&self, name: &str, wishes: &ServiceWishes) -> Result<Object, CliError> {
         let owner = objects::name(self.object);
-        if self.selector.is_null() {
+        if self.selector.is_empty() {
             let message = format!("{owner} has no plain labels by which a Service could select its pods");
             return Err(CliError::usage(message, "give the pods a label, or write the Service as a manifest"));
         }
@@ -131,13 +141,13 @@ impl<'a> Pods<'a> {
         }))
     }
 
-    fn ports(&self, wishes: &Wishes) -> Vec<Json> {
+    fn ports(&self, wishes: &ServiceWishes) -> Vec<Json> {
         if let Some(port) = wishes.port {
             let target = wishes.target().unwrap_or(port.into());
             return vec![json!({"port": port, "protocol": wishes.protocol, "targetPort": target})];
         }
         let containers = elements(&self.template["spec"]["containers"]);
-        let declared: Vec<&Json> = containers.iter().flat_map(|it| elements(&it["ports"])).collect();
+        let declared: Vec<&Json> = containers.iter().flat_map(|container| elements(&container["ports"])).collect();
         let port = |(index, port): (usize, &&Json)| {
             let name = port.get("name").cloned().or((declared.len() > 1).then(|| format!("port-{}", index + 1).into()));
             let mut made = json!({"name": name, "port": port["containerPort"], "protocol": port["protocol"]});

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use minipod_api_types::SharedObject;
 use minipod_apiserver_ingress::ingress::{self, Ingress};
 use minipod_apiserver_ingress::note::{NEEDLESS, Note};
 use minipod_apiserver_ingress::preview;
@@ -13,7 +14,7 @@ use minipod_proto::v1::Object;
 use minipod_routing::{CLASS, CONTROLLER, class::ADDRESSES};
 
 use crate::connection::Connection;
-use crate::console::{print_escaped, print_stderr};
+use crate::console::{print_escaped, print_note, print_stderr};
 use crate::error::CliError;
 use crate::manifests;
 
@@ -112,8 +113,8 @@ fn served_after_move(known: &Known, checked: &BTreeSet<String>) -> Vec<Ingress> 
     let all = || of_kind(known, Kind::Ingress);
     let moving: BTreeSet<Option<String>> = all().filter(|it| checked.contains(&it.key())).map(ingress::class).collect();
     for class in moving.iter().flatten().filter(|class| *class != CLASS && !classes.serves(Some(class))) {
-        print_stderr!(
-            "note: the class {class:?} needs an IngressClass with the controller {CONTROLLER}. If its sites are \
+        print_note!(
+            "the class {class:?} needs an IngressClass with the controller {CONTROLLER}. If its sites are \
              internal, add the annotation {ADDRESSES}"
         );
     }
@@ -133,7 +134,7 @@ async fn notes(
         let mut find = |kind: Kind, key: &str| {
             let found = known.get(&(kind, key.to_owned())).cloned();
             wanted.extend(found.is_none().then(|| (kind, key.to_owned())));
-            found.flatten()
+            found.flatten().map(SharedObject::from)
         };
         let notes = preview::notes(ingresses, &mut find, Timers::now());
         let Some(client) = client.filter(|_| !wanted.is_empty()) else { return Ok((notes, sees_all)) };
@@ -142,7 +143,7 @@ async fn notes(
             let found = match client.get_object(kind, namespace, name).await {
                 Err(error) if error.is_not_found() => None,
                 Err(ClientError::Denied { .. }) => {
-                    print_stderr!("note: you may not read the {kind} {key}, so it counts as missing");
+                    print_note!("you may not read the {kind} {key}, so it counts as missing");
                     sees_all = false;
                     None
                 }
@@ -189,15 +190,14 @@ fn foreign_route(object: &Object) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_apiserver_ingress::{note::Stage, objects::Metadata};
+    use minipod_apiserver_ingress::note::Stage;
 
     use super::*;
 
     #[test]
     fn a_user_who_may_not_read_the_grants_gets_only_certain_errors() {
-        let metadata = Metadata { namespace: "a", name: "shop", created_ms: 0, annotations: &BTreeMap::new() };
         let ingress = Ingress::read(
-            metadata,
+            &crate::operations::named("a", "shop"),
             &minipod_api_types::ParsedContent::of_json(serde_json::json!({"spec": {"rules": [{"host": "no host"}]}})),
         );
         let of_grant = vec![Note::fatal(Stage::Guard, "InvalidGuard", "no grant".to_owned())];

@@ -8,19 +8,16 @@ mod settings;
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use minipod_proto::Resource;
 use minipod_proto::v1::ConfigMap;
 use minipod_routing::{HOSTS, NAMESPACE, SETTINGS};
 use serde_json::json;
 
 use crate::connection::Connection;
-use crate::console::{print, print_escaped, print_stderr};
-use crate::error::CliError;
-use crate::view::text;
+use crate::console::{print, print_escaped, print_note, print_table_or};
+use crate::error::{CliError, if_found};
+use crate::operations;
+use minipod_routing::certificate_names::{CA_CONFIG_MAP, CA_KEY};
 use settings::Change;
-
-/// The ConfigMap with the CA for browsers, and its key.
-const CA: (&str, &str) = ("minipod-gateway-ca", "ca.crt");
 
 #[derive(Debug, Subcommand)]
 pub enum GatewayCommand {
@@ -64,7 +61,7 @@ pub enum GatewayCommand {
 /// Runs a subcommand of `gateway`.
 pub async fn run(connection: &Connection, command: &GatewayCommand) -> Result<(), CliError> {
     match command {
-        GatewayCommand::Ca => match read(connection, CA.0).await?.get(CA.1) {
+        GatewayCommand::Ca => match read(connection, CA_CONFIG_MAP).await?.get(CA_KEY) {
             Some(certificate) => print_escaped(certificate),
             None => Err(CliError::failed(
                 "the gateway has no CA yet",
@@ -73,12 +70,7 @@ pub async fn run(connection: &Connection, command: &GatewayCommand) -> Result<()
         },
         GatewayCommand::Check(args) => check::run(connection, args).await,
         GatewayCommand::Hosts => {
-            let records = read(connection, HOSTS).await?;
-            if records.is_empty() {
-                print_stderr!("no namespace has a host name");
-                return Ok(());
-            }
-            print(&hosts::table(&records).render(true))
+            print_table_or(&hosts::table(&read(connection, HOSTS).await?), "no namespace has a host name")
         }
         GatewayCommand::Give { host, owner } => give(connection, host, owner).await,
         GatewayCommand::Release { host } => release(connection, host).await,
@@ -95,7 +87,7 @@ async fn give(connection: &Connection, host: &str, owner: &str) -> Result<(), Cl
     let before = read(connection, HOSTS).await?.remove(&key);
     write(connection, HOSTS, &[Change { key, value: Some(owner.to_owned()) }]).await?;
     if let Some(former) = before.as_deref().map(hosts::owner).filter(|former| *former != owner) {
-        print_stderr!("note: the namespace {} loses the host", text::line(former));
+        print_note!("the namespace {former} loses the host");
     }
     print(&format!("host {host} given to namespace {owner}\n"))
 }
@@ -107,7 +99,7 @@ async fn release(connection: &Connection, host: &str) -> Result<(), CliError> {
     };
     write(connection, HOSTS, &[Change { key, value: None }]).await?;
     if hosts::is_in_use(&record) {
-        print_stderr!("note: an Ingress still uses the host, and may take it again. To move it: minictl gateway give");
+        print_note!("an Ingress still uses the host, and may take it again. To move it: minictl gateway give");
     }
     print(&format!("host {host} released\n"))
 }
@@ -115,22 +107,19 @@ async fn release(connection: &Connection, host: &str) -> Result<(), CliError> {
 async fn set(connection: &Connection, words: &[String]) -> Result<(), CliError> {
     let changes = words.iter().map(|word| Change::parse(word)).collect::<Result<Vec<_>, _>>()?;
     write(connection, SETTINGS, &changes).await?;
-    let line = |it: &Change| format!("setting {} {}\n", it.key, if it.value.is_some() { "set" } else { "removed" });
+    let line =
+        |Change { key, value }: &Change| format!("setting {key} {}\n", if value.is_some() { "set" } else { "removed" });
     print(&changes.iter().map(line).collect::<String>())
 }
 
 /// The data of a ConfigMap; empty if it does not exist.
 async fn read(connection: &Connection, name: &str) -> Result<BTreeMap<String, String>, CliError> {
-    match connection.client.get::<ConfigMap>(NAMESPACE, name).await {
-        Ok(map) => Ok(map.data),
-        Err(error) if error.is_not_found() => Ok(BTreeMap::new()),
-        Err(error) => Err(error.into()),
-    }
+    Ok(if_found(connection.client.get::<ConfigMap>(NAMESPACE, name).await)?.unwrap_or_default().data)
 }
 
 /// Changes some keys of a ConfigMap in one write. Creates the ConfigMap if a key needs it.
 async fn write(connection: &Connection, name: &str, changes: &[Change]) -> Result<(), CliError> {
-    let data: BTreeMap<&String, &Option<String>> = changes.iter().map(|it| (&it.key, &it.value)).collect();
+    let data: BTreeMap<&String, &Option<String>> = changes.iter().map(|change| (&change.key, &change.value)).collect();
     let patch = json!({"data": data}).to_string();
     let send_patch = || connection.client.patch::<ConfigMap>(NAMESPACE, name, &patch);
     match send_patch().await {
@@ -138,9 +127,7 @@ async fn write(connection: &Connection, name: &str, changes: &[Change]) -> Resul
         patched => return Ok(patched.map(drop)?),
     }
     let data = data.into_iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
-    let mut new = ConfigMap { data, ..ConfigMap::default() };
-    new.meta_mut().namespace = NAMESPACE.to_owned();
-    new.meta_mut().name = name.to_owned();
+    let new = ConfigMap { metadata: Some(operations::named(NAMESPACE, name)), data, ..ConfigMap::default() };
     if new.data.is_empty() {
         return Ok(());
     }

@@ -4,24 +4,24 @@ use minipod_client::Query;
 use minipod_proto::Resource;
 use minipod_proto::v1::Secret;
 use minipod_routing::NAMESPACE;
+use minipod_routing::certificate_names::{HOST_ANNOTATION, RENEW_ANNOTATION, STATE_ANNOTATION};
 
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_note};
 use crate::error::CliError;
-
-const REQUEST: &str = r#"{"metadata": {"annotations": {"minipod.dev/renew": "now"}}}"#;
 
 /// Marks the host's own certificate and that of its wildcard, as far as routes need them.
 pub async fn run(connection: &Connection, host: &str) -> Result<(), CliError> {
     let query = Query::namespace(NAMESPACE).with_labels("app.kubernetes.io/managed-by=minipod-gateway");
     let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+    let request = serde_json::json!({"metadata": {"annotations": {RENEW_ANNOTATION: "now"}}}).to_string();
     let mut is_found = false;
     for secret in connection.client.list::<Secret>(&query).await?.items {
         let annotation = |key: &str| secret.meta().annotations.get(key).map_or("", String::as_str);
-        let name = annotation("minipod.dev/host");
-        let is_unused = annotation("minipod.dev/certificate-state").starts_with("no route needs");
+        let name = annotation(HOST_ANNOTATION);
+        let is_unused = annotation(STATE_ANNOTATION).starts_with("no route needs");
         if !is_unused && (name == host || Some(name) == wildcard.as_deref()) {
-            connection.client.patch::<Secret>(NAMESPACE, secret.name(), REQUEST).await?;
+            connection.client.patch::<Secret>(NAMESPACE, secret.name(), &request).await?;
             print(&format!("certificate for {name} requested\n"))?;
             is_found = true;
         }
@@ -31,6 +31,6 @@ pub async fn run(connection: &Connection, host: &str) -> Result<(), CliError> {
         let hint = format!("no route has the host, or its certificate is a Secret that you renew yourself: {why}");
         return Err(CliError::failed(format!("the cluster keeps no certificate for {host}"), hint));
     }
-    print_stderr!("note: this command shows the result: {why}");
+    print_note!("this command shows the result: {why}");
     Ok(())
 }

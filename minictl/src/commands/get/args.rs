@@ -1,11 +1,8 @@
 //! The options of `get`.
 
 use clap::Args;
-use minipod_client::Query;
-use minipod_proto::Kind;
 
 use crate::args::{Format, SimpleFormat};
-use crate::connection::Connection;
 use crate::error::CliError;
 use crate::targets::TargetArgs;
 use crate::view::columns::Columns;
@@ -46,13 +43,6 @@ pub struct GetArgs {
 }
 
 impl GetArgs {
-    /// The query for the objects of a kind, with the namespace and the selectors of the command line.
-    pub fn query(&self, connection: &Connection, kind: Kind) -> Query {
-        let select = &self.target.select;
-        let namespace = if kind.namespaced() { connection.scope(select.all_namespaces) } else { "" };
-        Query::namespace(namespace).with_labels(&select.selector).with_fields(&select.field_selector)
-    }
-
     /// Fails if the command line has `-A`, `-l` or `--field-selector`. Call it when the command line names objects.
     pub fn check_names_only(&self) -> Result<(), CliError> {
         let select = &self.target.select;

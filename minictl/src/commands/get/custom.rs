@@ -9,7 +9,7 @@ use crate::args::{Format, SimpleFormat};
 use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
-use crate::resources::Resource;
+use crate::resources::HttpResource;
 use crate::view::table::Table;
 
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
@@ -18,7 +18,7 @@ const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 pub async fn run(
     connection: &Connection,
     options: &GetArgs,
-    resource: &Resource,
+    resource: &HttpResource,
     names: &[String],
 ) -> Result<(), CliError> {
     let is_table = matches!(options.output, None | Some(Format::Simple(SimpleFormat::Wide)));
@@ -49,7 +49,7 @@ pub async fn run(
 }
 
 /// Prints the rows of the server's tables as one table.
-fn print_table(options: &GetArgs, resource: &Resource, tables: &[Value]) -> Result<(), CliError> {
+fn print_table(options: &GetArgs, resource: &HttpResource, tables: &[Value]) -> Result<(), CliError> {
     let has_namespace = resource.is_namespaced && options.target.select.all_namespaces;
     let columns = tables.iter().take(1).flat_map(|table| elements(&table["columnDefinitions"])).enumerate();
     let shown: Vec<_> = columns.filter(|(_, column)| column["priority"] == 0 || options.columns().wide).collect();

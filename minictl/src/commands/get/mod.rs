@@ -14,7 +14,7 @@ use minipod_proto::v1::Object;
 
 use crate::args::{Format, SimpleFormat};
 use crate::connection::Connection;
-use crate::console::{self, print_stderr};
+use crate::console::{self, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::resources;
 use crate::targets::{self, Target};
@@ -43,22 +43,21 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
     let (mut found, mut missing) = (Vec::new(), Vec::new());
     for target in &targets {
         if target.names.is_empty() {
-            let query = options.query(connection, target.kind);
+            let query = options.target.select.query(connection, target.kind);
             match connection.client.list_objects(target.kind, &query).await {
                 Ok(list) => found.extend(list.items),
                 // A kind that only `all` has added does not make the command fail. The user may lack the right, the
                 // kind may lack the field of a selector, and a server of version 0.1.0 lacks the kind.
                 Err(error @ (ClientError::Denied { .. } | ClientError::Invalid { .. })) if !named.contains(target) => {
-                    print_stderr!("warning: {} are left out: {}", target.kind.plural(), text::line(&error.to_string()));
+                    print_warning!("{} are left out: {error}", target.kind.plural());
                 }
                 Err(error) => return Err(error.into()),
             }
             continue;
         }
         options.check_names_only()?;
-        let namespace = if target.kind.namespaced() { connection.namespace.as_str() } else { "" };
         for name in &target.names {
-            match connection.client.get_object(target.kind, namespace, name).await {
+            match connection.get(target.kind, name).await {
                 Ok(object) => found.push(object),
                 Err(error) if error.is_not_found() => missing.push(CliError::from(error)),
                 Err(error) => return Err(error.into()),
@@ -68,8 +67,8 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
     if let Some(address) = connection.client.open_port()
         && targets.iter().any(|target| target.kind == Kind::Node)
     {
-        print_stderr!(
-            "warning: whoever reaches the API server at {address} is root on every node; close this port with --listen=off"
+        print_warning!(
+            "whoever reaches the API server at {address} is root on every node; close this port with --listen=off"
         );
     }
     if let Some(path) = &options.sort_by {

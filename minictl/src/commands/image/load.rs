@@ -1,9 +1,7 @@
 //! `image load`: sends an image archive to nodes.
 
-use std::io::{self, IsTerminal, Write};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use clap::Args;
@@ -14,6 +12,7 @@ use tokio::io::AsyncReadExt;
 
 use super::table::ImageTable;
 use crate::connection::Connection;
+use crate::console::ProgressLine;
 use crate::error::CliError;
 use crate::view::text::size;
 
@@ -40,7 +39,7 @@ pub struct LoadArgs {
 pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliError> {
     let LoadArgs { file, nodes, name, entrypoint } = options;
     let start = ImageLoadStart { nodes: nodes.clone(), name: name.clone(), entrypoint: entrypoint.clone() };
-    let loaded = load(&connection.client, file, start, io::stderr().is_terminal()).await?;
+    let loaded = load(&connection.client, file, start, true).await?;
     if loaded.nodes.is_empty() {
         return Err(CliError::usage(
             format!("{} was loaded into no node: none is ready", file.display()),
@@ -58,19 +57,17 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
     table.print(loaded.nodes.len())
 }
 
-/// Loads an archive into nodes. If `progress` is true, shows the progress on standard error.
+/// Loads an archive into nodes. If `progress` is true, shows the progress on a terminal.
 pub async fn load(
     client: &Client,
     file: &Path,
     start: ImageLoadStart,
     progress: bool,
 ) -> Result<ImageLoadSummary, CliError> {
-    let sent = Arc::new(AtomicU64::new(0));
     if file == Path::new("-") {
         let stdin = Path::new("/dev/stdin");
         let opened = tokio::fs::File::open(stdin).await.map_err(CliError::file("read", stdin))?;
-        let data = messages(opened, sent, 0, progress);
-        return Ok(client.load_image(start, data).await?);
+        return Ok(client.load_image(start, messages(opened, 0, progress)).await?);
     }
     let opened = tokio::fs::File::open(file).await.map_err(CliError::file("read", file))?;
     let meta = opened.metadata().await.map_err(CliError::file("read", file))?;
@@ -78,47 +75,26 @@ pub async fn load(
         let message = format!("{} is not a file", file.display());
         return Err(CliError::usage(message, "an image archive is one tar file: an OCI layout or a root file system"));
     }
-    let data = messages(opened, sent, meta.len(), progress);
-    Ok(client.load_image(start, data).await?)
+    Ok(client.load_image(start, messages(opened, meta.len(), progress)).await?)
 }
 
 /// The archive as a stream of messages. `total` is its length in bytes, or 0 if that is unknown. If `progress` is true,
 /// the stream prints how much was sent.
-fn messages<R>(
-    input: R,
-    sent: Arc<AtomicU64>,
-    total: u64,
-    progress: bool,
-) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static
-where
-    R: tokio::io::AsyncRead + Unpin + Send + 'static,
-{
-    futures_util::stream::unfold(Some(input), move |input| {
-        let sent = Arc::clone(&sent);
-        async move {
-            let mut input = input?;
+fn messages(file: tokio::fs::File, total: u64, progress: bool) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    futures_util::stream::try_unfold(
+        (file, 0_u64, ProgressLine::default()),
+        move |(mut file, sent, mut line)| async move {
             let mut message = Vec::with_capacity(MESSAGE_BYTES);
-            let read = (&mut input).take(MESSAGE_BYTES as u64).read_to_end(&mut message).await;
-            match read {
-                Err(error) => Some((Err(error), None)),
-                Ok(0) => {
-                    if progress {
-                        let _ = write!(io::stderr(), "\r{:40}\r", "");
-                    }
-                    None
-                }
-                Ok(length) => {
-                    let so_far = sent.fetch_add(length as u64, Ordering::Relaxed) + length as u64;
-                    if progress {
-                        let share =
-                            (so_far * 100).checked_div(total).map_or(String::new(), |share| format!(" ({share}%)"));
-                        // An error while printing progress does not matter.
-                        let _ =
-                            write!(io::stderr(), "\r{} sent{share}", size(so_far)).and_then(|()| io::stderr().flush());
-                    }
-                    Some((Ok(Bytes::from(message)), Some(input)))
-                }
+            if (&mut file).take(MESSAGE_BYTES as u64).read_to_end(&mut message).await? == 0 {
+                line.clear();
+                return io::Result::Ok(None);
             }
-        }
-    })
+            let sent = sent + message.len() as u64;
+            if progress {
+                let share = (sent * 100).checked_div(total).map_or(String::new(), |share| format!(" ({share}%)"));
+                line.show(&format!("{} sent{share}", size(sent)));
+            }
+            Ok(Some((Bytes::from(message), (file, sent, line))))
+        },
+    )
 }

@@ -1,7 +1,6 @@
 //! `image pull`: tells nodes to pull an image from its registry.
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
 use minipod_proto::v1::image_pull_news::News;
@@ -9,6 +8,7 @@ use minipod_proto::v1::{ImagePullNews, ImagePullProgress, ImagePullRequest, Secr
 
 use super::table::ImageTable;
 use crate::connection::Connection;
+use crate::console::ProgressLine;
 use crate::error::CliError;
 use crate::view::text;
 use crate::view::text::size;
@@ -57,33 +57,6 @@ pub async fn run(connection: &Connection, options: &PullArgs) -> Result<(), CliE
     let all = pulled.len() + table.errors();
     pulled.iter().for_each(|(node, image)| table.add(node, image));
     table.print(all)
-}
-
-/// A line on standard error that shows the current progress. It is printed only on a terminal.
-#[derive(Default)]
-struct ProgressLine {
-    /// Length of the line, characters.
-    length: usize,
-}
-
-impl ProgressLine {
-    /// Replaces the line.
-    fn show(&mut self, text: &str) {
-        if !io::stderr().is_terminal() {
-            return;
-        }
-        self.clear();
-        self.length = text.chars().count();
-        // An error while printing progress does not matter.
-        let _ = write!(io::stderr(), "{text}").and_then(|()| io::stderr().flush());
-    }
-
-    fn clear(&mut self) {
-        if self.length > 0 {
-            let _ = write!(io::stderr(), "\r{:1$}\r", "", self.length).and_then(|()| io::stderr().flush());
-            self.length = 0;
-        }
-    }
 }
 
 /// One progress line for all nodes that are still pulling. It shows the node that has the most left to do.

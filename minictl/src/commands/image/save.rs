@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use minipod_client::ImageArchive;
+use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 
 use crate::connection::Connection;
@@ -32,22 +33,18 @@ pub async fn run(connection: &Connection, options: &SaveArgs) -> Result<(), CliE
     if to_stdout && io::stdout().is_terminal() {
         return Err(CliError::usage("an archive is not for a terminal", "name a file with --output, or send it on"));
     }
-    let mut archive = connection.client.save_images(nodes.clone(), images.clone()).await?;
+    let archive = connection.client.save_images(nodes.clone(), images.clone()).await?;
     if to_stdout {
-        let failed = |error| CliError::file("write", Path::new("/dev/stdout"))(error);
-        let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(failed)?;
-        let mut stdout = tokio::fs::File::from_std(stdout.into());
-        return receive(&mut archive, &mut stdout).await?.map_err(failed);
+        let path = Path::new("/dev/stdout");
+        let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(CliError::file("write", path))?;
+        return receive(archive, File::from_std(stdout.into()), path).await;
     }
     let dir = output.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let name = output.file_name().unwrap_or_default().to_string_lossy();
     let part = dir.join(format!(".{name}.{}.part", std::process::id()));
-    let mut file = tokio::fs::File::create(&part).await.map_err(CliError::file("create", &part))?;
-    let received = match receive(&mut archive, &mut file).await {
-        Ok(Ok(())) => tokio::fs::rename(&part, output).await.map_err(CliError::file("write", output)),
-        Ok(Err(error)) => Err(CliError::file("write", &part)(error)),
-        Err(error) => Err(error),
-    };
+    let file = File::create(&part).await.map_err(CliError::file("create", &part))?;
+    let received = receive(archive, file, &part).await;
+    let received = received.and_then(|()| std::fs::rename(&part, output).map_err(CliError::file("write", output)));
     if received.is_err() {
         // A failure to remove the partial file is ignored, because the command reports the error in `received`.
         let _ = tokio::fs::remove_file(&part).await;
@@ -55,15 +52,10 @@ pub async fn run(connection: &Connection, options: &SaveArgs) -> Result<(), CliE
     received
 }
 
-/// Writes a whole archive to `out`. The outer error comes from the cluster, and the inner one from writing to `out`.
-async fn receive(
-    archive: &mut ImageArchive,
-    out: &mut (impl tokio::io::AsyncWrite + Unpin),
-) -> Result<io::Result<()>, CliError> {
+/// Writes a whole archive to `out`. `path` is for errors.
+async fn receive(mut archive: ImageArchive, mut out: File, path: &Path) -> Result<(), CliError> {
     while let Some(data) = archive.next().await? {
-        if let Err(error) = out.write_all(&data).await {
-            return Ok(Err(error));
-        }
+        out.write_all(&data).await.map_err(CliError::file("write", path))?;
     }
-    Ok(out.flush().await)
+    out.flush().await.map_err(CliError::file("write", path))
 }

@@ -8,9 +8,9 @@ use minipod_routing::control::Access;
 
 use super::LogsArgs;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_warning};
 use crate::error::CliError;
-use crate::view::{gateway, text};
+use crate::view::gateway;
 use crate::{objects, sites};
 
 /// The pause between two questions with `--follow`.
@@ -36,7 +36,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Ser
     loop {
         let answer = connection.client.access_log(request.clone()).await.map_err(sites::call_error)?;
         for (node, problem) in answer.problems.iter().filter(|(node, problem)| told.get(*node) != Some(*problem)) {
-            print_stderr!("warning: the log lacks requests of node {}: {}", text::line(node), text::line(problem));
+            print_warning!("the log lacks requests of node {node}: {problem}");
         }
         let read = answer.entries.iter().map(|json| serde_json::from_slice::<Access>(json));
         let mut entries = read.collect::<Result<Vec<_>, _>>().map_err(objects::unreadable)?;

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::args::{duration, seconds};
 use crate::connection::Connection;
-use crate::console::print_stderr;
-use crate::containers::{self, ContainerChoice};
+use crate::console::{print_note, print_stderr};
+use crate::containers::{self, ContainerArgs};
 use crate::error::CliError;
 use crate::pod_choice::{self, Purpose, Selection};
 use crate::view::text;
@@ -85,9 +85,11 @@ pub struct LogsArgs {
 pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<LogsRequest>, CliError> {
     let has_selection = options.all_pods || !options.selector.is_empty();
     let named = options.named.as_ref().unwrap_or(&options.container);
+    let pod_running_timeout = options.pod_running_timeout;
+    let choice = ContainerArgs { container: named.clone(), quiet: false, pod_running_timeout };
     let pods = match (&options.pod, has_selection) {
         (Some(word), _) if options.selector.is_empty() && targets::pod_name(word).is_err() => {
-            workload_pods(connection, options, word, named).await?
+            workload_pods(connection, options, word, &choice).await?
         }
         (Some(_), true) | (None, false) => {
             return Err(CliError::usage(
@@ -101,7 +103,6 @@ pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<Logs
         }
         (Some(pod), false) => {
             let name = targets::pod_name(pod)?;
-            let choice = ContainerChoice { name: named, is_quiet: false, start_timeout: options.pod_running_timeout };
             let container = containers::choose(connection, (&connection.namespace, name), &choice).await?;
             return Ok(vec![request(connection, options, name, &container)]);
         }
@@ -132,7 +133,7 @@ async fn name_stopped_workloads(connection: &Connection, selector: &str) {
         if let Some(lack) = sleeper.lack_of_pods()
             && templates::pods_of(&sleeper.object).iter().any(|pod| selector.matches(&pod.meta().labels))
         {
-            print_stderr!("note: {}", text::line(&lack.sentence()));
+            print_note!("{}", lack.sentence());
         }
     }
 }
@@ -149,7 +150,7 @@ async fn workload_pods(
     connection: &Connection,
     options: &LogsArgs,
     word: &str,
-    container: &str,
+    choice: &ContainerArgs,
 ) -> Result<Vec<Pod>, CliError> {
     let timeout = options.pod_running_timeout;
     let Selection { first, mut others, .. } = pod_choice::select(connection, word, Purpose::Logs, timeout).await?;
@@ -162,8 +163,7 @@ async fn workload_pods(
         print_stderr!("pod {} of {} pods; --all-pods prints all", text::line(first.name()), others.len() + 1);
     }
     if !options.all_containers {
-        let choice = ContainerChoice { name: container, is_quiet: false, start_timeout: timeout };
-        containers::choose(connection, (first.namespace(), first.name()), &choice).await?;
+        containers::choose(connection, (first.namespace(), first.name()), choice).await?;
     }
     Ok(vec![first])
 }

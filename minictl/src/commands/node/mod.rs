@@ -8,7 +8,6 @@ use clap::Subcommand;
 use crate::args::Format;
 use crate::commands::cordon::{self, NodesArgs};
 use crate::commands::get::{self, GetArgs};
-use crate::commands::uncordon;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::targets::{SelectArgs, TargetArgs};
@@ -47,8 +46,8 @@ pub async fn run(connection: &Connection, command: &NodeCommand) -> Result<(), C
             let options = GetArgs { target, output: output.clone(), ..GetArgs::default() };
             get::run(connection, &options).await
         }
-        NodeCommand::Cordon(options) => cordon::run(connection, options).await,
-        NodeCommand::Uncordon(options) => uncordon::run(connection, options).await,
+        NodeCommand::Cordon(options) => cordon::run(connection, options, true).await,
+        NodeCommand::Uncordon(options) => cordon::run(connection, options, false).await,
         NodeCommand::Remove(options) => remove::run(connection, options).await,
         NodeCommand::Accept { node } => accept::run(connection, node).await,
     }

@@ -10,7 +10,7 @@ use minipod_proto::{Kind, Resource};
 use crate::commands::cordon::NodesArgs;
 use crate::commands::drain::{self, DrainArgs};
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::members::{self, Absence};
 use crate::targets;
@@ -39,7 +39,7 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
     let member = match named[..] {
         [] => None,
         [member] if members::other_voters(&all, member).is_empty() => {
-            print_stderr!("note: the API server on this machine stays, because it is the only one");
+            print_note!("the API server on this machine stays, because it is the only one");
             None
         }
         [member] => Some(member),
@@ -75,10 +75,7 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
     let claims = client.list::<PersistentVolumeClaim>(&Query::all()).await?.items;
     let claims: Vec<String> = claims.iter().filter(|claim| claim.node() == Some(name)).map(Resource::key).collect();
     if !claims.is_empty() {
-        print_stderr!(
-            "warning: these volume claims have their data on this machine: {}",
-            text::line(&claims.join(", "))
-        );
+        print_warning!("these volume claims have their data on this machine: {}", claims.join(", "));
         print_stderr!(
             "A ready node sends the claims of its pods to other nodes now. Any other claim becomes Lost, and its pods \
              wait until the machine returns. `minictl volume move` saves a claim before the removal; `minictl volume \
@@ -88,14 +85,9 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
     if node.is_ready() {
         let drain_options = DrainArgs {
             nodes: NodesArgs { nodes: vec![name.to_owned()], selector: None },
-            pod_selector: String::new(),
-            grace_period: None,
             delete_emptydir_data: options.delete_emptydir_data,
-            leave_claims: false,
             timeout: Duration::MAX,
-            ignore_daemonsets: true,
-            force: true,
-            dry_run: false,
+            ..DrainArgs::default()
         };
         // A machine that has just died is still ready for some seconds, and never ends its pods.
         tokio::select! {

@@ -212,19 +212,11 @@ async fn to_local(mut reader: PortReader, mut local: OwnedWriteHalf) -> Result<(
 
 async fn to_pod(mut local: OwnedReadHalf, writer: PortWriter) -> std::convert::Infallible {
     let mut buffer = vec![0; READ_BYTES];
-    loop {
-        let got = local.read(&mut buffer).await.unwrap_or(0);
-        match buffer.get(..got) {
-            Some(data) if !data.is_empty() => {
-                if !writer.send(Bytes::copy_from_slice(data)).await {
-                    break;
-                }
-            }
-            _ => {
-                writer.close().await;
-                break;
-            }
+    while let Ok(length @ 1..) = local.read(&mut buffer).await {
+        if !writer.send(Bytes::copy_from_slice(&buffer[..length])).await {
+            return std::future::pending().await;
         }
     }
+    writer.close().await;
     std::future::pending().await
 }

@@ -1,7 +1,7 @@
 //! Finds the port of a pod to which a port of a Service leads.
 
-use minipod_api_types::{IntOrString, ParsedContent, Protocol, Service, ServicePort};
-use minipod_proto::v1::Document;
+use minipod_api_types::{IntOrString, Protocol, Service, ServicePort};
+use minipod_proto::v1::Object;
 
 use super::ports::RemotePort;
 use crate::error::CliError;
@@ -17,12 +17,8 @@ pub struct Port {
 }
 
 /// The port of the Service that has the wanted number or name.
-pub fn port(service: &Document, wanted: &RemotePort) -> Result<Port, CliError> {
-    let mut ports = ParsedContent::<Service>::of_document(service)
-        .into_checked(service.meta())
-        .map_err(objects::unreadable)?
-        .spec
-        .ports;
+pub fn port(service: &Object, wanted: &RemotePort) -> Result<Port, CliError> {
+    let mut ports = objects::content::<Service>(service)?.spec.ports;
     ports.retain(|port| port.protocol == Protocol::TCP);
     let (found, shown) = match wanted {
         RemotePort::Number(number) => (ports.iter().find(|port| port.port == i64::from(*number)), number.to_string()),
@@ -51,6 +47,7 @@ pub fn port(service: &Document, wanted: &RemotePort) -> Result<Port, CliError> {
 
 #[cfg(test)]
 mod tests {
+    use minipod_proto::v1::Document;
     use serde_json::json;
 
     use super::*;
@@ -64,7 +61,7 @@ mod tests {
             {"name": "web", "port": 80, "targetPort": "http"},
             {"port": 7},
         ]}}));
-        let service = service.expect("a Service");
+        let service = Object::from(service.expect("a Service"));
         let named = |name: &str| RemotePort::Name(name.into());
         for (wanted, expected) in [
             (RemotePort::Number(443), Some(Port { number: 443, target: RemotePort::Number(8443) })),

@@ -31,7 +31,7 @@ impl Target {
             Ok(name) => (name, None),
             Err(_) => {
                 selection = pod_choice::select(connection, word, Purpose::Connect, visit.timeout).await?;
-                let service = selection.object.as_document().filter(|object| object.kind_of() == Some(Kind::Service));
+                let service = Some(&selection.object).filter(|object| object.kind_of() == Some(Kind::Service));
                 (selection.first.name(), service)
             }
         };

@@ -7,7 +7,9 @@ mod status;
 use std::time::Duration;
 
 use clap::{ArgAction, Subcommand};
+use minipod_api_types::Deployment;
 use minipod_proto::Kind;
+use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{MicroTime, Object, Time};
 use serde_json::{Value as Json, json};
 
@@ -76,7 +78,7 @@ pub async fn run(connection: &Connection, command: &RolloutCommand) -> Result<()
 
 async fn restart(connection: &Connection, workload: &OneObjectArgs) -> Result<(), CliError> {
     let (kind, object) = workload.get(connection, &KINDS).await?;
-    check_not_paused(&object, &object.to_json())?;
+    check_not_paused(&object)?;
     // The time has microseconds, so that two restarts within one second still give different templates.
     let now = MicroTime::from(Time::from(minipod_clock::now()));
     let patch = match kind {
@@ -97,9 +99,13 @@ async fn patch_spec(
     print(&format!("{} {done}\n", objects::name(&object)))
 }
 
-fn check_not_paused(object: &Object, json: &Json) -> Result<(), CliError> {
+fn check_not_paused(object: &Object) -> Result<(), CliError> {
     let name = objects::name(object);
-    match json["spec"]["paused"] == true {
+    let is_paused = match object.kind_of() {
+        Some(Kind::Deployment) => Deployment::of(object).spec.paused,
+        _ => object.as_document().and_then(Sidecar::read).is_some_and(|sidecar| sidecar.spec.paused),
+    };
+    match is_paused {
         true => Err(CliError::usage(format!("{name} is paused"), format!("first: minictl rollout resume {name}"))),
         false => Ok(()),
     }

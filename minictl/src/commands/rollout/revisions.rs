@@ -1,7 +1,7 @@
 //! `rollout history` and `rollout undo`. The earlier templates of a Deployment are in its ReplicaSets, those of a
 //! Sidecar in its status, and those of the other kinds in their ControllerRevisions.
 
-use minipod_client::ClientError;
+use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
 use minipod_proto::sidecars::Sidecar;
@@ -10,17 +10,14 @@ use serde_json::{Value as Json, json};
 
 use super::{KINDS, check_not_paused, sidecar_undo};
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_note};
 use crate::error::CliError;
-use crate::objects;
 use crate::targets::{self, OneObjectArgs};
 use crate::view::{self, table::Table};
+use crate::{objects, waiting};
 
 /// The annotation in which users say why they have changed a template.
 const CAUSE: &str = "kubernetes.io/change-cause";
-/// Maximum number of attempts to update the workload. An update conflicts if the controller writes the status at the
-/// same time.
-const ATTEMPTS: usize = 20;
 
 struct Revision {
     number: i64,
@@ -32,11 +29,13 @@ struct Revision {
 async fn list(connection: &Connection, kind: Kind, workload: &Object) -> Result<Vec<Revision>, CliError> {
     let holder = if kind == Kind::Deployment { Kind::ReplicaSet } else { Kind::ControllerRevision };
     let revision = |object: Object| {
-        let (mut json, annotations) = (object.to_json(), &object.meta().annotations);
-        let annotated = annotations.get("deployment.kubernetes.io/revision").and_then(|number| number.parse().ok());
-        let number = json["revision"].as_i64().or(annotated)?;
-        let mut template =
-            json.pointer_mut(if kind == Kind::Deployment { "/spec/template" } else { "/data/spec/template" })?.take();
+        let annotations = &object.meta().annotations;
+        let (number, mut template) = if holder == Kind::ReplicaSet {
+            (annotations.get("deployment.kubernetes.io/revision")?.parse().ok()?, ReplicaSet::of(&object).spec.template)
+        } else {
+            let ControllerRevision { revision, mut data, .. } = ControllerRevision::of(&object);
+            (revision, data.pointer_mut("/spec/template")?.take())
+        };
         objects::remove_field(&mut template, &["$patch"]);
         objects::remove_field(&mut template, &["metadata", "labels", "pod-template-hash"]);
         Some(Revision { number, template, cause: annotations.get(CAUSE).cloned() })
@@ -54,7 +53,8 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Resul
     }
     let mut table = Table::new(&["REVISION", "IMAGES", "CHANGE-CAUSE"]);
     for Revision { number, template, cause } in list(connection, kind, &object).await? {
-        let images: Vec<&str> = elements(&template["spec"]["containers"]).iter().map(|it| text(&it["image"])).collect();
+        let images: Vec<&str> =
+            elements(&template["spec"]["containers"]).iter().map(|container| text(&container["image"])).collect();
         table.row([number.to_string(), images.join(","), cause.unwrap_or("<none>".to_owned())]);
     }
     print(&table.render(true))
@@ -67,11 +67,13 @@ async fn workload_target(
     workload: &Object,
     wanted: Option<i64>,
 ) -> Result<Option<Revision>, CliError> {
-    let (present, mut all) = (workload.to_json(), list(connection, kind, workload).await?.into_iter());
-    check_not_paused(workload, &present)?;
+    let mut all = list(connection, kind, workload).await?.into_iter();
+    check_not_paused(workload)?;
+    let decoded = DecodedObject::from(workload.clone());
+    let present = decoded.workload().map(|fields| fields.template);
     Ok(match wanted {
-        Some(number) => all.find(|it| it.number == number),
-        None => all.rfind(|it| it.template != present["spec"]["template"]),
+        Some(number) => all.find(|revision| revision.number == number),
+        None => all.rfind(|revision| Some(&revision.template) != present),
     })
 }
 
@@ -84,7 +86,7 @@ fn sidecar_target(Sidecar { status, .. }: &Sidecar, wanted: Option<i64>) -> Opti
 }
 
 pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Option<i64>) -> Result<(), CliError> {
-    let (kind, mut object) = workload.get(connection, &KINDS).await?;
+    let (kind, object) = workload.get(connection, &KINDS).await?;
     let (name, sidecar) = (objects::name(&object), objects::sidecar(&object)?);
     let wanted = wanted.filter(|number| *number != 0);
     let found = match &sidecar {
@@ -97,29 +99,24 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
         let argument = view::sidecar::in_namespace(&name, &object.meta().namespace);
         CliError::usage(format!("{name} has no {what}"), format!("see: minictl rollout history {argument}"))
     })?;
-    for attempt in 1.. {
-        let mut json = objects::json(&object);
+    // The controller may write the status at the same time.
+    let update = async || {
+        let mut json = objects::json(&workload.get(connection, &KINDS).await?.1);
         match sidecar {
             Some(_) => sidecar_undo::set_template(&mut json["spec"], &found.template),
             None => json["spec"]["template"] = found.template.clone(),
         }
         objects::remove_field(&mut json, &["metadata", "annotations", CAUSE]);
         found.cause.iter().for_each(|cause| json["metadata"]["annotations"][CAUSE] = cause.as_str().into());
-        match connection.client.update_object(objects::document(&json)?, false).await {
-            Err(ClientError::Conflict { .. }) if attempt < ATTEMPTS => {
-                object = workload.get(connection, &KINDS).await?.1
-            }
-            result => {
-                result?;
-                break;
-            }
-        }
-    }
-    if sidecar.as_ref().and_then(|it| it.status.find(found.number)).is_some_and(|revision| !revision.released) {
-        print_stderr!("note: no pod has proved revision {}", found.number);
+        Ok(connection.client.update_object(objects::document(&json)?, false).await?)
+    };
+    waiting::despite_conflicts(update).await?;
+    if sidecar.as_ref().and_then(|sidecar| sidecar.status.find(found.number)).is_some_and(|revision| !revision.released)
+    {
+        print_note!("no pod has proved revision {}", found.number);
     }
     if let Some(paused) = sidecar.filter(|sidecar| sidecar.spec.paused) {
-        print_stderr!("note: {name} stays paused until: minictl rollout resume {}", view::sidecar::argument(&paused));
+        print_note!("{name} stays paused until: minictl rollout resume {}", view::sidecar::argument(&paused));
     }
     print(&format!("{name} rolled back to revision {}\n", found.number))
 }

@@ -3,21 +3,19 @@
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
+use minipod_proto::sidecars;
 use minipod_proto::v1::Object;
-use minipod_proto::{Kind, sidecars};
 use rustix::termios::tcgetwinsize;
 
 use super::KINDS;
 use crate::connection::Connection;
-use crate::console::{print, print_progress, print_stderr};
+use crate::console::{ERASE_LINE, print, print_note, print_progress};
 use crate::error::CliError;
 use crate::targets::OneObjectArgs;
-use crate::view::progress::{self, Progress};
+use crate::view::progress::{self, UpdateProgress};
 use crate::view::{sidecar, text};
 use crate::{objects, waiting};
 
-/// Moves the cursor to the beginning of its line, and erases the line (ECMA-48, EL).
-const ERASE_LINE: &str = "\r\x1b[K";
 /// The width of a terminal that does not report one, characters.
 const DEFAULT_WIDTH: usize = 80;
 
@@ -32,7 +30,7 @@ pub async fn run(
     let hint = format!("see: minictl why {}", sidecar::in_namespace(&name, &meta.namespace));
     let is_sidecar = sidecars::KINDS.contains(&kind);
     let error = |why: &str, hint: &str| match is_sidecar {
-        true => CliError::Release { message: format!("{name} {}", text::line(why)), hint: hint.to_owned() },
+        true => CliError::failed(format!("{name} {}", text::line(why)), hint),
         // For a workload the exit code is 2, as in earlier releases.
         false => CliError::usage(format!("{name} {why}"), hint),
     };
@@ -43,11 +41,11 @@ pub async fn run(
         let Some(now) = now else {
             return Some(Err(error("was deleted", "see: minictl events")));
         };
-        match progress_of(kind, now) {
+        match progress_of(now) {
             Err(error) => Some(Err(error)),
-            Ok(Progress::Stuck(why)) => Some(Err(failed(&why))),
-            Ok(Progress::Done) => Some(Ok(Some(now.clone()))),
-            Ok(Progress::Going(state)) => {
+            Ok(UpdateProgress::Stuck(why)) => Some(Err(failed(&why))),
+            Ok(UpdateProgress::Done) => Some(Ok(Some(now.clone()))),
+            Ok(UpdateProgress::Going(state)) => {
                 line.show(state);
                 (!waits).then_some(Ok(None))
             }
@@ -60,13 +58,13 @@ pub async fn run(
     let Some(complete) = ended?? else { return Ok(()) };
     print(&format!("{name} successfully rolled out\n"))?;
     if let Some(note) = objects::sidecar(&complete)?.as_ref().and_then(sidecar::shortfall) {
-        print_stderr!("note: {}", text::line(&note));
+        print_note!("{note}");
     }
     Ok(())
 }
 
-fn progress_of(kind: Kind, object: &Object) -> Result<Progress, CliError> {
-    Ok(objects::sidecar(object)?.as_ref().map_or_else(|| progress::of(kind, &object.to_json()), sidecar::progress))
+fn progress_of(object: &Object) -> Result<UpdateProgress, CliError> {
+    Ok(objects::sidecar(object)?.as_ref().map_or_else(|| progress::of(object), sidecar::progress))
 }
 
 /// Prints each new state. Ignores errors, because the wait must continue even if nobody reads.

@@ -9,13 +9,12 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_identity::cluster_keys::{self, BACKUP};
 
 use crate::connection::{self, ConnectionArgs};
-use crate::console::print_stderr;
+use crate::console::{print_stderr, print_warning};
 use crate::error::CliError;
-use crate::view::text;
+use crate::files::write_private;
 
 /// The name of the store's entry with the CA's certificate. If a snapshot lacks this entry, its cluster has no keys to
 /// save.
@@ -58,10 +57,7 @@ pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Re
             );
         }
         Err(error) => {
-            print_stderr!(
-                "warning: a backup also needs the cluster's keys, and they are not saved: {}; copy {FILES}",
-                text::line(&error.to_string())
-            );
+            print_warning!("a backup also needs the cluster's keys, and they are not saved: {error}; copy {FILES}");
         }
     }
     Ok(())
@@ -88,15 +84,10 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
         print_stderr!("the cluster's keys are restored from {}", file.display());
     } else if contains(snapshot, AUTHORITY)? {
         let (file, target, dir) = (file.display(), target.display(), dir.display());
-        print_stderr!(
-            "warning: {file} is missing, and Secrets and logins need the cluster's keys: copy that file to {target}, or {FILES} into {dir}"
+        print_warning!(
+            "{file} is missing, and Secrets and logins need the cluster's keys: copy that file to {target}, or \
+            {FILES} into {dir}"
         );
     }
     Ok(())
-}
-
-/// Writes a file that only its owner can read. An existing file is replaced only when the new one is complete.
-fn write_private(path: &Path, content: &[u8]) -> Result<(), CliError> {
-    replace(path, &path.with_added_extension("part"), content, ReadableBy::Owner, Fsync::Content)
-        .map_err(CliError::file("write", path))
 }

@@ -6,6 +6,7 @@ use minipod_proto::v1::{StoreAlarm, StoreMember};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
+use crate::members::name_of;
 use crate::view::table::Table;
 use crate::view::text;
 
@@ -50,12 +51,6 @@ impl StoreReport {
         }
     }
 
-    fn name_of(&self, id: u64) -> String {
-        let member = self.members.iter().find(|member| member.id == id);
-        let name = member.map(|member| member.name.clone()).filter(|name| !name.is_empty());
-        name.unwrap_or_else(|| format!("{id:x}"))
-    }
-
     /// The id of the leader, or 0 if no leader is known.
     fn leader(&self) -> u64 {
         // Raft's term grows with each election, so the member with the highest term has the newest information about
@@ -76,7 +71,7 @@ impl StoreReport {
     fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         for alarm in self.alarms() {
-            let member = self.name_of(alarm.member_id);
+            let member = name_of(&self.members, alarm.member_id);
             problems.push(match alarm.kind.as_str() {
                 "NOSPACE" => {
                     let advice = if self.kind == "etcd" { ETCD_ADVICE } else { ADVICE };
@@ -88,7 +83,7 @@ impl StoreReport {
             });
         }
         for member in &self.members {
-            let name = if member.id == 0 { member.name.clone() } else { self.name_of(member.id) };
+            let name = if member.id == 0 { member.name.clone() } else { name_of(&self.members, member.id) };
             let prefix = if name.is_empty() { String::new() } else { format!("{name}: ") };
             if !member.problem.is_empty() {
                 problems.push(format!("{prefix}{}", member.problem));

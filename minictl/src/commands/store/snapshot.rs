@@ -9,9 +9,8 @@ use minipod_store::tool;
 
 use super::args::EndpointArgs;
 use crate::connection::{self, ConnectionArgs};
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_warning};
 use crate::error::CliError;
-use crate::view::text;
 
 /// minictl takes the snapshot from the store at this address if no API server can give one. Version 0.1.0 always used
 /// this address.
@@ -45,10 +44,7 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
             Err(CliError::Client(error @ (ClientError::Unreachable { .. } | ClientError::Unsupported { .. }))) => {
                 let tls = at.tls.load()?;
                 let Ok(remote) = Remote::new(FORMER_ENDPOINT, tls.as_ref()).await else { return Err(error.into()) };
-                print_stderr!(
-                    "warning: {}; this is a snapshot of the store at {FORMER_ENDPOINT}",
-                    text::line(&error.to_string())
-                );
+                print_warning!("{error}; this is a snapshot of the store at {FORMER_ENDPOINT}");
                 (remote.save(file).await?, FORMER_ENDPOINT.to_owned())
             }
             saved => saved?,
@@ -57,7 +53,7 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
     // Reads the whole file again, so that the user learns now, and not at the restore, if it is unusable.
     let report = tool::verify_saved(file)?;
     if report.keys == 0 {
-        print_stderr!("warning: there is nothing in this store: is {} that of the cluster?", text::line(&from));
+        print_warning!("there is nothing in this store: is {from} that of the cluster?");
     }
     print(&format!(
         "saved {}: {} bytes, revision {}, {} keys, hash {}\n",
@@ -79,7 +75,7 @@ async fn from_api(args: &ConnectionArgs, file: &Path) -> Result<(Saved, String),
     let mut arriving = Arriving::create(file)?;
     while let Some(piece) = pieces.next().await? {
         if !piece.warning.is_empty() {
-            print_stderr!("warning: {}", text::line(&piece.warning));
+            print_warning!("{}", piece.warning);
         }
         arriving.take(&piece.data)?;
     }

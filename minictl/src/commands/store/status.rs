@@ -1,6 +1,6 @@
 //! `store status`: collects the status of all members (replicas) of the cluster's store.
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use futures_util::future::join_all;
 use minipod_proto::v1::StoreMember;
 use minipod_store::peer::tls::PeerTls;
@@ -9,6 +9,7 @@ use minipod_store::replica::run::with_causes;
 
 use super::args::EndpointsArgs;
 use super::report::StoreReport;
+use crate::args::JsonFormat;
 use crate::connection::{self, ConnectionArgs};
 use crate::console::print;
 use crate::error::CliError;
@@ -19,14 +20,7 @@ pub struct StatusArgs {
     at: EndpointsArgs,
     /// How to print it [default: a table].
     #[arg(short, long, value_enum)]
-    output: Option<StatusFormat>,
-}
-
-/// How a status is printed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum StatusFormat {
-    /// JSON.
-    Json,
+    output: Option<JsonFormat>,
 }
 
 /// Prints the status of all members. Fails if none of them has answered.

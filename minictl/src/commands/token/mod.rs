@@ -7,7 +7,7 @@ use minipod_proto::v1::{CreateJoinTokenRequest, JoinTokenInfo, Time};
 
 use crate::args;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_stderr, print_table_or};
 use crate::error::CliError;
 use crate::view::{age, table::Table};
 
@@ -52,11 +52,10 @@ pub async fn run(connection: &Connection, command: &TokenCommand) -> Result<(), 
         TokenCommand::Create(options) => create(connection, options).await,
         TokenCommand::List => {
             let tokens = connection.client.join_tokens().await?;
-            if tokens.is_empty() {
-                print_stderr!("there are no join tokens; make one: minictl token create");
-                return Ok(());
-            }
-            print(&table(&tokens, minipod_clock::now().into()))
+            print_table_or(
+                &table(&tokens, minipod_clock::now().into()),
+                "there are no join tokens; make one: minictl token create",
+            )
         }
         TokenCommand::Delete { id } => {
             connection.client.delete_join_token(id).await?;
@@ -83,12 +82,12 @@ async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<()
     Ok(())
 }
 
-fn table(tokens: &[JoinTokenInfo], now: Time) -> String {
+fn table(tokens: &[JoinTokenInfo], now: Time) -> Table {
     let mut table = Table::new(&["ID", "FOR", "USED", "EXPIRES"]);
     for token in tokens {
         let left = token.expires.map_or(0, |expires| expires.unix_ms() - now.unix_ms());
         let expires = if left <= 0 { "expired".to_owned() } else { format!("in {}", age::human(left / 1_000)) };
         table.row([token.id.clone(), token.daemon.clone(), format!("{}/{}", token.used, token.uses), expires]);
     }
-    table.render(true)
+    table
 }

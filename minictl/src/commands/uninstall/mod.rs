@@ -4,7 +4,7 @@ mod member;
 
 use std::fs;
 use std::io::{ErrorKind, IsTerminal};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use clap::Args;
@@ -12,7 +12,7 @@ use clap::Args;
 use self::member::Departure;
 use super::join::node_login;
 use super::up::bin_dir;
-use crate::console::{confirm, print, print_stderr};
+use crate::console::{confirm, print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::local;
 use crate::members::Absence;
@@ -50,7 +50,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     let absence = if options.keep_data && !options.leave { Absence::Stays } else { Absence::Removed };
     let departure = match Departure::plan(absence).await {
         Err(error) if options.force => {
-            print_stderr!("warning: {}", text::line(&error.sentence()));
+            print_warning!("{}", error.sentence());
             Departure::Nothing
         }
         planned => planned?,
@@ -63,7 +63,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
         ask(options, &departure)?;
     }
     match departure.perform().await {
-        Err(error) if options.force => print_stderr!("warning: {}", text::line(&error.sentence())),
+        Err(error) if options.force => print_warning!("{}", error.sentence()),
         performed => performed?,
     }
     let node = agent_options.get("MINIPOD_NODE_NAME").filter(|_| node_login(&agent_options).exists());
@@ -72,7 +72,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     let programs = bin_dir(None)?;
     let (agent, arguments) = local::find_daemon(&programs, "minipod-nodeagent")?;
     // The mounts end first, so that no removal walks into them. A pod keeps its own mount until it is killed.
-    let claim_disks = agent_data_dir(&agent_options).join(local::CLAIM_DISKS);
+    let claim_disks = agent_options.agent_data_dir().join(local::CLAIM_DISKS);
     let mounts = local::unmount(std::slice::from_ref(&claim_disks));
     if !mounts.is_empty() {
         return Err(local::LocalError::Remains(mounts.join("\n")).into());
@@ -81,13 +81,13 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     reset.args(arguments).args(agent_options.flags());
     local::run(reset.arg(if options.keep_data { "--reset=pods" } else { "--reset=all" }), "remove the pods")?;
     for device in local::attached_claim_disks(&claim_disks) {
-        print_stderr!("warning: the {} stays until its last user ends", text::line(&device));
+        print_warning!("the {device} stays until its last user ends");
     }
     if !options.keep_data {
         remove_dir(&claim_disks)?;
         let elsewhere = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_DATA_DIR");
         if let Some(dir) = elsewhere.filter(|dir| !Path::new(dir).starts_with(DATA_DIR)) {
-            print_stderr!("note: the store in {dir} stays, because you chose that directory");
+            print_note!("the store in {dir} stays, because you chose that directory");
         }
         [DATA_DIR, options::DIR].into_iter().try_for_each(|dir| remove_dir(Path::new(dir)))?;
     }
@@ -98,21 +98,17 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     if options.keep_programs { Ok(()) } else { remove_programs(&programs, options.keep_data) }
 }
 
-fn agent_data_dir(agent_options: &OptionsFile) -> PathBuf {
-    agent_options.flag("--data-dir").unwrap_or_else(|| DATA_DIR.to_owned()).into()
-}
-
 /// Names the data that exists only on this machine.
 fn warn_of_losses(departure: &Departure, agent_options: &OptionsFile) {
     if matches!(departure, Departure::LastServer) {
-        print_stderr!("warning: this machine has the only API server, and its store is the whole cluster");
+        print_warning!("this machine has the only API server, and its store is the whole cluster");
     }
-    let dir = agent_data_dir(agent_options).join("claims");
+    let dir = agent_options.agent_data_dir().join("claims");
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut claims: Vec<String> = entries.filter_map(|entry| claim_of(entry.file_name().to_str()?)).collect();
     claims.sort();
     if !claims.is_empty() {
-        print_stderr!("warning: the data of these volume claims is lost: {}", text::line(&claims.join(", ")));
+        print_warning!("the data of these volume claims is lost: {}", claims.join(", "));
     }
 }
 

@@ -10,7 +10,7 @@ use minipod_proto::v1::PersistentVolumeClaim;
 
 use crate::args::WideFormat;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::operations;
 use crate::view::claim_data::{self, Layout};
@@ -70,7 +70,7 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
         return Ok(());
     }
     let measured = measured.unwrap_or_else(|error| {
-        print_stderr!("warning: the used bytes are left out: {}", text::line(&error.to_string()));
+        print_warning!("the used bytes are left out: {error}");
         Vec::new()
     });
     let layout = Layout { has_namespaces: options.all_namespaces, is_wide: options.output.is_some() };

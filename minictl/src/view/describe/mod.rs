@@ -12,8 +12,8 @@ use std::fmt::Write as _;
 use minipod_proto::Resource;
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{
-    Condition, Container, ContainerState, ContainerStatus, Event, Node, Object, ObjectMeta, PersistentVolumeClaim, Pod,
-    PodDisruptionBudget, ResourceRequirements, Time, measured_claims, object,
+    Condition, Container, ContainerState, ContainerStatus, Event, Node, NodeCondition, Object, ObjectMeta,
+    PersistentVolumeClaim, Pod, PodCondition, PodDisruptionBudget, ResourceRequirements, Time, measured_claims, object,
 };
 
 use super::pod_status::summary;
@@ -31,10 +31,33 @@ struct Page {
 }
 
 impl Page {
+    /// A page that begins with the metadata of its object.
+    fn begin(meta: &ObjectMeta, now: Time) -> Page {
+        let mut page = Page { out: String::new(), depth: 0 };
+        page.field("Name", &meta.name);
+        page.field_if_set("Namespace", &meta.namespace);
+        page.map("Labels", &meta.labels);
+        page.map("Annotations", &meta.annotations);
+        page.time("Created", meta.creation_timestamp, now);
+        page
+    }
+
     fn field(&mut self, name: &str, value: &str) {
         let value = text::line(value);
         let label = format!("{}{name}:", "  ".repeat(self.depth));
         let _ = writeln!(self.out, "{}", format!("{label:COLUMN$} {value}").trim_end());
+    }
+
+    fn field_if_set(&mut self, name: &str, value: &str) {
+        if !value.is_empty() {
+            self.field(name, value);
+        }
+    }
+
+    fn time(&mut self, name: &str, time: Option<Time>, now: Time) {
+        if let Some(time) = time {
+            self.field(name, &format!("{time} ({} ago)", age::since(Some(time), now)));
+        }
     }
 
     fn line(&mut self, content: &str) {
@@ -67,33 +90,22 @@ impl Page {
         }
     }
 
-    fn meta(&mut self, meta: &ObjectMeta, now: Time) {
-        self.field("Name", &meta.name);
-        if !meta.namespace.is_empty() {
-            self.field("Namespace", &meta.namespace);
-        }
-        self.map("Labels", &meta.labels);
-        self.map("Annotations", &meta.annotations);
-        if let Some(created) = meta.creation_timestamp {
-            self.field("Created", &format!("{created} ({} ago)", age::since(Some(created), now)));
-        }
-    }
-
-    fn conditions(&mut self, conditions: &[Condition], now: Time) {
-        if conditions.is_empty() {
-            return;
-        }
+    /// `fields` gives the type, the status, the reason, the message and the time of a condition.
+    fn conditions<C>(&mut self, conditions: &[C], fields: fn(&C) -> ([&String; 4], Option<Time>), now: Time) {
         let mut table = Table::new(&["Type", "Status", "Since", "Reason", "Message"]);
-        for one in conditions {
-            let since = age::since(one.last_transition_time, now);
-            table.row([one.r#type.clone(), one.status.clone(), since, one.reason.clone(), one.message.clone()]);
+        for ([kind, status, reason, message], time) in conditions.iter().map(fields) {
+            table.row([kind, status, &age::since(time, now), reason, message].map(String::clone));
         }
-        self.within("Conditions", |page| page.table(&table));
+        if !table.is_empty() {
+            self.within("Conditions", |page| page.table(&table));
+        }
     }
 
-    fn events(&mut self, events: &[Event], now: Time) {
+    /// Adds the events, and returns the whole text.
+    fn end(mut self, events: &[Event], now: Time) -> String {
         if events.is_empty() {
-            return self.field("Events", "<none>");
+            self.field("Events", "<none>");
+            return self.out;
         }
         let mut sorted: Vec<&Event> = events.iter().collect();
         sorted.sort_by_key(|event| columns::last_seen(event).map(|time| (time.seconds, time.nanos)));
@@ -106,42 +118,44 @@ impl Page {
             table.row(cells.map(|cell| cell.trim_end().to_owned()));
         }
         self.within("Events", |page| page.table(&table));
+        self.out
     }
 }
 
+fn pod_condition(condition: &PodCondition) -> ([&String; 4], Option<Time>) {
+    ([&condition.r#type, &condition.status, &condition.reason, &condition.message], condition.last_transition_time)
+}
+
+fn node_condition(condition: &NodeCondition) -> ([&String; 4], Option<Time>) {
+    ([&condition.r#type, &condition.status, &condition.reason, &condition.message], condition.last_transition_time)
+}
+
+fn object_condition(condition: &Condition) -> ([&String; 4], Option<Time>) {
+    ([&condition.r#type, &condition.status, &condition.reason, &condition.message], condition.last_transition_time)
+}
+
 /// Describes a pod with its events.
-#[must_use]
 pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
-    let mut page = Page { out: String::new(), depth: 0 };
+    let mut page = Page::begin(pod.meta(), now);
     let (spec, status) = (pod.spec(), pod.status());
-    page.meta(pod.meta(), now);
     page.field("UID", pod.uid());
     let address = Some(&status.host_ip).filter(|address| !address.is_empty());
     let address = address.map(|address| format!("/{address}")).unwrap_or_default();
     page.field("Node", &format!("{}{address}", pod.node_name().unwrap_or("<none>")));
-    if let Some(began) = status.start_time {
-        page.field("Start time", &format!("{began} ({} ago)", age::since(Some(began), now)));
-    }
-    if !status.nominated_node_name.is_empty() {
-        page.field("Nominated node", &status.nominated_node_name);
-    }
+    page.time("Start time", status.start_time, now);
+    page.field_if_set("Nominated node", &status.nominated_node_name);
     if let Some(deleted) = pod.meta().deletion_timestamp {
         let grace = pod.meta().deletion_grace_period_seconds.unwrap_or_default();
         page.field("Terminating", &format!("until {deleted} (grace period {grace} s)"));
     }
     page.field("Status", &summary(pod).status);
     page.field("Phase", pod.phase().as_str());
-    for (name, value) in
-        [("Reason", &status.reason), ("Message", &status.message), ("IP", &status.pod_ip), ("QoS", &status.qos_class)]
-    {
-        if !value.is_empty() {
-            page.field(name, value);
-        }
-    }
+    page.field_if_set("Reason", &status.reason);
+    page.field_if_set("Message", &status.message);
+    page.field_if_set("IP", &status.pod_ip);
+    page.field_if_set("QoS", &status.qos_class);
     page.field("Restart policy", if spec.restart_policy.is_empty() { "Always" } else { &spec.restart_policy });
-    if !spec.scheduler_name.is_empty() {
-        page.field("Scheduler", &spec.scheduler_name);
-    }
+    page.field_if_set("Scheduler", &spec.scheduler_name);
     if let Some(priority) = spec.priority {
         page.field("Priority", &format!("{priority} {}", spec.priority_class_name));
     }
@@ -157,7 +171,7 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
         let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|one| one.as_container()).collect();
         page.within("Debug containers", |page| containers(page, &debug, &status.ephemeral_container_statuses, now));
     }
-    pod_conditions(&mut page, pod, now);
+    page.conditions(&status.conditions, pod_condition, now);
     if !spec.volumes.is_empty() {
         page.within("Volumes", |page| spec.volumes.iter().for_each(|one| page.field(&one.name, &volume(one))));
     }
@@ -165,20 +179,7 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
     if !spec.tolerations.is_empty() {
         page.within("Tolerations", |page| spec.tolerations.iter().for_each(|one| page.line(&toleration(one))));
     }
-    page.events(events, now);
-    page.out
-}
-
-fn pod_conditions(page: &mut Page, pod: &Pod, now: Time) {
-    if pod.status().conditions.is_empty() {
-        return;
-    }
-    let mut table = Table::new(&["Type", "Status", "Since", "Reason", "Message"]);
-    for one in &pod.status().conditions {
-        let since = age::since(one.last_transition_time, now);
-        table.row([one.r#type.clone(), one.status.clone(), since, one.reason.clone(), one.message.clone()]);
-    }
-    page.within("Conditions", |page| page.table(&table));
+    page.end(events, now)
 }
 
 /// Adds the versions of helpers that come or go.
@@ -220,20 +221,12 @@ fn containers(page: &mut Page, containers: &[Container], statuses: &[ContainerSt
 fn one_container(page: &mut Page, container: &Container, status: Option<&ContainerStatus>, now: Time) {
     page.field("Image", &container.image);
     if let Some(status) = status {
-        for (name, value) in [("Image ID", &status.image_id), ("Container ID", &status.container_id)] {
-            if !value.is_empty() {
-                page.field(name, value);
-            }
-        }
+        page.field_if_set("Image ID", &status.image_id);
+        page.field_if_set("Container ID", &status.container_id);
     }
-    for (name, words) in [("Command", &container.command), ("Args", &container.args)] {
-        if !words.is_empty() {
-            page.field(name, &words.join(" "));
-        }
-    }
-    if !container.ports.is_empty() {
-        page.field("Ports", &container.ports.iter().map(port).collect::<Vec<String>>().join(", "));
-    }
+    page.field_if_set("Command", &container.command.join(" "));
+    page.field_if_set("Args", &container.args.join(" "));
+    page.field_if_set("Ports", &container.ports.iter().map(port).collect::<Vec<String>>().join(", "));
     if let Some(status) = status {
         state(page, "State", status.state.as_ref(), now);
         if status.last_state.as_ref().is_some_and(|state| *state != ContainerState::default()) {
@@ -276,10 +269,8 @@ fn one_container(page: &mut Page, container: &Container, status: Option<&Contain
 fn amounts(page: &mut Page, suffix: &str, resources: Option<&ResourceRequirements>) {
     let Some(ResourceRequirements { limits, requests }) = resources else { return };
     for (name, map) in [("Limits", limits), ("Requests", requests)] {
-        if !map.is_empty() {
-            let pairs: Vec<String> = map.iter().map(|(name, amount)| format!("{name} {amount}")).collect();
-            page.field(&format!("{name}{suffix}"), &pairs.join(", "));
-        }
+        let pairs: Vec<String> = map.iter().map(|(name, amount)| format!("{name} {amount}")).collect();
+        page.field_if_set(&format!("{name}{suffix}"), &pairs.join(", "));
     }
 }
 
@@ -291,9 +282,7 @@ fn state(page: &mut Page, name: &str, state: Option<&ContainerState>, now: Time)
         let how = if ended.signal > 0 { format!(", signal {}", ended.signal) } else { String::new() };
         let when = age::since(ended.finished_at, now);
         page.field(name, &format!("Terminated {when} ago: {} (exit code {}{how})", ended.reason, ended.exit_code));
-        if !ended.message.is_empty() {
-            page.field("  Message", ended.message.trim_end());
-        }
+        page.field_if_set("  Message", ended.message.trim_end());
     } else {
         let waiting = state.waiting.unwrap_or_default();
         let text = [waiting.reason.as_str(), waiting.message.as_str()].join(" ");
@@ -310,10 +299,8 @@ fn resources_line(resources: &Resources) -> String {
 }
 
 /// Describes a node with its pods and its events.
-#[must_use]
 pub fn node(node: &Node, pods: &[Pod], events: &[Event], now: Time) -> String {
-    let mut page = Page { out: String::new(), depth: 0 };
-    page.meta(node.meta(), now);
+    let mut page = Page::begin(node.meta(), now);
     page.field("Status", &columns::node_status(node));
     page.field("Unschedulable", &node.spec().unschedulable.to_string());
     let taint = |taint: &minipod_proto::v1::Taint| match taint.value.as_str() {
@@ -331,18 +318,10 @@ pub fn node(node: &Node, pods: &[Pod], events: &[Event], now: Time) -> String {
         page.field("Kernel", &format!("{} {}", info.kernel_version, info.architecture));
         page.field("Agent", &info.kubelet_version);
     }
-    if !node.status().conditions.is_empty() {
-        let mut table = Table::new(&["Type", "Status", "Since", "Reason", "Message"]);
-        for one in &node.status().conditions {
-            let since = age::since(one.last_transition_time, now);
-            table.row([one.r#type.clone(), one.status.clone(), since, one.reason.clone(), one.message.clone()]);
-        }
-        page.within("Conditions", |page| page.table(&table));
-    }
+    page.conditions(&node.status().conditions, node_condition, now);
     node_resources(&mut page, node, pods);
     node_pods(&mut page, pods, now);
-    page.events(events, now);
-    page.out
+    page.end(events, now)
 }
 
 /// Adds a table with the node's resources, and the requests of the pods on it that have not ended.
@@ -381,11 +360,9 @@ fn node_pods(page: &mut Page, pods: &[Pod], now: Time) {
 }
 
 /// Describes a disruption budget with its events.
-#[must_use]
 pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> String {
-    let mut page = Page { out: String::new(), depth: 0 };
+    let mut page = Page::begin(budget.meta(), now);
     let (spec, status) = (budget.spec(), budget.status.clone().unwrap_or_default());
-    page.meta(budget.meta(), now);
     for (name, amount) in [("Min available", &spec.min_available), ("Max unavailable", &spec.max_unavailable)] {
         if let Some(amount) = amount {
             page.field(name, &amount.to_string());
@@ -399,13 +376,11 @@ pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> Stri
         page.field("Healthy", &format!("{} (want {})", status.current_healthy, status.desired_healthy));
         page.field("Pods", &status.expected_pods.to_string());
     });
-    page.conditions(&status.conditions, now);
-    page.events(events, now);
-    page.out
+    page.conditions(&status.conditions, object_condition, now);
+    page.end(events, now)
 }
 
 /// Describes a volume claim with the pods that use it, and its events.
-#[must_use]
 pub fn claim(
     claim: &PersistentVolumeClaim,
     measured: Option<&measured_claims::Claim>,
@@ -413,17 +388,14 @@ pub fn claim(
     events: &[Event],
     now: Time,
 ) -> String {
-    let mut page = Page { out: String::new(), depth: 0 };
-    page.meta(claim.meta(), now);
+    let mut page = Page::begin(claim.meta(), now);
     page.field("Status", &columns::claim_status(claim));
     match claim.why_no_directory() {
         Some(why) => page.field("Node", &format!("<none>: {why}")),
         None if !claim.is_directory() => page.field("Class", claim.class()),
         None => page.field("Node", claim.node().unwrap_or("<none>: that of the first pod that uses it")),
     }
-    if !claim.volume_name().is_empty() {
-        page.field("Volume", claim.volume_name());
-    }
+    page.field_if_set("Volume", claim.volume_name());
     if claim.node().is_some() {
         page.field("Directory", &super::why_placement::directory(claim));
     }
@@ -432,29 +404,22 @@ pub fn claim(
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
     let users = super::claim_data::users(claim, pods);
     page.field("Used by", &if users.is_empty() { "<none>".to_owned() } else { users.join(", ") });
-    page.events(events, now);
-    page.out
+    page.end(events, now)
 }
 
 /// Describes an object of any other kind: its metadata, its content as YAML, and its events. For a Secret it shows only
 /// the sizes of the values. For a role or a binding it shows a table instead of YAML.
-#[must_use]
 pub fn other(object: &Object, events: &[Event], now: Time) -> String {
-    let mut page = Page { out: String::new(), depth: 0 };
-    page.meta(object.meta(), now);
+    let mut page = Page::begin(object.meta(), now);
     if let Some(object::Kind::Secret(secret)) = &object.kind {
         page.field("Type", &secret.r#type);
         page.within("Data", |page| {
             secret.data.iter().for_each(|(key, value)| page.field(key, &format!("{} bytes", value.len())));
         });
-        page.events(events, now);
-        return page.out;
+        return page.end(events, now);
     }
-    if let Some(object::Kind::Document(document)) = &object.kind
-        && roles::add(&mut page, document).is_some()
-    {
-        page.events(events, now);
-        return page.out;
+    if object.as_document().and_then(|document| roles::add(&mut page, document)).is_some() {
+        return page.end(events, now);
     }
     let mut bare = object.clone();
     if let Some(meta) = bare.meta_mut() {
@@ -464,8 +429,7 @@ pub fn other(object: &Object, events: &[Event], now: Time) -> String {
     for line in minipod_proto::manifest::to_yaml(&bare).lines().filter(|line| !line.starts_with("metadata:")) {
         page.line(line);
     }
-    page.events(events, now);
-    page.out
+    page.end(events, now)
 }
 
 #[cfg(test)]

@@ -3,15 +3,13 @@
 use minipod_proto::sidecars::{Rollout, Sidecar, Status, Template};
 use minipod_proto::v1::{Event, Time};
 
-use super::{Page, one_container, volume};
+use super::{Page, object_condition, one_container, volume};
 use crate::view::sidecar::{counts, history, labels};
 use crate::view::table::Table;
 
 /// Describes a Sidecar or a ClusterSidecar with its events. Of its files the page shows only the sizes.
-#[must_use]
 pub fn sidecar(sidecar: &Sidecar, events: &[Event], now: Time) -> String {
-    let (mut page, spec) = (Page { out: String::new(), depth: 0 }, &sidecar.spec);
-    page.meta(&sidecar.metadata, now);
+    let (mut page, spec) = (Page::begin(&sidecar.metadata, now), &sidecar.spec);
     page.field("Selector", labels(spec.selector.as_ref()).as_deref().unwrap_or("<all>"));
     if sidecar.metadata.namespace.is_empty() {
         let namespaces = labels(spec.namespace_selector.as_ref());
@@ -32,8 +30,7 @@ pub fn sidecar(sidecar: &Sidecar, events: &[Event], now: Time) -> String {
     });
     page.within("Helper", |page| helper(page, &spec.template, now));
     release(&mut page, &sidecar.status, now);
-    page.events(events, now);
-    page.out
+    page.end(events, now)
 }
 
 fn helper(page: &mut Page, template: &Template, now: Time) {
@@ -56,9 +53,7 @@ fn helper(page: &mut Page, template: &Template, now: Time) {
 
 fn release(page: &mut Page, status: &Status, now: Time) {
     page.field("Status", &format!("{:?}", status.phase));
-    if !status.message.is_empty() {
-        page.field("Message", &status.message);
-    }
+    page.field_if_set("Message", &status.message);
     page.field("Revision", &status.revision.to_string());
     if let Some(image) = status.find(status.revision).and_then(|revision| revision.image.as_ref()) {
         page.field("Image ID", if image.digest.is_empty() { &image.id } else { &image.digest });
@@ -75,7 +70,7 @@ fn release(page: &mut Page, status: &Status, now: Time) {
         }
         page.within("Problems", |page| page.table(&table));
     }
-    page.conditions(&status.conditions, now);
+    page.conditions(&status.conditions, object_condition, now);
     page.within("Revisions", |page| {
         page.table(&history(status, now));
         for revision in status.revisions.iter().filter(|revision| !revision.failure.is_empty()) {

@@ -11,17 +11,15 @@ use minipod_proto::v1::{self, Time};
 
 use self::reasons::Effect;
 use super::age;
-use super::progress::Progress;
+use super::progress::UpdateProgress;
 use super::table::Table;
 
 /// The words that name the object in a command, such as `sidecar/logs -n shop`.
-#[must_use]
 pub fn argument(sidecar: &Sidecar) -> String {
     in_namespace(&sidecar.source().to_ascii_lowercase(), &sidecar.metadata.namespace)
 }
 
 /// Adds the flag `-n` to a name, except for the default namespace.
-#[must_use]
 pub fn in_namespace(name: &str, namespace: &str) -> String {
     match namespace {
         "" | "default" => name.to_owned(),
@@ -30,7 +28,6 @@ pub fn in_namespace(name: &str, namespace: &str) -> String {
 }
 
 /// A selector such as `app=shop`. `None` if it is absent or selects everything.
-#[must_use]
 pub fn labels(selector: Option<&v1::LabelSelector>) -> Option<String> {
     let selector = LabelSelector::from_message(selector?).ok()?;
     (!selector.is_everything()).then(|| selector.to_string())
@@ -42,21 +39,21 @@ fn is_observed(sidecar: &Sidecar) -> bool {
 }
 
 /// The state of the newest release.
-#[must_use]
-pub fn progress(sidecar: &Sidecar) -> Progress {
+pub fn progress(sidecar: &Sidecar) -> UpdateProgress {
     let Status { phase, message, ready_pods, .. } = &sidecar.status;
     let delay = hold_up(&sidecar.status).map(|text| format!("; {text}")).unwrap_or_default();
     match phase {
-        _ if !is_observed(sidecar) => Progress::Going("the controller has not seen the last change yet".to_owned()),
-        Phase::Complete => Progress::Done,
-        Phase::Progressing | Phase::Paused => Progress::Going(format!("{message}; {ready_pods} ready{delay}")),
-        Phase::RollingBack => Progress::Going(format!("{message}{delay}")),
-        Phase::RolledBack | Phase::Failed => Progress::Stuck(format!("is not rolled out: {message}")),
+        _ if !is_observed(sidecar) => {
+            UpdateProgress::Going("the controller has not seen the last change yet".to_owned())
+        }
+        Phase::Complete => UpdateProgress::Done,
+        Phase::Progressing | Phase::Paused => UpdateProgress::Going(format!("{message}; {ready_pods} ready{delay}")),
+        Phase::RollingBack => UpdateProgress::Going(format!("{message}{delay}")),
+        Phase::RolledBack | Phase::Failed => UpdateProgress::Stuck(format!("is not rolled out: {message}")),
     }
 }
 
 /// The first pod whose change waits, with the reason.
-#[must_use]
 pub fn hold_up(status: &Status) -> Option<String> {
     let problem =
         status.problems.iter().find(|it| reasons::find(&it.reason).is_some_and(|(it, _)| it == Effect::Waits))?;
@@ -64,7 +61,6 @@ pub fn hold_up(status: &Status) -> Option<String> {
 }
 
 /// The numbers of pods, such as `3 of 9 pods updated, 8 ready, 1 skipped`.
-#[must_use]
 pub fn counts(status: &Status) -> String {
     let mut text = format!("{} of {} pods updated, {} ready", status.updated_pods, status.pods, status.ready_pods);
     for (count, word) in
@@ -76,7 +72,6 @@ pub fn counts(status: &Status) -> String {
 }
 
 /// A note for a complete release that has reached no pod, has left pods out, has unready helpers, or lacks proof.
-#[must_use]
 pub fn shortfall(sidecar: &Sidecar) -> Option<String> {
     let Status { selected_pods, updated_pods, ready_pods, revision, stable_revision, .. } = sidecar.status;
     let fact = match selected_pods {
@@ -94,7 +89,6 @@ pub fn shortfall(sidecar: &Sidecar) -> Option<String> {
 }
 
 /// The revision to which `rollout undo` goes back if the user names none: the last earlier one that pods have proved.
-#[must_use]
 pub fn undo_target(status: &Status) -> Option<&Revision> {
     let is_proved = |revision: &&Revision| revision.released && revision.number != status.revision;
     status
@@ -104,7 +98,6 @@ pub fn undo_target(status: &Status) -> Option<&Revision> {
 }
 
 /// The table of the revisions, oldest first.
-#[must_use]
 pub fn history(status: &Status, now: Time) -> Table {
     let mut table = Table::new(&["REVISION", "STATUS", "IMAGE", "AGE", "CHANGE-CAUSE"]);
     for revision in &status.revisions {

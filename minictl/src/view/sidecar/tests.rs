@@ -43,17 +43,17 @@ fn problem(reason: &str) -> PodProblem {
 
 #[test]
 fn only_the_end_of_the_newest_release_ends_the_wait() {
-    let going = |text: &str| Progress::Going(text.to_owned());
-    let stuck = || Progress::Stuck("is not rolled out: the state".to_owned());
+    let going = |text: &str| UpdateProgress::Going(text.to_owned());
+    let stuck = || UpdateProgress::Stuck("is not rolled out: the state".to_owned());
     let unseen = "the controller has not seen the last change yet";
-    let cases: [(Change, Progress); 9] = [
+    let cases: [(Change, UpdateProgress); 9] = [
         (
             |s| s.status.problems = vec![problem("LeftOut"), problem("DisruptionBudget")],
             going("the state; 8 ready; pod shop/p waits: because of DisruptionBudget"),
         ),
         (|_| {}, going("the state; 8 ready")),
         (|s| s.status.phase = Phase::Paused, going("the state; 8 ready")),
-        (|s| s.status.phase = Phase::Complete, Progress::Done),
+        (|s| s.status.phase = Phase::Complete, UpdateProgress::Done),
         (|s| (s.status.phase, s.metadata.generation) = (Phase::Complete, 6), going(unseen)),
         (|s| (s.status.phase, s.metadata.generation) = (Phase::RolledBack, 6), going(unseen)),
         (|s| s.status.phase = Phase::RollingBack, going("the state")),
@@ -187,7 +187,7 @@ Status:            Progressing
 Message:           the state
 Revision:          5
 Selected pods:     9
-Progress:          3 of 9 pods updated, 8 ready
+UpdateProgress:          3 of 9 pods updated, 8 ready
 Revisions:
   REVISION   STATUS        IMAGE    AGE   CHANGE-CAUSE
   1          Released      tail:1   50s   first

@@ -11,7 +11,6 @@ use super::{argument, in_namespace, is_observed, labels, undo_target};
 const PODS: usize = 3;
 
 /// The lines of the explanation.
-#[must_use]
 pub fn lines(sidecar: &Sidecar) -> Vec<String> {
     let (status, name) = (&sidecar.status, sidecar.source().to_ascii_lowercase());
     if !is_observed(sidecar) {

@@ -6,11 +6,11 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_proto::v1::{Node, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
+use crate::files::write_private;
 use crate::services::store_dir::StoreDir;
 
 /// The last step that is complete.
@@ -67,17 +67,9 @@ impl RecoveryJournal {
     /// Writes the journal, with this stage.
     pub fn reach(&mut self, stage: RecoveryStage) -> Result<(), CliError> {
         self.stage = stage;
-        let path = self.path();
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.dir);
-        made.and_then(|()| {
-            replace(
-                &path,
-                &path.with_added_extension("new"),
-                &serde_json::to_vec(self)?,
-                ReadableBy::Owner,
-                Fsync::Content,
-            )
-        })
-        .map_err(CliError::file("write", &path))
+        let content =
+            made.and_then(|()| Ok(serde_json::to_vec(self)?)).map_err(CliError::file("write", self.path()))?;
+        Ok(write_private(&self.path(), &content)?)
     }
 }

@@ -70,13 +70,11 @@ pub async fn welcome(connection: &Connection, journal: &mut RecoveryJournal) -> 
         let Some(position) = journal.absent_nodes.iter().position(|old| old.name() == node.name()) else { continue };
         let old = journal.absent_nodes.remove(position);
         // The agent and the API server write a new node too.
-        loop {
+        let update = async || {
             let present: Node = connection.client.get("", old.name()).await?;
-            match connection.client.update(with_settings_of(present, &old)).await {
-                Err(ClientError::Conflict { .. }) => {}
-                updated => break updated.map(drop)?,
-            }
-        }
+            Ok(connection.client.update(with_settings_of(present, &old)).await?)
+        };
+        waiting::despite_conflicts(update).await?;
         journal.reach(journal.stage)?;
     }
     Ok(())

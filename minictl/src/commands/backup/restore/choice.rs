@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use minipod_api_types::dormant::TOKEN_SECRET;
 use minipod_api_types::{Job, JobCondition, ReclaimPolicy, StatefulSet, template};
-use minipod_kube_schema::dormant::TOKEN_SECRET;
 use minipod_proto::claims::Directory;
 use minipod_proto::data_kinds::BackupPlan;
 use minipod_proto::v1::{Object, PersistentVolumeClaim, object};

@@ -15,7 +15,7 @@ use super::filling::GroupFill;
 use super::objects::{self, Tally};
 use super::sources::{self, ClaimSource};
 use super::{RestoreRun, cleaning, rehearsal};
-use crate::console::{print_progress, print_stderr};
+use crate::console::{print_note, print_progress, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::view::text;
 use crate::{operations, waiting};
@@ -145,7 +145,7 @@ impl<'a> NamespaceClaims<'a> {
             if backup.is_none_or(|backup| sources::was_meant_to_have(backup, wanted.name)) {
                 return Err(CliError::failed(message, "name it with --claim to take the copy of another backup"));
             }
-            print_stderr!("warning: {}", text::line(&message));
+            print_warning!("{message}");
             wanted.source = None;
         }
         let saved = if existing.is_none() { self.saved(wanted).await } else { None };
@@ -219,7 +219,7 @@ impl<'a> NamespaceClaims<'a> {
                 let hint = "restore both from one backup, if needed with --overwrite; or add --allow-mixed";
                 return Err(CliError::failed(format!("claim {key} is not restored: {why}"), hint));
             }
-            print_stderr!("warning: claim {key}: {why}");
+            print_warning!("claim {key}: {why}");
         }
         if let Some(source) = claim.filled_from() {
             self.warn_of_source(&key, source, claim.existing.as_ref());
@@ -230,7 +230,7 @@ impl<'a> NamespaceClaims<'a> {
                 print_progress!("claim {key} exists, and is kept; --overwrite replaces its data");
             }
             (ClaimStep::Keep, _) => print_progress!("claim {key} exists, and is kept"),
-            (ClaimStep::Ephemeral, _) => print_stderr!("note: claim {key} is left out, because it ends with its pod"),
+            (ClaimStep::Ephemeral, _) => print_note!("claim {key} is left out, because it ends with its pod"),
             (ClaimStep::LacksData, _) => return Err(self.lack_of_data(claim)),
             (ClaimStep::LacksObject, _) | (_, None) => {
                 let hint = "create it with the annotation minipod.dev/await-restore, and restore again";
@@ -261,7 +261,7 @@ impl<'a> NamespaceClaims<'a> {
             warnings.push(format!("has its last backup in another destination: {other}"));
         }
         for warning in warnings {
-            print_stderr!("warning: claim {key} {}", text::line(&warning));
+            print_warning!("claim {key} {warning}");
         }
     }
 
@@ -302,7 +302,7 @@ impl<'a> NamespaceClaims<'a> {
             self.free_volume(saved).await?;
             saved.volume_name().clone_into(&mut spec.volume_name);
         } else if step == ClaimStep::CreateExcluded {
-            print_stderr!("warning: claim {key} will be empty, because the plan has left out its data");
+            print_warning!("claim {key} will be empty, because the plan has left out its data");
         }
         let created = connection.client.create(claim).await?;
         if created.is_directory() || !has_data {

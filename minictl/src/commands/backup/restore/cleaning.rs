@@ -1,7 +1,7 @@
 //! Turns the objects of a backup into objects that a user can create. No I/O.
 
-use minipod_api_types::{Job, Service, ServiceType};
-use minipod_kube_schema::service_traffic::{self, SOURCE_RANGES};
+use minipod_api_types::service_traffic::{self, SOURCE_RANGES};
+use minipod_api_types::{Job, JsonField, KindContent, Service, ServiceType};
 use minipod_proto::v1::{Document, Object, ObjectMeta, PersistentVolumeClaim};
 use minipod_proto::{Kind, Resource, claim_data, claims, data_kinds, helpers, manifest};
 
@@ -47,8 +47,10 @@ pub fn object(saved: &Object) -> Object {
         pod.status = None;
     }
     // The status of a custom resource may be an ordinary field.
-    if let (Some(kind), Some(document)) = (kind, object.as_document_mut()) {
-        clean_content(kind, document);
+    match (kind, object.as_document_mut()) {
+        (Some(Kind::Service), Some(service)) => clean_service(service),
+        (Some(kind), Some(document)) => clean_content(kind, document),
+        _ => {}
     }
     if let Some(meta) = object.meta_mut() {
         clean_meta(meta);
@@ -79,18 +81,16 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
 }
 
 /// The Service without the node port that the API server has refused as taken, and that port.
-pub fn without_taken_port(service: &Object, refusal: &str) -> Option<(Object, u64)> {
+pub fn without_taken_port(service: &Object, refusal: &str) -> Option<(Object, i64)> {
     let (before, _) = refusal.split_once("already allocated").filter(|_| service.kind_of() == Some(Kind::Service))?;
-    let taken: u64 = before.rsplit(|letter: char| !letter.is_ascii_digit()).find_map(|word| word.parse().ok())?;
-    let mut json = service.to_json();
-    for port in json["spec"]["ports"].as_array_mut()?.iter_mut().filter(|port| port["nodePort"] == taken) {
-        remove_field(port, &["nodePort"]);
-    }
-    if json["spec"]["healthCheckNodePort"] == taken {
-        remove_field(&mut json, &["spec", "healthCheckNodePort"]);
-    }
-    let changed = Some(json).filter(|json| *json != service.to_json())?;
-    Some((Object::from_json(Kind::Service, changed).ok()?, taken))
+    let taken: i64 = before.rsplit(|letter: char| !letter.is_ascii_digit()).find_map(|word| word.parse().ok())?;
+    let mut content = Service::of(service);
+    let node_ports = content.spec.ports.iter_mut().map(|port| &mut port.node_port);
+    let all = node_ports.chain([&mut content.spec.health_check_node_port]);
+    let mut refused = all.filter(|number| **number == taken && taken != 0).peekable();
+    refused.peek()?;
+    refused.for_each(|number| *number = 0);
+    Some((content.to_document(service.meta().clone()).into(), taken))
 }
 
 fn clean_meta(meta: &mut ObjectMeta) {
@@ -102,14 +102,6 @@ fn clean_meta(meta: &mut ObjectMeta) {
 fn clean_content(kind: Kind, document: &mut Document) {
     let mut json = document.to_json();
     remove_field(&mut json, &["status"]);
-    if kind == Kind::Service && !Service::of_document(document).spec.is_headless() {
-        remove_field(&mut json, &["spec", "clusterIP"]);
-        remove_field(&mut json, &["spec", "clusterIPs"]);
-    }
-    if kind == Kind::Service && !service_traffic::has_traffic_mark(document.meta()) {
-        remove_field(&mut json, &["spec", "healthCheckNodePort"]);
-        keep_valid_ranges(document);
-    }
     if kind == Kind::Job && !Job::of_document(document).spec.manual_selector() {
         remove_field(&mut json, &["spec", "selector"]);
         for label in JOB_UID_LABELS {
@@ -120,18 +112,28 @@ fn clean_content(kind: Kind, document: &mut Document) {
     document.set_content(json);
 }
 
+fn clean_service(document: &mut Document) {
+    let Service { mut spec, other_fields, .. } = Service::of_document(document);
+    if !spec.is_headless() {
+        (spec.cluster_ip, spec.cluster_ips) = Default::default();
+    }
+    if !service_traffic::has_traffic_mark(document.meta()) {
+        spec.health_check_node_port = 0;
+        keep_valid_ranges(document.meta_mut(), spec.r#type == ServiceType::LoadBalancer);
+    }
+    document.set_content(Service { spec, other_fields, ..Service::default() }.write());
+}
+
 /// An earlier release stored the annotation with source ranges unchecked and without effect. The API server would
 /// refuse a wrong range now, and all ranges of a Service that is no LoadBalancer.
-fn keep_valid_ranges(service: &mut Document) {
-    let is_balancer = Service::of_document(service).spec.r#type == ServiceType::LoadBalancer;
-    let mut ranges = service_traffic::annotated_ranges(service.meta());
+fn keep_valid_ranges(service: &mut ObjectMeta, is_balancer: bool) {
+    let mut ranges = service_traffic::annotated_ranges(service);
     let saved_count = ranges.len();
     ranges.retain(|range| is_balancer && service_traffic::is_range(range));
     if ranges.len() < saved_count {
         let valid = Some(ranges.join(",")).filter(|valid| !valid.is_empty());
-        let annotations = &mut service.meta_mut().annotations;
-        annotations.remove(SOURCE_RANGES);
-        annotations.extend(valid.map(|valid| (SOURCE_RANGES.to_owned(), valid)));
+        service.annotations.remove(SOURCE_RANGES);
+        service.annotations.extend(valid.map(|valid| (SOURCE_RANGES.to_owned(), valid)));
     }
 }
 

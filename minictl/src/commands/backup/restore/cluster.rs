@@ -13,10 +13,10 @@ use super::sources::{self, ClaimSource};
 use super::startup::{self, WatchedApps};
 use super::{RestoreRun, choice, filling};
 use crate::commands::backup::repository;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
+use crate::view::age;
 use crate::view::table::Table;
-use crate::view::{age, text};
 
 impl RestoreRun<'_> {
     /// Ends with a table of all claims. Returns the names of the backups that it has used. `were_ready` is for the
@@ -131,11 +131,10 @@ fn warn_of_unknown_claims(namespace: &str, all: &[BackupSummary], known: &[Wante
     let saved = sources::since_whole(all).iter().flat_map(|backup| &backup.claims).map(|copy| copy.name.as_str());
     let unknown: BTreeSet<&str> = saved.filter(|name| known.iter().all(|claim| claim.name != *name)).collect();
     if !unknown.is_empty() {
-        let warning = format!(
+        print_warning!(
             "the last backups of namespace {namespace} have claims that the cluster lacks: {}. To get them: minictl \
              backup restore latest -n {namespace}",
             Vec::from_iter(unknown).join(", ")
         );
-        print_stderr!("warning: {}", text::line(&warning));
     }
 }

@@ -14,7 +14,7 @@ use super::sources::{self, ClaimSource};
 use super::startup::{self, WatchedApps};
 use super::{RestoreRun, choice, filling, plans, releases};
 use crate::commands::backup::repository::{self, LATEST};
-use crate::console::print_stderr;
+use crate::console::{print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::operations;
 use crate::resources::Catalog;
@@ -34,10 +34,7 @@ impl RestoreRun<'_> {
         let base = &recent[0];
         self.announce(base);
         if let Some(fuller) = sources::fuller(&all, base) {
-            print_stderr!(
-                "note: backup {} has these kinds; restore it afterwards to add them",
-                text::line(&fuller.name)
-            );
+            print_note!("backup {} has these kinds; restore it afterwards to add them", fuller.name);
         }
         let saved = objects::read(connection, &self.backup_name(from, &base.name), tally).await?;
         let mut created: Vec<Object> =
@@ -76,7 +73,7 @@ impl RestoreRun<'_> {
                 tally.count(plans::create(connection, plan, is_whole).await);
             }
         } else if !plans.is_empty() {
-            print_stderr!("warning: the backup plans are left out until all data is back; restore again");
+            print_warning!("the backup plans are left out until all data is back; restore again");
         }
         // A new quota refuses objects until the API server has counted the existing ones.
         for quota in &quotas {
@@ -105,8 +102,7 @@ impl RestoreRun<'_> {
         for source in sources.iter().filter(|_| new_name.is_none() && !self.allows_mixed) {
             for name in source.group().map(|copy| copy.name.as_str()) {
                 if wanted.iter().all(|claim| claim.name != name) {
-                    let note = format!("claim {name} belongs to this restore: its pods also use {}", source.copy.name);
-                    print_stderr!("note: {}", text::line(&note));
+                    print_note!("claim {name} belongs to this restore: its pods also use {}", source.copy.name);
                     wanted.push(WantedClaim { name, source: ClaimSource::within(source.backup, name) });
                 }
             }
@@ -134,7 +130,7 @@ impl RestoreRun<'_> {
             if prepared.created.contains(name) && tally.count(self.delete_unfilled(&claim).await) == Some(true) {
                 print_stderr!("claim {name} is deleted again, because it has got no data");
             } else if !self.overwrites {
-                print_stderr!("note: backups are incomplete while claim {name} waits for its data");
+                print_note!("backups are incomplete while claim {name} waits for its data");
                 print_stderr!("to give it up: minictl delete pvc {name} -n {target}");
             }
         }
@@ -158,7 +154,7 @@ impl RestoreRun<'_> {
         let claims = if self.backup.is_none() { "; each claim comes from its newest good copy" } else { "" };
         print_stderr!("restoring backup {name} of {time}{content}{claims}");
         for sentence in &backup.left_out {
-            print_stderr!("warning: backup {name}: {}", text::line(sentence));
+            print_warning!("backup {name}: {sentence}");
         }
     }
 

@@ -9,10 +9,9 @@ use minipod_proto::v1::{BackupName, Namespace, Object, ObjectMeta};
 
 use super::{choice, cleaning};
 use crate::connection::Connection;
-use crate::console::{self, print_escaped, print_stderr};
+use crate::console::{self, print_escaped, print_warning};
 use crate::error::CliError;
 use crate::resources::Catalog;
-use crate::view::text;
 use crate::{objects, operations};
 
 /// Counts the failures of a restore. A failure does not stop the other steps.
@@ -46,19 +45,13 @@ pub async fn read(connection: &Connection, backup: &BackupName, tally: &mut Tall
     for saved in connection.client.read_backup(backup).await? {
         if saved.json.is_empty() {
             withheld.insert(saved.withheld);
-            continue;
-        }
-        match parse(&saved.json) {
-            Ok(object) => objects.push(object),
-            failed => drop(tally.count(failed)),
+        } else {
+            objects.extend(tally.count(parse(&saved.json)));
         }
     }
     if !withheld.is_empty() {
         let kinds = Vec::from_iter(withheld).join(", ");
-        print_stderr!(
-            "warning: the objects of these kinds are withheld, as you may not list them: {}",
-            text::line(&kinds)
-        );
+        print_warning!("the objects of these kinds are withheld, as you may not list them: {kinds}");
     }
     Ok(objects)
 }
@@ -124,10 +117,9 @@ pub async fn create(connection: &Connection, catalog: &mut Catalog, saved: &Obje
             let path = resource.path(&namespace, "", &[]);
             let body = objects::json(&object).to_string();
             let post = HttpRequest { method: "POST", path, media_type: "application/json", body };
-            let get = HttpRequest::get(resource.path(&namespace, &meta.name, &[]));
             match resource.send(connection, "create", &meta.name, &post).await {
                 Ok(_) => None,
-                Err(error) => Some((error, resource.send(connection, "get", &meta.name, &get).await.is_ok())),
+                Err(error) => Some((error, resource.get(connection, &namespace, &meta.name).await.is_ok())),
             }
         }
     };
@@ -136,7 +128,7 @@ pub async fn create(connection: &Connection, catalog: &mut Catalog, saved: &Obje
         Some((error, exists)) if exists || error.is_already_exists() => "exists, and is kept",
         Some((error, _)) => {
             let (service, port) = cleaning::without_taken_port(&object, &error.to_string()).ok_or(error)?;
-            print_stderr!("warning: {} gets a new node port, because {port} is taken", objects::name(&object));
+            print_warning!("{} gets a new node port, because {port} is taken", objects::name(&object));
             return Box::pin(create(connection, catalog, &service)).await;
         }
     };

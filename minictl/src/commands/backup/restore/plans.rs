@@ -8,11 +8,10 @@ use minipod_proto::v1::Object;
 
 use super::{cleaning, objects};
 use crate::connection::Connection;
-use crate::console::print_stderr;
+use crate::console::print_warning;
 use crate::error::CliError;
 use crate::operations;
 use crate::resources::Catalog;
-use crate::view::text;
 
 /// Creates a plan, unless one of its name exists. `is_whole` says that the rest of the namespace is back.
 pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> Result<(), CliError> {
@@ -34,13 +33,12 @@ pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> 
     }
     objects::create(connection, &mut Catalog::default(), &object).await?;
     if !reasons.is_empty() {
-        let warning = format!(
+        print_warning!(
             "{name} is suspended: {}. It gets the rights of the user who resumes it: minictl backup resume {} -n {}",
             reasons.join("; "),
             plan.metadata.name,
             plan.metadata.namespace
         );
-        print_stderr!("warning: {}", text::line(&warning));
     }
     Ok(())
 }

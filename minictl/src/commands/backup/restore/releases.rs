@@ -5,7 +5,7 @@ use minipod_proto::data_kinds::new_object;
 use minipod_proto::sidecars::{Phase, Sidecar, Spec};
 use minipod_proto::v1::Object;
 
-use crate::console::print_stderr;
+use crate::console::{print_note, print_warning};
 use crate::objects;
 
 /// The object that a restore creates. It differs only for a Sidecar whose last release had failed or not ended.
@@ -15,13 +15,13 @@ pub fn proven(saved: &Object) -> Option<Object> {
     let name = objects::name(saved);
     match status.find(status.stable_revision).filter(|it| it.released && it.number != status.revision) {
         Some(stable) => {
-            print_stderr!("note: the release of {name} had not succeeded; a restore takes revision {}", stable.number);
+            print_note!("the release of {name} had not succeeded; a restore takes revision {}", stable.number);
             let mut spec = serde_json::json!(Spec { template: stable.template.clone(), ..spec });
             spec.as_object_mut()?.retain(|_, value| !value.is_null());
             Some(new_object(Kind::Sidecar, saved.meta(), &spec))
         }
         None if matches!(status.phase, Phase::RollingBack | Phase::RolledBack) => {
-            print_stderr!("warning: {name} is left out, because it was rolled back and no revision of it had worked");
+            print_warning!("{name} is left out, because it was rolled back and no revision of it had worked");
             None
         }
         None => Some(saved.clone()),

@@ -12,6 +12,7 @@ use super::objects::Tally;
 use super::workloads::{self, Application};
 use crate::connection::Connection;
 use crate::console::print_stderr;
+use crate::container_states::waiting_state;
 use crate::error::CliError;
 use crate::objects;
 use crate::view::pod_status;
@@ -102,7 +103,7 @@ fn obstacles_of(pod: &Pod) -> Vec<Obstacle> {
     }
     let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
     let mut found = Vec::from_iter(statuses.filter_map(|status| {
-        status.state.as_ref()?.waiting.as_ref().filter(|waiting| NO_IMAGE.contains(&waiting.reason.as_str()))?;
+        waiting_state(status).filter(|waiting| NO_IMAGE.contains(&waiting.reason.as_str()))?;
         let image = pod.spec().container(&status.name).map_or(&status.image, |container| &container.image).clone();
         Some(Obstacle::NoImage { image, node: pod.spec().node_name.clone() })
     }));

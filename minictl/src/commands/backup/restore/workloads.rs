@@ -2,17 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use minipod_api_types::{DecodedObject, Deployment};
 use minipod_client::{ClientError, Query};
 use minipod_proto::selector::LabelSelector;
-use minipod_proto::v1::{self, Object, Pod};
+use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, images, sleep, templates};
-use serde::Deserialize;
 
 use crate::connection::Connection;
-use crate::console::print_stderr;
+use crate::console::print_warning;
 use crate::error::CliError;
-use crate::objects;
-use crate::view::text;
 
 /// The kinds with the spec of a pod, and the JSON pointer to that spec.
 pub const POD_SPECS: [(Kind, &str); 8] = [
@@ -37,15 +35,14 @@ pub struct Application {
 
 impl Application {
     pub fn read(object: Object) -> Application {
-        let json = objects::json(&object);
-        let spec = &json["spec"];
-        let selector = v1::LabelSelector::deserialize(&spec["selector"]).ok();
-        let selector = selector.and_then(|selector| LabelSelector::from_message(&selector).ok());
-        let may_rest = spec["paused"] == true || object.meta().annotations.contains_key(sleep::AFTER);
-        let needs_pod = spec["replicas"].as_u64().is_some_and(|replicas| replicas > 0) && !may_rest;
         let pod = object.as_pod().cloned().or_else(|| templates::pod_of(&object)).unwrap_or_default();
         let images = images::of_spec(pod.spec()).map(|(image, _)| image.to_owned()).collect();
-        Application { object, selector, needs_pod, images }
+        let decoded = DecodedObject::from(object);
+        let is_paused = decoded.content::<Deployment>().is_some_and(|deployment| deployment.spec.paused);
+        let may_rest = is_paused || decoded.object().meta().annotations.contains_key(sleep::AFTER);
+        let needs_pod = decoded.workload().is_some_and(|workload| workload.replicas > 0) && !may_rest;
+        let selector = decoded.workload().and_then(|workload| workload.selector().ok());
+        Application { object: decoded.into_object(), selector, needs_pod, images }
     }
 
     pub fn has(&self, pod: &Pod) -> bool {
@@ -94,9 +91,9 @@ pub async fn warn_of_absent_images(connection: &Connection, applications: &[Appl
     let needed: BTreeSet<&str> = applications.iter().flat_map(|app| &app.images).map(String::as_str).collect();
     let absent = Vec::from_iter(needed.into_iter().filter(|name| !present.contains(&images::key(name))));
     if !absent.is_empty() {
-        print_stderr!(
-            "warning: no node has these images: {}. Load those that no registry has: minictl image load FILE",
-            text::line(&absent.join(", "))
+        print_warning!(
+            "no node has these images: {}. Load those that no registry has: minictl image load FILE",
+            absent.join(", ")
         );
     }
 }

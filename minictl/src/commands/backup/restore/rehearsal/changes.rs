@@ -1,9 +1,13 @@
 //! Decides how the objects of a rehearsal differ from the saved ones. No I/O.
 
+use minipod_api_types::{
+    JsonField, NetworkPolicy, NetworkPolicyPeer, NetworkPolicySpec, NetworkPolicyType, ServiceSpec, ServiceType,
+    WrongValue,
+};
 use minipod_identity::rbac::Subject;
 use minipod_proto::data_kinds::new_object;
-use minipod_proto::v1::{Container, LabelSelector, Object, ObjectMeta, PersistentVolumeClaimSpec, PodSpec, Volume};
-use minipod_proto::{Kind, claims, selector};
+use minipod_proto::v1::{Container, Object, ObjectMeta, PersistentVolumeClaimSpec, PodSpec, Volume};
+use minipod_proto::{Kind, claims, selector::LabelSelector};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -18,16 +22,6 @@ const NAMESPACE_KEYS: [&str; 2] = ["pod-security.kubernetes.io/", "minipod.dev/s
 pub const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
 /// The label of each namespace with its name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
-/// The fields of a Service's spec that matter only outside of the cluster.
-const OUTSIDE_FIELDS: [&str; 7] = [
-    "allocateLoadBalancerNodePorts",
-    "externalIPs",
-    "externalTrafficPolicy",
-    "healthCheckNodePort",
-    "loadBalancerClass",
-    "loadBalancerIP",
-    "loadBalancerSourceRanges",
-];
 
 /// Why a rehearsal leaves an object out.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +34,8 @@ pub enum Omission {
     UnknownEffect,
     #[error("minictl cannot check it: {0}")]
     Unreadable(#[from] serde_json::Error),
+    #[error("minictl cannot check it: {0}")]
+    WrongValue(WrongValue),
 }
 
 impl Rehearsal<'_> {
@@ -89,8 +85,13 @@ impl Rehearsal<'_> {
                 edit(&mut json, "/subjects", |all: &mut Vec<Subject>| all.retain_mut(|subject| self.adopt(subject)))?;
                 changes.push(format!("binds only accounts of {}", self.to));
             }
-            Kind::Service => change_service(&mut json, &mut changes)?,
-            Kind::NetworkPolicy => self.change_policy(&mut json["spec"], original, &mut changes)?,
+            Kind::Service => {
+                edit_spec(&mut json, |spec| change_service(spec, &mut changes))?;
+                // Add-ons take addresses and DNS names from annotations.
+                let annotations = json["metadata"].as_object_mut().and_then(|meta| meta.remove("annotations"));
+                changes.extend(annotations.map(|_| "has no annotations".to_owned()));
+            }
+            Kind::NetworkPolicy => edit_spec(&mut json, |spec| self.change_policy(spec, original, &mut changes))?,
             Kind::Ingress => return Err(Omission::HostNames),
             Kind::Endpoints | Kind::EndpointSlice => return Err(Omission::LeadsOut),
             Kind::ConfigMap | Kind::Secret | Kind::ServiceAccount | Kind::Role | Kind::LimitRange => {}
@@ -120,22 +121,27 @@ impl Rehearsal<'_> {
     }
 
     /// Policies add up, so no rule for egress may stay.
-    fn change_policy(self, spec: &mut Value, original: &ObjectMeta, changes: &mut Vec<String>) -> Result<(), Omission> {
-        if spec["policyTypes"] == json!(["Egress"]) {
+    fn change_policy(
+        self,
+        spec: &mut NetworkPolicySpec,
+        original: &ObjectMeta,
+        changes: &mut Vec<String>,
+    ) -> Result<(), Omission> {
+        if spec.policy_types == [NetworkPolicyType::Egress] {
             return Err(Omission::LeadsOut);
         }
-        if remove(spec, "egress") {
+        if !std::mem::take(&mut spec.egress).is_empty() {
             changes.push("has no rules for egress".to_owned());
         }
         let mut labels = original.labels.clone();
         labels.insert(NAME_LABEL.to_owned(), self.from.to_owned());
         // The new namespace lacks the labels by which the original admits its own pods.
-        for peers in items(spec, "/ingress").filter_map(|rule| rule.get_mut("from")?.as_array_mut()) {
-            for peer in peers.clone() {
-                let wanted: Option<LabelSelector> = serde_json::from_value(peer["namespaceSelector"].clone())?;
-                let wanted = wanted.and_then(|wanted| selector::LabelSelector::from_message(&wanted).ok());
+        for rule in &mut spec.ingress {
+            for peer in rule.from.clone() {
+                let wanted = peer.namespace_selector.and_then(|wanted| LabelSelector::from_message(&wanted).ok());
                 if wanted.is_some_and(|wanted| wanted.matches(&labels)) {
-                    peers.push(json!({"podSelector": peer.get("podSelector").unwrap_or(&json!({}))}));
+                    let pod_selector = Some(peer.pod_selector.unwrap_or_default());
+                    rule.from.push(NetworkPolicyPeer { pod_selector, ..NetworkPolicyPeer::default() });
                     changes.push(format!("admits the pods of {} as those of {}", self.to, self.from));
                 }
             }
@@ -152,10 +158,8 @@ pub fn lost_level<'a>(original: &'a ObjectMeta, other: &ObjectMeta) -> Option<&'
 
 /// Whether a NetworkPolicy allows connections to anything but pods of its own namespace.
 pub fn opens_egress(policy: &Object) -> bool {
-    items(&mut objects::json(policy), "/spec/egress").any(|rule| {
-        let mut peers = items(rule, "/to").peekable();
-        peers.peek().is_none() || peers.any(|peer| !peer["ipBlock"].is_null() || !peer["namespaceSelector"].is_null())
-    })
+    let is_outside = |peer: &NetworkPolicyPeer| peer.ip_block.is_some() || peer.namespace_selector.is_some();
+    NetworkPolicy::of(policy).spec.egress.iter().any(|rule| rule.to.is_empty() || rule.to.iter().any(is_outside))
 }
 
 /// Lets a claim get a new directory, and no PersistentVolume.
@@ -222,23 +226,39 @@ fn change_volume(volume: &mut Volume, changes: &mut Vec<String>) {
     }
 }
 
-fn change_service(service: &mut Value, changes: &mut Vec<String>) -> Result<(), Omission> {
-    let spec = &mut service["spec"];
-    if spec["type"] == "ExternalName" {
+fn change_service(spec: &mut ServiceSpec, changes: &mut Vec<String>) -> Result<(), Omission> {
+    if spec.r#type == ServiceType::ExternalName {
         return Err(Omission::LeadsOut);
     }
-    let is_outside = spec["type"] == "NodePort" || spec["type"] == "LoadBalancer";
-    if OUTSIDE_FIELDS.map(|field| remove(spec, field)).contains(&true) || is_outside {
-        spec["type"] = "ClusterIP".into();
-        for port in items(spec, "/ports") {
-            remove(port, "nodePort");
-        }
+    // These fields matter only outside of the cluster.
+    let inside = ServiceSpec {
+        r#type: ServiceType::ClusterIP,
+        allocate_load_balancer_node_ports: None,
+        external_ips: Vec::new(),
+        external_traffic_policy: Default::default(),
+        health_check_node_port: 0,
+        load_balancer_class: None,
+        load_balancer_ip: String::new(),
+        load_balancer_source_ranges: Vec::new(),
+        ..spec.clone()
+    };
+    if inside != *spec {
+        *spec = inside;
+        spec.ports.iter_mut().for_each(|port| port.node_port = 0);
         changes.push("has only a cluster IP".to_owned());
     }
-    // Add-ons take addresses and DNS names from annotations.
-    if remove(&mut service["metadata"], "annotations") {
-        changes.push("has no annotations".to_owned());
-    }
+    Ok(())
+}
+
+/// Changes the spec of a document in the type of its kind.
+fn edit_spec<T: JsonField + Default>(
+    json: &mut Value,
+    change: impl FnOnce(&mut T) -> Result<(), Omission>,
+) -> Result<(), Omission> {
+    let (mut spec, mut faults) = (T::default(), Vec::new());
+    spec.read(json["spec"].take(), &mut faults);
+    faults.pop().map_or_else(|| change(&mut spec), |fault| Err(Omission::WrongValue(fault)))?;
+    json["spec"] = spec.write();
     Ok(())
 }
 
@@ -258,11 +278,6 @@ fn edit<T: Serialize + DeserializeOwned>(
 
 fn items<'a>(json: &'a mut Value, pointer: &str) -> std::slice::IterMut<'a, Value> {
     json.pointer_mut(pointer).and_then(Value::as_array_mut).map(|list| list.iter_mut()).unwrap_or_default()
-}
-
-/// Returns whether the field was there.
-fn remove(json: &mut Value, field: &str) -> bool {
-    json.as_object_mut().and_then(|fields| fields.remove(field)).is_some()
 }
 
 #[cfg(test)]
