@@ -6,49 +6,87 @@
 #[cfg(test)]
 mod tests;
 
-use minipod_proto::{Kind, claims};
+use minipod_proto::{
+    Kind, claims, templates,
+    v1::{Container, Pod, PodSpec, ResourceRequirements},
+};
 use serde_json::Value as Json;
 
 use crate::{elements, text};
 
-/// The warnings for the writer of an object. `content` is the whole object with its defaults. A field gets a warning
-/// only if its value asks for something that minipod does not do.
+/// The warnings for the writer of an object. A field gets a warning only if its value asks for something that minipod
+/// does not do.
 #[must_use]
-pub fn warnings(kind: Kind, content: &Json) -> Vec<String> {
+pub fn warnings(kind: Kind, object: &Json) -> Vec<String> {
     let mut warnings = Vec::new();
-    for row in ROWS.iter().filter(|row| row.kind == kind) {
-        let asked = row.paths.iter().filter(|path| row.is_asked(path, content, content));
+    for row in ROWS {
+        let asked = row.paths_in(kind).filter(|path| row.is_asked(path, object, object));
         warnings.extend(asked.map(|path| format!("{path} has no effect: {}; {}", row.reason, row.advice)));
     }
     warnings
 }
 
-/// Whether [`warnings`] can find anything in an object of this kind.
+/// Whether [`warnings`] can find anything in an object. `pod` is the object if it is a pod.
 #[must_use]
-pub fn concerns(kind: Kind) -> bool {
-    ROWS.iter().any(|row| row.kind == kind)
+pub fn concerns(kind: Kind, pod: Option<&Pod>) -> bool {
+    match pod {
+        Some(pod) => may_ask(pod.spec()),
+        None => ROWS.iter().any(|row| row.paths_in(kind).next().is_some()),
+    }
+}
+
+/// Whether a pod may have a field without effect. This spares most pods the conversion to JSON.
+fn may_ask(spec: &PodSpec) -> bool {
+    let has_huge_pages = |stated: &ResourceRequirements| stated.limits.keys().any(|name| name.starts_with("hugepages"));
+    let container_may_ask = |container: &Container| {
+        container.security_context.as_ref().is_some_and(|context| context.se_linux_options.is_some())
+            || container.lifecycle.as_ref().is_some_and(|lifecycle| !lifecycle.stop_signal.is_empty())
+            || container.resources.as_ref().is_some_and(has_huge_pages)
+    };
+    let of_pod = spec.security_context.as_ref();
+    of_pod.is_some_and(|context| context.se_linux_options.is_some() || !context.se_linux_change_policy.is_empty())
+        || spec.resources.as_deref().is_some_and(has_huge_pages)
+        || spec.all_containers().any(container_may_ask)
+        || !spec.ephemeral_containers.is_empty()
 }
 
 /// Fields that have no effect for the same reason.
 struct Row {
     kind: Kind,
-    /// A path passes through all elements of a list.
+    /// A path passes through all elements of a list. A final `*` stands for the rest of a key.
     paths: &'static [&'static str],
-    /// Whether the value of a field asks for something. The second parameter is the whole object.
+    /// Whether the value of a field asks for something. The second parameter is the object that has the field.
     asks: fn(&Json, &Json) -> bool,
     reason: &'static str,
     advice: &'static str,
 }
 
 impl Row {
-    fn is_asked(&self, path: &str, value: &Json, object: &Json) -> bool {
+    /// The places of the row's fields in an object of `kind`, which may have them in a template.
+    fn paths_in(&self, kind: Kind) -> impl Iterator<Item = String> {
+        self.paths.iter().filter_map(move |&path| match (self.kind, kind) {
+            (Kind::Pod, Kind::PodTemplate) => Some(format!("template.{path}")),
+            (Kind::Pod, Kind::CronJob) => Some(format!("spec.jobTemplate.spec.template.{path}")),
+            (Kind::Pod, _) if templates::KINDS.contains(&kind) => Some(format!("spec.template.{path}")),
+            (Kind::Pod, Kind::Sidecar | Kind::ClusterSidecar) => {
+                path.strip_prefix("spec.containers.").map(|rest| format!("spec.container.{rest}"))
+            }
+            (Kind::PersistentVolumeClaim, Kind::StatefulSet) => Some(format!("spec.volumeClaimTemplates.{path}")),
+            (Kind::Sidecar, Kind::ClusterSidecar) => Some(path.to_owned()),
+            _ => (self.kind == kind).then(|| path.to_owned()),
+        })
+    }
+
+    fn is_asked(&self, path: &str, value: &Json, parent: &Json) -> bool {
         match value {
             Json::Null => false,
-            Json::Array(_) => elements(value).iter().any(|element| self.is_asked(path, element, object)),
-            _ if path.is_empty() => (self.asks)(value, object),
+            Json::Array(_) => elements(value).iter().any(|element| self.is_asked(path, element, parent)),
+            _ if path.is_empty() => (self.asks)(value, parent),
             _ => {
                 let (name, rest) = path.split_once('.').unwrap_or((path, ""));
-                self.is_asked(rest, &value[name], object)
+                let is_named = |key: &str| name.strip_suffix('*').map_or(key == name, |start| key.starts_with(start));
+                let mut fields = value.as_object().into_iter().flatten();
+                fields.any(|(key, field)| is_named(key) && self.is_asked(rest, field, value))
             }
         }
     }
@@ -63,6 +101,44 @@ const MOUNTABLE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 
 const ROWS: &[Row] = &[
     Row {
+        kind: Kind::Pod,
+        paths: &[
+            "spec.securityContext.seLinuxOptions",
+            "spec.securityContext.seLinuxChangePolicy",
+            "spec.containers.securityContext.seLinuxOptions",
+            "spec.initContainers.securityContext.seLinuxOptions",
+            "spec.ephemeralContainers.securityContext.seLinuxOptions",
+        ],
+        asks: |value, parent| value.is_string() || has_entries(value, parent),
+        reason: "nodes set no SELinux labels",
+        advice: "confine the containers with seccompProfile or appArmorProfile",
+    },
+    Row {
+        kind: Kind::Pod,
+        paths: &[
+            "spec.resources.limits.hugepages-*",
+            "spec.containers.resources.limits.hugepages-*",
+            "spec.initContainers.resources.limits.hugepages-*",
+        ],
+        asks: |_, _| true,
+        reason: "nodes do not limit huge pages",
+        advice: "limit them in the program, and give the agent's --allocatable enough of them",
+    },
+    Row {
+        kind: Kind::Pod,
+        paths: &["spec.containers.lifecycle.stopSignal", "spec.initContainers.lifecycle.stopSignal"],
+        asks: |signal, _| signal == "SIGIOT" || signal == "SIGPOLL",
+        reason: "nodes do not know the names SIGIOT and SIGPOLL",
+        advice: "write SIGABRT or SIGIO, which are the same signals",
+    },
+    Row {
+        kind: Kind::Sidecar,
+        paths: &["spec.container.resources.limits.ephemeral-storage", "spec.volumes.emptyDir.sizeLimit"],
+        asks: |_, parent| parent["medium"] != "Memory",
+        reason: "nodes do not limit a helper's use of the disk, because an eviction would end the app",
+        advice: "use an emptyDir with the medium Memory",
+    },
+    Row {
         kind: Kind::Service,
         paths: &["spec.sessionAffinityConfig"],
         asks: |config, _| config["clientIP"]["timeoutSeconds"].as_i64().is_some_and(|seconds| seconds != AFFINITY_S),
@@ -70,9 +146,16 @@ const ROWS: &[Row] = &[
         advice: "remove the field",
     },
     Row {
+        kind: Kind::Service,
+        paths: &["spec.externalIPs"],
+        asks: is_ipv6,
+        reason: "nodes ignore an IPv6 address",
+        advice: "list IPv4 addresses",
+    },
+    Row {
         kind: Kind::Endpoints,
         paths: &["subsets.addresses.ip", "subsets.notReadyAddresses.ip"],
-        asks: |address, _| text(address).contains(':'),
+        asks: is_ipv6,
         reason: "nodes ignore an IPv6 address",
         advice: "list IPv4 addresses",
     },
@@ -96,6 +179,13 @@ const ROWS: &[Row] = &[
         asks: |count, _| count != 1,
         reason: "an update replaces one pod at a time",
         advice: "to replace more, use the strategy OnDelete and delete them",
+    },
+    Row {
+        kind: Kind::StatefulSet,
+        paths: &["spec.volumeClaimTemplates.metadata.finalizers", "spec.volumeClaimTemplates.metadata.ownerReferences"],
+        asks: |_, _| true,
+        reason: "a claim gets only the labels and annotations of its template",
+        advice: "add the field to the claims",
     },
     Row {
         kind: Kind::PersistentVolumeClaim,
@@ -129,6 +219,20 @@ const ROWS: &[Row] = &[
         asks: |_, _| true,
         reason: "nodes cannot mount this type, so the volume's pods wait",
         advice: "use csi, nfs, local or hostPath",
+    },
+    Row {
+        kind: Kind::PersistentVolume,
+        paths: &["spec.mountOptions"],
+        asks: |_, spec| spec["hostPath"].is_object(),
+        reason: "nodes mount a hostPath without options",
+        advice: "use the type local",
+    },
+    Row {
+        kind: Kind::PersistentVolume,
+        paths: &["spec.persistentVolumeReclaimPolicy"],
+        asks: |policy, _| policy == "Recycle",
+        reason: "minipod recycles no volume, so it becomes Failed when its claim is deleted",
+        advice: "use Retain, and remove the data yourself",
     },
     Row {
         kind: Kind::StorageClass,
@@ -166,6 +270,13 @@ const ROWS: &[Row] = &[
         advice: "name the group in commands if two groups have the same resource",
     },
     Row {
+        kind: Kind::APIService,
+        paths: &["spec.service"],
+        asks: |_, spec| !Kind::is_custom_group(text(&spec["group"])),
+        reason: "no APIService serves a built-in group, such as metrics.k8s.io, or a group without a dot",
+        advice: "use another group, or remove the APIService",
+    },
+    Row {
         kind: Kind::Lease,
         paths: &["spec.strategy"],
         asks: |strategy, _| strategy == "OldestEmulationVersion",
@@ -176,6 +287,10 @@ const ROWS: &[Row] = &[
 
 fn has_entries(map: &Json, _: &Json) -> bool {
     map.as_object().is_some_and(|entries| !entries.is_empty())
+}
+
+fn is_ipv6(address: &Json, _: &Json) -> bool {
+    text(address).contains(':')
 }
 
 fn makes_directories(_: &Json, class: &Json) -> bool {
