@@ -5,14 +5,17 @@
 //! the use of the claim, for which moves, restores and deletions wait. All functions block.
 
 use std::fs::File;
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use minipod_fs::{FileError, file_error};
 use minipod_nodeagent_storage::{MirrorKind, MountError};
+use minipod_podshim::mounts;
 use minipod_proto::Resource;
 use minipod_proto::claim_data::split_copy_id;
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{Pod, Volume, VolumeMount};
+use nix::mount::MsFlags;
 
 use super::host::PodHost;
 use crate::api::events::{Severity, pod_event};
@@ -81,13 +84,20 @@ fn mirror_pod(host: &PodHost, uid: &Uid, pod: &Pod) {
         let source = paths.volume(&volume.name);
         let is_in_place = source.read_link().is_ok_and(|target| target.starts_with(host.kubelet_dirs.kubelet()));
         if !is_in_place && source.is_dir() {
-            errors.extend(host.mounter.mirror(&uid.0, kind, &name, &source).err());
+            errors.extend(host.mounter.mirror(&uid.0, kind, &name, &source, bind_privately).err());
         }
     }
     for error in errors {
         let message = format!("backup programs will miss a volume in {KUBELET_DIR}/pods: {}", chain(&error));
         host.outbox.event(pod_event(pod, uid, Severity::Warning, "FailedMount", message));
     }
+}
+
+fn bind_privately(source: &Path, target: &Path) -> std::io::Result<()> {
+    let tree = mounts::open_tree(File::open(source)?.as_fd(), c"", false)?;
+    // Otherwise the mirror would share the mounts within the volume, and its end would unmount them there too.
+    mounts::set_attributes(&tree, false, 0, MsFlags::MS_PRIVATE.bits())?;
+    Ok(mounts::attach(tree, File::open(target)?)?)
 }
 
 /// The kind and the name of a volume's mirror. That of a claim has the name of its PersistentVolume.

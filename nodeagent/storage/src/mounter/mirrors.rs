@@ -1,15 +1,12 @@
 //! Mounts and removes *mirrors*: bind mounts that show a directory of the node where a kubelet would have the volume.
 //! No container of the pod uses a mirror, so it needs no record. All functions block.
 
-use std::fs::File;
 use std::io;
-use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use minipod_fs::{FileError, file_error};
-use minipod_podshim::mounts;
-use nix::mount::{MntFlags, MsFlags, umount2};
+use nix::mount::{MntFlags, umount2};
 
 use super::Mounter;
 use crate::layout::{self, MirrorKind};
@@ -24,11 +21,19 @@ impl Mounter {
         mount_points::make(&(self.on_machine)(&layout::volumes(pod_uid)))
     }
 
-    /// Shows the directory `source` as the pod's volume `name`.
+    /// Shows the directory `source` as the pod's volume `name`. `bind` mounts a source on a target. The caller passes
+    /// it, because a private bind mount needs system calls that only `unsafe` code can make.
     ///
     /// # Errors
     /// When the mount fails. No empty directory stays then, because a backup would take it for the volume.
-    pub fn mirror(&self, pod_uid: &str, kind: MirrorKind, name: &str, source: &Path) -> Result<(), MountError> {
+    pub fn mirror(
+        &self,
+        pod_uid: &str,
+        kind: MirrorKind,
+        name: &str,
+        source: &Path,
+        bind: fn(&Path, &Path) -> io::Result<()>,
+    ) -> Result<(), MountError> {
         let target = (self.on_machine)(&kind.dir(pod_uid).join(name));
         let identity = |dir: &Path| dir.metadata().map(|found| (found.dev(), found.ino())).ok();
         if identity(source) == identity(&target) {
@@ -57,13 +62,6 @@ impl Mounter {
         }
         Ok(())
     }
-}
-
-fn bind(source: &Path, target: &Path) -> io::Result<()> {
-    let tree = mounts::open_tree(File::open(source)?.as_fd(), c"", false)?;
-    // Otherwise the mirror would share the mounts within the volume, and its end would unmount them there too.
-    mounts::set_attributes(&tree, false, 0, MsFlags::MS_PRIVATE.bits())?;
-    Ok(mounts::attach(tree, File::open(target)?)?)
 }
 
 /// The removal of the mount point also ends the copies of the mount in containers, which would keep a disk busy.
