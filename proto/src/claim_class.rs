@@ -21,49 +21,16 @@ pub const ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 /// such claims a directory, and the StatefulSets of that time go on getting directories.
 const STATED_CLASS: &str = "minipod.dev/stated-storage-class";
 
-/// The parts of a StatefulSet that name storage classes.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct StatefulSet {
-    spec: SetSpec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct SetSpec {
-    volume_claim_templates: Vec<Template>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Template {
-    metadata: TemplateMeta,
-    spec: TemplateSpec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct TemplateMeta {
-    annotations: std::collections::BTreeMap<String, String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct TemplateSpec {
-    storage_class_name: Option<String>,
-}
-
 /// Whether the JSON form of an object is a claim that states an empty class.
 pub(crate) fn is_stated_empty(kind: Kind, json: &Json) -> bool {
-    kind == Kind::PersistentVolumeClaim && json.pointer("/spec/storageClassName").and_then(Json::as_str) == Some("")
+    kind == Kind::PersistentVolumeClaim && json["spec"]["storageClassName"] == ""
 }
 
 /// Reads the spec of an ephemeral volume's claim, and keeps an empty class.
 pub(crate) fn template_spec<'de, D: Deserializer<'de>>(from: D) -> Result<Option<PersistentVolumeClaimSpec>, D::Error> {
     let Some(json) = Option::<Json>::deserialize(from)? else { return Ok(None) };
     let mut spec = PersistentVolumeClaimSpec::deserialize(&json).map_err(D::Error::custom)?;
-    let stated = TemplateSpec::deserialize(&json).map_err(D::Error::custom)?;
-    spec.empty_storage_class_name = stated.storage_class_name.filter(String::is_empty);
+    spec.empty_storage_class_name = (json["storageClassName"] == "").then(String::new);
     Ok(Some(spec))
 }
 
@@ -77,16 +44,41 @@ pub(crate) fn mark_empty(object: &mut Object) {
 
 /// Marks a StatefulSet for [`adjust_for_set`]. `stored` is `None` for a new one. An update keeps the stored mark.
 pub fn mark_set(stored: Option<&Object>, set: &mut Object) {
-    let has_annotated_class = || set.as_document().is_some_and(|document| document.content.contains(ANNOTATION));
     let is_marked = match stored {
         Some(stored) => stored.meta().annotations.contains_key(STATED_CLASS),
-        None => has_annotated_class() || !problems(set).is_empty(),
+        None => states_class(&content_of_set(set)),
     };
-    match set.meta_mut() {
-        Some(meta) if is_marked => drop(meta.annotations.insert(STATED_CLASS.to_owned(), "true".to_owned())),
-        Some(meta) => drop(meta.annotations.remove(STATED_CLASS)),
-        None => {}
+    if let Some(meta) = set.meta_mut() {
+        set_mark(meta, is_marked);
     }
+}
+
+/// As [`mark_set`], for a new StatefulSet whose content is parsed already.
+pub fn mark_new_set(meta: &mut ObjectMeta, content: &Json) {
+    set_mark(meta, states_class(content));
+}
+
+fn set_mark(meta: &mut ObjectMeta, is_marked: bool) {
+    meta.annotations.remove(STATED_CLASS);
+    meta.annotations.extend(is_marked.then(|| (STATED_CLASS.to_owned(), "true".to_owned())));
+}
+
+/// Null for any other object.
+fn content_of_set(object: &Object) -> Json {
+    let set = object.as_document().filter(|document| document.kind_of() == Some(Kind::StatefulSet));
+    set.and_then(|set| set.fields().ok()).map_or(Json::Null, Json::Object)
+}
+
+/// The class in the annotation and the class in the spec, for each claim template of a StatefulSet.
+fn template_classes(content: &Json) -> impl Iterator<Item = (Option<&str>, Option<&str>)> {
+    let templates = content["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten();
+    templates.map(|claim| {
+        (claim["metadata"]["annotations"][ANNOTATION].as_str(), claim["spec"]["storageClassName"].as_str())
+    })
+}
+
+fn states_class(content: &Json) -> bool {
+    template_classes(content).any(|(annotated, stated)| annotated.is_some() || stated == Some(""))
 }
 
 /// Removes the empty or annotated class from a new claim, if its StatefulSet (`set`) is from an earlier release.
@@ -106,14 +98,9 @@ pub fn problems(object: &Object) -> Vec<Problem> {
     if object.as_claim().is_some() && object.meta().annotations.get(ANNOTATION).is_some_and(String::is_empty) {
         paths.push("spec.storageClassName".to_owned());
     }
-    if let Some(document) = object.as_document().filter(|document| document.kind_of() == Some(Kind::StatefulSet)) {
-        // Validation refuses a StatefulSet that cannot be read.
-        let set: StatefulSet = serde_json::from_str(&document.content).unwrap_or_default();
-        for (index, template) in set.spec.volume_claim_templates.iter().enumerate() {
-            let class = template.metadata.annotations.get(ANNOTATION).or(template.spec.storage_class_name.as_ref());
-            if class.is_some_and(String::is_empty) {
-                paths.push(format!("spec.volumeClaimTemplates[{index}].spec.storageClassName"));
-            }
+    for (index, (annotated, stated)) in template_classes(&content_of_set(object)).enumerate() {
+        if annotated.or(stated) == Some("") {
+            paths.push(format!("spec.volumeClaimTemplates[{index}].spec.storageClassName"));
         }
     }
     let wanted = format_args!(

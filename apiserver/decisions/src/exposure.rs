@@ -10,8 +10,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-use minipod_api_types::{Service, ServicePort, ServiceSpec, ServiceType};
-use minipod_kube_schema::{dormant, service_traffic};
+use minipod_api_types::{Service, ServicePort, ServiceSpec, ServiceType, dormant, service_traffic};
 use minipod_proto::{
     Kind,
     v1::{ConfigMap, Object, ObjectMeta},

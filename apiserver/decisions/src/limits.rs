@@ -49,12 +49,7 @@ pub fn apply(object: &mut Object, ranges: &[SharedObject]) -> Result<(), String>
             }
         }
     }
-    for (range, item) in &items {
-        for (subject, given) in subjects(object, &item.r#type) {
-            check(item, None, &given).map_err(|why| format!("{subject}: {why} (LimitRange {range})"))?;
-        }
-    }
-    Ok(())
+    check_bounds(None, object, &items)
 }
 
 /// Checks the bounds for an update, such as a claim that grows or a pod that is resized. An amount that stays as it is
@@ -63,8 +58,12 @@ pub fn apply(object: &mut Object, ranges: &[SharedObject]) -> Result<(), String>
 /// # Errors
 /// The message for the user when a changed amount is out of bounds.
 pub fn check_update(old: &Object, new: &Object, ranges: &[SharedObject]) -> Result<(), String> {
-    for (range, item) in items(ranges)? {
-        let before = subjects(old, &item.r#type);
+    check_bounds(Some(old), new, &items(ranges)?)
+}
+
+fn check_bounds(old: Option<&Object>, new: &Object, items: &[(&str, &LimitRangeItem)]) -> Result<(), String> {
+    for (range, item) in items {
+        let before = old.map(|old| subjects(old, &item.r#type)).unwrap_or_default();
         for (subject, given) in subjects(new, &item.r#type) {
             let before = before.iter().find(|(name, _)| *name == subject).map(|(_, before)| before);
             check(item, before, &given).map_err(|why| format!("{subject}: {why} (LimitRange {range})"))?;

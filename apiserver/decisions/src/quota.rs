@@ -7,13 +7,11 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{
-    ParsedContent, QuotaScope, ResourceQuota, ResourceQuotaSpec, ScopeOperator, ScopedResourceSelectorRequirement,
-    Service, ServiceType,
+    DecodedObject, ParsedContent, QuotaScope, ResourceQuota, ResourceQuotaSpec, ScopeOperator,
+    ScopedResourceSelectorRequirement, Service, ServiceType,
+    dormant::{counts_custom, custom_count, limits_nothing},
 };
-use minipod_kube_schema::{
-    quota::{counts_custom, custom_count, is_dormant},
-    text,
-};
+use minipod_kube_schema::text;
 use minipod_proto::{
     Kind, claims,
     data_kinds::{VolumeMove, VolumeRestore},
@@ -68,7 +66,8 @@ fn kind_of(name: &str) -> Option<Kind> {
     }
 }
 
-fn usage(object: &Object, quota: &ResourceQuotaSpec) -> Usage {
+fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
+    let object = decoded.object();
     let (mut usage, one) = (Usage::new(), Quantity::from_units(1));
     let Some(kind) = object.kind_of().filter(|_| is_in_scope(object, quota)) else { return usage };
     if let Some((group, plural)) = object.as_document().and_then(|it| it.collection.strip_suffix('/')?.split_once('/'))
@@ -97,8 +96,7 @@ fn usage(object: &Object, quota: &ResourceQuotaSpec) -> Usage {
             (of_class("requests.storage"), size),
             (of_class(kind.plural()), one),
         ]);
-    } else if kind == Kind::Service {
-        let spec = Service::of(object).spec;
+    } else if let Some(Service { spec, .. }) = decoded.content() {
         let node_ports = count(spec.ports.iter().filter(|port| spec.uses_node_port(port)));
         usage.insert("services.nodeports".to_owned(), Quantity::from_units(node_ports));
         usage.extend((spec.r#type == ServiceType::LoadBalancer).then(|| ("services.loadbalancers".to_owned(), one)));
@@ -141,16 +139,16 @@ fn looks_at_other_namespaces(spec: &PodSpec) -> bool {
         terms.any(|term| !term.namespaces.is_empty() || term.namespace_selector.is_some())
     };
     let Some(affinity) = &spec.affinity else { return false };
-    let attracts = affinity.pod_affinity.as_ref().is_some_and(|it| {
+    let attracts = affinity.pod_affinity.as_ref().is_some_and(|rules| {
         has_any(
-            &it.required_during_scheduling_ignored_during_execution,
-            &it.preferred_during_scheduling_ignored_during_execution,
+            &rules.required_during_scheduling_ignored_during_execution,
+            &rules.preferred_during_scheduling_ignored_during_execution,
         )
     });
-    let repels = affinity.pod_anti_affinity.as_ref().is_some_and(|it| {
+    let repels = affinity.pod_anti_affinity.as_ref().is_some_and(|rules| {
         has_any(
-            &it.required_during_scheduling_ignored_during_execution,
-            &it.preferred_during_scheduling_ignored_during_execution,
+            &rules.required_during_scheduling_ignored_during_execution,
+            &rules.preferred_during_scheduling_ignored_during_execution,
         )
     });
     attracts || repels
@@ -172,10 +170,10 @@ pub fn counted(spec: &ResourceQuotaSpec, hard: &Json, meta: &ObjectMeta, view: &
     let mut used: Usage =
         names.filter(|name| kind_of(name).is_some()).map(|name| (name.clone(), Quantity::ZERO)).collect();
     let kinds: std::collections::BTreeSet<Kind> = used.keys().filter_map(|name| kind_of(name)).collect();
-    for (kind, object) in
-        kinds.into_iter().flat_map(|kind| view.list(kind, namespace).into_iter().map(move |it| (kind, it)))
-    {
-        for (name, amount) in view.get(kind, &object.key()).map(|complete| usage(&complete, spec)).unwrap_or_default() {
+    // A listed pod may lack its resources.
+    let listed = kinds.into_iter().flat_map(|kind| view.list(kind, namespace));
+    for object in listed.filter_map(|listed| view.get(listed.kind_of()?, &listed.key())) {
+        for (name, amount) in usage(object.decoded(), spec) {
             used.entry(name).and_modify(|sum| *sum = amount.checked_add(*sum).unwrap_or_else(|_| largest()));
         }
     }
@@ -195,23 +193,22 @@ pub fn counted(spec: &ResourceQuotaSpec, hard: &Json, meta: &ObjectMeta, view: &
 /// The message for the user when the object does not fit.
 pub fn charge(
     quota: &Object,
-    (old, new): (Option<&Object>, &Object),
+    (old, new): (Option<&DecodedObject>, &DecodedObject),
     view: &dyn ClusterView,
 ) -> Result<Option<Json>, String> {
-    let is_custom = new.kind_of() == Some(Kind::Custom);
-    if (is_custom && !counts_custom(quota.meta())) || quota.as_document().is_some_and(is_dormant) {
-        return Ok(None);
-    }
-    let mut json = quota.to_json();
+    let mut json = Json::Object(quota.as_document().and_then(|quota| quota.fields().ok()).unwrap_or_default());
     let name = &quota.meta().name;
     let mut status = json["status"].take();
     let parsed = ParsedContent::<ResourceQuota>::of_json(json.clone());
+    let is_custom = new.object().kind_of() == Some(Kind::Custom);
+    if (is_custom && !counts_custom(quota.meta())) || limits_nothing(quota.meta(), &parsed.value.spec) {
+        return Ok(None);
+    }
     let spec = &parsed.checked(quota.meta()).map_err(|error| format!("failed quota: {name}: {error}"))?.spec;
     let stored_hard = &json["spec"]["hard"];
-    let counted_pod = old.filter(|old| is_in_scope(old, spec)).and_then(Object::as_pod);
-    if let Some(missing) =
-        new.as_pod().filter(|_| is_in_scope(new, spec)).and_then(|pod| unstated(pod, counted_pod, spec))
-    {
+    let counted_pod = old.map(DecodedObject::object).filter(|old| is_in_scope(old, spec)).and_then(Object::as_pod);
+    let new_pod = new.object().as_pod().filter(|_| is_in_scope(new.object(), spec));
+    if let Some(missing) = new_pod.and_then(|pod| unstated(pod, counted_pod, spec)) {
         return Err(format!("failed quota: {name}: {missing}"));
     }
     let (before, mut more) = (old.map(|old| usage(old, spec)).unwrap_or_default(), usage(new, spec));
@@ -250,13 +247,13 @@ pub fn refusal_of_successor(
         return None;
     }
     let relieved = quota.edited_copy(|json| {
-        for (name, amount) in leaving.iter().flat_map(|pod| usage(pod, spec)) {
+        for (name, amount) in leaving.iter().flat_map(|pod| usage(pod.decoded(), spec)) {
             let used = &mut json["status"]["used"][&name];
             let left = quantity(used).checked_sub(amount).ok().filter(|left| left.sign() > 0);
             *used = left.unwrap_or(Quantity::ZERO).to_string().into();
         }
     });
-    charge(&relieved, (None, &pod.clone().into()), view).err()
+    charge(&relieved, (None, &Object::from(pod.clone()).into()), view).err()
 }
 
 /// Returns a message if a container omits a CPU or memory amount that the quota limits. Such a container could use any

@@ -114,14 +114,11 @@ pub fn publish_context(
     view: &dyn ClusterView,
 ) -> Result<BTreeMap<String, String>, String> {
     let name = attachment_name(volume, node);
-    let object = view.get(Kind::VolumeAttachment, &name);
-    let Some(document) = object.as_ref().and_then(|object| object.as_document()) else {
-        return Err(format!("the volume is not attached to node {node} yet"));
-    };
-    let status = VolumeAttachment::of_document(document).status;
-    let state = match status.attach_error {
-        _ if document.meta().deletion_timestamp.is_some() => "is being detached".to_owned(),
-        _ if status.attached => return Ok(status.attachment_metadata),
+    let attachment = view.get_typed::<VolumeAttachment>(&name);
+    let attachment = attachment.ok_or_else(|| format!("the volume is not attached to node {node} yet"))?;
+    let state = match &attachment.status.attach_error {
+        _ if attachment.meta().deletion_timestamp.is_some() => "is being detached".to_owned(),
+        _ if attachment.status.attached => return Ok(attachment.status.attachment_metadata.clone()),
         Some(error) => format!("has failed: {}", error.message),
         None => format!("waits for the attacher of the driver {}: check that its pod runs", volume.driver),
     };

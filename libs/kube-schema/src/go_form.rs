@@ -25,15 +25,12 @@ const NULL_LISTS: [(Kind, &str, &str); 3] = [
     (Kind::HorizontalPodAutoscaler, "/status", "currentMetrics"),
 ];
 
-/// Sets an empty or missing list of [`NULL_LISTS`] to null in an object of an answer. It parses JSON only in that case.
+/// Sets an empty or missing list of [`NULL_LISTS`] to null in an object of an answer.
 pub fn add_null_lists(object: &mut Object) {
     let Some(document) = object.as_document_mut() else { return };
     let own_kind = document.kind_of();
     let Some((_, parent, name)) = NULL_LISTS.into_iter().find(|(kind, ..)| own_kind == Some(*kind)) else { return };
-    if document.content.contains(&format!(r#""{name}":[{{"#)) {
-        return;
-    }
-    let mut json = document.to_json();
+    let mut json = Json::Object(document.fields().unwrap_or_default());
     if let Some(Json::Object(fields)) = json.pointer_mut(parent)
         && fields.get(name).is_none_or(|list| crate::elements(list).is_empty())
     {

@@ -1,19 +1,21 @@
 //! The error of the rules by which objects are written. It is in this crate, so that those rules need no store.
 
-use std::fmt;
-
 use minipod_proto::problem::Problem;
 
 /// The reason why the rules of a kind refuse a write. The API server turns it into the error of its answer.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum RuleError {
     /// The object or the request is invalid.
+    #[error("{}", .0.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))]
     Invalid(Vec<Problem>),
     /// The state of the stored object does not allow the write.
+    #[error("{0}")]
     Precondition(String),
     /// No user may make this write.
+    #[error("{0}")]
     Forbidden(String),
     /// The cluster needs the namespace with this name, so nobody can delete it.
+    #[error("namespace {0} cannot be deleted")]
     NamespaceProtected(String),
 }
 
@@ -32,17 +34,3 @@ impl From<Problem> for RuleError {
         RuleError::Invalid(vec![problem])
     }
 }
-
-impl fmt::Display for RuleError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RuleError::Invalid(problems) => {
-                out.write_str(&problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))
-            }
-            RuleError::Precondition(message) | RuleError::Forbidden(message) => out.write_str(message),
-            RuleError::NamespaceProtected(namespace) => write!(out, "namespace {namespace} cannot be deleted"),
-        }
-    }
-}
-
-impl std::error::Error for RuleError {}

@@ -18,8 +18,7 @@ mod status;
 mod wake;
 
 pub use client_names::{name_client, name_of};
-use minipod_api_types::{Deployment, DeploymentStrategyType, Service};
-use minipod_kube_schema::dormant::is_enforced;
+use minipod_api_types::{Deployment, DeploymentStrategyType, Service, dormant::is_enforced};
 use minipod_proto::{
     Kind, Resource, claims,
     sleep::{CannotWake, Depth, Hold, OF_POD, PodSleep, Settings, Sleeping, State, WAKE_TIMEOUT},
@@ -27,12 +26,10 @@ use minipod_proto::{
     templates::{self, SLEEPING_KINDS as KINDS},
     v1::{Object, ObjectMeta, Pod},
 };
-pub use requests::with_conditions;
-pub use requests::{kept_awake, with_denial, woken};
+pub use requests::{kept_awake, with_conditions, with_denial, woken};
 pub use services::{Stopping, has_labels, selects, services_of, workloads_of};
 pub use status::{SleepStatus, set_cannot_wake};
-pub use wake::denies_gateways;
-pub use wake::{Wake, decide as decide_wake, decide_for_gateway};
+pub use wake::{Wake, decide as decide_wake, decide_for_gateway, denies_gateways};
 
 use crate::{ClusterView, ControllerPlan, MetadataChange, SharedObject, owner::StoredDocument, pods};
 

@@ -2,7 +2,7 @@
 
 use minipod_api_types::{ControllerRevision, KindContent, StatefulSet};
 use minipod_proto::{
-    Kind, Resource, sleep, templates,
+    Kind, Resource, templates,
     v1::{Object, Pod},
 };
 use serde_json::json;
@@ -24,9 +24,8 @@ pub fn first_pod_of(workload: &Object, view: &dyn ClusterView) -> Option<Pod> {
 /// The workloads that ask for sleep, in any state. The empty namespace stands for all.
 #[must_use]
 pub fn sleepers(view: &dyn ClusterView, namespace: &str) -> Vec<SharedObject> {
-    let all = templates::SLEEPING_KINDS.into_iter().flat_map(|kind| view.list(kind, namespace));
-    all.filter(|workload| workload.meta().annotations.contains_key(sleep::AFTER) && templates::is_current(workload))
-        .collect()
+    let all = templates::SLEEPING_KINDS.into_iter().flat_map(|kind| view.asking_for_sleep(kind, namespace));
+    all.filter(|workload| templates::is_current(workload)).collect()
 }
 
 /// The pods that the stopped and waking workloads of a namespace lack. The empty namespace stands for all.

@@ -2,109 +2,36 @@
 
 use std::collections::BTreeSet;
 
+use minipod_api_types::{
+    DeviceClass, DeviceRequest, DeviceSelector, ExactDeviceRequest, ResourceClaim, ResourceClaimTemplate, ResourceSlice,
+};
 use minipod_proto::{
     names::{dns_label, dns_subdomain},
     problem::{Problem, Reason},
-    v1::Document,
 };
-use serde::{Deserialize, de::IgnoredAny};
 
-use super::{drivers::driver_name, name, read};
+use super::{drivers::driver_name, name};
+use crate::ObjectDraft;
 
 /// Kubernetes' limits for the requests of a claim or the selectors of a request, and for the devices of a slice.
 const MAX_REQUESTS: usize = 32;
 const MAX_DEVICES: usize = 128;
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct WithSpec<Spec> {
-    spec: Spec,
+pub(super) fn class(draft: &ObjectDraft) -> Vec<Problem> {
+    selectors("spec.selectors", &draft.typed::<DeviceClass>().spec.selectors)
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ClassSpec {
-    selectors: Vec<Selector>,
+pub(super) fn claim(draft: &ObjectDraft) -> Vec<Problem> {
+    requests("spec.devices.requests", &draft.typed::<ResourceClaim>().spec.devices.requests)
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Selector {
-    cel: Option<IgnoredAny>,
+pub(super) fn template(draft: &ObjectDraft) -> Vec<Problem> {
+    requests("spec.spec.devices.requests", &draft.typed::<ResourceClaimTemplate>().spec.spec.devices.requests)
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ClaimSpec {
-    devices: Devices,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Devices {
-    requests: Vec<Request>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Request {
-    name: String,
-    exactly: Option<Choice>,
-    first_available: Vec<Choice>,
-}
-
-/// The devices that satisfy a request.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Choice {
-    device_class_name: String,
-    selectors: Vec<Selector>,
-    allocation_mode: String,
-    count: i64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct SliceSpec {
-    driver: String,
-    pool: Pool,
-    node_name: Option<String>,
-    node_selector: Option<IgnoredAny>,
-    all_nodes: bool,
-    per_device_node_selection: bool,
-    devices: Vec<Device>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Pool {
-    name: String,
-    generation: i64,
-    resource_slice_count: i64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Device {
-    name: String,
-}
-
-pub(super) fn class(document: &Document) -> Vec<Problem> {
-    selectors("spec.selectors", &read::<WithSpec<ClassSpec>>(document).spec.selectors)
-}
-
-pub(super) fn claim(document: &Document) -> Vec<Problem> {
-    requests("spec.devices.requests", &read::<WithSpec<ClaimSpec>>(document).spec.devices.requests)
-}
-
-pub(super) fn template(document: &Document) -> Vec<Problem> {
-    let template: WithSpec<WithSpec<ClaimSpec>> = read(document);
-    requests("spec.spec.devices.requests", &template.spec.spec.devices.requests)
-}
-
-pub(super) fn slice(document: &Document) -> Vec<Problem> {
+pub(super) fn slice(draft: &ObjectDraft) -> Vec<Problem> {
     const ONE_PLACE: &str = "want exactly one of nodeName, nodeSelector, allNodes and perDeviceNodeSelection";
-    let spec = read::<WithSpec<SliceSpec>>(document).spec;
+    let spec = draft.typed::<ResourceSlice>().spec;
     let mut found = names("spec.devices", spec.devices.iter().map(|device| &device.name).collect(), MAX_DEVICES);
     found.extend(name("spec.driver", &spec.driver, driver_name));
     found.extend(spec.pool.name.split('/').find_map(|part| name("spec.pool.name", part, dns_subdomain)));
@@ -117,7 +44,7 @@ pub(super) fn slice(document: &Document) -> Vec<Problem> {
     }
     found.extend(spec.node_name.as_ref().and_then(|node| name("spec.nodeName", node, dns_subdomain)));
     let places =
-        [spec.node_name.is_some(), spec.node_selector.is_some(), spec.all_nodes, spec.per_device_node_selection];
+        [spec.node_name.is_some(), spec.node_selector.is_some(), spec.all_nodes(), spec.per_device_node_selection()];
     match places.into_iter().filter(|is_set| *is_set).count() {
         0 => found.push(Problem::required("spec", ONE_PLACE)),
         1 => {}
@@ -144,13 +71,13 @@ fn names(path: &str, names: Vec<&String>, max: usize) -> Vec<Problem> {
     found
 }
 
-fn selectors(path: &str, selectors: &[Selector]) -> Vec<Problem> {
+fn selectors(path: &str, selectors: &[DeviceSelector]) -> Vec<Problem> {
     let empty = selectors.iter().enumerate().filter(|(_, selector)| selector.cel.is_none());
     let empty = empty.map(|(index, _)| Problem::required(format!("{path}[{index}].cel"), ""));
     too_many(path, selectors.len(), MAX_REQUESTS).into_iter().chain(empty).collect()
 }
 
-fn requests(path: &str, requests: &[Request]) -> Vec<Problem> {
+fn requests(path: &str, requests: &[DeviceRequest]) -> Vec<Problem> {
     const ONE_FORM: &str = "want exactly one of exactly and firstAvailable";
     let mut found = names(path, requests.iter().map(|request| &request.name).collect(), MAX_REQUESTS);
     for (index, request) in requests.iter().enumerate() {
@@ -160,8 +87,8 @@ fn requests(path: &str, requests: &[Request]) -> Vec<Problem> {
             (Some(exactly), []) => found.extend(choice(&format!("{path}.exactly"), exactly)),
             (Some(_), _) => found.push(Problem::invalid(path, (), ONE_FORM)),
             (None, choices) => {
-                for (index, one) in choices.iter().enumerate() {
-                    found.extend(choice(&format!("{path}.firstAvailable[{index}]"), one));
+                for (index, alternative) in choices.iter().enumerate() {
+                    found.extend(choice(&format!("{path}.firstAvailable[{index}]"), alternative));
                 }
             }
         }
@@ -169,7 +96,7 @@ fn requests(path: &str, requests: &[Request]) -> Vec<Problem> {
     found
 }
 
-fn choice(path: &str, choice: &Choice) -> Vec<Problem> {
+fn choice(path: &str, choice: &ExactDeviceRequest) -> Vec<Problem> {
     let mut found = selectors(&format!("{path}.selectors"), &choice.selectors);
     found.extend(name(format!("{path}.deviceClassName"), &choice.device_class_name, dns_subdomain));
     let rule = match choice.allocation_mode.as_str() {

@@ -5,16 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_api_types::{
     CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment, VolumeAttributesClass,
 };
+use minipod_kube_schema::rules::at;
 use minipod_proto::{
     claim_data::Policy,
     claims,
     names::{Check, dns_subdomain, qualified_name},
     problem::{Problem, Reason},
     quantity::Quantity,
-    v1::Document,
 };
 
 use super::name;
+use crate::ObjectDraft;
 
 /// The CSI specification's limit for the name of a driver.
 const MAX_DRIVER_CHARS: usize = 63;
@@ -30,17 +31,16 @@ pub(super) fn driver_name(text: &str) -> Check {
 }
 
 /// Checks a field that has a default. It reads the JSON, because a generated enum takes an empty word for its default.
-fn unknown_word(document: &Document, path: &str, known: &[&str]) -> Option<Problem> {
-    let json = serde_json::Value::Object(document.fields().ok()?);
-    let word = path.split('.').try_fold(&json, |json, name| json.get(name))?.as_str()?;
+fn unknown_word(draft: &ObjectDraft, path: &str, known: &[&str]) -> Option<Problem> {
+    let word = at(draft.content(), path).as_str()?;
     (!known.contains(&word)).then(|| Problem::not_supported(path, word, known))
 }
 
-pub(super) fn driver(document: &Document) -> Vec<Problem> {
+pub(super) fn driver(draft: &ObjectDraft) -> Vec<Problem> {
     const POLICIES: [&str; 3] = ["File", "None", "ReadWriteOnceWithFSType"];
     const MODES: [&str; 2] = ["Persistent", "Ephemeral"];
-    let spec = CSIDriver::of_document(document).spec;
-    let mut found = Vec::from_iter(unknown_word(document, "spec.fsGroupPolicy", &POLICIES));
+    let spec = draft.typed::<CSIDriver>().spec;
+    let mut found = Vec::from_iter(unknown_word(draft, "spec.fsGroupPolicy", &POLICIES));
     for mode in spec.volume_lifecycle_modes.iter().filter(|mode| !MODES.contains(&mode.as_str())) {
         found.push(Problem::not_supported("spec.volumeLifecycleModes", mode, &MODES));
     }
@@ -60,8 +60,8 @@ pub(super) fn driver(document: &Document) -> Vec<Problem> {
     found
 }
 
-pub(super) fn node(document: &Document) -> Vec<Problem> {
-    let spec = CSINode::of_document(document).spec;
+pub(super) fn node(draft: &ObjectDraft) -> Vec<Problem> {
+    let spec = draft.typed::<CSINode>().spec;
     let mut found = Vec::new();
     let mut names = BTreeSet::new();
     for (index, driver) in spec.drivers.iter().enumerate() {
@@ -80,8 +80,8 @@ pub(super) fn node(document: &Document) -> Vec<Problem> {
     found
 }
 
-pub(super) fn capacity(document: &Document) -> Vec<Problem> {
-    let CSIStorageCapacity { storage_class_name, capacity, .. } = CSIStorageCapacity::of_document(document);
+pub(super) fn capacity(draft: &ObjectDraft) -> Vec<Problem> {
+    let CSIStorageCapacity { storage_class_name, capacity, .. } = draft.typed();
     let negative = capacity.filter(|text| text.parse::<Quantity>().is_ok_and(|amount| amount.sign() < 0));
     let negative = negative.map(|text| Problem::invalid("capacity", text, "must be greater than or equal to 0"));
     name("storageClassName", &storage_class_name, dns_subdomain).into_iter().chain(negative).collect()
@@ -99,10 +99,10 @@ fn provisioner_name(text: &str) -> Check {
     qualified_name(&text.to_ascii_lowercase())
 }
 
-pub(super) fn class(document: &Document) -> Vec<Problem> {
+pub(super) fn class(draft: &ObjectDraft) -> Vec<Problem> {
     const POLICIES: [&str; 2] = ["Delete", "Retain"];
-    let class = StorageClass::of_document(document);
-    let policy = unknown_word(document, "reclaimPolicy", &POLICIES);
+    let class = draft.typed::<StorageClass>();
+    let policy = unknown_word(draft, "reclaimPolicy", &POLICIES);
     let provisioner = name("provisioner", &class.provisioner, provisioner_name);
     let own = (class.provisioner == claims::PROVISIONER).then(|| own_parameter_problem(&class.parameters));
     [provisioner, policy, parameter_problem(&class.parameters), own.flatten()].into_iter().flatten().collect()
@@ -115,16 +115,16 @@ fn own_parameter_problem(parameters: &BTreeMap<String, String>) -> Option<Proble
     unknown.or_else(|| Policy::of_parameters(parameters).err())
 }
 
-pub(super) fn attributes_class(document: &Document) -> Vec<Problem> {
-    let class = VolumeAttributesClass::of_document(document);
+pub(super) fn attributes_class(draft: &ObjectDraft) -> Vec<Problem> {
+    let class = draft.typed::<VolumeAttributesClass>();
     let missing = class.parameters.is_empty().then(|| Problem::required("parameters", "want at least one"));
     let driver = name("driverName", &class.driver_name, provisioner_name);
     [driver, missing, parameter_problem(&class.parameters)].into_iter().flatten().collect()
 }
 
-pub(super) fn attachment(document: &Document) -> Vec<Problem> {
+pub(super) fn attachment(draft: &ObjectDraft) -> Vec<Problem> {
     const ONE_SOURCE: &str = "want exactly one of inlineVolumeSpec and persistentVolumeName";
-    let spec = VolumeAttachment::of_document(document).spec;
+    let spec = draft.typed::<VolumeAttachment>().spec;
     let source = match (&spec.source.persistent_volume_name, spec.source.inline_volume_spec) {
         (None, None) => Some(Problem::required("spec.source", ONE_SOURCE)),
         (Some(_), Some(_)) => Some(Problem::forbidden("spec.source", ONE_SOURCE)),

@@ -17,34 +17,23 @@ pub(crate) mod volume_attachment;
 pub(crate) mod volume_attributes_class;
 
 use minipod_kube_schema::rules::at;
-use minipod_proto::{
-    names::Check,
-    problem::Problem,
-    v1::{Document, ObjectMeta},
-    validate::ratchet,
-};
-use serde::de::DeserializeOwned;
+use minipod_proto::{names::Check, problem::Problem, v1::ObjectMeta, validate::ratchet};
 
 use crate::ObjectDraft;
 
 /// Finds the problems of one document.
-type Finder = fn(&Document) -> Vec<Problem>;
+type Finder = fn(&ObjectDraft) -> Vec<Problem>;
 
 /// The problems of `new` that `old` does not have, and the changes at the `immutable` paths.
 fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft, find: Finder, immutable: &[&str]) -> Vec<Problem> {
-    let mut found = find(&new.to_document());
+    let mut found = find(new);
     let Some(old) = old.map(ObjectDraft::with_schema_defaults) else { return found };
     let before = old.to_json();
     let after = new.to_json();
-    ratchet(&mut found, &find(&old.to_document()), &before, &after);
+    ratchet(&mut found, &find(&old), &before, &after);
     let changed = immutable.iter().filter(|path| at(&before, path) != at(&after, path));
     found.extend(changed.map(|path| Problem::immutable(*path, at(&after, path))));
     found
-}
-
-/// The content of a document. The schema has checked the types of a new one.
-fn read<T: DeserializeOwned + Default>(document: &Document) -> T {
-    serde_json::from_str(&document.content).unwrap_or_default()
 }
 
 /// The problem of a name that is required.

@@ -1,8 +1,8 @@
 //! The strategy of PersistentVolumes.
 
-use minipod_api_types::{OtherFields, PersistentVolumeSpec, ReclaimPolicy};
-use minipod_proto::{claims::STORAGE, names::dns_subdomain, problem::Problem, v1::Document, validate};
-use minipod_volume_binding::volume::{ENFORCED, PROTECTION, Volume};
+use minipod_api_types::{OtherFields, PersistentVolume, PersistentVolumeSpec, ReclaimPolicy, dormant};
+use minipod_proto::{claims::STORAGE, names::dns_subdomain, problem::Problem, quantity::Quantity, validate};
+use minipod_volume_binding::volume::PROTECTION;
 use serde_json::json;
 
 use super::{drivers::driver_name, name, problems, protect};
@@ -26,18 +26,18 @@ impl Strategy for VolumeStrategy {
 
     /// The write of a controller gives no effect to a volume of an earlier release, because nobody has looked at it.
     fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        if context.client.is_some() || old.meta().annotations.contains_key(ENFORCED) {
+        if context.client.is_some() || dormant::is_enforced(old.meta()) {
             enforce(new);
         }
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        let stored = old.and_then(|old| Volume::read(&old.to_document()));
-        let has_affinity = stored.as_ref().is_some_and(|old| old.spec.node_affinity.is_some());
+        let stored = old.and_then(readable_spec);
+        let has_affinity = stored.as_ref().is_some_and(|old| old.node_affinity.is_some());
         let immutable: &[&str] =
             if has_affinity { &["spec.volumeMode", "spec.nodeAffinity"] } else { &["spec.volumeMode"] };
         let mut found = problems(old, new, volume, immutable);
-        if let Some((old, new)) = stored.zip(Volume::read(&new.to_document()))
+        if let Some((old, new)) = stored.zip(readable_spec(new))
             && fixed_sources(old) != fixed_sources(new)
         {
             let rule = "spec.persistentvolumesource is immutable after creation: create another PersistentVolume";
@@ -48,27 +48,30 @@ impl Strategy for VolumeStrategy {
 }
 
 fn enforce(volume: &mut ObjectDraft) {
-    volume.meta_mut().annotations.insert(ENFORCED.to_owned(), "true".to_owned());
+    dormant::enforce(volume.meta_mut());
     protect(volume.meta_mut(), PROTECTION);
 }
 
-/// The source of a volume without the Secret for expansions, which a driver may add later.
-fn fixed_sources(mut volume: Volume) -> OtherFields {
-    if let Some(csi) = &mut volume.spec.csi {
-        csi.controller_expand_secret_ref = None;
-    }
-    volume.spec.sources()
+fn readable_spec(draft: &ObjectDraft) -> Option<PersistentVolumeSpec> {
+    Some(draft.typed_with_faults::<PersistentVolume>().into_checked(draft.meta()).ok()?.spec)
 }
 
-fn volume(document: &Document) -> Vec<Problem> {
-    let volume = Volume::read(document).unwrap_or_default();
-    let spec = &volume.spec;
+/// The source of a volume without the Secret for expansions, which a driver may add later.
+fn fixed_sources(mut spec: PersistentVolumeSpec) -> OtherFields {
+    if let Some(csi) = &mut spec.csi {
+        csi.controller_expand_secret_ref = None;
+    }
+    spec.sources()
+}
+
+fn volume(draft: &ObjectDraft) -> Vec<Problem> {
+    let spec = &readable_spec(draft).unwrap_or_default();
     let mut found: Vec<Problem> = validate::access_modes(&spec.access_modes).into_iter().collect();
     if spec.capacity.is_empty() {
         found.push(Problem::required("spec.capacity", "want a size, such as storage: 1Gi"));
     } else if spec.capacity.keys().any(|resource| resource != STORAGE) {
         found.push(Problem::not_supported("spec.capacity", &spec.capacity, &[STORAGE]));
-    } else if volume.size().is_none_or(|size| size.sign() <= 0) {
+    } else if !spec.capacity[STORAGE].parse::<Quantity>().is_ok_and(|size| size.sign() > 0) {
         found.push(Problem::invalid("spec.capacity[storage]", spec.capacity.get(STORAGE), "must be greater than zero"));
     }
     if !spec.storage_class_name.is_empty() {

@@ -1,8 +1,7 @@
 //! The strategy of StorageClasses.
 
-use minipod_api_types::StorageClass;
-use minipod_proto::{claims, problem::Problem, v1::Document};
-use minipod_volume_binding::{class::displaces_built_in, volume::ENFORCED};
+use minipod_api_types::{StorageClass, dormant};
+use minipod_proto::{claims, problem::Problem};
 use serde_json::Value as Json;
 
 use super::{drivers, problems};
@@ -21,8 +20,8 @@ impl Strategy for StorageClassStrategy {
     /// Earlier releases gave claims a directory whatever the classes said. So a class takes such claims only after a
     /// client has written it.
     fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
-        if context.client.is_some() && takes_claims_of_directories(&new.to_document()) {
-            new.meta_mut().annotations.insert(ENFORCED.to_owned(), "true".to_owned());
+        if context.client.is_some() && takes_claims_of_directories(new) {
+            dormant::enforce(new.meta_mut());
         }
     }
 
@@ -42,7 +41,7 @@ impl Strategy for StorageClassStrategy {
 }
 
 /// Whether a class displaces the built-in one, or is a further class of the built-in provisioner.
-fn takes_claims_of_directories(class: &Document) -> bool {
-    displaces_built_in(class)
-        || (class.meta().name != claims::CLASS && StorageClass::of_document(class).provisioner == claims::PROVISIONER)
+fn takes_claims_of_directories(draft: &ObjectDraft) -> bool {
+    let (class, meta) = (draft.typed::<StorageClass>(), draft.meta());
+    class.displaces_built_in(meta) || (meta.name != claims::CLASS && class.provisioner == claims::PROVISIONER)
 }

@@ -1,32 +1,36 @@
 //! Checks the rights `approve` and `sign` on the signer of a CertificateSigningRequest.
 
+use minipod_api_types::{CertificateSigningRequest, dormant};
 use minipod_apiserver_auth::{Access, table::Right};
-use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_kinds::{ObjectDraft, Subresource};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::{User, user::MASTERS};
-use minipod_kube_schema::{certificate_request::CertificateRequest, dormant};
-use minipod_proto::v1::Object;
 
 use crate::request::WriteRequest;
 
 /// Refuses a write of the approval or the status without its right. Also sets the annotation without which minipod
 /// signs nothing: earlier releases took approvals without this check, so only a user with the right can add it.
-pub fn admit(access: &Access, request: &WriteRequest, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
-    let signer = CertificateRequest::of(old.unwrap_or(new)).spec.signer_name;
+pub fn admit(
+    access: &Access,
+    request: &WriteRequest,
+    old: Option<&ObjectDraft>,
+    new: &mut ObjectDraft,
+) -> Result<(), ApiError> {
+    let signer = old.unwrap_or(new).typed::<CertificateSigningRequest>().spec.signer_name;
     let may = |verb| check(access, request.user, verb, &signer);
     if request.subresource == Subresource::Approval {
         may("approve")?;
     } else if request.subresource == Subresource::Status
-        && old.is_some_and(|old| old.to_json()["status"] != new.to_json()["status"])
+        && old.is_some_and(|old| old.content()["status"] != new.content()["status"])
     {
         may("sign")?;
     }
     let is_enforced = old.is_some_and(|old| dormant::is_enforced(old.meta()))
-        || (CertificateRequest::of(new).awaits_built_in_signer() && may("approve").is_ok());
-    match new.meta_mut() {
-        Some(meta) if is_enforced => dormant::enforce(meta),
-        Some(meta) => drop(meta.annotations.remove(dormant::ENFORCED)),
-        None => {}
+        || (new.typed_with_faults::<CertificateSigningRequest>().awaits_built_in_signer() && may("approve").is_ok());
+    if is_enforced {
+        dormant::enforce(new.meta_mut());
+    } else {
+        new.meta_mut().annotations.remove(dormant::ENFORCED);
     }
     Ok(())
 }

@@ -2,19 +2,17 @@
 
 use std::cmp::Reverse;
 
+use minipod_api_types::{ClusterView, StorageClass, TypedObject, dormant};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::volumes::get_class;
 use minipod_proto::{
-    Kind, Resource,
+    Resource,
     claim_data::{self, DataRecord, Policy},
     claims,
     quantity::Quantity,
-    v1::{Document, Object, PersistentVolumeClaim as Claim, object},
+    v1::{Object, PersistentVolumeClaim as Claim, object},
 };
-use minipod_volume_binding::{
-    class::{directory_policy, displaces_built_in},
-    volume::ENFORCED,
-};
+use minipod_volume_binding::class::directory_policy;
 
 use crate::registry::Registry;
 
@@ -26,10 +24,10 @@ pub async fn set_default(registry: &Registry, new: &mut Object) -> Result<(), Ap
     let Some(object::Kind::PersistentVolumeClaim(claim)) = &mut new.kind else { return Ok(()) };
     // One manifest often has the class and the claim, and the choice is for ever.
     Box::pin(registry.catch_up()).await?;
-    let classes = registry.cache.all(Kind::StorageClass);
-    let classes = || classes.iter().filter_map(|class| class.object.as_document());
-    choose(claim, classes());
-    let own_class = classes().find(|class| class.meta().name == claim.class());
+    let view: &dyn ClusterView = &*registry.cache;
+    let classes = view.list_typed::<StorageClass>("");
+    choose(claim, classes.iter());
+    let own_class = classes.iter().find(|class| class.name() == claim.class());
     record_policy(claim, own_class.and_then(directory_policy));
     Ok(())
 }
@@ -43,7 +41,7 @@ fn record_policy(claim: &mut Claim, policy: Option<Policy>) {
 }
 
 /// Any other default class wins over the built-in one. Of several, the newest counts, and then the first by name.
-fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a Document>) {
+fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a TypedObject<StorageClass>>) {
     claim.take_annotated_class();
     claim.meta_mut().annotations.remove(claims::DIRECTORY);
     claim.meta_mut().annotations.remove(claim_data::ANNOTATION);
@@ -52,11 +50,11 @@ fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a Document>) {
     }
     let stated = &mut claim.spec.get_or_insert_default().storage_class_name;
     let chosen = classes
-        .filter(|class| class.meta().annotations.contains_key(ENFORCED) && displaces_built_in(class))
-        .filter(|class| stated.is_empty() || class.meta().name == claims::CLASS)
+        .filter(|class| dormant::is_enforced(class.meta()) && class.displaces_built_in(class.meta()))
+        .filter(|class| stated.is_empty() || class.name() == claims::CLASS)
         .min_by_key(|class| {
-            let it = class.meta();
-            (it.name == claims::CLASS, Reverse(it.creation_timestamp.map(|at| at.seconds)), &it.name)
+            let meta = class.meta();
+            (meta.name == claims::CLASS, Reverse(meta.creation_timestamp.map(|time| time.seconds)), &meta.name)
         });
     if let Some(class) = chosen {
         stated.clone_from(&class.meta().name);
@@ -91,6 +89,8 @@ pub async fn check_expansion(registry: &Registry, old: &Object, new: &Object) ->
 
 #[cfg(test)]
 mod tests {
+    use minipod_api_types::dormant::ENFORCED;
+    use minipod_proto::v1::Document;
     use serde_json::json;
 
     use super::*;
@@ -99,8 +99,10 @@ mod tests {
     fn only_a_class_that_a_client_has_written_displaces_the_directories() {
         let class = |name: &str, provisioner: &str, mark: &str| {
             let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true", mark: "true"});
-            let json = json!({"metadata": {"name": name, "annotations": annotations}, "provisioner": provisioner});
-            Document::from_json(json).expect("a class")
+            let metadata = json!({"name": name, "annotations": annotations});
+            let json = json!({"kind": "StorageClass", "metadata": metadata, "provisioner": provisioner});
+            let object = Object::from(Document::from_json(json).expect("a document"));
+            TypedObject::<StorageClass>::of(object.into()).expect("a class")
         };
         let built_in = class(claims::CLASS, claims::PROVISIONER, ENFORCED);
         let replaced = class(claims::CLASS, "rancher.io/local-path", ENFORCED);
@@ -118,7 +120,12 @@ mod tests {
             let mut claim = Claim::default();
             claim.spec.get_or_insert_default().storage_class_name = stated.into();
             choose(&mut claim, classes.into_iter());
-            assert_eq!((claim.class(), claim.is_directory()), (want, is_directory), "{stated:?} {classes:?}");
+            assert_eq!(
+                (claim.class(), claim.is_directory()),
+                (want, is_directory),
+                "{stated:?} {:?}",
+                classes.map(TypedObject::name)
+            );
         }
     }
 }
