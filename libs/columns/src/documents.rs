@@ -1,4 +1,4 @@
-//! The columns for objects that are stored as JSON.
+//! The columns for objects that are stored as JSON. `cells.rs` computes the cells that no path describes.
 
 use minipod_proto::{
     Kind,
@@ -10,7 +10,7 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    age,
+    age, cells,
     jsonpath::{self, Path},
     or_none, size, sleep,
 };
@@ -24,6 +24,8 @@ enum Cell {
     Any(&'static str),
     /// A number, which is 0 if it is absent.
     Count(&'static str),
+    /// The number of values that the path finds.
+    Length(&'static str),
     /// Two numbers: `2/3`.
     Share(&'static str, &'static str),
     /// The ready and the wanted replicas, such as `2/3`, and the sleep of the workload.
@@ -39,7 +41,7 @@ enum Cell {
     /// A function computes the cell from the record of a BackupDestination's daily care, and the present time.
     Care(fn(&CareRecord, Time) -> Option<String>),
 }
-use Cell::{Any, Count, Selector, SelectorOrAll, Share, Since, Text, With};
+use Cell::{Any, Count, Length, Selector, SelectorOrAll, Share, Since, Text, With};
 
 type Column = (&'static str, Cell);
 
@@ -78,7 +80,7 @@ fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
                 ("DESTINATION", Text(".spec.destination")),
                 ("SCHEDULE", Any(".spec.schedule")),
                 ("LAST BACKUP", Since(".status.lastBackupAt")),
-                ("STATUS", With(plan_status)),
+                ("STATUS", With(cells::plan_status)),
                 AGE,
             ],
             MESSAGE,
@@ -89,13 +91,13 @@ fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
 /// The columns of a kind that follow the column NAME, and the additional columns of `-o wide`.
 fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
     match kind {
-        Kind::ServiceAccount => (&[("SECRETS", With(|account| length(&account["secrets"]))), AGE], &[]),
+        Kind::ServiceAccount => (&[("SECRETS", Length(".secrets[*]")), AGE], &[]),
         Kind::RoleBinding | Kind::ClusterRoleBinding => (
-            &[("ROLE", With(role)), AGE],
+            &[("ROLE", With(cells::role)), AGE],
             &[
-                ("USERS", With(|binding| subjects(binding, "User"))),
-                ("GROUPS", With(|binding| subjects(binding, "Group"))),
-                ("SERVICEACCOUNTS", With(|binding| subjects(binding, "ServiceAccount"))),
+                ("USERS", With(|binding| cells::subjects(binding, "User"))),
+                ("GROUPS", With(|binding| cells::subjects(binding, "Group"))),
+                ("SERVICEACCOUNTS", With(|binding| cells::subjects(binding, "ServiceAccount"))),
             ],
         ),
         Kind::Role | Kind::ClusterRole | Kind::CustomResourceDefinition => {
@@ -103,7 +105,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         }
         Kind::Lease => (&[("HOLDER", Text(".spec.holderIdentity")), AGE], &[]),
         Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {
-            (&[("WEBHOOKS", With(|hooks| length(&hooks["webhooks"]))), AGE], &[])
+            (&[("WEBHOOKS", Length(".webhooks[*]")), AGE], &[])
         }
         Kind::Deployment => (
             &[
@@ -139,13 +141,13 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::ControllerRevision => {
             (&[("CONTROLLER", Any(".metadata.ownerReferences[*].name")), ("REVISION", Count(".revision")), AGE], &[])
         }
-        Kind::Job => (&[("STATUS", With(job_status)), ("COMPLETIONS", With(completions)), AGE], TEMPLATE),
+        Kind::Job => (&[("STATUS", With(cells::job_status)), ("COMPLETIONS", With(cells::completions)), AGE], TEMPLATE),
         Kind::CronJob => (
             &[
                 ("SCHEDULE", Text(".spec.schedule")),
                 ("TIMEZONE", Any(".spec.timeZone")),
                 ("SUSPEND", Text(".spec.suspend")),
-                ("ACTIVE", With(|job| length(&job["status"]["active"]))),
+                ("ACTIVE", Length(".status.active[*]")),
                 ("LAST SCHEDULE", Since(".status.lastScheduleTime")),
                 AGE,
             ],
@@ -164,14 +166,14 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
                 AGE,
                 ("SIGNERNAME", Text(".spec.signerName")),
                 ("REQUESTOR", Text(".spec.username")),
-                ("CONDITION", With(request_state)),
+                ("CONDITION", With(cells::request_state)),
             ],
             &[],
         ),
         Kind::HorizontalPodAutoscaler => (
             &[
                 ("REFERENCE", Text(".spec.scaleTargetRef.name")),
-                ("TARGETS", With(targets)),
+                ("TARGETS", With(cells::targets)),
                 ("MINPODS", Count(".spec.minReplicas")),
                 ("MAXPODS", Count(".spec.maxReplicas")),
                 ("REPLICAS", Count(".status.currentReplicas")),
@@ -183,13 +185,13 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             &[
                 ("TYPE", Text(".spec.type")),
                 ("CLUSTER-IP", Any(".spec.clusterIP")),
-                ("EXTERNAL-IP", With(external_addresses)),
-                ("PORT(S)", With(ports)),
+                ("EXTERNAL-IP", With(cells::external_addresses)),
+                ("PORT(S)", With(cells::ports)),
                 AGE,
             ],
             &[SELECTOR],
         ),
-        Kind::Endpoints => (&[("ENDPOINTS", With(endpoints)), AGE], &[]),
+        Kind::Endpoints => (&[("ENDPOINTS", With(cells::endpoints)), AGE], &[]),
         Kind::EndpointSlice => (
             &[
                 ("ADDRESSTYPE", Text(".addressType")),
@@ -208,7 +210,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             ],
             &[],
         ),
-        Kind::ResourceQuota => (&[("USED", With(used)), AGE], &[]),
+        Kind::ResourceQuota => (&[("USED", With(cells::used)), AGE], &[]),
         Kind::IngressClass => (&[("CONTROLLER", Text(".spec.controller")), AGE], &[]),
         Kind::NetworkPolicy => (&[("POD-SELECTOR", Selector(".spec.podSelector")), AGE], &[]),
         Kind::StorageClass => (
@@ -221,16 +223,16 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::PersistentVolume => (
             &[
                 ("CAPACITY", Text(".spec.capacity.storage")),
-                ("ACCESS MODES", With(access_modes)),
+                ("ACCESS MODES", With(cells::access_modes)),
                 ("RECLAIM POLICY", Text(".spec.persistentVolumeReclaimPolicy")),
-                ("STATUS", With(volume_status)),
-                ("CLAIM", With(claim_of_volume)),
+                ("STATUS", With(cells::volume_status)),
+                ("CLAIM", With(cells::claim_of_volume)),
                 ("STORAGECLASS", Text(".spec.storageClassName")),
                 AGE,
             ],
             &[("VOLUMEMODE", Text(".spec.volumeMode"))],
         ),
-        Kind::ComponentStatus => (&[("STATUS", With(health)), ("MESSAGE", Text(".conditions[0].message"))], &[]),
+        Kind::ComponentStatus => (&[("STATUS", With(cells::health)), ("MESSAGE", Text(".conditions[0].message"))], &[]),
         Kind::VolumeAttachment => (
             &[
                 ("ATTACHER", Text(".spec.attacher")),
@@ -243,7 +245,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         ),
         Kind::CSINode => (&[("DRIVERS", Any(".spec.drivers[*].name")), AGE], &[]),
         Kind::VolumeAttributesClass => (&[("DRIVERNAME", Text(".driverName")), AGE], &[]),
-        Kind::ResourceClaim => (&[("STATE", With(claim_state)), AGE], &[]),
+        Kind::ResourceClaim => (&[("STATE", With(cells::claim_state)), AGE], &[]),
         Kind::ResourceSlice => (
             &[
                 ("NODE", Text(".spec.nodeName")),
@@ -263,7 +265,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
                 ("SKIPPED", Count(".status.skippedPods")),
                 ("LEFT-OUT", Count(".status.leftOutPods")),
                 ("REVISION", Count(".status.revision")),
-                ("STATUS", With(release_status)),
+                ("STATUS", With(cells::release_status)),
                 AGE,
             ],
             &[
@@ -293,127 +295,6 @@ pub fn last_check(care: &CareRecord, now: Time) -> Option<String> {
     Some(format!("{} ({result})", or_none(&age.unwrap_or_default())))
 }
 
-fn plan_status(plan: &Json) -> String {
-    let is_suspended = plan["spec"]["suspend"] == true;
-    or_none(if is_suspended { "Suspended" } else { plan["status"]["phase"].as_str().unwrap_or_default() })
-}
-
-/// The phase of a Sidecar. A release is also complete if no pod was there to prove its revision.
-fn release_status(sidecar: &Json) -> String {
-    let status = &sidecar["status"];
-    let is_proved =
-        elements(&status["revisions"]).any(|it| it["number"] == status["revision"] && it["released"] == true);
-    let is_untried = status["phase"] == "Complete" && !is_proved;
-    or_none(if is_untried { "Complete,Untried" } else { status["phase"].as_str().unwrap_or_default() })
-}
-
-fn health(component: &Json) -> String {
-    if component["conditions"][0]["status"] == "True" { "Healthy" } else { "Unhealthy" }.to_owned()
-}
-
-/// The state of a ResourceClaim, such as `allocated,reserved`.
-fn claim_state(claim: &Json) -> String {
-    let is_deleted = !claim["metadata"]["deletionTimestamp"].is_null();
-    let is_allocated = !claim["status"]["allocation"].is_null();
-    let states = [
-        ("deleted", is_deleted),
-        ("pending", !is_deleted && !is_allocated),
-        ("allocated", is_allocated),
-        ("reserved", is_allocated && elements(&claim["status"]["reservedFor"]).next().is_some()),
-    ];
-    states.iter().filter(|(_, holds)| *holds).map(|(word, _)| *word).collect::<Vec<_>>().join(",")
-}
-
-fn access_modes(volume: &Json) -> String {
-    let all =
-        [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
-    let own = all.iter().filter(|(mode, _)| elements(&volume["spec"]["accessModes"]).any(|it| it == mode));
-    own.map(|(_, short)| *short).collect::<Vec<_>>().join(",")
-}
-
-fn volume_status(volume: &Json) -> String {
-    let is_deleted = !volume["metadata"]["deletionTimestamp"].is_null();
-    if is_deleted { "Terminating" } else { volume["status"]["phase"].as_str().unwrap_or_default() }.to_owned()
-}
-
-fn claim_of_volume(volume: &Json) -> String {
-    let claim = &volume["spec"]["claimRef"];
-    [&claim["namespace"], &claim["name"]].into_iter().filter_map(Json::as_str).collect::<Vec<_>>().join("/")
-}
-
-fn external_addresses(service: &Json) -> String {
-    let balanced = elements(&service["status"]["loadBalancer"]["ingress"]).flat_map(|it| [&it["ip"], &it["hostname"]]);
-    let all = balanced.chain(elements(&service["spec"]["externalIPs"])).chain([&service["spec"]["externalName"]]);
-    match all.filter_map(Json::as_str).collect::<Vec<_>>().join(",") {
-        none if none.is_empty() && service["spec"]["type"] == "LoadBalancer" => "<pending>".to_owned(),
-        addresses => or_none(&addresses),
-    }
-}
-
-/// The ready addresses with their ports: `10.42.0.5:80,10.42.1.7:80`.
-fn endpoints(object: &Json) -> String {
-    let mut all = Vec::new();
-    for subset in elements(&object["subsets"]) {
-        let addresses = || elements(&subset["addresses"]).filter_map(|address| address["ip"].as_str());
-        if elements(&subset["ports"]).next().is_none() {
-            all.extend(addresses().map(str::to_owned));
-        }
-        for port in elements(&subset["ports"]).map(|port| &port["port"]) {
-            let join = |ip: &str| if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") };
-            all.extend(addresses().map(join));
-        }
-    }
-    or_none(&all.join(","))
-}
-
-/// A Job without `completions` is complete when one pod has succeeded.
-fn completions(job: &Json) -> String {
-    let succeeded = job["status"]["succeeded"].as_i64().unwrap_or(0);
-    format!("{succeeded}/{}", job["spec"]["completions"].as_i64().unwrap_or(1))
-}
-
-/// The current and the target value of each metric of an autoscaler: `cpu: 35%/80%`.
-fn targets(scaler: &Json) -> String {
-    fn source(metric: &Json) -> &Json {
-        let fields = ["resource", "containerResource", "pods", "object", "external"];
-        fields.iter().find_map(|field| metric.get(field)).unwrap_or(&Json::Null)
-    }
-    let amount = |of: &Json| match of.get("averageUtilization") {
-        Some(percent) => format!("{percent}%"),
-        None => of["averageValue"].as_str().or(of["value"].as_str()).unwrap_or("<unknown>").to_owned(),
-    };
-    let one = |wanted: &Json| {
-        let is_same =
-            |it: &&Json| ["name", "container", "metric", "describedObject"].iter().all(|key| it[key] == wanted[key]);
-        let present = elements(&scaler["status"]["currentMetrics"]).map(source).find(is_same).unwrap_or(&Json::Null);
-        format!(
-            "{}: {}/{}",
-            wanted["name"].as_str().or(wanted["metric"]["name"].as_str()).unwrap_or("other"),
-            amount(&present["current"]),
-            amount(&wanted["target"])
-        )
-    };
-    elements(&scaler["spec"]["metrics"]).map(source).map(one).collect::<Vec<_>>().join(", ")
-}
-
-/// The state of a CertificateSigningRequest: `Approved,Issued`.
-fn request_state(request: &Json) -> String {
-    let status = &request["status"];
-    let has = |name: &str| elements(&status["conditions"]).any(|it| it["type"] == name);
-    let mut words = vec![["Denied", "Approved"].into_iter().find(|name| has(name)).unwrap_or("Pending")];
-    words.extend(has("Failed").then_some("Failed"));
-    words.extend(status["certificate"].is_string().then_some("Issued"));
-    words.join(",")
-}
-
-/// The used and the allowed amounts of a quota: `pods: 2/10`.
-fn used(quota: &Json) -> String {
-    let one = |(name, hard): (&String, &Json)| {
-        format!("{name}: {}/{}", quota["status"]["used"][name].as_str().unwrap_or("?"), hard.as_str().unwrap_or("?"))
-    };
-    quota["spec"]["hard"].as_object().into_iter().flatten().map(one).collect::<Vec<_>>().join(", ")
-}
-
 fn shown(kind: Kind, is_wide: bool) -> impl Iterator<Item = &'static Column> {
     let (narrow, wide) = columns(kind);
     narrow.iter().chain(wide.iter().filter(move |_| is_wide))
@@ -435,11 +316,12 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         Text(path) => text(path),
         Any(path) => or_none(&text(path)),
         Count(path) => count(path).to_string(),
+        Length(path) => find(path).len().to_string(),
         Share(part, all) => format!("{}/{}", count(part), count(all)),
         Cell::ReadyReplicas => {
             let sleep = match CannotWake::while_down(&object["status"]) {
                 Some(obstacle) => Some(format!("cannot wake: {}", obstacle.cause.reason())),
-                None => Sleeping::of(&object["status"]).and_then(|it| sleep::in_brief(&it, now)),
+                None => Sleeping::of(&object["status"]).and_then(|sleeping| sleep::in_brief(&sleeping, now)),
             };
             let sleep = sleep.map(|text| format!(" ({text})")).unwrap_or_default();
             format!("{}/{}{sleep}", count(".status.readyReplicas"), count(".spec.replicas"))
@@ -462,41 +344,4 @@ fn selector(value: &Json) -> Option<String> {
     let message =
         serde_json::from_value(value.clone()).or_else(|_| serde_json::from_value(json!({"matchLabels": value})));
     Some(LabelSelector::from_message(&message.ok()?).ok()?.to_string())
-}
-
-fn elements(list: &Json) -> impl Iterator<Item = &Json> {
-    list.as_array().into_iter().flatten()
-}
-
-fn length(list: &Json) -> String {
-    elements(list).count().to_string()
-}
-
-fn role(binding: &Json) -> String {
-    jsonpath::join(&[&binding["roleRef"]["kind"], &binding["roleRef"]["name"]], "/")
-}
-
-/// The names of a binding's subjects of this kind.
-fn subjects(binding: &Json, kind: &str) -> String {
-    let subjects = elements(&binding["subjects"]).filter(|subject| subject["kind"] == kind);
-    let names = subjects.map(|subject| match (subject["namespace"].as_str(), subject["name"].as_str()) {
-        (Some(namespace), Some(name)) => format!("{namespace}/{name}"),
-        (_, name) => name.unwrap_or_default().to_owned(),
-    });
-    names.collect::<Vec<_>>().join(", ")
-}
-
-fn ports(service: &Json) -> String {
-    let numbers =
-        |port: &Json| port.get("nodePort").map_or(port["port"].to_string(), |node| format!("{}:{node}", port["port"]));
-    let ports = elements(&service["spec"]["ports"])
-        .map(|port| format!("{}/{}", numbers(port), port["protocol"].as_str().unwrap_or("TCP")));
-    or_none(&ports.collect::<Vec<_>>().join(","))
-}
-
-fn job_status(job: &Json) -> String {
-    let has =
-        |kind: &&str| elements(&job["status"]["conditions"]).any(|one| one["type"] == *kind && one["status"] == "True");
-    let otherwise = if job["status"]["startTime"].is_null() { "Pending" } else { "Running" };
-    ["Complete", "Failed", "Suspended"].into_iter().find(has).unwrap_or(otherwise).to_owned()
 }

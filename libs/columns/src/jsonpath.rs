@@ -5,7 +5,6 @@
 //! template without braces is a path if it begins with `.`, `$` or `[`.
 
 use std::cmp::Ordering;
-use std::fmt::Write as _;
 
 use serde_json::Value;
 
@@ -152,19 +151,8 @@ fn render(parts: &[Part], object: &Value, out: &mut String) {
 /// Joins values as text: strings without quotes, everything else as JSON.
 #[must_use]
 pub fn join(values: &[&Value], between: &str) -> String {
-    let mut out = String::new();
-    for (index, value) in values.iter().enumerate() {
-        if index > 0 {
-            out.push_str(between);
-        }
-        match value {
-            Value::String(text) => out.push_str(text),
-            other => {
-                let _ = write!(out, "{other}");
-            }
-        }
-    }
-    out
+    let texts = values.iter().map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+    texts.collect::<Vec<_>>().join(between)
 }
 
 impl Path {

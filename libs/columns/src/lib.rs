@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod age;
+mod cells;
 mod documents;
 pub mod jsonpath;
 pub mod pod_status;
@@ -20,6 +21,10 @@ use minipod_proto::{Kind, Resource, claims};
 
 pub use documents::last_check;
 use pod_status::summary;
+
+/// kubectl's abbreviations of the access modes, in its order.
+const SHORT_MODES: [(&str, &str); 4] =
+    [(claims::ONE_NODE, "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), (claims::ONE_POD, "RWOP")];
 
 /// The optional columns of a table.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -299,15 +304,9 @@ pub fn claim_status(claim: &PersistentVolumeClaim) -> String {
     claim.status.as_ref().map(|status| status.phase.clone()).unwrap_or_default()
 }
 
-/// kubectl's abbreviation of an access mode.
+/// An access mode without an abbreviation stays as it is.
 fn short_mode(mode: &str) -> &str {
-    match mode {
-        claims::ONE_NODE => "RWO",
-        claims::ONE_POD => "RWOP",
-        "ReadWriteMany" => "RWX",
-        "ReadOnlyMany" => "ROX",
-        other => other,
-    }
+    SHORT_MODES.into_iter().find(|(long, _)| *long == mode).map_or(mode, |(_, short)| short)
 }
 
 /// The label selector for the pods of a budget.

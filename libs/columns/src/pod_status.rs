@@ -96,9 +96,7 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
         let sidecar = container.is_sidecar();
         restarts += i64::from(status.restart_count);
         sidecar_restarts += if sidecar { i64::from(status.restart_count) } else { 0 };
-        if summary.last_restart.is_none_or(|last| last_end(status).is_some_and(|end| later(end, last))) {
-            summary.last_restart = last_end(status).or(summary.last_restart);
-        }
+        summary.last_restart = latest_end(summary.last_restart, status);
         if let Some(helper) = spec.helper(&status.name).filter(|helper| !delays_app(pod, helper)) {
             summary.ready += usize::from(status.ready);
             if helper.required && waiting_reason(status) == CRASH_LOOP {
@@ -143,9 +141,7 @@ fn app_containers(pod: &Pod, summary: &mut Summary) {
     // The first container's state has priority, so it is written last.
     for status in pod.status().container_statuses.iter().rev() {
         summary.restarts += i64::from(status.restart_count);
-        if summary.last_restart.is_none_or(|last| last_end(status).is_some_and(|end| later(end, last))) {
-            summary.last_restart = last_end(status).or(summary.last_restart);
-        }
+        summary.last_restart = latest_end(summary.last_restart, status);
         let ContainerState { running: runs, terminated, .. } = status.state.clone().unwrap_or_default();
         let reason = waiting_reason(status);
         if !reason.is_empty() {
@@ -176,12 +172,10 @@ fn end_word(ended: &ContainerStateTerminated) -> String {
     }
 }
 
-fn last_end(status: &ContainerStatus) -> Option<Time> {
-    status.last_state.as_ref()?.terminated.as_ref()?.finished_at
-}
-
-fn later(one: Time, other: Time) -> bool {
-    (one.seconds, one.nanos) > (other.seconds, other.nanos)
+/// The later one of `known` and the end of the container's previous run.
+fn latest_end(known: Option<Time>, status: &ContainerStatus) -> Option<Time> {
+    let ended = status.last_state.as_ref().and_then(|state| state.terminated.as_ref()?.finished_at);
+    known.into_iter().chain(ended).max_by_key(|time| (time.seconds, time.nanos))
 }
 
 #[cfg(test)]

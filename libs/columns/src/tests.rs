@@ -19,6 +19,17 @@ fn cells_are_those_of_kubectl() {
         {"addresses": [{"ip": "10.0.0.2"}]},
         {"notReadyAddresses": [{"ip": "10.0.0.3"}], "ports": [{"port": 80}]},
     ]);
+    let scaler = json!({
+        "spec": {"metrics": [
+            {"resource": {"name": "cpu", "target": {"averageUtilization": 80}}},
+            {"external": {"metric": {"name": "queue"}, "target": {"value": "10"}}},
+            {"pods": {"metric": {"name": "hits"}, "target": {"averageValue": "5"}}},
+        ]},
+        "status": {"currentMetrics": [
+            {"external": {"metric": {"name": "queue"}, "current": {"value": "7"}}},
+            {"resource": {"name": "cpu", "current": {"averageUtilization": 35, "averageValue": "70m"}}},
+        ]},
+    });
     let time = "1970-01-01T00:00:10Z";
     let care = json!({"uid": "u", "caredAt": time, "verifiedAt": time, "usedBytes": 2048, "damage": {"a": "b"}});
     let cared = |uid: &str| json!({"metadata": {"uid": uid, "annotations": {"minipod.dev/care": care.to_string()}}});
@@ -35,6 +46,10 @@ fn cells_are_those_of_kubectl() {
             "10.0.0.1:80,[fd00::1]:80,10.0.0.1:53,[fd00::1]:53,10.0.0.2",
         ),
         (Kind::Endpoints, json!({}), "ENDPOINTS", "<none>"),
+        (Kind::HorizontalPodAutoscaler, scaler, "TARGETS", "cpu: 35%/80%, queue: 7/10, hits: <unknown>/5"),
+        (Kind::ServiceAccount, json!({"secrets": [{"name": "a"}, {"name": "b"}]}), "SECRETS", "2"),
+        (Kind::Service, json!({"spec": {"ports": [{"port": 80, "nodePort": 30080}]}}), "PORT(S)", "80:30080/TCP"),
+        (Kind::PersistentVolume, json!({"status": {"phase": "Bound"}}), "STATUS", "Bound"),
         (Kind::ResourceClaim, json!({}), "STATE", "pending"),
         (
             Kind::ResourceClaim,
