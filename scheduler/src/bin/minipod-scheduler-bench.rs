@@ -2,13 +2,14 @@
 //! number of nodes. It measures one thread's CPU time for decisions and index updates, without an API server. The
 //! workload `memory` measures the bytes per node and per pod instead. The output consists of `key value` lines.
 
+use std::slice::Chunks;
 use std::time::Duration;
 
 use clap::Parser;
 use minipod_proto::Resource;
 use minipod_proto::v1::{
     Affinity, Container, LabelSelector, Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
-    OwnerReference, Pod, PodAffinity, PodAffinityTerm, PodAntiAffinity, ResourceRequirements, TopologySpreadConstraint,
+    OwnerReference, Pod, PodAffinityTerm, ResourceRequirements, TopologySpreadConstraint,
 };
 use minipod_scheduler::plan::needs::NeedsError;
 use minipod_scheduler::plan::{Core, Event, NodeInfo, PodId, PodInfo, Profile};
@@ -84,22 +85,15 @@ struct Bench {
     limit: f64,
 }
 
-/// The CPU time of this thread when the measurement began. CPU time leaves out other work on the machine.
-struct Clock(Duration);
+/// The CPU time of this thread, which leaves out other work on the machine.
+fn cpu_time() -> Duration {
+    // Linux has this clock since version 2.6.12. Without it all times would be 0, and the printed rates infinite.
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
+}
 
-impl Clock {
-    fn start() -> Clock {
-        Clock(Clock::cpu())
-    }
-
-    fn cpu() -> Duration {
-        // Linux has this clock since version 2.6.12. Without it all times would be 0, and the printed rates infinite.
-        clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
-    }
-
-    fn seconds(&self) -> f64 {
-        (Clock::cpu() - self.0).as_secs_f64()
-    }
+/// Places the pods that fit, and returns their number.
+fn place(core: &mut Core, pods: &[PodId]) -> usize {
+    pods.iter().filter_map(|pod| core.decide(*pod).map(|node| core.assume(*pod, node))).count()
 }
 
 /// Resident memory of this process, bytes.
@@ -142,6 +136,20 @@ impl Bench {
         Ok(core)
     }
 
+    /// The pods placed per second. `round` places some pods and returns their number. The rounds end at the time limit.
+    fn rate(&self, rounds: Chunks<'_, PodId>, mut round: impl FnMut(&[PodId]) -> usize) -> f64 {
+        let started = cpu_time();
+        let seconds = || (cpu_time() - started).as_secs_f64();
+        let mut placed = 0;
+        for pods in rounds {
+            placed += round(pods);
+            if seconds() > self.limit {
+                break;
+            }
+        }
+        placed as f64 / seconds()
+    }
+
     /// Places pods one after the other, and returns the number of pods placed per second. All pods are added to the
     /// core before the measurement starts, as the watch adds them in a real scheduler.
     fn fill(&self, pods: u32, new_pod: impl Fn(u32) -> Pod) -> Result<f64, NeedsError> {
@@ -150,20 +158,7 @@ impl Bench {
         for index in 0..pods.min(PODS) {
             ids.extend(core.upsert_pod(PodInfo::new(&new_pod(index))?));
         }
-        let started = Clock::start();
-        let mut placed = 0_u32;
-        for chunk in ids.chunks(256) {
-            for pod in chunk {
-                if let Some(node) = core.decide(*pod) {
-                    core.assume(*pod, node);
-                    placed += 1;
-                }
-            }
-            if started.seconds() > self.limit {
-                break;
-            }
-        }
-        Ok(f64::from(placed) / started.seconds())
+        Ok(self.rate(ids.chunks(256), |pods| place(&mut core, pods)))
     }
 
     /// Measures preemption in a cluster that is full of pods of priority 0. Each new pod preempts one of those pods.
@@ -180,23 +175,15 @@ impl Bench {
             pod.spec_mut().priority = Some(10);
             ids.extend(core.upsert_pod(PodInfo::new(&pod)?));
         }
-        let started = Clock::start();
-        let mut placed = 0_u32;
-        for pod in ids {
-            if core.decide(pod).is_none()
-                && let Some(preemption) = core.preempt(pod)
-            {
-                let uids: Vec<_> =
-                    preemption.victims.iter().filter_map(|pod| Some(core.pod(*pod)?.uid.clone())).collect();
-                uids.iter().for_each(|uid| core.remove_pod(uid));
-                core.assume(pod, preemption.node);
-                placed += 1;
-            }
-            if started.seconds() > self.limit {
-                break;
-            }
-        }
-        Ok(f64::from(placed) / started.seconds())
+        Ok(self.rate(ids.chunks(1), |pods| {
+            let pod = pods[0];
+            let preemption = if core.decide(pod).is_none() { core.preempt(pod) } else { None };
+            let Some(preemption) = preemption else { return 0 };
+            let uids: Vec<_> = preemption.victims.iter().filter_map(|pod| Some(core.pod(*pod)?.uid.clone())).collect();
+            uids.iter().for_each(|uid| core.remove_pod(uid));
+            core.assume(pod, preemption.node);
+            1
+        }))
     }
 
     /// Places gangs of eight pods: all pods of a gang or none.
@@ -206,26 +193,13 @@ impl Bench {
         for index in 0..self.nodes.saturating_mul(8).min(PODS) {
             ids.extend(core.upsert_pod(PodInfo::new(&sized_pod(&format!("p{index}"), index / 8))?));
         }
-        let started = Clock::start();
-        let mut placed = 0_usize;
-        for gang in ids.chunks(8) {
-            let mut done: Vec<PodId> = Vec::new();
-            for pod in gang {
-                if let Some(node) = core.decide(*pod) {
-                    core.assume(*pod, node);
-                    done.push(*pod);
-                }
+        Ok(self.rate(ids.chunks(8), |gang| {
+            if place(&mut core, gang) == gang.len() {
+                return gang.len();
             }
-            if done.len() == gang.len() {
-                placed += gang.len();
-            } else {
-                done.iter().for_each(|pod| core.forget(*pod));
-            }
-            if started.seconds() > self.limit {
-                break;
-            }
-        }
-        Ok(placed as f64 / started.seconds())
+            gang.iter().for_each(|pod| core.forget(*pod));
+            0
+        }))
     }
 
     /// Measures the cost of unschedulable pods. A hundred pods of different sizes fit nowhere. Each round places two
@@ -234,35 +208,18 @@ impl Bench {
         let mut core = self.cluster()?;
         let mut waiting = Vec::new();
         for index in 0..100 {
-            waiting.extend(core.upsert_pod(PodInfo::new(&pod(
-                &format!("big{index}"),
-                &format!("{}", 100 + index),
-                "1Gi",
-            ))?));
+            let pod = pod(&format!("big{index}"), &format!("{}", 100 + index), "1Gi");
+            waiting.extend(core.upsert_pod(PodInfo::new(&pod)?));
         }
         let mut ids = Vec::new();
         for index in 0..100_000 {
             ids.extend(core.upsert_pod(PodInfo::new(&sized_pod(&format!("p{index}"), index))?));
         }
-        let started = Clock::start();
-        let mut placed = 0_u32;
-        for pair in ids.chunks(2) {
-            let [first, second] = pair else { break };
-            for pod in [first, second] {
-                if let Some(node) = core.decide(*pod) {
-                    core.assume(*pod, node);
-                    placed += 1;
-                }
-            }
-            core.forget(*second);
-            for pod in &waiting {
-                core.decide(*pod);
-            }
-            if started.seconds() > self.limit {
-                break;
-            }
-        }
-        Ok(f64::from(placed) / started.seconds())
+        Ok(self.rate(ids.chunks(2), |pair| {
+            let placed = place(&mut core, pair);
+            core.forget(pair[1]);
+            placed + place(&mut core, &waiting)
+        }))
     }
 
     /// Prints the core's memory for each node and each pod.
@@ -368,15 +325,13 @@ fn pod_with_rule(index: u32, anti: bool) -> Pod {
     let term = PodAffinityTerm { label_selector: selector(index), topology_key, ..Default::default() };
     let mut affinity = Affinity::default();
     if anti {
-        let required = vec![term];
-        affinity.pod_anti_affinity = Some(PodAntiAffinity {
-            required_during_scheduling_ignored_during_execution: required,
-            ..Default::default()
-        });
+        affinity
+            .pod_anti_affinity
+            .get_or_insert_default()
+            .required_during_scheduling_ignored_during_execution
+            .push(term);
     } else {
-        let required = vec![term];
-        affinity.pod_affinity =
-            Some(PodAffinity { required_during_scheduling_ignored_during_execution: required, ..Default::default() });
+        affinity.pod_affinity.get_or_insert_default().required_during_scheduling_ignored_during_execution.push(term);
     }
     pod.spec_mut().affinity = Some(Box::new(affinity));
     pod

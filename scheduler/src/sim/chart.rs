@@ -26,8 +26,8 @@ struct Svg {
 impl Svg {
     fn new(title: &str, about: &str) -> Svg {
         let mut svg = Svg { body: String::new(), height: 0.0, title: title.into(), about: about.into() };
-        svg.text(20.0, 28.0, title, Text { size: 16, bold: true, ..Text::default() });
-        svg.text(20.0, 47.0, about, Text { colour: "#555555", ..Text::default() });
+        svg.text(20.0, 28.0, title, Text { size: 16, bold: true, ..START });
+        svg.text(20.0, 47.0, about, Text { colour: "#555555", ..START });
         svg
     }
 
@@ -108,14 +108,9 @@ struct Text {
     upright: bool,
 }
 
-impl Default for Text {
-    fn default() -> Text {
-        Text { size: 12, colour: INK, anchor: "start", bold: false, upright: false }
-    }
-}
-
-const END: Text = Text { size: 12, colour: INK, anchor: "end", bold: false, upright: false };
-const MIDDLE: Text = Text { size: 12, colour: INK, anchor: "middle", bold: false, upright: false };
+const START: Text = Text { size: 12, colour: INK, anchor: "start", bold: false, upright: false };
+const END: Text = Text { anchor: "end", ..START };
+const MIDDLE: Text = Text { anchor: "middle", ..START };
 
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
@@ -255,7 +250,7 @@ pub fn lines(title: &str, about: &str, x: &Axis, y: &Axis, all: &[Series]) -> St
         let row = top + 8.0 + 22.0 * at as f64;
         svg.path(&[(right + 16.0, row), (right + 46.0, row)], Some((colour, dash)), "none");
         svg.mark((right + 31.0, row), at, colour);
-        svg.text(right + 54.0, row + 4.0, name, Text::default());
+        svg.text(right + 54.0, row + 4.0, name, START);
     }
     svg.finish()
 }
@@ -268,7 +263,7 @@ fn legend(svg: &mut Svg, y: f64, names: &[(&str, &str)], marks: bool) {
         } else {
             svg.rect(x, y - 10.0, 12.0, 12.0, colour);
         }
-        svg.text(x + 18.0, y, name, Text::default());
+        svg.text(x + 18.0, y, name, START);
         x += 34.0 + 6.8 * name.len() as f64;
     }
 }
@@ -347,7 +342,7 @@ pub fn areas(title: &str, about: &str, x: &str, names: [&str; 2], panels: &[Pane
     let (wide, high, gap) = (332.0, 64.0, 44.0);
     for (at, (name, points)) in panels.iter().enumerate() {
         let (left, top) = (50.0 + (wide + 28.0) * (at % 2) as f64, 112.0 + (high + gap) * (at / 2) as f64);
-        svg.text(left, top - 7.0, name, Text { bold: true, ..Text::default() });
+        svg.text(left, top - 7.0, name, Text { bold: true, ..START });
         svg.rect(left, top, wide, high, FREE);
         let last = points.last().map_or(1.0, |point| point.0 * (1.0 + 0.5 / points.len() as f64));
         let across = |time: f64| left + time / last * wide;
@@ -402,7 +397,7 @@ pub fn bars(title: &str, about: &str, panels: &[Bars]) -> String {
     let top = 92.0;
     for (at, panel) in panels.iter().enumerate() {
         let left = NAMES + wide * at as f64;
-        svg.text(left, top - 12.0, &panel.title, Text { bold: true, ..Text::default() });
+        svg.text(left, top - 12.0, &panel.title, Text { bold: true, ..START });
         let greatest = panel.rows.iter().map(|(_, value)| *value).filter(|value| value.is_finite()).fold(0.0, f64::max);
         let end = panel.end.unwrap_or(greatest).max(1e-9);
         for (row, (name, value)) in panel.rows.iter().enumerate() {
@@ -415,9 +410,9 @@ pub fn bars(title: &str, about: &str, panels: &[Bars]) -> String {
             if value.is_finite() {
                 let length = (value / end).clamp(0.0, 1.0) * room;
                 svg.rect(left, y, length, 18.0, COLOURS[0]);
-                svg.text(left + length + 5.0, y + 13.0, &number(*value), Text::default());
+                svg.text(left + length + 5.0, y + 13.0, &number(*value), START);
             } else {
-                svg.text(left + 5.0, y + 13.0, "not reached", Text { colour: "#555555", ..Text::default() });
+                svg.text(left + 5.0, y + 13.0, "not reached", Text { colour: "#555555", ..START });
             }
         }
     }

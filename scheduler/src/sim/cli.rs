@@ -252,28 +252,21 @@ fn read_file(file: &Path) -> Result<String, String> {
 
 /// Runs all studies with the defaults of their own flags, and with these common flags.
 fn all(common: &Common) -> Result<Findings, String> {
-    let common = || common.clone();
-    let rigid = Rigid { nodes: 256, jobs: 500, load: 0.9, common: common() }.run()?;
-    let service_decisions = [0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0].map(|at| (at * SECOND_US as f64) as u64).to_vec();
-    let (scheduler_counts, slow_decision) = (vec![1, 2, 4, 8, 16, 32], 10 * SECOND_US);
-    let mix = Mix {
-        nodes: 100,
-        jobs: 6_000,
-        load: 0.7,
-        service_decisions,
-        scheduler_counts,
-        slow_decision,
-        common: common(),
-    }
-    .run()?;
-    let two_node = TwoNode { pairs: vec![1, 2, 4], runs: 1_000, limit: 3_600 * SECOND_US, common: common() }.run()?;
-    let packing = Packing { nodes: 100, pods: 2_000, runs: 10, common: common() }.run()?;
+    let rigid = Rigid { common: common.clone(), ..default_flags() }.run()?;
+    let mix = Mix { common: common.clone(), ..default_flags() }.run()?;
+    let two_node = TwoNode { common: common.clone(), ..default_flags() }.run()?;
+    let packing = Packing { common: common.clone(), ..default_flags() }.run()?;
     let studies = [two_node, rigid, mix, packing];
     Ok(Findings {
         text: studies.iter().map(|one| one.text.as_str()).collect::<Vec<_>>().join("\n"),
         json: Value::Array(studies.iter().map(|one| one.json.clone()).collect()),
         charts: studies.into_iter().flat_map(|one| one.charts).collect(),
     })
+}
+
+fn default_flags<Flags: Args>() -> Flags {
+    let matches = Flags::augment_args(clap::Command::new("all")).get_matches_from(["all"]);
+    Flags::from_arg_matches(&matches).expect("each flag of these studies has a default")
 }
 
 impl Common {

@@ -1,6 +1,6 @@
 //! The input of the scheduling simulator: a *workload* of jobs, and the nodes that they run on.
 
-use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::ops::{Add, AddAssign, SubAssign};
 
 /// Number of resources.
 pub const RESOURCES: usize = 3;
@@ -36,14 +36,6 @@ impl Add for Amounts {
     type Output = Amounts;
     fn add(mut self, other: Amounts) -> Amounts {
         self += other;
-        self
-    }
-}
-
-impl Sub for Amounts {
-    type Output = Amounts;
-    fn sub(mut self, other: Amounts) -> Amounts {
-        self -= other;
         self
     }
 }

@@ -35,8 +35,12 @@ impl Setup {
         self.strategies.iter().map(run).collect()
     }
 
-    fn with_options(&self, options: Options) -> Setup {
-        Setup { options, ..self.clone() }
+    /// Runs a workload with each strategy and with these options. The names of the strategies leave out the number of
+    /// schedulers, so that the points of one strategy form one series.
+    fn points(&self, at: f64, options: Options, workload: &Workload) -> Result<Vec<Point>, String> {
+        let outcomes = Setup { options, ..self.clone() }.compare(workload, Span::arrivals(workload))?;
+        let named = self.strategies.iter().cloned().zip(outcomes);
+        Ok(named.map(|(strategy, outcome)| Point { at, outcome: Outcome { strategy, ..outcome } }).collect())
     }
 }
 
@@ -114,16 +118,7 @@ pub fn by_decision_time(setup: &Setup, workload: &Workload, times_s: &[f64]) -> 
     let mut points = Vec::new();
     for at in times_s {
         let time = DecisionTime { service_us: (at * SECOND_US as f64) as u64, ..setup.options.time };
-        let run = setup.with_options(Options { time, ..setup.options });
-        let outcomes = run.compare(workload, Span::arrivals(workload))?;
-        // All runs have the same number of schedulers, so the strategies' names leave it out.
-        points.extend(
-            setup
-                .strategies
-                .iter()
-                .zip(outcomes)
-                .map(|(name, outcome)| Point { at: *at, outcome: Outcome { strategy: name.clone(), ..outcome } }),
-        );
+        points.extend(setup.points(*at, Options { time, ..setup.options }, workload)?);
     }
     Ok(points)
 }
@@ -135,12 +130,7 @@ pub fn by_decision_time(setup: &Setup, workload: &Workload, times_s: &[f64]) -> 
 pub fn by_schedulers(setup: &Setup, workload: &Workload, counts: &[usize]) -> Result<Vec<Point>, String> {
     let mut points = Vec::new();
     for count in counts {
-        let run = setup.with_options(Options { schedulers: *count, ..setup.options });
-        let outcomes = run.compare(workload, Span::arrivals(workload))?;
-        points.extend(setup.strategies.iter().zip(outcomes).map(|(name, outcome)| Point {
-            at: *count as f64,
-            outcome: Outcome { strategy: name.clone(), ..outcome },
-        }));
+        points.extend(setup.points(*count as f64, Options { schedulers: *count, ..setup.options }, workload)?);
     }
     Ok(points)
 }

@@ -324,11 +324,6 @@ impl World {
         self.running_total == Amounts::default()
     }
 
-    /// Total amounts held by units that have not started.
-    pub fn held_total(&self) -> Amounts {
-        self.held_total
-    }
-
     /// The use of the main resource over time.
     pub fn series(&self) -> &Series {
         &self.series

@@ -27,80 +27,17 @@ const FIELDS: [&str; 18] = [
     "think time",
 ];
 
-/// One job. A field is `None` if the log has -1, which means unknown. Times are in seconds, memory is in KB for each
-/// processor.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct Record {
-    /// Number of the job, from 1.
-    pub number: Option<f64>,
-    /// Time of arrival, since the beginning of the log.
-    pub submit_s: Option<f64>,
-    /// Time between arrival and start.
-    pub wait_s: Option<f64>,
-    /// Time between start and end.
-    pub run_s: Option<f64>,
-    /// Number of processors that the job got.
-    pub processors: Option<f64>,
-    /// CPU time that the job used, as the mean of its processors.
-    pub cpu_s: Option<f64>,
-    /// Memory that the job used.
-    pub memory_kb: Option<f64>,
-    /// Number of processors that the job requested.
-    pub requested_processors: Option<f64>,
-    /// Requested run time.
-    pub requested_s: Option<f64>,
-    /// Requested memory.
-    pub requested_memory_kb: Option<f64>,
-    /// 0: failed. 1: completed. 2 to 4: a part of a job with checkpoints. 5: cancelled.
-    pub status: Option<f64>,
-    /// Number of the user.
-    pub user: Option<f64>,
-    /// Number of the user's group.
-    pub group: Option<f64>,
-    /// Number of the program.
-    pub executable: Option<f64>,
-    /// Number of the queue. By convention, 0 is for interactive jobs.
-    pub queue: Option<f64>,
-    /// Number of the partition of the computer.
-    pub partition: Option<f64>,
-    /// Number of an earlier job that had to end before the user submitted this job.
-    pub preceding: Option<f64>,
-    /// Time between the end of the `preceding` job and the arrival of this job.
-    pub think_s: Option<f64>,
-}
+/// The 18 fields of one job. A field is `None` if the log has -1, which means unknown. Times are in seconds.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Record([Option<f64>; FIELDS.len()]);
 
 impl Record {
-    fn new(fields: [Option<f64>; 18]) -> Record {
-        let [number, submit_s, wait_s, run_s, processors, cpu_s, memory_kb, requested_processors, requested_s, ..] =
-            fields;
-        let [.., requested_memory_kb, status, user, group, executable, queue, partition, preceding, think_s] = fields;
-        Record {
-            number,
-            submit_s,
-            wait_s,
-            run_s,
-            processors,
-            cpu_s,
-            memory_kb,
-            requested_processors,
-            requested_s,
-            requested_memory_kb,
-            status,
-            user,
-            group,
-            executable,
-            queue,
-            partition,
-            preceding,
-            think_s,
-        }
-    }
-
     /// The record as a job of the simulator. `None` if the job did not run (as with many cancelled jobs), or if its
     /// size or its arrival time is unknown.
     fn job(&self) -> Option<Job> {
-        let processors = self.processors.or(self.requested_processors).filter(|count| *count >= 1.0)?;
-        let (submit_s, run_s) = (self.submit_s?, self.run_s.filter(|run| *run > 0.0)?);
+        let [_, submit_s, _, run_s, allocated_processors, _, _, requested_processors, ..] = self.0;
+        let processors = allocated_processors.or(requested_processors).filter(|count| *count >= 1.0)?;
+        let (submit_s, run_s) = (submit_s?, run_s.filter(|run| *run > 0.0)?);
         let count = processors as u32;
         Some(Job {
             service: false,
@@ -167,7 +104,7 @@ fn record(line: usize, text: &str) -> Result<Record, Vec<Problem>> {
         }
         number.filter(|number| *number >= 0.0)
     });
-    if problems.is_empty() { Ok(Record::new(fields)) } else { Err(problems) }
+    if problems.is_empty() { Ok(Record(fields)) } else { Err(problems) }
 }
 
 impl Swf {
@@ -200,9 +137,9 @@ mod tests {
         assert_eq!(log.processors, Some(256));
         let fields =
             [7.0, 10.0, 3.0, 60.5, 4.0, 59.25, 1000.0, 8.0, 120.0, 2000.0, 1.0, 11.0, 12.0, 13.0, 0.0, 14.0, 6.0, 15.0];
-        assert_eq!(log.records, [Record::new(fields.map(Some))]);
+        assert_eq!(log.records, [Record(fields.map(Some))]);
         let record = &log.records[0];
-        assert_eq!((record.requested_memory_kb, record.think_s), (Some(2000.0), Some(15.0)));
+        assert_eq!((record.0[9], record.0[17]), (Some(2000.0), Some(15.0)));
     }
 
     #[test]

@@ -180,7 +180,7 @@ impl Minipod {
     /// Sends the binding to all schedulers, as the watch does.
     fn confirm(&mut self, index: usize, binding: &Binding) {
         let core = self.schedulers[index].planner.core();
-        let Some(mut info) = core.pod_id(&binding.uid).and_then(|pod| core.pod(pod)).cloned() else { return };
+        let Some(mut info) = core.pod_by_uid(&binding.uid).cloned() else { return };
         info.node = Some(binding.node.as_str().into());
         self.schedulers[index].waiting -= 1;
         self.broadcast(&Event::Pod(info));
