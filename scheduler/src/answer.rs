@@ -148,22 +148,17 @@ impl Answering {
     /// Accepts a question. The work begins with [`Answering::step`].
     pub fn begin(planner: &Planner, claims: &Claims, question: Question) -> Answering {
         let Question { query, reply } = question;
-        match query {
+        let (work, key, claims) = match query {
             Query::Explain(explain) => {
                 let key = format!("{} (uid {})", explain.key, explain.uid);
-                let claims = claims.waiting_reason(&explain.uid).to_owned();
-                Answering { work: Work::CheckNodes(planner.inquire(&explain.uid)), key, claims, reply }
+                (Work::CheckNodes(planner.inquire(&explain.uid)), key, claims.waiting_reason(&explain.uid).to_owned())
             }
             Query::Fit(mut request) => {
                 request.pods.iter_mut().for_each(|pod| claims.pin_to_data(pod));
-                Answering {
-                    work: Work::PlaceCopies(Box::new(request)),
-                    key: String::new(),
-                    claims: String::new(),
-                    reply,
-                }
+                (Work::PlaceCopies(Box::new(request)), String::new(), String::new())
             }
-        }
+        };
+        Answering { work, key, claims, reply }
     }
 
     /// Does the next slice of the work, using the planner's current state. `name` is the scheduler's name. Returns

@@ -7,7 +7,7 @@
 //! group that share such a claim must go to one node.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use minipod_client::cache::Delta;
@@ -22,8 +22,6 @@ use crate::volumes::{self, Verdict, Volumes};
 pub struct Claims {
     /// The node with the data of each claim, by the claim's `namespace/name`.
     locations: BTreeMap<String, DataLocation>,
-    /// Claims that only one pod may use at a time (`ReadWriteOncePod`), as `namespace/name`.
-    for_one_pod: BTreeSet<String>,
     /// For each claim, the bound pods that use it and have not ended. The outer key is the claim's `namespace/name`,
     /// the inner key is the pod's uid, and the value is the pod's name.
     users: BTreeMap<String, BTreeMap<String, String>>,
@@ -100,11 +98,6 @@ impl Claims {
             Delta::Synced { .. } => return Vec::new(),
         };
         let key = claim.key();
-        if location.is_some() && claim.is_for_one_pod() {
-            self.for_one_pod.insert(key.clone());
-        } else {
-            self.for_one_pod.remove(&key);
-        }
         let before = match location.clone() {
             Some(location) => self.locations.insert(key.clone(), location),
             None => self.locations.remove(&key),
@@ -134,7 +127,7 @@ impl Claims {
             if users.is_empty() {
                 self.users.remove(&key);
             }
-            if has_changed && self.for_one_pod.contains(&key) {
+            if has_changed && self.volumes.is_for_one_pod(&key) {
                 changed.push(key);
             }
         }
@@ -167,7 +160,7 @@ impl Claims {
     /// The reason why the `ReadWriteOncePod` claim `key` is unavailable. `None` if no pod uses the claim, or if several
     /// pods may use it.
     fn in_use_reason(&self, key: &str, name: &str) -> Option<String> {
-        let user = self.users.get(key).filter(|_| self.for_one_pod.contains(key))?.values().next()?;
+        let user = self.users.get(key).filter(|_| self.volumes.is_for_one_pod(key))?.values().next()?;
         Some(claims::taken(name, user))
     }
 

@@ -23,16 +23,14 @@ use minipod_proto::v1::bind_batch_request::{Item, Mode};
 use minipod_proto::v1::bind_result::Code;
 use minipod_proto::v1::{
     BindBatchRequest, BindBatchResponse, BindResult, Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget,
-    PreemptRequest, ReportUnschedulableRequest, preempt_request, report_unschedulable_request,
+    PreemptRequest, ReportUnschedulableRequest,
 };
 use tokio::task::JoinSet;
 
 use crate::answer::{self, Answering};
 use crate::claims::{Claims, PlannerPod, has_storage};
 use crate::plan::needs::NeedsError;
-use crate::plan::{
-    BATCH, Binding, Budget, Event, Eviction, NodeInfo, Outcome, Planner, PodInfo, Report, Settings, Step,
-};
+use crate::plan::{BATCH, Binding, Budget, Event, NodeInfo, Outcome, Planner, PodInfo, Report, Settings, Step};
 use crate::services::{self, Service};
 use crate::spans::Spans;
 use crate::storage_watch::StorageWatch;
@@ -152,7 +150,7 @@ enum RequestResult {
     Reported(Vec<Report>, Result<(), ClientError>),
     /// `failed` has the uids of the preempting pods for which the API server did not evict all pods in their way.
     Evicted {
-        failed: Vec<Arc<str>>,
+        failed: Vec<String>,
     },
 }
 
@@ -329,8 +327,7 @@ impl Loop {
                 self.observe_claims_of(&new, false);
             }
             Delta::Modified { new, .. } => {
-                let core = self.planner.core();
-                let known = core.pod_id(new.uid()).and_then(|pod| core.pod(pod));
+                let known = self.planner.core().pod_by_uid(new.uid());
                 let info = known.map_or_else(|| PodInfo::new(&new), |known| known.next_state(&new));
                 self.pass_to_planner(&new, info);
             }
@@ -405,15 +402,15 @@ impl Loop {
     }
 
     /// Adds a report for the next turn, if the pod belongs to this scheduler and waits.
-    fn report_later(&mut self, pod: &Pod, reason: &'static str, message: String) {
+    fn report_later(&mut self, pod: &Pod, reason: &str, message: String) {
         if pod.node_name().is_none() && pod.spec().scheduler_name == self.name {
             self.next_reports.push(Report {
                 namespace: pod.namespace().to_owned(),
                 pod: pod.name().into(),
                 uid: pod.uid().into(),
-                reason,
+                reason: reason.to_owned(),
                 message,
-                outdated: String::new(),
+                outdated_nomination: String::new(),
             });
         }
     }
@@ -533,15 +530,15 @@ impl Loop {
     }
 
     /// One task makes all evictions of a turn, one call after the other, because preemption is rare.
-    fn evict(&mut self, evictions: Vec<Eviction>) {
-        let (client, scheduler) = (self.client.clone(), self.name.clone());
+    fn evict(&mut self, evictions: Vec<PreemptRequest>) {
+        let client = self.client.clone();
         self.requests.spawn(async move {
             let mut failed = Vec::new();
             for eviction in evictions {
                 let preemptor = eviction.preemptor.clone();
-                let uids: Vec<Arc<str>> = eviction.nominees.iter().map(|nominee| Arc::clone(&nominee.uid)).collect();
+                let uids: Vec<String> = eviction.nominees.iter().map(|nominee| nominee.uid.clone()).collect();
                 tracing::info!(%preemptor, places = uids.len(), victims = eviction.victims.len(), "preempting");
-                let problem = match client.preempt(preempt_request(eviction, &scheduler)).await {
+                let problem = match client.preempt(eviction).await {
                     Ok(answer) => answer.failures.into_iter().next().map(|failure| failure.message),
                     Err(error) => Some(error.to_string()),
                 };
@@ -565,14 +562,7 @@ impl Loop {
                 format!("{}; {claim_reason}", report.message)
             }
         };
-        let items = reports.iter().map(|report| report_unschedulable_request::Item {
-            namespace: report.namespace.clone(),
-            pod: report.pod.to_string(),
-            uid: report.uid.to_string(),
-            reason: report.reason.to_owned(),
-            message: with_claims(report),
-            outdated_nomination: report.outdated.clone(),
-        });
+        let items = reports.iter().map(|report| Report { message: with_claims(report), ..report.clone() });
         let request = ReportUnschedulableRequest { items: items.collect(), scheduler: self.name.clone() };
         let client = self.client.clone();
         self.requests
@@ -623,7 +613,7 @@ impl Loop {
             RequestResult::Reported(_, Ok(())) => {}
             RequestResult::Reported(reports, Err(error)) => {
                 tracing::warn!(%error, "pods were not told why they wait");
-                if is_temporary(&error) {
+                if error.is_transient() || error.is_conflict() {
                     self.failed_reports.spawn(async move {
                         tokio::time::sleep(REPORT_RETRY_DELAY).await;
                         reports
@@ -656,32 +646,6 @@ impl Loop {
         } else if outcome == Outcome::Refused {
             self.planner.report_failures(&binding.uid, &result.message);
         }
-    }
-}
-
-/// Whether the request may succeed a little later.
-fn is_temporary(error: &ClientError) -> bool {
-    error.is_transient() || error.is_conflict()
-}
-
-fn preempt_request(eviction: Eviction, scheduler: &str) -> PreemptRequest {
-    let nominees = eviction.nominees.into_iter().map(|nominee| preempt_request::Nominee {
-        namespace: nominee.namespace,
-        pod: nominee.pod.to_string(),
-        uid: nominee.uid.to_string(),
-        node: nominee.node,
-        seen: nominee.seen,
-    });
-    let victims = eviction.victims.into_iter().map(|victim| preempt_request::Victim {
-        namespace: victim.namespace,
-        pod: victim.pod.to_string(),
-        uid: victim.uid.to_string(),
-    });
-    PreemptRequest {
-        nominees: nominees.collect(),
-        victims: victims.collect(),
-        preemptor: eviction.preemptor,
-        scheduler: scheduler.to_owned(),
     }
 }
 

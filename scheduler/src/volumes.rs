@@ -80,6 +80,11 @@ impl Volumes {
         self.has_changed = true;
     }
 
+    /// Whether only one pod may use this claim at a time (`ReadWriteOncePod`).
+    pub(crate) fn is_for_one_pod(&self, key: &str) -> bool {
+        self.claims.get(key).is_some_and(|claim| claim.is_for_one_pod())
+    }
+
     /// Records on which node a pod uses these claims, if on any.
     pub(crate) fn set_use(&mut self, uid: &str, node: Option<&str>, keys: &[String]) {
         let before = match node.filter(|_| !keys.is_empty()) {

@@ -136,8 +136,8 @@ fn whoever_is_more_important_takes_over_a_place_that_is_being_cleared() {
             Step::Report(reports) => Some(reports),
             _ => None,
         });
-        let reports = reports.flatten().filter(|report| !report.outdated.is_empty());
-        reports.map(|report| format!("{} {}", report.pod, report.outdated)).collect::<Vec<_>>()
+        let reports = reports.flatten().filter(|report| !report.outdated_nomination.is_empty());
+        reports.map(|report| format!("{} {}", report.pod, report.outdated_nomination)).collect::<Vec<_>>()
     };
     let mut removals = outdated(&mut all, 30);
     removals.extend(outdated(&mut all, 6_000));

@@ -454,7 +454,7 @@ fn two_that_could_end_each_other_do_not_go_round_in_circles() {
                 Step::Evict(one) => {
                     for victim in one.victims {
                         evictions.push(victim.pod.to_string());
-                        planner.observe(Event::PodGone(victim.uid));
+                        planner.observe(Event::PodGone(victim.uid.into()));
                         // The victim's owner creates a new pod at once.
                         planner.observe(Event::Pod(PodInfo::new(&of(&format!("low-{turn}"), 0)).unwrap()));
                     }

@@ -102,23 +102,21 @@ pub struct Classes {
     pub idle: usize,
 }
 
-/// Index of a new counter. The caller must count the bound pods for it.
-pub struct NewCounter(pub usize);
-
 impl Classes {
     /// Id of the class with these needs, if there is one.
     pub fn find(&self, needs: &Needs) -> Option<u32> {
         self.ids.get(needs).copied()
     }
 
-    /// Creates a class and the counters that it needs. Returns the id of the class and the counters that are new.
+    /// Creates a class and the counters that it needs. Returns the id of the class, and the indexes of the new
+    /// counters. The caller must count the bound pods for these.
     pub fn admit(
         &mut self,
         needs: &Arc<Needs>,
         nodes: &mut Nodes,
         statics: &mut Statics,
         topology: &mut Topology,
-    ) -> (u32, Vec<NewCounter>) {
+    ) -> (u32, Vec<usize>) {
         let requests = needs.requests.iter().map(|(name, amount)| (nodes.resource(name), *amount)).collect();
         let mut class = Class {
             needs: Arc::clone(needs),
@@ -141,12 +139,10 @@ impl Classes {
         finder.add_affinity_terms(&mut class);
         finder.add_spreads(&mut class);
         let fresh = finder.fresh;
-        for index in 0..topology.counters.len() {
-            let (counter, namespaces) = (&topology.counters[index], &topology.namespaces);
-            link_counter(&mut class, index, counter, namespaces);
+        for (index, counter) in topology.counters.iter().enumerate() {
+            link_counter(&mut class, index, counter, &topology.namespaces);
         }
-        let fresh_counters: Vec<NewCounter> = fresh.into_iter().map(NewCounter).collect();
-        for NewCounter(index) in &fresh_counters {
+        for index in &fresh {
             for other in &mut self.all {
                 link_counter(other, *index, &topology.counters[*index], &topology.namespaces);
             }
@@ -155,7 +151,7 @@ impl Classes {
         self.ids.insert(Arc::clone(needs), id);
         self.all.push(class);
         self.idle += 1;
-        (id, fresh_counters)
+        (id, fresh)
     }
 }
 

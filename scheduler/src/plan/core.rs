@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::class::{Class, Classes, NewCounter, Rule};
+use super::class::{Class, Classes, Rule};
 use super::family_orders::FamilyOrders;
 use super::hold::Hold;
 use super::needs::{NodeInfo, PodInfo};
@@ -143,6 +143,12 @@ pub struct Core {
     pub(super) trials: Trials,
 }
 
+impl Default for Core {
+    fn default() -> Core {
+        Core::new(Profile::default())
+    }
+}
+
 impl Core {
     /// An empty cluster.
     pub fn new(profile: Profile) -> Core {
@@ -203,7 +209,12 @@ impl Core {
 
     /// The pod with this id.
     pub fn pod(&self, pod: PodId) -> Option<&PodInfo> {
-        self.pods.get(pod as usize).and_then(Option::as_ref).map(|entry| &entry.info)
+        self.entry(pod).map(|entry| &entry.info)
+    }
+
+    /// The pod with this uid.
+    pub fn pod_by_uid(&self, uid: &str) -> Option<&PodInfo> {
+        self.pod(self.pod_id(uid)?)
     }
 
     /// A number that grows when a rebuild gives the classes new ids.
@@ -218,12 +229,12 @@ impl Core {
 
     /// The node on which a pod counts: bound, assumed or promised.
     pub fn node_of(&self, pod: PodId) -> Option<NodeId> {
-        self.pods.get(pod as usize).and_then(Option::as_ref).and_then(|entry| entry.node)
+        self.entry(pod).and_then(|entry| entry.node)
     }
 
     /// Whether a pod counts on a node without an event that confirms its binding.
     pub fn is_assumed(&self, pod: PodId) -> bool {
-        self.pods.get(pod as usize).and_then(Option::as_ref).is_some_and(|entry| entry.assumed)
+        self.entry(pod).is_some_and(|entry| entry.assumed)
     }
 
     /// Name of a node.
@@ -249,11 +260,6 @@ impl Core {
     /// The lowest priority among all pods that count on any node.
     pub(super) fn lowest_priority(&self) -> Option<i32> {
         self.priorities.first_key_value().map(|(priority, _)| *priority)
-    }
-
-    /// Whether a node's pods request no more than the node has.
-    pub fn is_within_bounds(&self, node: NodeId) -> bool {
-        self.nodes.columns.iter().all(|column| column.free.get(node as usize).is_none_or(|free| *free >= 0))
     }
 
     pub(super) fn entry(&self, pod: PodId) -> Option<&PodEntry> {
@@ -489,7 +495,7 @@ impl Core {
         }
         let (class, fresh) = self.classes.admit(&info.needs, &mut self.nodes, &mut self.statics, &mut self.topology);
         self.siblings.link(&mut self.classes.all[class as usize]);
-        for NewCounter(counter) in fresh {
+        for counter in fresh {
             self.count_all(counter);
         }
         class
@@ -627,15 +633,9 @@ impl Core {
         for node in vacant_nodes {
             fresh.nodes.free_id(node);
         }
-        let places: Vec<(PodId, NodeId, bool, bool)> = self
-            .pods
-            .iter()
-            .enumerate()
-            .filter_map(|(pod, entry)| {
-                let entry = entry.as_ref()?;
-                Some((pod as PodId, entry.node?, entry.assumed, entry.promised))
-            })
-            .collect();
+        let entries = (0..).zip(&self.pods).filter_map(|(pod, entry)| Some((pod, entry.as_ref()?)));
+        let places: Vec<(PodId, NodeId, bool, bool)> =
+            entries.filter_map(|(pod, entry)| Some((pod, entry.node?, entry.assumed, entry.promised))).collect();
         for mut entry in std::mem::take(&mut self.pods) {
             if let Some(entry) = &mut entry {
                 entry.class = fresh.class_for(&entry.info);

@@ -85,16 +85,13 @@ struct Preference<'a> {
 
 impl Preference<'_> {
     fn add(&self, domain: u32, domain_score: &mut DomainScore) {
+        let (pull, Reverse(crowding)) = domain_score;
         match (self.soft_spread, domain) {
             (false, NO_DOMAIN) => {}
-            (false, _) => {
-                domain_score.0 =
-                    domain_score.0.saturating_add(self.weight.saturating_mul(count_in(self.counts, domain)))
-            }
-            (true, NO_DOMAIN) => domain_score.1.0 += NO_LABEL_PENALTY,
-            (true, _) => {
-                domain_score.1.0 =
-                    domain_score.1.0.saturating_add(self.weight.saturating_mul(count_in(self.counts, domain)))
+            (true, NO_DOMAIN) => *crowding += NO_LABEL_PENALTY,
+            (soft_spread, _) => {
+                let part = if soft_spread { crowding } else { pull };
+                *part = part.saturating_add(self.weight.saturating_mul(count_in(self.counts, domain)));
             }
         }
     }

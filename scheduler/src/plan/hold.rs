@@ -19,6 +19,7 @@ use super::needs::PodInfo;
 use super::{NodeId, PodId};
 
 /// A hold: the nodes that are kept free, and the pods that may use them.
+#[derive(Default)]
 pub struct Hold {
     /// The held nodes.
     pub nodes: Bits,
@@ -64,7 +65,6 @@ impl Core {
 
     /// Like [`Core::hold_for`], but never chooses one of the `excluded` nodes.
     fn hold_except(&mut self, pods: &[PodId], excluded: Bits) -> bool {
-        let mut planned: HashMap<NodeId, Amounts> = HashMap::new();
         // A node on which preemption is making room stays reserved for the preempting pod.
         let mut unavailable = excluded.clone();
         for (_, pod) in &self.promises {
@@ -72,14 +72,7 @@ impl Core {
                 unavailable.set(node, true);
             }
         }
-        let mut hold = Hold {
-            nodes: Bits::default(),
-            owners: Vec::new(),
-            group: None,
-            priority: i32::MIN,
-            planned: HashMap::new(),
-            excluded,
-        };
+        let mut hold = Hold { priority: i32::MIN, excluded, ..Hold::default() };
         // A gang member's affinity may need another member, which has no node yet. So the rules between pods are only
         // checked for a single pod.
         let checks_pod_rules = pods.len() == 1;
@@ -90,10 +83,10 @@ impl Core {
             let group = entry.info.group.as_ref();
             hold.group = group.map(|group| (entry.info.namespace().to_owned(), group.name.clone()));
             hold.priority = hold.priority.max(class.needs.priority);
-            let roomiest = self.roomiest(class, checks_pod_rules, &planned, &unavailable);
+            let roomiest = self.roomiest(class, checks_pod_rules, &hold.planned, &unavailable);
             let Some(node) = roomiest else { return false };
             hold.nodes.set(node, true);
-            let used = planned.entry(node).or_default();
+            let used = hold.planned.entry(node).or_default();
             for (resource, amount) in &class.requests {
                 match used.iter_mut().find(|(other, _)| other == resource) {
                     Some((_, sum)) => *sum += amount,
@@ -101,7 +94,6 @@ impl Core {
                 }
             }
         }
-        hold.planned = planned;
         self.hold = Some(hold);
         true
     }

@@ -53,9 +53,7 @@ pub use decide::Score;
 pub use explain::{Explanation, NodeReason, Reason};
 pub use fit::{Fit, Unplaced};
 pub use needs::{Group, NodeInfo, PodInfo};
-pub use planner::{
-    BATCH, Binding, Eviction, Inquiry, Nominee, Outcome, Planner, PodState, Progress, Report, Settings, Step, Victim,
-};
+pub use planner::{BATCH, Binding, Inquiry, Outcome, Planner, PodState, Progress, Report, Settings, Step};
 pub use preempt::{Budget, Preemption};
 pub use remedy::Remedy;
 pub use services::ServiceSelector;

@@ -70,6 +70,7 @@ fn round_up(size: i64) -> i64 {
 }
 
 /// All nodes.
+#[derive(Default)]
 pub struct Nodes {
     profile: Profile,
     ids: HashMap<Arc<str>, NodeId>,
@@ -98,8 +99,6 @@ pub struct Nodes {
     pub version: Vec<u64>,
     /// The pods that use resources on each node, including those whose binding is only planned.
     pub pods: Vec<Vec<PodId>>,
-    /// For each host port (protocol and number), the nodes on which a pod uses that port.
-    port_users: HashMap<(String, i32), Bits>,
     /// The host ports in use on each node.
     pub ports: Vec<Vec<HostPort>>,
 }
@@ -107,25 +106,7 @@ pub struct Nodes {
 impl Nodes {
     /// Starts without nodes.
     pub fn new(profile: Profile) -> Nodes {
-        let mut nodes = Nodes {
-            profile,
-            ids: HashMap::new(),
-            free_ids: Vec::new(),
-            info: Vec::new(),
-            alive: Bits::default(),
-            columns: Vec::new(),
-            resource_ids: HashMap::new(),
-            score_free: [Vec::new(), Vec::new()],
-            shape: Vec::new(),
-            shapes: Vec::new(),
-            slack: Vec::new(),
-            shape_ids: HashMap::new(),
-            rank: Vec::new(),
-            version: Vec::new(),
-            pods: Vec::new(),
-            port_users: HashMap::new(),
-            ports: Vec::new(),
-        };
+        let mut nodes = Nodes { profile, ..Nodes::default() };
         for name in [CPU, MEMORY, EPHEMERAL_STORAGE, PODS] {
             nodes.resource(name);
         }
@@ -323,8 +304,6 @@ impl Nodes {
             } else if let Some(at) = used_ports.iter().position(|other| other == port) {
                 used_ports.swap_remove(at);
             }
-            let is_used = used_ports.iter().any(|other| other.port == port.port && other.protocol == port.protocol);
-            self.port_users.entry((port.protocol.clone(), port.port)).or_default().set(id, is_used);
         }
     }
 

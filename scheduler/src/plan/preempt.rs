@@ -238,7 +238,6 @@ impl Core {
         }
         cache.costs.resize_with(self.nodes.capacity(), || (0, None));
         let held_nodes = self.nodes_held_from(pod);
-        let mut best: Option<&Cost> = None;
         for node in self.statics.all[class.statics].tiers.iter().flat_map(|(_, bits)| bits.iter()) {
             if held_nodes.is_some_and(|held_nodes| held_nodes.contains(node)) {
                 continue;
@@ -250,14 +249,10 @@ impl Core {
                 *cost = self.victims_on(class, i64::from(class.needs.priority), node).map(|(cost, _)| cost);
             }
         }
-        let candidates =
-            cache.costs.iter().filter(|(trial_version, _)| *trial_version > 0).filter_map(|(_, cost)| cost.as_ref());
-        for cost in candidates {
-            let is_held = held_nodes.is_some_and(|held_nodes| held_nodes.contains(cost.node));
-            if !is_held
-                && best.is_none_or(|best| cost < best)
-                && self.statics.all[class.statics].score(cost.node).is_some()
-            {
+        let costs = cache.costs.iter().filter_map(|(_, cost)| cost.as_ref());
+        let mut best: Option<&Cost> = None;
+        for cost in costs.filter(|cost| !held_nodes.is_some_and(|held_nodes| held_nodes.contains(cost.node))) {
+            if best.is_none_or(|best| cost < best) && self.statics.all[class.statics].score(cost.node).is_some() {
                 best = Some(cost);
             }
         }
@@ -294,11 +289,8 @@ impl Core {
     /// needed.
     pub fn victims(&self, pod: PodId, node: NodeId) -> Option<Preemption> {
         let class = self.class(self.entry(pod)?.class);
-        let allowed = self.statics.all[class.statics].score(node).is_some();
-        allowed
-            .then(|| self.victims_on(class, i64::from(class.needs.priority), node))
-            .flatten()
-            .map(|(_, preemption)| preemption)
+        self.statics.all[class.statics].score(node)?;
+        self.victims_below(class, i64::from(class.needs.priority), node)
     }
 
     /// Finds the pods to end on one node so that a pod of the class fits there. Only pods below `priority` qualify.
@@ -330,10 +322,7 @@ impl Core {
     fn victims_on(&self, class: &Class, priority: i64, node: NodeId) -> Option<(Cost, Preemption)> {
         let (mut trial, below) = self.start_trial(class, priority, node);
         let mut lower: Vec<(PodId, &PodEntry)> = below.into_iter().filter(|(_, entry)| !entry.promised).collect();
-        if lower.is_empty() {
-            return None;
-        }
-        if !trial.fits() {
+        if lower.is_empty() || !trial.fits() {
             return None;
         }
         // Higher priorities first, then pods that have run longer.

@@ -151,7 +151,7 @@ impl Core {
 
     /// Names the first pod for which the scheduler holds nodes, and counts the others: `default/a and 3 more`.
     fn holder_names(&self) -> String {
-        let keys = self.holders().iter().filter_map(|uid| self.pod_id(uid).and_then(|pod| self.pod(pod)));
+        let keys = self.holders().iter().filter_map(|uid| self.pod_by_uid(uid));
         let mut keys = keys.map(super::needs::PodInfo::key);
         let first = keys.next().unwrap_or_else(|| "a pod that has waited longer".to_owned());
         match keys.count() {

@@ -31,6 +31,7 @@ pub fn soft_weight(domains: usize) -> i64 {
 }
 
 /// A topology key that terms use.
+#[derive(Default)]
 pub struct Key {
     /// Name of the label.
     pub name: String,
@@ -54,8 +55,8 @@ impl Key {
         self.values.len()
     }
 
-    /// Updates the node's domain. Returns `true` if this call has changed the key from coarse to fine.
-    fn update_node(&mut self, node: NodeId, info: Option<&NodeInfo>) -> bool {
+    /// Updates the node's domain.
+    fn update_node(&mut self, node: NodeId, info: Option<&NodeInfo>) {
         if self.of_node.len() <= node as usize {
             self.of_node.resize(node as usize + 1, NO_DOMAIN);
         }
@@ -71,9 +72,7 @@ impl Key {
             }
         };
         self.of_node[node as usize] = domain;
-        let was_fine = self.fine;
         self.fine |= self.domains.len() > COARSE_LIMIT;
-        self.fine != was_fine
     }
 
     /// The label's value in a domain, for explanations.
@@ -213,8 +212,6 @@ pub struct Topology {
     inclusion_ids: HashMap<Inclusion, usize>,
     /// Labels of all namespaces, by name.
     pub namespaces: BTreeMap<String, BTreeMap<String, String>>,
-    /// Number of fine keys.
-    pub fine_keys: usize,
 }
 
 impl Topology {
@@ -223,17 +220,10 @@ impl Topology {
         if let Some(index) = self.key_ids.get(name) {
             return *index;
         }
-        let mut key = Key {
-            name: name.to_owned(),
-            of_node: Vec::new(),
-            domains: HashMap::new(),
-            values: Vec::new(),
-            fine: name == HOSTNAME,
-        };
+        let mut key = Key { name: name.to_owned(), fine: name == HOSTNAME, ..Key::default() };
         for (node, info) in nodes.iter().enumerate() {
             key.update_node(node as NodeId, info.as_ref());
         }
-        self.fine_keys += usize::from(key.fine);
         self.keys.push(key);
         self.key_ids.insert(name.to_owned(), self.keys.len() - 1);
         self.keys.len() - 1
@@ -291,7 +281,7 @@ impl Topology {
     pub fn place_node(&mut self, node: NodeId, info: Option<&NodeInfo>) {
         self.include_node(node, false);
         for key in &mut self.keys {
-            self.fine_keys += usize::from(key.update_node(node, info));
+            key.update_node(node, info);
         }
         for (inclusion, bits) in &mut self.inclusions {
             bits.set(node, info.is_some_and(|info| includes(inclusion, info)));

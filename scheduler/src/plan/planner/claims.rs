@@ -10,6 +10,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use minipod_proto::v1::PreemptRequest;
+use minipod_proto::v1::preempt_request::{Nominee, Victim};
+
 use super::gang::GangKey;
 use super::{Planner, Step, queue_position};
 use crate::plan::needs::PodInfo;
@@ -23,45 +26,6 @@ pub(super) const CLAIM_MS: i64 = 10 * 60_000;
 const SEARCH_MS: i64 = 1_000;
 /// Time between two attempts at preemption for pods with equal needs, milliseconds.
 pub(super) const PREEMPT_MS: i64 = 1_000;
-
-/// A pod to end, so that another pod gets its resources.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Victim {
-    /// metadata.namespace.
-    pub namespace: String,
-    /// metadata.name.
-    pub pod: Arc<str>,
-    /// metadata.uid.
-    pub uid: Arc<str>,
-}
-
-/// A preempting pod, with the node that it gets once the victims have ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Nominee {
-    /// metadata.namespace.
-    pub namespace: String,
-    /// metadata.name.
-    pub pod: Arc<str>,
-    /// metadata.uid.
-    pub uid: Arc<str>,
-    /// Name of the node.
-    pub node: String,
-    /// The value of status.nominatedNodeName that the planner knew. The API server nominates the pod only if the field
-    /// still has this value, so only one of two schedulers succeeds.
-    pub seen: String,
-}
-
-/// A preemption: pods to end so that another pod, or a gang, fits.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Eviction {
-    /// `namespace/name` of the preempting pod or pod group.
-    pub preemptor: String,
-    /// The preempting pods with their nodes. The API server nominates these pods before it ends a victim, so that other
-    /// schedulers do not take the freed resources.
-    pub nominees: Vec<Nominee>,
-    /// The pods to end.
-    pub victims: Vec<Victim>,
-}
 
 /// The state of a preempting pod while its victims end.
 #[derive(Debug)]
@@ -136,14 +100,14 @@ impl Planner {
             return PreemptionResult::No;
         }
         let Some(preemption) = self.core.preempt(pod) else { return PreemptionResult::No };
-        let victims = self.victims(preemption.victims.iter().copied());
+        let victims = self.uids_of(preemption.victims.iter().copied());
         let Some(info) = self.core.pod(pod) else { return PreemptionResult::No };
         let preemptor = info.key();
         let node = self.core.node_name(preemption.node);
         let message = format!("{} pods of lower priority are ended on {node} to make room", victims.len());
         let nominee = self.nominate(pod, preemption.node, &victims, &message.into(), now_ms);
         // A victim may still wait for its own binding and have no process yet. The API server ends it like the others.
-        PreemptionResult::Evict(Step::Evict(Eviction { preemptor, nominees: nominee.into_iter().collect(), victims }))
+        PreemptionResult::Evict(self.eviction(preemptor, nominee.into_iter().collect(), preemption.victims))
     }
 
     /// Promises a node to a pod, records the claim, and queues `message` as a report on the pod.
@@ -151,7 +115,7 @@ impl Planner {
         &mut self,
         pod: PodId,
         node: NodeId,
-        victims: &[Victim],
+        victims: &BTreeSet<Arc<str>>,
         message: &Arc<str>,
         now_ms: i64,
     ) -> Option<Nominee> {
@@ -159,26 +123,31 @@ impl Planner {
         let info = self.core.pod(pod)?;
         let nominee = Nominee {
             namespace: info.namespace().to_owned(),
-            pod: Arc::clone(&info.name),
-            uid: Arc::clone(&info.uid),
+            pod: info.name.to_string(),
+            uid: info.uid.to_string(),
             node: self.core.node_name(node).to_owned(),
             seen: info.nominated.as_deref().unwrap_or_default().to_owned(),
         };
-        let victims = victims.iter().map(|victim| Arc::clone(&victim.uid)).collect();
-        self.claims.insert(Arc::clone(&nominee.uid), Claim::new(victims, now_ms));
-        self.queue_message(Arc::clone(&nominee.uid), message);
+        let uid = Arc::clone(&info.uid);
+        self.claims.insert(Arc::clone(&uid), Claim::new(victims.clone(), now_ms));
+        self.queue_message(uid, message);
         Some(nominee)
     }
 
-    /// Converts the ids of the pods to end into `Victim` values, which identify the pods for the API server.
-    pub(super) fn victims(&self, pods: impl Iterator<Item = PodId>) -> Vec<Victim> {
-        let infos = pods.filter_map(|victim| self.core.pod(victim));
-        let victims = infos.map(|info| Victim {
+    pub(super) fn uids_of(&self, pods: impl Iterator<Item = PodId>) -> BTreeSet<Arc<str>> {
+        pods.filter_map(|pod| Some(Arc::clone(&self.core.pod(pod)?.uid))).collect()
+    }
+
+    /// The request to end pods. The API server nominates the preempting pods before it ends a victim, so that other
+    /// schedulers do not take the freed resources. `preemptor` is the `namespace/name` of the pod or the pod group.
+    pub(super) fn eviction(&self, preemptor: String, nominees: Vec<Nominee>, victims: Vec<PodId>) -> Step {
+        let victims = victims.into_iter().filter_map(|pod| self.core.pod(pod)).map(|info| Victim {
             namespace: info.namespace().to_owned(),
-            pod: Arc::clone(&info.name),
-            uid: Arc::clone(&info.uid),
+            pod: info.name.to_string(),
+            uid: info.uid.to_string(),
         });
-        victims.collect()
+        let scheduler = self.settings.name.clone();
+        Step::Evict(PreemptRequest { preemptor, nominees, victims: victims.collect(), scheduler })
     }
 
     /// Restores a pod's claim from its nomination, if pods of lower priority are still ending on that node. The
@@ -209,7 +178,7 @@ impl Planner {
         for (preemptor, claim) in &mut self.claims {
             if claim.victims.remove(uid)
                 && claim.victims.is_empty()
-                && let Some(info) = self.core.pod_id(preemptor).and_then(|pod| self.core.pod(pod))
+                && let Some(info) = self.core.pod_by_uid(preemptor)
             {
                 self.ready.insert(queue_position(info));
             }

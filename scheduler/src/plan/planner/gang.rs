@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::claims::{PREEMPT_MS, PreemptionResult};
-use super::{Binding, Eviction, Outcome, Planner, QueuePosition, Step, queue_position};
+use super::{Binding, Outcome, Planner, QueuePosition, Step, queue_position};
 use crate::plan::needs::{AMOUNT_LIMIT, Needs, PodInfo};
 use crate::plan::{NodeId, PodId};
 
@@ -105,7 +105,7 @@ impl Planner {
 
     /// The gang of the pod with this uid.
     pub(super) fn gang_of(&self, uid: &str) -> Option<GangKey> {
-        self.core.pod(self.core.pod_id(uid)?).and_then(key)
+        self.core.pod_by_uid(uid).and_then(key)
     }
 
     /// The last message about a pod's gang; empty if there is none, or if the gang is not waiting.
@@ -286,7 +286,7 @@ impl Planner {
         for uid in uids {
             self.resolve(uid, Outcome::Refused, now_ms);
         }
-        let first = uids.first().and_then(|uid| self.core.pod_id(uid)).and_then(|pod| self.core.pod(pod));
+        let first = uids.first().and_then(|uid| self.core.pod_by_uid(uid));
         let Some(key) = first.and_then(key) else { return };
         let Some(gang) = self.gangs.get_mut(&key) else { return };
         if !gang.binds_minimum_only && gang.missing() < uids.len() {
@@ -451,7 +451,7 @@ impl Planner {
         if places.len() < missing || removed.is_empty() {
             return None;
         }
-        let victims = self.victims(removed.iter().map(|one| one.pod));
+        let victims = self.uids_of(removed.iter().map(|victim| victim.pod));
         let message = format!("{} pods of lower priority are ended to make room for group {}", victims.len(), key.1);
         let message: Arc<str> = message.into();
         let mut nominees = Vec::new();
@@ -465,7 +465,7 @@ impl Planner {
         // All schedulers nominate in this order. So if two race, the one that nominates the first pod nominates all
         // pods.
         nominees.sort_by(|a, b| a.uid.cmp(&b.uid));
-        Some(Step::Evict(Eviction { preemptor: format!("{}/{}", key.0, key.1), nominees, victims }))
+        Some(self.eviction(format!("{}/{}", key.0, key.1), nominees, removed.iter().map(|victim| victim.pod).collect()))
     }
 
     /// Marks a gang as waiting, and reports `message` on its members. With `None`, reports the gang's last message.

@@ -82,7 +82,7 @@ impl Planner {
         };
         let awaits_trial = |uid: &Arc<str>| {
             let delayed = self.delayed.get(uid).is_some_and(|delayed| delayed.until_ms != i64::MAX);
-            let info = self.core.pod_id(uid).and_then(|pod| self.core.pod(pod));
+            let info = self.core.pod_by_uid(uid);
             let gang = info.and_then(gang::key).and_then(|key| self.gangs.get(&key));
             let is_ready = info.is_some_and(|info| self.ready.contains(&queue_position(info)));
             delayed || is_ready || gang.is_some_and(|gang| !gang.was_tried_since(since_ms))

@@ -21,6 +21,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use minipod_proto::v1::{PreemptRequest, report_unschedulable_request};
+
 mod claims;
 mod gang;
 mod holds;
@@ -32,7 +34,6 @@ use super::core::{Core, Event};
 use super::needs::PodInfo;
 use super::{PodId, Profile};
 
-pub use claims::{Eviction, Nominee, Victim};
 pub use questions::{Inquiry, PodState, Progress};
 
 /// Maximum number of bindings in one request. Many pods share one round trip, and the API server divides them into
@@ -63,7 +64,7 @@ const EXPLAIN_CHECKS_PER_MS: usize = 100;
 const EXPLAIN_NODES: usize = 10_000;
 
 /// The settings of one scheduler.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// The scheduler takes care of the pods with this `schedulerName`.
     pub name: String,
@@ -92,31 +93,17 @@ pub struct Binding {
 }
 
 /// The reason why a pod waits, for its condition and an event.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
-    /// metadata.namespace.
-    pub namespace: String,
-    /// metadata.name.
-    pub pod: Arc<str>,
-    /// metadata.uid.
-    pub uid: Arc<str>,
-    /// The `reason` field of the pod's condition, such as `Unschedulable`.
-    pub reason: &'static str,
-    /// The explanation for users.
-    pub message: String,
-    /// The outdated value of status.nominatedNodeName, which the API server removes; empty if there is none.
-    pub outdated: String,
-}
+pub type Report = report_unschedulable_request::Item;
 
 /// A request for the API server.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Step {
     /// Bind these pods, each independently.
     Bind(Vec<Binding>),
     /// Bind all of these pods or none.
     BindAll(Vec<Binding>),
     /// End pods so that another pod, or a gang, fits.
-    Evict(Eviction),
+    Evict(PreemptRequest),
     /// Report why these pods wait.
     Report(Vec<Report>),
 }
@@ -141,7 +128,7 @@ pub enum Outcome {
 type QueuePosition = (Reverse<i32>, (i64, u64), Arc<str>);
 
 /// The waiting pods of one class.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Waiting {
     queue: BTreeSet<QueuePosition>,
     /// Time of the next explanation.
@@ -164,6 +151,7 @@ struct Delayed {
 }
 
 /// Decides the next steps of this scheduler.
+#[derive(Default)]
 pub struct Planner {
     settings: Settings,
     core: Core,
@@ -209,30 +197,7 @@ pub struct Planner {
 impl Planner {
     /// A planner without nodes and pods.
     pub fn new(settings: Settings) -> Planner {
-        let core = Core::new(settings.profile);
-        Planner {
-            settings,
-            core,
-            ready: BTreeSet::new(),
-            waiting: BTreeMap::new(),
-            in_flight: HashMap::new(),
-            next_expiry_ms: 0,
-            delayed: HashMap::new(),
-            reported: HashMap::new(),
-            unsent_messages: BTreeMap::new(),
-            waits_since: HashMap::new(),
-            claims: HashMap::new(),
-            stale_nominations: HashMap::new(),
-            gangs: HashMap::new(),
-            hold_check_ms: 0,
-            hold_until_ms: 0,
-            hold_progress: 0,
-            hold_progress_ms: 0,
-            hold_free_ms: None,
-            hold_search_cursor: None,
-            changed: false,
-            generation: 0,
-        }
+        Planner { core: Core::new(settings.profile), settings, ..Planner::default() }
     }
 
     /// The cluster's state.
@@ -253,7 +218,7 @@ impl Planner {
             Event::Pod(info) => self.observe_pod(info),
             Event::PodGone(uid) => {
                 self.drop_pod(&uid);
-                if let Some(info) = self.core.pod_id(&uid).and_then(|pod| self.core.pod(pod)).cloned() {
+                if let Some(info) = self.core.pod_by_uid(&uid).cloned() {
                     self.remove_from_gang(&info);
                 }
                 self.core.apply(Event::PodGone(Arc::clone(&uid)));
@@ -336,7 +301,7 @@ impl Planner {
         let claim = self.claims.get(&uid);
         let has_turn = claim.map_or(!placed, |claim| claim.victims.is_empty());
         let waits = claim.is_some() || !placed;
-        if let Some(info) = self.core.pod_id(&uid).and_then(|pod| self.core.pod(pod)).cloned() {
+        if let Some(info) = self.core.pod_by_uid(&uid).cloned() {
             self.add_to_gang(&info, !waits);
         }
         if has_turn {
@@ -486,13 +451,8 @@ impl Planner {
     fn add_to_waiting(&mut self, pod: PodId, now_ms: i64) {
         let (Some(info), Some(class)) = (self.core.pod(pod), self.core.class_of(pod)) else { return };
         let position = queue_position(info);
-        let waiting = self.waiting.entry(class).or_insert_with(|| Waiting {
-            queue: BTreeSet::new(),
-            explain_at_ms: now_ms,
-            has_unreported_pods: false,
-            message: "".into(),
-            preempt_at_ms: 0,
-        });
+        let waiting =
+            self.waiting.entry(class).or_insert_with(|| Waiting { explain_at_ms: now_ms, ..Waiting::default() });
         waiting.has_unreported_pods |= self.reported.get(&position.2) != Some(&waiting.message);
         // A pod that joins the class does not delay the class's next preemption.
         if waiting.preempt_at_ms <= now_ms {
@@ -623,7 +583,7 @@ impl Planner {
     /// Queues the last report on a pod again, if the pod still waits. Call this when sending the report has failed.
     pub fn repeat_report(&mut self, uid: &str) {
         let Some((uid, message)) = self.reported.remove_entry(uid) else { return };
-        let info = self.core.pod_id(&uid).and_then(|pod| self.core.pod(pod));
+        let info = self.core.pod_by_uid(&uid);
         if info.is_some_and(|info| info.gates.is_empty()) && !self.in_flight.contains_key(&uid) {
             // If a newer message for the pod is already queued, the newer message wins.
             self.unsent_messages.entry(uid).or_insert(message);
@@ -631,16 +591,16 @@ impl Planner {
     }
 
     fn make_report(&mut self, uid: &Arc<str>, message: &Arc<str>) -> Option<Report> {
-        let outdated = self.check_stale_nomination(uid);
-        let info = self.core.pod_id(uid).and_then(|pod| self.core.pod(pod))?;
+        let outdated_nomination = self.check_stale_nomination(uid);
+        let info = self.core.pod_by_uid(uid)?;
         self.reported.insert(Arc::clone(uid), Arc::clone(message));
         Some(Report {
             namespace: info.namespace().to_owned(),
-            pod: Arc::clone(&info.name),
-            uid: Arc::clone(uid),
-            reason: "Unschedulable",
+            pod: info.name.to_string(),
+            uid: uid.to_string(),
+            reason: "Unschedulable".to_owned(),
             message: message.to_string(),
-            outdated,
+            outdated_nomination,
         })
     }
 
@@ -650,8 +610,7 @@ impl Planner {
     /// have just made the nomination and not evicted the victims yet. So the first call only records the nomination,
     /// and the second call returns it.
     fn check_stale_nomination(&mut self, uid: &Arc<str>) -> String {
-        let info = self.core.pod_id(uid).and_then(|pod| self.core.pod(pod));
-        let Some(nominated) = info.and_then(|info| info.nominated.clone()) else {
+        let Some(nominated) = self.core.pod_by_uid(uid).and_then(|info| info.nominated.clone()) else {
             self.stale_nominations.remove(uid);
             return String::new();
         };
@@ -701,10 +660,7 @@ impl Planner {
                 waiting.explain_at_ms = explain_at_ms;
             }
             waiting.has_unreported_pods = false;
-            let nominated = |uid: &str| {
-                let info = self.core.pod_id(uid).and_then(|pod| self.core.pod(pod));
-                info.is_some_and(|info| info.nominated.is_some())
-            };
+            let nominated = |uid: &str| self.core.pod_by_uid(uid).is_some_and(|info| info.nominated.is_some());
             let unreported = waiting
                 .queue
                 .iter()
