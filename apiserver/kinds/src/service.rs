@@ -1,17 +1,17 @@
 //! The strategy of Services. The write chain chooses their addresses afterwards, because that needs the store.
+//!
+//! The changes are made in JSON, because a value of a wrong type must stay until validation refuses it.
 
-use minipod_decisions::exposure::{ADDED_AT, sharing_key};
-use minipod_kube_schema::{
-    dormant, elements,
-    service_traffic::{self, SOURCE_RANGES},
-    text,
+use minipod_api_types::{
+    Service, ServiceType, dormant,
+    service_traffic::{self, HEALTH_PORT, SOURCE_RANGES},
 };
+use minipod_decisions::exposure::{ADDED_AT, sharing_key};
+use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Map, Value as Json};
 
 use crate::{KindFacts, ObjectDraft, Subresource, WriteContext, shared::records, strategy::Strategy};
-
-const HEALTH_PORT: &str = "healthCheckNodePort";
 
 pub struct ServiceStrategy;
 
@@ -69,15 +69,15 @@ impl Strategy for ServiceStrategy {
                 drop_fields_of_old_type(old_spec, spec);
             }
         });
-        mark_traffic(Some((old, old_spec)), new, context);
+        mark_traffic(Some(old), new, context);
     }
 
     /// Balancers outside keep checking the port that they have seen first.
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let Some(old) = old.filter(|old| service_traffic::has_traffic_mark(old.meta())) else { return Vec::new() };
-        let [stored, sent] = [old, new].map(|service| service.content()["spec"][HEALTH_PORT].as_u64());
+        let [stored, sent] = [old, new].map(|service| service.typed::<Service>().spec.health_check_node_port);
         let rule = "field is immutable: keep the port, or leave the field out";
-        let has_changed = stored.zip(sent).is_some_and(|(stored, sent)| stored != sent);
+        let has_changed = stored != 0 && sent != 0 && stored != sent;
         has_changed.then(|| Problem::forbidden("spec.healthCheckNodePort", rule)).into_iter().collect()
     }
 }
@@ -88,13 +88,13 @@ pub(crate) fn annotation_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) 
     if ranges.is_empty() || new.kind_of() != Some(Kind::Service) {
         return Vec::new();
     }
-    let kind = &new.content()["spec"]["type"];
-    let alike = old.filter(|old| old.content()["spec"]["type"] == *kind);
+    let kind = new.typed::<Service>().spec.r#type;
+    let alike = old.filter(|old| old.typed::<Service>().spec.r#type == kind);
     if alike.is_some_and(|old| service_traffic::annotated_ranges(old.meta()) == ranges) {
         return Vec::new();
     }
     let field = format!("metadata.annotations[{SOURCE_RANGES}]");
-    if kind != "LoadBalancer" {
+    if kind != ServiceType::LoadBalancer {
         return vec![Problem::forbidden(field, "may only be used when `type` is 'LoadBalancer'")];
     }
     let wrong = ranges.into_iter().filter(|range| !service_traffic::is_range(range));
@@ -109,23 +109,23 @@ fn mark_sharing(new: &mut ObjectDraft, context: &WriteContext) {
     }
 }
 
-/// Sets or removes [`service_traffic::TRAFFIC_MARK`]. `old` is the stored Service with its spec.
+/// Sets or removes [`service_traffic::TRAFFIC_MARK`].
 ///
 /// The API server itself writes the Service of a Gateway. Such a write counts if it changes the wishes, because then a
 /// user has changed the Gateway. The health port is an exception: it comes and goes with the cluster's pool.
-fn mark_traffic(old: Option<(&ObjectDraft, &Json)>, new: &mut ObjectDraft, context: &WriteContext) {
-    let spec = &new.content()["spec"];
-    let wishes = service_traffic::rules_needing_mark(new.meta(), spec);
+fn mark_traffic(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+    let content = new.typed_with_faults::<Service>();
+    let wishes = service_traffic::rules_needing_mark(new.meta(), &content);
     let is_of_user = |wish: &&&str| **wish != HEALTH_PORT;
-    let counts = old.is_none_or(|(old, old_spec)| {
-        context.client.is_some()
-            || service_traffic::has_traffic_mark(old.meta())
-            || !service_traffic::rules_needing_mark(old.meta(), old_spec)
-                .iter()
-                .filter(is_of_user)
-                .eq(wishes.iter().filter(is_of_user))
-            || service_traffic::source_ranges(old.meta(), old_spec) != service_traffic::source_ranges(new.meta(), spec)
-    });
+    let changes_wishes = |old: &ObjectDraft| {
+        let stored = old.typed_with_faults::<Service>();
+        let old_wishes = service_traffic::rules_needing_mark(old.meta(), &stored);
+        !old_wishes.iter().filter(is_of_user).eq(wishes.iter().filter(is_of_user))
+            || service_traffic::source_ranges(old.meta(), &stored)
+                != service_traffic::source_ranges(new.meta(), &content)
+    };
+    let counts = context.client.is_some()
+        || old.is_none_or(|old| service_traffic::has_traffic_mark(old.meta()) || changes_wishes(old));
     let annotations = &mut new.meta_mut().annotations;
     if counts && !wishes.is_empty() {
         annotations.insert(service_traffic::TRAFFIC_MARK.to_owned(), "true".to_owned());
@@ -189,6 +189,7 @@ fn keep_node_ports(old_spec: &Json, spec: &mut Map<String, Json>) {
 
 #[cfg(test)]
 mod tests {
+    use minipod_api_types::ParsedContent;
     use minipod_identity::User;
     use minipod_proto::{manifest, v1::Object};
 
@@ -313,7 +314,7 @@ mod tests {
             (&annotated("::/0"), closed, "only IPv4"),
         ] {
             let service = service(meta, spec);
-            let found = service_traffic::warnings(service.meta(), &service.to_json()["spec"]).concat();
+            let found = service_traffic::warnings(service.meta(), &ParsedContent::of(&service)).concat();
             assert!(found.contains(want) && found.is_empty() == want.is_empty(), "{meta} {spec}: {found}");
         }
     }

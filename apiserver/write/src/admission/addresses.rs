@@ -3,131 +3,181 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr, ops::Range};
 
+use minipod_api_types::{
+    Service, ServiceSpec, ServiceType,
+    service_traffic::{self, HEALTH_PORT},
+};
 use minipod_apiserver_http::notes;
+use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_decisions::exposure::Exposure;
-use minipod_kube_schema::{elements, service_traffic, text};
-use minipod_proto::{Kind, problem::Problem, v1::Object};
+use minipod_decisions::exposure::{ADDED_AT, Exposure};
+use minipod_proto::{Kind, problem::Problem, v1::ObjectMeta};
 use serde_json::Value as Json;
 
 use super::exposure;
 use crate::registry::{
     Registry,
-    addresses::{API_SERVICE, NODE_PORTS, addresses_of},
+    addresses::{API_SERVICE, AddressChange, NODE_PORTS, addresses_of, addresses_of_stored},
 };
 
 /// Number of candidate addresses that are checked with one read of the store.
 const TRIED_AT_ONCE: usize = 16;
-const HEALTH_PORT: &str = "healthCheckNodePort";
 
 /// Checks the addresses that a Service asks for, and chooses the missing ones.
-pub async fn assign(registry: &Registry, old: Option<&Object>, service: &mut Object) -> Result<(), ApiError> {
-    let key = service.key();
-    let old_addresses = match old {
-        Some(old) => addresses_of(Some(old)),
+pub async fn assign(
+    registry: &Registry,
+    old: Option<&ObjectDraft>,
+    new: &mut ObjectDraft,
+) -> Result<AddressChange, ApiError> {
+    let (mut old_exposure, mut before) = (Exposure::default(), BTreeSet::new());
+    if let Some(old) = old {
+        let stored = old.typed::<Service>().spec;
+        old_exposure = Exposure::with_spec(old.maybe_without_text(), &stored);
+        before = addresses_of(old.meta(), &stored);
+        if stored.health_check_node_port != 0 && !service_traffic::has_traffic_mark(old.meta()) {
+            drop_unusable_health_port(registry, stored.health_check_node_port, &before, new).await?;
+        }
+    }
+    let content = new.typed_with_faults::<Service>();
+    notes::add(|notes| notes.warnings.extend(service_traffic::warnings(new.meta(), &content)));
+    let mut spec = content.value.spec;
+    let exposure = Exposure::with_spec(new.maybe_without_text(), &spec);
+    exposure::check(registry, &old_exposure, &exposure)?;
+    let own = match old {
+        Some(_) => before.clone(),
         // If a Service of this name has the requested address, the error must be about the name. The commit reports it.
-        None => addresses_of(registry.read(Kind::Service, &key).await?.as_ref().map(|entry| &*entry.object)),
+        None => addresses_of_stored(registry.read(Kind::Service, &exposure.key).await?.as_ref()),
     };
-    let mut taken = addresses_of(Some(service));
-    let mut json = service.to_json();
-    let spec = &mut json["spec"];
-    let services = registry.settings.known().await?.services;
-    let format_ip = |number: u32| Ipv4Addr::from_bits(number).to_string();
-    let range = services.others();
-    let requested = spec["clusterIP"].as_str().map(str::to_owned);
-    let address = match requested {
-        _ if spec["type"] == "ExternalName" => None,
-        Some(requested) if requested == "None" || old_addresses.contains(&requested) => Some(requested),
-        _ if key == API_SERVICE => Some(services.api_address().to_string()),
-        Some(requested) => {
-            let number = requested.parse::<Ipv4Addr>().ok().map(Ipv4Addr::to_bits);
-            Some(format_ip(check_free(registry, "spec.clusterIP", &requested, number, range, format_ip).await?))
+    spec.cluster_ip = cluster_ip(registry, &exposure.key, &spec, &own).await?;
+    assign_ports(registry, &exposure, new.meta(), &mut spec, &own).await?;
+    new.edit_content(|content| copy_addresses(&spec, &mut content["spec"]));
+    // Only the API server writes this record.
+    let added_at = old.and_then(|_| exposure.added_at(&old_exposure, registry.now().unix_ms()));
+    let annotations = &mut new.meta_mut().annotations;
+    annotations.remove(ADDED_AT);
+    annotations.extend(added_at.map(|record| (ADDED_AT.to_owned(), record)));
+    Ok(AddressChange { before, after: addresses_of(new.meta(), &spec) })
+}
+
+/// An earlier release has stored a `healthCheckNodePort` unchecked. If the Service cannot have that port, it gets
+/// another one, because a refusal would block even a change of the metadata.
+async fn drop_unusable_health_port(
+    registry: &Registry,
+    port: i64,
+    own: &BTreeSet<String>,
+    service: &mut ObjectDraft,
+) -> Result<(), ApiError> {
+    let spec = service.typed::<Service>().spec;
+    if spec.health_check_node_port != port || !gets_health_port(service.meta(), &spec) {
+        return Ok(());
+    }
+    let exposure = Exposure::with_spec(service.maybe_without_text(), &spec);
+    let why = match check_health_port(registry, &spec, own).await {
+        Err(ApiError::Invalid(why)) => why,
+        Ok(()) if exposure::is_exposed(registry, &exposure, port.unsigned_abs()) => {
+            format!("spec.{HEALTH_PORT}: a Service has {port} as its own port")
         }
-        None => Some(format_ip(choose_free(registry, "--service-cidr", range, format_ip, |_| false).await?)),
+        checked => return checked,
     };
-    spec["clusterIPs"] = address.iter().cloned().collect();
-    spec["clusterIP"] = address.into();
-    let is_external = matches!(text(&spec["type"]), "NodePort" | "LoadBalancer");
-    let needs_ports = is_external && spec["allocateLoadBalancerNodePorts"] != false;
-    for (index, port) in spec["ports"].as_array_mut().into_iter().flatten().enumerate() {
-        let field = format!("spec.ports[{index}].nodePort");
-        let requested = port["nodePort"].to_string();
-        if port["nodePort"].is_null() && needs_ports {
-            let number = choose_node_port(registry, service, &taken).await?;
-            taken.insert(number.to_string());
-            port["nodePort"] = number.into();
-        } else if !port["nodePort"].is_null() && !is_external {
-            return Err(ApiError::invalid(vec![Problem::forbidden(field, "want none, or the type NodePort")]));
-        } else if !port["nodePort"].is_null() && !old_addresses.contains(&requested) {
-            check_node_port(registry, &field, &requested).await?;
-        }
-    }
-    if service_traffic::has_traffic_mark(service.meta()) && service_traffic::needs_health_port(spec) {
-        let is_exposed = |port: &Json| {
-            port.as_u64().is_some_and(|port| exposure::is_exposed(registry, &Exposure::of(service), port))
-        };
-        let is_kept = match check_health_port(registry, spec, &old_addresses).await {
-            // An earlier release has stored the port unchecked. That must not block a change of the metadata.
-            Err(ApiError::Invalid(why)) if has_unreserved_health_port(old, spec) => {
-                notes::add(|notes| notes.warnings.push(format!("{why}; the Service gets another port")));
-                false
-            }
-            Ok(true) if has_unreserved_health_port(old, spec) && is_exposed(&spec[HEALTH_PORT]) => {
-                let why = format!("spec.{HEALTH_PORT}: a Service has {} as its own port", spec[HEALTH_PORT]);
-                notes::add(|notes| notes.warnings.push(format!("{why}; the Service gets another port")));
-                false
-            }
-            checked => checked?,
-        };
-        if !is_kept {
-            spec[HEALTH_PORT] = choose_node_port(registry, service, &taken).await?.into();
-        }
-    }
-    if let Some(document) = service.as_document_mut() {
-        document.set_content(json);
-        minipod_kube_schema::defaults::apply(document);
-    }
-    exposure::record_added_ports(registry, old, service);
+    notes::add(|notes| notes.warnings.push(format!("{why}; the Service gets another port")));
+    service.edit_content(|content| content["spec"][HEALTH_PORT] = Json::Null);
     Ok(())
 }
 
-/// Checks the `healthCheckNodePort` of a spec that has its node ports. Returns whether the spec names one.
-async fn check_health_port(
+fn gets_health_port(service: &ObjectMeta, spec: &ServiceSpec) -> bool {
+    service_traffic::has_traffic_mark(service) && service_traffic::needs_health_port(spec)
+}
+
+/// The cluster IP of a Service; empty for an alias. `own` has the addresses that are reserved for the Service.
+async fn cluster_ip(
     registry: &Registry,
-    spec: &Json,
-    old_addresses: &BTreeSet<String>,
-) -> Result<bool, ApiError> {
-    let field = "spec.healthCheckNodePort";
-    let requested = &spec[HEALTH_PORT];
-    if requested.is_null() {
-        return Ok(false);
+    key: &str,
+    spec: &ServiceSpec,
+    own: &BTreeSet<String>,
+) -> Result<String, ApiError> {
+    let services = registry.settings.known().await?.services;
+    let format_ip = |number: u32| Ipv4Addr::from_bits(number).to_string();
+    Ok(match spec.cluster_ip.as_str() {
+        _ if spec.r#type == ServiceType::ExternalName => String::new(),
+        requested if spec.is_headless() || own.contains(requested) => requested.to_owned(),
+        _ if key == API_SERVICE => services.api_address().to_string(),
+        "" => format_ip(choose_free(registry, "--service-cidr", services.others(), format_ip, |_| false).await?),
+        requested => {
+            let number = requested.parse::<Ipv4Addr>().ok().map(Ipv4Addr::to_bits);
+            format_ip(check_free(registry, "spec.clusterIP", requested, number, services.others(), format_ip).await?)
+        }
+    })
+}
+
+/// Checks or chooses the node ports and the health port.
+async fn assign_ports(
+    registry: &Registry,
+    exposure: &Exposure,
+    meta: &ObjectMeta,
+    spec: &mut ServiceSpec,
+    own: &BTreeSet<String>,
+) -> Result<(), ApiError> {
+    let is_external = matches!(spec.r#type, ServiceType::NodePort | ServiceType::LoadBalancer);
+    let needs_ports = is_external && spec.allocate_load_balancer_node_ports != Some(false);
+    let mut taken = addresses_of(meta, spec);
+    for (index, port) in spec.ports.iter_mut().enumerate() {
+        let field = format!("spec.ports[{index}].nodePort");
+        match port.node_port {
+            0 if needs_ports => port.node_port = choose_node_port(registry, exposure, &mut taken).await?,
+            0 => {}
+            requested if is_external => check_node_port(registry, &field, requested, own).await?,
+            _ => return Err(ApiError::invalid([Problem::forbidden(field, "want none, or the type NodePort")])),
+        }
     }
-    if elements(&spec["ports"]).iter().any(|port| port["nodePort"] == *requested) {
+    match spec.health_check_node_port {
+        _ if !gets_health_port(meta, spec) => {}
+        0 => spec.health_check_node_port = choose_node_port(registry, exposure, &mut taken).await?,
+        _ => check_health_port(registry, spec, own).await?,
+    }
+    Ok(())
+}
+
+/// Copies only the addresses, so that the other fields stay as they are written, also those of a wrong type.
+fn copy_addresses(from: &ServiceSpec, spec: &mut Json) {
+    let Some(fields) = spec.as_object_mut() else { return };
+    let cluster_ip = Some(from.cluster_ip.as_str()).filter(|ip| !ip.is_empty());
+    fields.insert("clusterIPs".into(), cluster_ip.into_iter().collect());
+    fields.insert("clusterIP".into(), cluster_ip.into());
+    fields.insert(HEALTH_PORT.into(), from.health_check_node_port.into());
+    let ports = fields.get_mut("ports").and_then(Json::as_array_mut).into_iter().flatten();
+    for (port, assigned) in ports.zip(&from.ports).filter(|(port, _)| port.is_object()) {
+        port["nodePort"] = assigned.node_port.into();
+    }
+}
+
+async fn check_health_port(registry: &Registry, spec: &ServiceSpec, own: &BTreeSet<String>) -> Result<(), ApiError> {
+    let (field, requested) = ("spec.healthCheckNodePort", spec.health_check_node_port);
+    if spec.ports.iter().any(|port| port.node_port == requested) {
         let why = "provided port is already allocated: it is a nodePort of this Service: want another one, or none";
-        return Err(ApiError::invalid(vec![Problem::invalid(field, requested, why)]));
+        return Err(ApiError::invalid([Problem::invalid(field, requested, why)]));
     }
-    let requested = requested.to_string();
-    if !old_addresses.contains(&requested) {
-        check_node_port(registry, field, &requested).await?;
+    check_node_port(registry, field, requested, own).await
+}
+
+async fn check_node_port(registry: &Registry, field: &str, port: i64, own: &BTreeSet<String>) -> Result<(), ApiError> {
+    let requested = port.to_string();
+    if !own.contains(&requested) {
+        check_free(registry, field, &requested, port.try_into().ok(), NODE_PORTS, |port| port.to_string()).await?;
     }
-    Ok(true)
+    Ok(())
 }
 
-/// Whether the `healthCheckNodePort` of `spec` comes from a stored Service that lacks the mark.
-fn has_unreserved_health_port(old: Option<&Object>, spec: &Json) -> bool {
-    let unmarked = old.filter(|old| !service_traffic::has_traffic_mark(old.meta()));
-    unmarked.is_some_and(|old| old.to_json()["spec"][HEALTH_PORT] == spec[HEALTH_PORT])
-}
-
-async fn check_node_port(registry: &Registry, field: &str, requested: &str) -> Result<u32, ApiError> {
-    check_free(registry, field, requested, requested.parse().ok(), NODE_PORTS, |port| port.to_string()).await
-}
-
-/// `taken` has the addresses that the Service has already.
-async fn choose_node_port(registry: &Registry, service: &Object, taken: &BTreeSet<String>) -> Result<u32, ApiError> {
-    let own = Exposure::of(service);
-    let is_taken = |port: u32| taken.contains(&port.to_string()) || exposure::is_exposed(registry, &own, port.into());
-    choose_free(registry, "the range of node ports", NODE_PORTS, |port| port.to_string(), is_taken).await
+/// `taken` has the addresses that the Service has already, and gets the chosen port.
+async fn choose_node_port(
+    registry: &Registry,
+    service: &Exposure,
+    taken: &mut BTreeSet<String>,
+) -> Result<i64, ApiError> {
+    let is_taken =
+        |port: u32| taken.contains(&port.to_string()) || exposure::is_exposed(registry, service, port.into());
+    let port = choose_free(registry, "the range of node ports", NODE_PORTS, |port| port.to_string(), is_taken).await?;
+    taken.insert(port.to_string());
+    Ok(port.into())
 }
 
 async fn check_free(
@@ -143,8 +193,7 @@ async fn check_free(
         Ok(port) => ("port", Json::from(port)),
         Err(_) => ("IP", Json::from(requested)),
     };
-    let wrong =
-        |why: String| ApiError::invalid(vec![Problem::invalid(field, &value, format!("provided {what} {why}"))]);
+    let wrong = |why: String| ApiError::invalid([Problem::invalid(field, &value, format!("provided {what} {why}"))]);
     let Some(number) = number.filter(|number| range.contains(number)) else {
         let first = format_address(range.start);
         return Err(wrong(format!("is not in the valid range: want {first} to {}", format_address(range.end - 1))));
@@ -176,10 +225,8 @@ async fn choose_free(
         .peekable();
     while search_order.peek().is_some() {
         let candidates: Vec<u32> = search_order.by_ref().take(TRIED_AT_ONCE).collect();
-        let holders = registry
-            .storage
-            .get_many(candidates.iter().map(|it| keys::service_address(&format_address(*it))).collect())
-            .await?;
+        let keys = candidates.iter().map(|number| keys::service_address(&format_address(*number))).collect();
+        let holders = registry.storage.get_many(keys).await?;
         if let Some((free, _)) = candidates.iter().zip(holders).find(|(_, holder)| holder.is_none()) {
             return Ok(*free);
         }

@@ -6,34 +6,15 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use minipod_api_types::Service;
-use minipod_apiserver_http::notes;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_decisions::exposure::{self, ADDED_AT, BALANCER_SWITCH, Exposure, Place, Port, SWITCH_NAMESPACE};
-use minipod_kube_schema::service_traffic;
-use minipod_proto::{Kind, v1::Object};
+use minipod_decisions::exposure::{self, BALANCER_SWITCH, Exposure, Place, SWITCH_NAMESPACE};
+use minipod_proto::{Kind, v1::ObjectMeta};
 
 use crate::registry::{Registry, addresses::NODE_PORTS};
 
-/// Checks a Service, or the namespace with the switch of the built-in LoadBalancer. `old` is the stored state.
-pub fn check(registry: &Registry, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
-    match new.kind_of() {
-        Some(Kind::Service) => {
-            let warnings = service_traffic::warnings(new.meta(), &new.to_json()["spec"]);
-            notes::add(|notes| notes.warnings.extend(warnings));
-            let health_port = old.and_then(|old| u64::try_from(Service::of(old).spec.health_check_node_port).ok());
-            let mut old = old.map(Exposure::of).unwrap_or_default();
-            // A stored health port is no addition, even if it gets its effect now. `addresses::assign` replaces a taken
-            // one.
-            old.node_ports.extend(health_port.map(|number| Port { protocol: "TCP".to_owned(), number }));
-            let new = Exposure::of(new);
-            let mut problems = address_problems(registry, &old, &new);
-            problems.extend(node_port_problems(registry, &old, &new));
-            ApiError::unless_valid(problems)
-        }
-        Some(Kind::Namespace) if new.meta().name == SWITCH_NAMESPACE => check_balancer_annotation(old, new),
-        _ => Ok(()),
-    }
+/// Checks the change of a Service. `old` is empty for a new Service.
+pub fn check(registry: &Registry, old: &Exposure, new: &Exposure) -> Result<(), ApiError> {
+    ApiError::unless_valid([address_problems(registry, old, new), node_port_problems(registry, old, new)].concat())
 }
 
 fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<String> {
@@ -92,7 +73,7 @@ fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Ve
     let others = exposure::others_with_ports(&*registry.cache, &new.key, added.iter().map(|port| port.number));
     for port in added {
         let has_port_on_nodes =
-            |it: &&Exposure| it.ports.contains(port) && it.places.iter().any(|at| is_on_nodes(registry, *at));
+            |other: &&Exposure| other.ports.contains(port) && other.places.iter().any(|at| is_on_nodes(registry, *at));
         if let Some(owner) = others.iter().find(has_port_on_nodes) {
             problems.push(format!(
                 "spec.ports: found the nodePort {}: service {} has this port of the nodes: want another one, or \
@@ -118,18 +99,10 @@ pub fn is_exposed(registry: &Registry, own: &Exposure, number: u64) -> bool {
     exposed.any(|service| service.ports.iter().any(|port| port.number == number))
 }
 
-/// Records the ports and places that this write adds to a Service. Only the API server writes this record.
-pub fn record_added_ports(registry: &Registry, old: Option<&Object>, service: &mut Object) {
-    let record = old.and_then(|old| Exposure::of(service).added_at(&Exposure::of(old), registry.now().unix_ms()));
-    if let Some(meta) = service.meta_mut() {
-        meta.annotations.remove(ADDED_AT);
-        meta.annotations.extend(record.map(|record| (ADDED_AT.to_owned(), record)));
-    }
-}
-
-fn check_balancer_annotation(old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
-    let stored = old.and_then(|old| old.meta().annotations.get(BALANCER_SWITCH));
-    match new.meta().annotations.get(BALANCER_SWITCH) {
+/// Checks the switch of the built-in LoadBalancer in the metadata of a namespace.
+pub fn check_balancer_switch(old: Option<&ObjectMeta>, new: &ObjectMeta) -> Result<(), ApiError> {
+    let stored = old.and_then(|old| old.annotations.get(BALANCER_SWITCH));
+    match new.annotations.get(BALANCER_SWITCH).filter(|_| new.name == SWITCH_NAMESPACE) {
         Some(value) if value != "on" && value != "off" && Some(value) != stored => {
             let value: String = value.chars().take(64).collect();
             Err(ApiError::Invalid(format!("metadata.annotations[{BALANCER_SWITCH}]: found {value:?}: want on or off")))

@@ -6,12 +6,15 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
-use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
-use minipod_kube_schema::{elements, service_traffic};
-use minipod_proto::{Kind, v1::Object};
-use serde_json::Value as Json;
+use minipod_api_types::{Service, ServiceSpec, service_traffic};
+use minipod_apiserver_cache::entry::CachedObject;
+use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
+use minipod_proto::{
+    Kind,
+    v1::{Object, ObjectMeta},
+};
 
-use super::{Registry, Stored};
+use super::Registry;
 pub use crate::settings::ServiceRange;
 
 /// The key of the Service through which pods reach the API. Only this Service gets the first cluster IP.
@@ -19,46 +22,65 @@ pub const API_SERVICE: &str = "default/kubernetes";
 /// The ports that Services get on the nodes, as in Kubernetes.
 pub(crate) const NODE_PORTS: Range<u32> = 30_000..32_768;
 
-fn spec_of(service: &Object) -> Json {
-    service.to_json()["spec"].take()
-}
-
 /// The addresses that a Service has: its cluster IP, and the numbers of its node ports. Earlier releases stored a
 /// `healthCheckNodePort` without a key, so that port counts only in a Service with the mark.
-pub(crate) fn addresses_of(service: Option<&Object>) -> BTreeSet<String> {
-    let spec = service.map(spec_of).unwrap_or_default();
-    let is_enforced = service.is_some_and(|service| service_traffic::has_traffic_mark(service.meta()));
-    let node_ports = elements(&spec["ports"]).iter().map(|port| &port["nodePort"]);
-    let numbers = node_ports.chain(is_enforced.then(|| &spec["healthCheckNodePort"]));
-    let ports = numbers.filter_map(|number| Some(number.as_u64()?.to_string()));
-    ports.chain(spec["clusterIP"].as_str().filter(|ip| *ip != "None").map(str::to_owned)).collect()
+pub(crate) fn addresses_of(service: &ObjectMeta, spec: &ServiceSpec) -> BTreeSet<String> {
+    let health_port = service_traffic::has_traffic_mark(service).then_some(spec.health_check_node_port);
+    let ports = spec.ports.iter().map(|port| port.node_port).chain(health_port).filter(|number| *number > 0);
+    let cluster_ip = (!spec.cluster_ip.is_empty() && !spec.is_headless()).then(|| spec.cluster_ip.clone());
+    ports.map(|number| number.to_string()).chain(cluster_ip).collect()
 }
 
-/// Adds guards and writes to the transaction that changes the Service `key`. They reserve the addresses that the
-/// Service gains, and free those that it gives up.
-pub(super) fn reserve(
-    key: &str,
-    old: Option<&Object>,
-    new: Option<&Object>,
-    guards: &mut Vec<Guard>,
-    writes: &mut Vec<Write>,
-) {
-    let old = addresses_of(old);
-    let new = addresses_of(new);
-    for taken in new.difference(&old).map(|address| keys::service_address(address)) {
-        guards.push(Guard::new(taken.clone(), 0));
-        writes.push(Write::Put(taken, key.into()));
+/// As [`addresses_of`]; empty without a Service.
+pub(crate) fn addresses_of_stored(service: Option<&CachedObject>) -> BTreeSet<String> {
+    let addresses = |entry: &CachedObject| Some(addresses_of(entry.object.meta(), &entry.typed::<Service>()?.spec));
+    service.and_then(addresses).unwrap_or_default()
+}
+
+/// The addresses of a Service before and after a write.
+#[derive(Default)]
+pub(crate) struct AddressChange {
+    pub before: BTreeSet<String>,
+    pub after: BTreeSet<String>,
+}
+
+impl AddressChange {
+    /// For a write that has not passed the chain, which knows the change without another parse.
+    pub(super) fn between(old: Option<&CachedObject>, new: Option<&Object>) -> AddressChange {
+        let after = new.map(|new| addresses_of(new.meta(), &Service::of(new).spec));
+        AddressChange { before: addresses_of_stored(old), after: after.unwrap_or_default() }
     }
-    writes.extend(old.difference(&new).map(|freed| Write::Delete(keys::service_address(freed))));
+
+    /// Makes the transaction of the Service `key` reserve the addresses that it gains, and free those that it gives up.
+    pub(super) fn add_to(&self, key: &str, part: &mut Part) {
+        for taken in self.after.difference(&self.before).map(|address| keys::service_address(address)) {
+            part.guards.push(Guard::new(taken.clone(), 0));
+            part.writes.push(Write::Put(taken, key.into()));
+        }
+        part.writes
+            .extend(self.before.difference(&self.after).map(|freed| Write::Delete(keys::service_address(freed))));
+    }
 }
 
 impl Registry {
-    /// Writes a new Service. Returns `None` if one of its addresses was taken meanwhile, or its namespace has changed.
-    pub(crate) async fn insert_service(&self, key: String, service: &Object) -> Result<Option<Stored>, ApiError> {
-        let kind = Kind::Service;
-        let namespace = self.namespace_guard(kind, &key).await?;
-        match self.transaction(kind, &key, None, Some(service), namespace, None).await?.run(self).await? {
-            Outcome::Done { revision } => Stored::new(kind, key, service, revision).map(Some),
+    /// Creates or replaces a Service. Returns the revision of the write; `None` if one of its addresses was taken
+    /// meanwhile, or if `old` or the namespace of a new Service has changed.
+    pub(crate) async fn write_service(
+        &self,
+        old: Option<&CachedObject>,
+        new: &Object,
+        addresses: &AddressChange,
+    ) -> Result<Option<i64>, ApiError> {
+        let (kind, key) = (Kind::Service, new.key());
+        let namespace = if old.is_none() { self.namespace_guard(kind, &key).await? } else { None };
+        let mut transaction = self.transaction(kind, &key, old, Some(new), namespace, None).await?;
+        addresses.add_to(&key, &mut transaction.part);
+        match transaction.run(self).await? {
+            Outcome::Done { revision } => Ok(Some(revision)),
+            Outcome::Lost { .. } if old.is_some() => {
+                self.conflicts.increment();
+                Ok(None)
+            }
             Outcome::Lost { present } if matches!(present.first(), Some(Some(_))) => {
                 Err(ApiError::Exists { kind, key })
             }

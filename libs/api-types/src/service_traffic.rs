@@ -3,11 +3,12 @@
 //! Earlier releases stored them without effect, and an upgrade must cut off no client and open no port. So they take
 //! effect only with the annotation [`TRAFFIC_MARK`], which the API server adds when somebody writes the Service.
 
-use minipod_proto::v1::ObjectMeta;
-use serde_json::Value as Json;
+use minipod_proto::{cidr, v1::ObjectMeta};
 
-use crate::{elements, text, validation::forms::Cidr};
+use crate::{ParsedContent, Service, ServiceSpec, ServiceType, TrafficDistribution, TrafficPolicy};
 
+/// The field of the spec with the port at which the nodes tell a balancer whether they have a pod of the Service.
+pub const HEALTH_PORT: &str = "healthCheckNodePort";
 /// The mark. It is not [`crate::dormant::ENFORCED`], because stored Services that share an address have that already.
 pub const TRAFFIC_MARK: &str = "minipod.dev/enforced-traffic";
 /// The older form of `loadBalancerSourceRanges`: ranges with commas between them. The field comes first.
@@ -30,14 +31,15 @@ pub fn has_traffic_mark(service: &ObjectMeta) -> bool {
 
 /// The names of all that a Service asks for and gets only with the mark.
 #[must_use]
-pub fn rules_needing_mark(service: &ObjectMeta, spec: &Json) -> Vec<&'static str> {
-    if spec["type"] == "ExternalName" || spec["clusterIP"] == "None" {
+pub fn rules_needing_mark(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<&'static str> {
+    let spec = &content.value.spec;
+    if spec.r#type == ServiceType::ExternalName || spec.is_headless() {
         return Vec::new();
     }
     let fields = [
-        ("loadBalancerSourceRanges", source_ranges(service, spec).is_some()),
-        ("healthCheckNodePort", needs_health_port(spec)),
-        ("trafficDistribution", !text(&spec["trafficDistribution"]).is_empty()),
+        ("loadBalancerSourceRanges", source_ranges(service, content).is_some()),
+        (HEALTH_PORT, needs_health_port(spec)),
+        ("trafficDistribution", spec.traffic_distribution != TrafficDistribution::Unset),
     ];
     let asked = fields.into_iter().filter_map(|(field, is_asked)| is_asked.then_some(field));
     asked.chain(other_proxy_label(service)).collect()
@@ -45,13 +47,17 @@ pub fn rules_needing_mark(service: &ObjectMeta, spec: &Json) -> Vec<&'static str
 
 /// Whether a Service with this spec gets a `healthCheckNodePort`.
 #[must_use]
-pub fn needs_health_port(spec: &Json) -> bool {
-    spec["type"] == "LoadBalancer" && spec["externalTrafficPolicy"] == "Local"
+pub fn needs_health_port(spec: &ServiceSpec) -> bool {
+    spec.r#type == ServiceType::LoadBalancer && spec.external_traffic_policy == TrafficPolicy::Local
 }
 
-/// The label by which a Service asks the nodes to make no packet rules for it.
+/// The label by which the nodes leave a Service to another proxy, if it has an effect.
 #[must_use]
-pub fn other_proxy_label(service: &ObjectMeta) -> Option<&'static str> {
+pub fn other_proxy(service: &ObjectMeta) -> Option<&'static str> {
+    other_proxy_label(service).filter(|_| has_traffic_mark(service))
+}
+
+fn other_proxy_label(service: &ObjectMeta) -> Option<&'static str> {
     OTHER_PROXY_LABELS.into_iter().find(|label| service.labels.contains_key(*label))
 }
 
@@ -64,33 +70,34 @@ pub fn annotated_ranges(service: &ObjectMeta) -> Vec<&str> {
 
 /// The ranges of the clients that a LoadBalancer accepts, also the wrong ones. `None`: it accepts all clients.
 #[must_use]
-pub fn source_ranges<'a>(service: &'a ObjectMeta, spec: &'a Json) -> Option<Vec<&'a str>> {
-    let field = &spec["loadBalancerSourceRanges"];
-    let ranges = match elements(field) {
+pub fn source_ranges<'a>(service: &'a ObjectMeta, content: &'a ParsedContent<Service>) -> Option<Vec<&'a str>> {
+    let spec = &content.value.spec;
+    let ranges = match spec.load_balancer_source_ranges.as_slice() {
         // A field that is no list counts as one wrong range.
-        [] if !field.is_null() && !field.is_array() => vec![""],
+        [] if content.faults.iter().any(|fault| fault.is_within("spec.loadBalancerSourceRanges")) => vec![""],
         [] => annotated_ranges(service),
-        listed => listed.iter().map(|range| text(range).trim()).collect(),
+        listed => listed.iter().map(|range| range.trim()).collect(),
     };
-    (spec["type"] == "LoadBalancer" && !ranges.is_empty() && !ranges.contains(&"0.0.0.0/0")).then_some(ranges)
+    (spec.r#type == ServiceType::LoadBalancer && !ranges.is_empty() && !ranges.contains(&"0.0.0.0/0")).then_some(ranges)
 }
 
 /// Whether a text is a range of IPv4 or IPv6 addresses, such as `192.0.2.0/24`.
 #[must_use]
 pub fn is_range(text: &str) -> bool {
-    Cidr::parse(text).is_some()
+    cidr::parse(text).is_some() && !text.contains('+')
 }
 
 /// The warnings for the writer of a Service that does not get what the writer may expect.
 #[must_use]
-pub fn warnings(service: &ObjectMeta, spec: &Json) -> Vec<String> {
+pub fn warnings(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<String> {
+    let spec = &content.value.spec;
     let mut warnings = Vec::new();
     for key in TOPOLOGY_ANNOTATIONS {
         if service.annotations.get(key).is_some_and(|mode| mode.eq_ignore_ascii_case("auto")) {
             warnings.push(format!("the annotation {key} has no effect: use spec.trafficDistribution: PreferSameZone"));
         }
     }
-    let Some(ranges) = source_ranges(service, spec).filter(|_| spec["loadBalancerClass"].is_null()) else {
+    let Some(ranges) = source_ranges(service, content).filter(|_| spec.load_balancer_class.is_none()) else {
         return warnings;
     };
     if let Some(wrong) = ranges.iter().find(|range| !is_range(range)) {
@@ -98,8 +105,7 @@ pub fn warnings(service: &ObjectMeta, spec: &Json) -> Vec<String> {
     } else if ranges.iter().all(|range| range.contains(':')) {
         warnings.push("the source ranges allow no client, because this cluster has only IPv4".to_owned());
     }
-    let has_node_port = elements(&spec["ports"]).iter().any(|port| !port["nodePort"].is_null());
-    if has_node_port || spec["allocateLoadBalancerNodePorts"] != false {
+    if spec.ports.iter().any(|port| port.node_port != 0) || spec.allocate_load_balancer_node_ports != Some(false) {
         warnings.push(
             "the source ranges do not hold at the node ports: to have none, set spec.allocateLoadBalancerNodePorts: \
              false and remove each nodePort"
